@@ -1,6 +1,6 @@
 /**
  * Compares what the data model offers with etcd: transactions, ranges, leases. Each store runs as three
- * processes and is warmed up first.
+ * processes. Each work is warmed up by itself, because V8 compiles the code for it only when it is used.
  */
 import { randomBytes } from "node:crypto";
 import { parseArgs } from "node:util";
@@ -12,17 +12,19 @@ import { eventually } from "../kv/processes.js";
 import { inMs, whole } from "../kv/report.js";
 import { note, targetOf } from "../kv/targets.js";
 import { markdownTable } from "../markdown.js";
+import { median } from "../median.js";
 import { orUsage } from "../usage.js";
 import { connectTo } from "./connect.js";
-import { works, type Bench, type Figure } from "./works.js";
+import { works, type Bench, type Figure, type Work } from "./works.js";
 
 const help = `usage: npm run bench:data -- [options]
 
   --targets LIST  of mprpc-raft, etcd, and etcd-port, which is mprpc-raft with
                   etcd's API (mprpc-raft,etcd)
-  --work TEXT     only works whose name contains this text
-  --warm-up S     seconds of puts before the first work (5)
-  --seconds S     for each work (3)`;
+  --work PATTERN  only works whose name matches this regular expression
+  --warm-up S     seconds of each work before anything is counted (5)
+  --seconds S     seconds of each work that are counted (3)
+  --rounds N      runs of each work; the table shows medians (1)`;
 
 const values = orUsage(help, () =>
   parseArgs({
@@ -31,6 +33,7 @@ const values = orUsage(help, () =>
       work: { type: "string", default: "" },
       "warm-up": { type: "string", default: "5" },
       seconds: { type: "string", default: "3" },
+      rounds: { type: "string", default: "1" },
       help: { type: "boolean", short: "h", default: false },
     },
   }),
@@ -38,33 +41,48 @@ const values = orUsage(help, () =>
 const nodes = 3;
 const keys = Array.from({ length: 10_000 }, (_, n) => keyOf(n));
 const value = randomBytes(256);
-const times = { warmUpMs: 1_000, measureMs: Number(values.seconds) * 1000 };
-const chosen = Object.entries(works).filter(([name]) => name.includes(values.work));
+const times = {
+  warmUpMs: Number(values["warm-up"]) * 1000,
+  measureMs: Number(values.seconds) * 1000,
+};
+const chosen = Object.entries(works).filter(([name]) => new RegExp(values.work).test(name));
 
-async function measure(target: MprpcCluster | EtcdCluster): Promise<Map<string, Figure>> {
-  const figures = new Map<string, Figure>();
+/** Starts the nodes, and writes all keys. */
+async function open(target: MprpcCluster | EtcdCluster): Promise<Bench> {
   await target.start();
-  try {
-    const address = await target.leaderAddress();
-    const client = connectTo(target.name, address);
-    const bench: Bench = { store: target.name, address, client, keys, value, times };
-    // A new cluster of this project knows transactions as soon as all its nodes have met.
-    await eventually(() => client.swap("warm", value, 0));
-    let written = 0;
-    const put = (): Promise<unknown> => client.put(keys[written++ % keys.length]!, value);
-    while (written < keys.length)
-      await closedLoop(put, 64, { warmUpMs: 0, measureMs: Number(values["warm-up"]) * 1000 });
-    for (const [name, work] of chosen) {
+  const address = await target.leaderAddress();
+  const client = connectTo(target.name, address);
+  // A new cluster of this project knows transactions as soon as all its nodes have met.
+  await eventually(() => client.swap("warm", value, 0));
+  let written = 0;
+  const put = (): Promise<unknown> => client.put(keys[written++ % keys.length]!, value);
+  while (written < keys.length) await closedLoop(put, 64, { ...times, measureMs: 1 });
+  return { store: target.name, address, client, keys, value, times };
+}
+
+/** The stores take turns, because the speed of a machine changes by the minute. Returns a figure for each. */
+async function measure(
+  name: string,
+  work: Work,
+  benches: readonly Bench[],
+): Promise<(Figure | undefined)[]> {
+  const figures = benches.map((): Figure[] => []);
+  for (let round = 0; round < Number(values.rounds); round++)
+    for (const [index, bench] of benches.entries()) {
       const figure = await work(bench);
       if (figure === null) continue;
-      figures.set(name, figure);
-      note(`${target.name}: ${name}: ${textOf(figure).join(", p99 ")}`);
+      figures[index]!.push(figure);
+      note(`${bench.store}: ${name}: ${textOf(figure).join(", p99 ")}`);
     }
-    await client.close();
-  } finally {
-    await target.stop();
-  }
-  return figures;
+  return figures.map(medianOf);
+}
+
+function medianOf(figures: readonly Figure[]): Figure | undefined {
+  const [first] = figures;
+  if (first === undefined) return undefined;
+  const middle = { unit: first.unit, value: median(figures.map((figure) => figure.value)) };
+  if (first.p99 === undefined) return middle;
+  return { ...middle, p99: median(figures.map((figure) => figure.p99!)) };
 }
 
 function textOf(figure: Figure | undefined): string[] {
@@ -81,18 +99,22 @@ function ratioOf(one: Figure | undefined, other: Figure | undefined): string {
   return `${ratio.toFixed(1)}x`;
 }
 
-const targets = values.targets.split(",").map((name) => targetOf(name, nodes));
-const columns: Map<string, Figure>[] = [];
-const names: string[] = [];
-for (const target of targets) {
-  if (!(target instanceof MprpcCluster || target instanceof EtcdCluster)) continue;
-  names.push(target.name, "p99 ms");
-  columns.push(await measure(target));
+const targets = values.targets
+  .split(",")
+  .map((name) => targetOf(name, nodes))
+  .filter((target) => target instanceof MprpcCluster || target instanceof EtcdCluster);
+const rows: string[][] = [];
+try {
+  const benches: Bench[] = [];
+  for (const target of targets) benches.push(await open(target));
+  for (const [name, work] of chosen) {
+    const figures = await measure(name, work, benches);
+    rows.push([name, ...figures.flatMap(textOf), ratioOf(figures[0], figures[1])]);
+  }
+  await Promise.all(benches.map(({ client }) => client.close()));
+} finally {
+  await Promise.all(targets.map((target) => target.stop()));
 }
 note("");
-const rows = chosen.map(([name]) => [
-  name,
-  ...columns.flatMap((figures) => textOf(figures.get(name))),
-  ratioOf(columns[0]?.get(name), columns[1]?.get(name)),
-]);
+const names = targets.flatMap(({ name }) => [name, "p99 ms"]);
 console.log(markdownTable([["work", ...names, "ratio"], ...rows], 1));
