@@ -136,9 +136,11 @@ export class KeyValueService implements RpcService {
 
   /** Answers a write that was carried out. */
   #answerTo(request: WriteRequest, controller: MprpcController): Answer {
-    if (!request.operations.some(hasResult) && !request.otherwise.some(hasResult))
-      return answerWithoutResults;
+    const hasResults = request.operations.some(hasResult);
+    if (!hasResults && !request.otherwise.some(hasResult)) return answerWithoutResults;
     return (packed, done) => {
+      if (!hasResults && outcomeOf(packed) === Outcome.ok)
+        return answerWithoutResults(packed, done);
       const reading = readResults(this.#config.state.machine, request, packed, this.#readOptions);
       const answer = (results: ByteWriter | null): void => {
         this.#config.access.replied(results?.length ?? 0, controller);
@@ -255,12 +257,12 @@ export class KeyValueService implements RpcService {
     done: Done,
     answer: (results: ByteWriter | null) => void,
   ): void {
-    this.#config.slicedReads.run(() => {
+    this.#config.slicedReads.run((isTimeUp) => {
       if (controller.isCanceled()) {
         done(null);
         return true;
       }
-      const results = reading.next();
+      const results = reading.next(isTimeUp);
       if (results === undefined) return false;
       answer(results);
       return true;

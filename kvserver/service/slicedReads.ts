@@ -1,19 +1,36 @@
 import type { Environment } from "../../lib/environment.js";
 
-/** Does a part of the work. True: all of it is done. */
-type Slice = () => boolean;
+/** Does a part of the work, and ends it early if `isTimeUp` says so. True: all of the work is done. */
+type Slice = (isTimeUp: () => boolean) => boolean;
 
-/** Reads take no more time than this, and that of one slice, before heartbeats and other calls get a turn. */
+/** Reads take no more time than this before heartbeats and other calls get a turn of the event loop. */
 const turnMsMax = 4;
+/**
+ * A long read is interrupted when it has taken as long as all other work took before it, but not sooner than this.
+ * So single gets wait little on a quiet node. On a busy node long reads get half of the time, and end before the
+ * history has lost their revision.
+ */
+const sliceMsMin = 0.2;
+/**
+ * A read that was interrupted goes on before the others until it has had this much time. Otherwise all reads
+ * would hold a half-made reply in memory.
+ */
+const shareMsMax = 2;
 
 /** Runs reads, and long ones in slices. When they have taken enough time, the others wait for the next turn. */
 export class SlicedReads {
   readonly #environment: Pick<Environment, "now" | "setTimer">;
-  /** Reads that go on in the next turn, each after the others had a slice. */
+  /** Reads that go on in the next turn, in this order. */
   readonly #waiting: Slice[] = [];
   /** The time that reads have taken since the last turn that began with `#goOn`. */
   #spentMs = 0;
+  #sliceMs = sliceMsMin;
+  /** When the running slice must end. */
+  #untilMs = 0;
+  /** The time that the first of `#waiting` has had in a row. */
+  #shareMs = 0;
   #isTurnSet = false;
+  readonly #isTimeUp = (): boolean => this.#environment.now() >= this.#untilMs;
 
   constructor(environment: Pick<Environment, "now" | "setTimer">) {
     this.#environment = environment;
@@ -27,7 +44,8 @@ export class SlicedReads {
   /** Runs a slice, and measures its time. */
   #finishes(slice: Slice): boolean {
     const startMs = this.#environment.now();
-    const isDone = slice();
+    this.#untilMs = startMs + Math.min(this.#sliceMs, turnMsMax - this.#spentMs);
+    const isDone = slice(this.#isTimeUp);
     this.#spentMs += this.#environment.now() - startMs;
     return isDone;
   }
@@ -35,16 +53,30 @@ export class SlicedReads {
   #setTurn(): void {
     if (this.#isTurnSet || (this.#waiting.length === 0 && this.#spentMs < turnMsMax)) return;
     this.#isTurnSet = true;
-    this.#environment.setTimer(0, () => this.#goOn());
+    const pausedMs = this.#environment.now();
+    this.#environment.setTimer(0, () => this.#goOn(this.#environment.now() - pausedMs));
   }
 
-  #goOn(): void {
-    this.#isTurnSet = false;
+  #goOn(otherWorkMs: number): void {
     this.#spentMs = 0;
-    for (let left = this.#waiting.length; left > 0 && this.#spentMs < turnMsMax; left--) {
-      const slice = this.#waiting.shift()!;
-      if (!this.#finishes(slice)) this.#waiting.push(slice);
-    }
+    this.#sliceMs = Math.max(otherWorkMs, sliceMsMin);
+    for (let left = this.#waiting.length; left > 0 && this.#spentMs < turnMsMax; left--)
+      if (this.#runFirst() === "interrupted") break;
+    this.#isTurnSet = false;
     this.#setTurn();
+  }
+
+  /** Runs a slice of the first read that waits, and says how the slice has ended. */
+  #runFirst(): "interrupted" | "ended" {
+    const slice = this.#waiting.shift()!;
+    const spentBeforeMs = this.#spentMs;
+    const isDone = this.#finishes(slice);
+    const isInterrupted = !isDone && this.#isTimeUp();
+    const shareMs = this.#shareMs + this.#spentMs - spentBeforeMs;
+    const staysFirst = isInterrupted && shareMs < shareMsMax;
+    this.#shareMs = staysFirst ? shareMs : 0;
+    if (staysFirst) this.#waiting.unshift(slice);
+    else if (!isDone) this.#waiting.push(slice);
+    return isInterrupted ? "interrupted" : "ended";
   }
 }

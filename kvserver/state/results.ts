@@ -45,6 +45,8 @@ interface PlannedRead {
 
 /** Keys that are read in one turn: a few milliseconds. */
 const keysPerTurnMax = 4096;
+/** Reading the clock takes as long as reading a key. */
+const keysPerLookAtClock = 64;
 /** So many keys are counted in the time in which one is read. */
 const keysCountedPerRead = 16;
 const keysCountedMax = keysPerTurnMax * keysCountedPerRead;
@@ -138,9 +140,11 @@ export class Reading {
    * The results, one for each read or operation, for a `KvReplyInit`. They must be used before the next
    * `Reading` begins. Undefined: call again in another turn. Null: the history no longer reaches back far
    * enough.
+   * @param isTimeUp is asked now and then whether to end this slice early.
    */
-  next(): ByteWriter | null | undefined {
+  next(isTimeUp?: () => boolean): ByteWriter | null | undefined {
     let keysLeft = keysPerTurnMax;
+    let keysRead = 0;
     while (this.#done < this.#reads.length) {
       const planned = this.#reads[this.#done]!;
       if (planned === null) {
@@ -161,6 +165,7 @@ export class Reading {
         if (version === undefined && planned.atOnce) continue;
         if (version === undefined) return undefined;
         if (version === null || !this.#take(planned, version)) break;
+        if (++keysRead % keysPerLookAtClock === 0 && isTimeUp?.() === true) keysLeft = 0;
         if (--keysLeft <= 0 && !planned.atOnce) return undefined;
       }
       this.#finish();

@@ -5,6 +5,7 @@ import { SlicedReads } from "../../../kvserver/service/slicedReads.js";
 class Turns {
   now = 0;
   readonly done: string[] = [];
+  readonly begun = new Set<string>();
   readonly #tasks: (() => void)[] = [];
   readonly #reads = new SlicedReads({
     now: () => this.now,
@@ -20,6 +21,20 @@ class Turns {
       this.now += sliceMs;
       if (--left === 0) this.done.push(name);
       return left === 0;
+    });
+  }
+
+  /** A read that takes `ms` in all, and asks whether its time is up after each 1/64 ms. */
+  interruptibleRead(name: string, ms: number): void {
+    let leftMs = ms;
+    this.#reads.run((isTimeUp) => {
+      this.begun.add(name);
+      do {
+        this.now += 1 / 64;
+        leftMs -= 1 / 64;
+      } while (leftMs > 0 && !isTimeUp());
+      if (leftMs <= 0) this.done.push(name);
+      return leftMs <= 0;
     });
   }
 
@@ -59,4 +74,39 @@ test("a short read waits for no more than a slice of each long one", () => {
   expect(turns.now).toBeLessThan(10);
   while (turns.done.length < 3) turns.next();
   expect(turns.done).toEqual(["short", "long", "longer"]);
+});
+
+test("on a quiet node, a long read lets other calls in several times a millisecond", () => {
+  const turns = new Turns();
+  turns.interruptibleRead("long", 50);
+  expect(turns.now).toBeLessThan(0.5);
+  while (turns.done.length < 1) expect(turns.next()).toBeLessThan(0.5);
+});
+
+test("on a busy node, a long read gets half of the time", () => {
+  const turns = new Turns();
+  turns.interruptibleRead("long", 50);
+  while (turns.done.length < 1) {
+    turns.now += 2;
+    turns.next();
+  }
+  expect(turns.now).toBeLessThan(105);
+});
+
+test("reads of a full reply each are not all half-made at the same time", () => {
+  const turns = new Turns();
+  for (let i = 0; i < 100; i++) turns.interruptibleRead(`${i}`, 1);
+  while (turns.done.length < 100) {
+    turns.next();
+    expect(turns.begun.size - turns.done.length).toBeLessThanOrEqual(1);
+  }
+});
+
+test("a short read does not wait for the end of an interrupted one", () => {
+  const turns = new Turns();
+  turns.interruptibleRead("long", 100);
+  turns.interruptibleRead("short", 0.1);
+  while (turns.done.length < 1) turns.next();
+  expect(turns.done).toEqual(["short"]);
+  expect(turns.now).toBeLessThan(10);
 });

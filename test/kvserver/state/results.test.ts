@@ -123,6 +123,14 @@ describe("reading ranges", () => {
     ]);
   });
 
+  test("ends a slice early when its time is up", () => {
+    const { data, leases } = storeOf("");
+    for (let i = 0; i < 1_000; i++) data.put(bytes(`key${i}`), bytes("value"));
+    const reading = readRanges({ data, leases }, [readOf({})], data.commit(), options);
+    for (let i = 0; i < 10; i++) expect(reading.next(() => true)).toBeUndefined();
+    expect(whole(reading)![0]!.entries.length).toBe(1_000);
+  });
+
   test("owns its bytes, and goes on while the store changes", () => {
     const { data, leases } = storeOf("");
     for (let i = 0; i < 10_000; i++) data.put(bytes(`key${i}`), bytes("old"));
