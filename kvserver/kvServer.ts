@@ -175,6 +175,12 @@ export class KvServer {
     return this.services[0].status;
   }
 
+  /** Whether this node leads, and has applied all changes of users that earlier leaders have logged. */
+  get leadsWithUsers(): boolean {
+    const { isLeader, term } = this.#raft.getState();
+    return isLeader && this.#newLeader.isReady(term);
+  }
+
   /** How long a shared lease will live without another renewal; null if another node leads. */
   leaseLeftMs(lease: number): number | null {
     return this.#expiry.leftMs(lease);

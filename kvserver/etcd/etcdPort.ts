@@ -28,7 +28,7 @@ import { ElectionService } from "./electionService.js";
 import { KvService } from "./kvService.js";
 import { LeaderCheck } from "./leaderCheck.js";
 import { LeaseService } from "./leaseService.js";
-import { LocalChannel } from "./localCalls.js";
+import { LocalNode } from "./localCalls.js";
 import { LockService } from "./lockService.js";
 import { MaintenanceService } from "./maintenanceService.js";
 import { Store } from "./store.js";
@@ -136,13 +136,8 @@ function etcdPortOf(options: Partial<NodeOptions>, port: number): number {
 /** Calls the leader, in this process if it is this node. */
 function callsOf({ kvServer, address, channel }: EtcdPortConfig): Calls {
   const ownAddress = formatAddress(address.host, address.port);
-  const local = new LocalChannel(kvServer.services, {
-    revision: 2,
-    peer: ownAddress,
-    principal: { privileged: true },
-  });
   const table = new NodeTable([address], (addresses) => {
-    if (addresses()[0] === address) return new RaftServerRpcUtil(ownAddress, local);
+    if (addresses()[0] === address) return new LocalNode(ownAddress, kvServer.services);
     const remote = new MprpcChannel({ ...channel, addresses });
     return new RaftServerRpcUtil(() => formatAddress(remote.host, remote.port), remote);
   });

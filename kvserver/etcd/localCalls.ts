@@ -1,4 +1,4 @@
-import type { ServerChannel } from "../../clerk/raftServerRpcUtil.js";
+import { RaftServerRpcUtil, type ServerChannel } from "../../clerk/raftServerRpcUtil.js";
 import type { Codec, MethodDescriptor, RpcService, StreamFlow } from "../../rpc/api/service.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
@@ -46,8 +46,15 @@ function encoded<Init>(codec: Codec<unknown, Init>, message: Init): Buffer {
   return bytes;
 }
 
-/** The channel of a Clerk to the node in whose process it runs. */
-export class LocalChannel implements ServerChannel {
+/** The node in whose process a Clerk runs. Its services get each request at once. */
+export class LocalNode extends RaftServerRpcUtil {
+  constructor(address: string, services: readonly RpcService[]) {
+    const origin: CallOrigin = { revision: 2, peer: address, principal: { privileged: true } };
+    super(address, new LocalChannel(services, origin));
+  }
+}
+
+class LocalChannel implements ServerChannel {
   readonly revision = 2;
   onConnected: () => void = () => {};
   readonly #services: ReadonlyMap<string, RpcService>;

@@ -1,5 +1,5 @@
 import type { Calls } from "../../clerk/calls/calls.js";
-import { KeepAliveCall, WriteCall, type Steps } from "../../clerk/calls/requests.js";
+import { KeepAliveCall, type Steps } from "../../clerk/calls/requests.js";
 import { restOf, type RangeToRead } from "../../clerk/list.js";
 import { ChangeCall } from "../../clerk/members.js";
 import { noBytes } from "../../lib/bytes.js";
@@ -26,6 +26,7 @@ import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import type { KvServer } from "../kvServer.js";
 import type { Version } from "../store/versionedStore.js";
 import { everybody } from "../access/users.js";
+import { EtcdWrite, type Rights } from "./etcdWrite.js";
 import { Events } from "./events.js";
 import { etcdError, refusalError, toEtcdError } from "./errors.js";
 import type { etcdserverpb } from "./gen/messages.js";
@@ -61,8 +62,16 @@ export class Store {
     bytes: noBytes,
   };
 
+  readonly #rights: Rights;
+
   constructor(config: StoreConfig) {
     this.#config = config;
+    const { raft, kvServer } = config;
+    this.#rights = {
+      leaderTerm: () => (kvServer.leadsWithUsers ? raft.term : 0),
+      whenUpToDate: (go, fail) => this.#whenUpToDate(go, fail),
+      check: (steps, controller) => this.#checkRights(steps, this.#originOf(controller)),
+    };
   }
 
   get kvServer(): KvServer {
@@ -135,17 +144,10 @@ export class Store {
     done: (reply: KvReply) => void,
     fail: (error: unknown) => void,
   ): void {
-    const call = new WriteCall<KvReply>("write", steps, same, { timeoutMs });
+    const call = new EtcdWrite(steps, controller, this.#rights, timeoutMs);
     call.resolve = done;
-    call.reject = (error) => fail(toEtcdError(error));
-    this.#whenUpToDate(() => {
-      try {
-        this.#checkRights(steps, this.#originOf(controller));
-        this.calls.submit(call);
-      } catch (error) {
-        fail(toEtcdError(error));
-      }
-    }, fail);
+    call.reject = (error) => fail(call.refusal ?? toEtcdError(error));
+    call.submitTo(this.calls);
   }
 
   /** @throws RpcError if the client's user is no administrator. */
@@ -277,7 +279,7 @@ export class Store {
    */
   #whenUpToDate(
     go: () => void,
-    fail: (error: unknown) => void,
+    fail: (error: Error) => void,
     untilMs = performance.now() + timeoutMs,
   ): void {
     this.kvServer.reads.whenRecent(0, (ageMs) => {
@@ -330,8 +332,4 @@ export class Store {
 
 export function memberIdOf(node: number): bigint {
   return BigInt(node + 1);
-}
-
-function same(reply: KvReply): KvReply {
-  return reply;
 }

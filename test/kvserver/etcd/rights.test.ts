@@ -9,6 +9,7 @@ import {
 } from "../../../kvserver/etcd/gen/services.js";
 import type { Logger } from "../../../lib/logger.js";
 import type { ServiceDescriptor } from "../../../rpc/api/service.js";
+import { eventually } from "../../support/eventually.js";
 import { Caller, type Outcome } from "./caller.js";
 import { startEtcdPorts, type EtcdCluster } from "./etcdPorts.js";
 
@@ -79,6 +80,30 @@ async function must(service: ServiceDescriptor, method: string, request: object)
 
 test("a node that does not know the users yet lets no stranger write", () => {
   expect(early).toEqual([stranger, stranger, stranger, stranger]);
+});
+
+test("a leader that was replaced passes on no write that the present users forbid", async () => {
+  const { cluster, addresses } = await startEtcdPorts();
+  const callers = addresses.map((address) => new Caller(address));
+  try {
+    const old = await cluster.leader();
+    const [client, admin] = [callers[old]!, callers[(old + 1) % callers.length]!];
+    expect(await client.call(KVDescriptor, "Put", { key: inbox })).toHaveProperty("reply");
+    cluster.cutOff(old);
+    const put = client.call(KVDescriptor, "Put", { key: letter, value: letter });
+    await eventually("a new leader", async () => (await cluster.leader()) !== old);
+    await admin.call(AuthDescriptor, "UserAdd", { name: "root", password: "secret" });
+    await admin.call(AuthDescriptor, "UserGrantRole", { user: "root", role: "root" });
+    expect(await admin.call(AuthDescriptor, "AuthEnable", {})).toHaveProperty("reply");
+    cluster.reconnect();
+    expect(await put).not.toHaveProperty("reply");
+    await admin.login("root", "secret");
+    const found = await admin.call(KVDescriptor, "Range", { key: inbox, range_end: inboxEnd });
+    expect(found).toMatchObject({ reply: { count: 1 } });
+  } finally {
+    for (const caller of callers) caller.close();
+    await cluster.close();
+  }
 });
 
 test("a user who may only write does not learn which keys a lease has", async () => {
