@@ -62,7 +62,7 @@ export interface NodeConfig {
 }
 
 /** The newest version of the cluster that this program knows: see `RaftConfig.knownVersion`. */
-export const knownVersion = 6;
+export const knownVersion = 7;
 /** A leader that stops waits at most so long for another node to take over. */
 const handoverMsMax = 500;
 /** C++ nodes send all entries that a follower lacks in one request. */

@@ -23,7 +23,11 @@ export interface WritableState {
   readonly data: VersionedStore;
   readonly leases: Leases;
   readonly logTimeMs: number;
+  readonly clusterVersion: { readonly version: number };
 }
+
+/** Before this version of the cluster, an Add rounded a value beyond 2^53 if the sum was below that. */
+const versionWithExactAdd = 7;
 
 const noLeases: readonly number[] = [];
 const encoder = new TextEncoder();
@@ -96,9 +100,9 @@ export class Transactions {
   }
 
   #endedBy(operations: readonly KvOperation[]): readonly number[] {
-    const revokes = operations.filter(({ kind }) => kind === OperationKind.revoke);
-    if (revokes.length === 0) return noLeases;
-    return revokes
+    if (!operations.some(isRevoke)) return noLeases;
+    return operations
+      .filter(isRevoke)
       .map(({ lease }) => this.#state.leases.find(lease))
       .filter((found) => found !== 0);
   }
@@ -118,9 +122,7 @@ export class Transactions {
         return length + value.length <= valueBytesMax ? Outcome.ok : Outcome.valueTooLarge;
       }
       case OperationKind.add:
-        return Number.isSafeInteger(numberIn(data.peek(key)) + number)
-          ? Outcome.ok
-          : Outcome.notANumber;
+        return this.#canAdd(numberIn(data.peek(key)), number) ? Outcome.ok : Outcome.notANumber;
       case OperationKind.delete:
         // After the first change, the store would search all changes of this transaction for each range.
         if (end.length > 0) this.#deleted.push(this.#keysIn(operation));
@@ -145,6 +147,11 @@ export class Transactions {
       default:
         return kind satisfies never;
     }
+  }
+
+  #canAdd(stored: number, amount: number): boolean {
+    const mayRound = this.#state.clusterVersion.version < versionWithExactAdd;
+    return Number.isSafeInteger(stored + amount) && (mayRound || Number.isSafeInteger(stored));
   }
 
   /** The number of the lease that the key will belong to after the operation, unless that is a new one. */
@@ -239,6 +246,10 @@ export class Transactions {
     if (end.length === 0) return void data.delete(key);
     for (const each of this.#deleted.shift()!) data.delete(each);
   }
+}
+
+function isRevoke({ kind }: KvOperation): boolean {
+  return kind === OperationKind.revoke;
 }
 
 /** The part of a key's entry that can be compared. */

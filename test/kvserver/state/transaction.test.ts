@@ -71,6 +71,23 @@ describe("a transaction", () => {
     }
   });
 
+  test("adds nothing to a number that it can't read exactly", () => {
+    const machine = machineOfVersion2();
+    const key = bytes("sum");
+    const lessFive = operations({ kind: add, key, number: -5 });
+    const store = operations({ kind: put, key, value: bytes("9007199254740993") });
+    // Replicas of older programs round the number, so all must do that until the cluster's version is raised.
+    write(machine, store);
+    expect(write(machine, lessFive)).toBe(Outcome.ok);
+    expect(pairsOf(machine)).toEqual({ sum: "9007199254740987" });
+    machine.raiseVersion({ ...machine.clusterVersion, version: 7 });
+    write(machine, store);
+    expect(write(machine, lessFive)).toBe(Outcome.notANumber);
+    write(machine, operations({ kind: put, key, value: bytes("9007199254740991") }));
+    expect(write(machine, lessFive)).toBe(Outcome.ok);
+    expect(pairsOf(machine)).toEqual({ sum: "9007199254740986" });
+  });
+
   test("gives all its changes one revision, and none without a change", () => {
     const machine = machineOfVersion2();
     const both = operations({ kind: put, key: bytes("a") }, { kind: put, key: bytes("b") });
