@@ -602,7 +602,7 @@ export const watchLimits = {
   restWatchersMin: 32,
   restShare: 4,
   /** But no longer than this, also when the system has held up the process. */
-  restMsMax: 10,
+  restMsMax: 5,
   /** Changes that one turn reads from the history, for all watchers that lag behind. */
   changesPerTurn: 4096,
   /** Recent events stay in memory for each watcher that can't take them yet, */

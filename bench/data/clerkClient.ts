@@ -5,6 +5,7 @@ import { KeepAliveCall, WriteCall } from "../../clerk/calls/requests.js";
 import { Clerk } from "../../clerk/clerk.js";
 import { Pages } from "../../clerk/list.js";
 import { RaftServerRpcUtil } from "../../clerk/raftServerRpcUtil.js";
+import { formatAddress } from "../../config/nodeAddress.js";
 import { clerkDefaults, rpcDefaults } from "../../config/options.js";
 import { realEnvironment } from "../../lib/environment.js";
 import { OperationKind } from "../../proto/keyValue.js";
@@ -23,13 +24,11 @@ export class ClerkClient implements DataClient {
     const { hostname: host, port } = new URL(`http://${address}`);
     const node = { host, port: Number(port) };
     this.#clerk = new Clerk([node]);
-    const stub = new RaftServerRpcUtil(address, new MprpcChannel(node));
-    this.#calls = new Calls(
-      new NodeTable([node], () => stub),
-      clerkDefaults,
-      rpcDefaults,
-      realEnvironment,
-    );
+    const table = new NodeTable([node], (addresses) => {
+      const channel = new MprpcChannel({ addresses });
+      return new RaftServerRpcUtil(() => formatAddress(channel.host, channel.port), channel);
+    });
+    this.#calls = new Calls(table, clerkDefaults, rpcDefaults, realEnvironment);
   }
 
   put(key: string, value: Uint8Array): Promise<unknown> {

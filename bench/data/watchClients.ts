@@ -38,23 +38,22 @@ const reader = new MessageReader(new Uint8Array(0));
 
 function timesIn(bytes: Uint8Array, start: number, end: number, path: Path): number[] {
   const times: number[] = [];
-  const visit = (depth: number, partEnd: number): void => {
-    while (reader.pos < partEnd) {
-      const tag = reader.uint32();
-      if (tag !== path[depth]) {
-        reader.skipType(tag & 7);
-        continue;
-      }
-      const length = reader.uint32();
-      const next = reader.pos + length;
-      if (depth === path.length - 1) times.push(sentMsOf(bytes, reader.pos));
-      else visit(depth + 1, next);
-      reader.pos = next;
-    }
-  };
   reader.open(bytes, start, end);
-  visit(0, end);
+  for (let eventEnd = enter(path[0], end); eventEnd >= 0; eventEnd = enter(path[0], end)) {
+    if (enter(path[2], enter(path[1], eventEnd)) >= 0) times.push(sentMsOf(bytes, reader.pos));
+    reader.pos = eventEnd;
+  }
   return times;
+}
+
+/** Goes to the content of the next field with this tag. Returns where the field ends; -1 if none comes before `end`. */
+function enter(tag: number, end: number): number {
+  while (reader.pos < end) {
+    const found = reader.uint32();
+    if (found === tag) return reader.uint32() + reader.pos;
+    reader.skipType(found & 7);
+  }
+  return -1;
 }
 
 class MprpcWatches implements Watches {

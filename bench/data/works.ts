@@ -205,6 +205,7 @@ function watchedPuts(watchers: number): Work {
     const worker = new Worker(new URL("watcher.js", import.meta.url), {
       workerData,
       // With more, buffers of the sockets pile up until a full collection holds up the thread for many ms.
+      // For the same reason the npm script begins with a large old generation.
       resourceLimits: { maxYoungGenerationSizeMb: 3 },
     });
     await once(worker, "message");
