@@ -11,7 +11,7 @@ import {
   type KvReply,
 } from "../proto/keyValue.js";
 import type { Init } from "../proto/keyValueCodecs.js";
-import type { CallOptions } from "./calls/call.js";
+import type { Call, CallOptions } from "./calls/call.js";
 import type { Calls } from "./calls/calls.js";
 import { ReadCall, WriteCall } from "./calls/requests.js";
 import { checkWhole, ClerkError } from "./errors.js";
@@ -192,13 +192,16 @@ export class Transaction<
    * happened, but its reads fail. Then `mayHaveHappened` is true.
    */
   async commit(options?: CallOptions): Promise<TransactionResult<Reads, OtherwiseReads>> {
-    const sharing = this.#calls.sharedTime(options);
-    const reply = await this.#calls.run(() => this.#call(sharing));
+    let call: Call<KvReply>;
+    const reply = await this.#calls.run(() => (call = this.#call(options)));
     const ok = reply.outcome === Outcome.ok;
     const steps: Transaction<In, Out, readonly unknown[], readonly unknown[]> | null = ok
       ? this
       : this.#otherwise;
-    const reads = steps === null ? [] : await steps.#readsOf(reply, sharing);
+    const hasReads = steps !== null && steps.#operations.some(isRead);
+    const reads = hasReads
+      ? await steps.#readsOf(reply, this.#calls.timeUntil(call!.deadline, options))
+      : [];
     const result = { ok, revision: reply.revision, reads };
     return result as unknown as TransactionResult<Reads, OtherwiseReads>;
   }
@@ -218,14 +221,15 @@ export class Transaction<
   // --- committing
 
   /** Reads alone need no entry in the log. */
-  #call(options: CallOptions | undefined): ReadCall<KvReply> | WriteCall<KvReply> {
-    const reads = this.#operations.map(({ read }) => read).filter((read) => read !== undefined);
-    const onlyReads = reads.length > 0 && reads.length === this.#operations.length;
-    if (onlyReads && this.#compares.length === 0)
+  #call(options: CallOptions | undefined): Call<KvReply> {
+    const operations = this.#operations;
+    if (this.#compares.length === 0 && operations.length > 0 && operations.every(isRead)) {
+      const reads = operations.map(({ read }) => read!);
       return new ReadCall("transaction", { reads }, same, options);
+    }
     const steps = {
       compares: this.#compares,
-      operations: inOrder(this.#operations),
+      operations: inOrder(operations),
       otherwise: inOrder(this.#otherwise === null ? [] : this.#otherwise.#operations),
     };
     return new WriteCall("transaction", steps, same, options);
@@ -334,6 +338,10 @@ function same(reply: KvReply): KvReply {
   return reply;
 }
 
+function isRead({ read }: Operation): boolean {
+  return read !== undefined;
+}
+
 /** Whether the transaction has a revision of its own. */
 function hasChanged(operations: readonly Operation[], { results }: KvReply): boolean {
   return operations.some(({ kind, read }, index) =>
@@ -356,10 +364,11 @@ function readsGone(): ClerkError {
 
 /** On the wire a read sees all writes of the transaction, or with `previous` none. */
 function inOrder(operations: readonly Operation[]): readonly Operation[] {
+  if (operations.length < 2) return operations;
   return operations.map((operation, index) => {
     const { read } = operation;
     if (read === undefined) return operation;
-    const writes = operations.slice(index + 1).filter((later) => later.read === undefined);
+    const writes = operations.slice(index + 1).filter((later) => !isRead(later));
     const isWritten = writes.some(({ key = noBytes, end = noBytes }) =>
       areOverlapping({ key, end }, read),
     );

@@ -1,7 +1,8 @@
 /** What the codecs of the service `KeyValue` have in common: fields, ranges and entries. */
 import { replicated } from "../config/options.js";
 import { noBytes } from "../lib/bytes.js";
-import { lendBytes, writeBytes, writeNumber } from "../rpc/api/handCodec.js";
+import { varintBytes } from "../lib/varint.js";
+import { writeBytes, writeNumber } from "../rpc/api/handCodec.js";
 import type { ByteWriter } from "../rpc/protobuf/byteWriter.js";
 import type { MessageReader } from "../rpc/protobuf/messageReader.js";
 import type { Entry, Range, RangeRead } from "./keyValue.js";
@@ -140,16 +141,6 @@ export function readRangeRead(reader: MessageReader): RangeRead {
 
 // --- entries
 
-function writeEntry(entry: Init<Entry>, writer: ByteWriter): void {
-  writeBytes(writer, tag.bytes1, entry.key);
-  lendBytes(writer, tag.bytes2, entry.value);
-  writeNumber(writer, tag.varint3, entry.createRevision);
-  writeNumber(writer, tag.varint4, entry.modRevision);
-  writeNumber(writer, tag.varint5, entry.version);
-  writeBytes(writer, tag.bytes6, entry.lease);
-  writeNumber(writer, tag.varint7, entry.ttlMs);
-}
-
 export function readEntry(reader: MessageReader): Entry {
   let key = noBytes;
   let value = noBytes;
@@ -172,12 +163,26 @@ export function readEntry(reader: MessageReader): Entry {
   return { key, value, createRevision, modRevision, version, lease, ttlMs };
 }
 
-/** Tags, lengths and numbers of a usual entry. */
-const entryOverheadBytes = 16;
-
+/** A range has thousands of entries. Adding up the size first is faster than `writePart`. */
 export function writeEntryPart(writer: ByteWriter, field: number, entry: Init<Entry>): void {
-  const bytes = (entry.key?.length ?? 0) + (entry.value?.length ?? 0);
-  writePart(writer, field, entry, writeEntry, bytes + entryOverheadBytes);
+  const { key = noBytes, value = noBytes, lease = noBytes } = entry;
+  const { createRevision = 0, modRevision = 0, version = 0, ttlMs = 0 } = entry;
+  const lengths = fieldBytes(key.length) + fieldBytes(value.length) + fieldBytes(lease.length);
+  const numbers =
+    fieldBytes(createRevision) + fieldBytes(modRevision) + fieldBytes(version) + fieldBytes(ttlMs);
+  writer.uint32(field).uint32(lengths + key.length + value.length + lease.length + numbers);
+  writer.field(tag.bytes1, key.length).raw(key);
+  writer.field(tag.bytes2, value.length).lendRaw(value);
+  writeNumber(writer, tag.varint3, createRevision);
+  writeNumber(writer, tag.varint4, modRevision);
+  writeNumber(writer, tag.varint5, version);
+  writeBytes(writer, tag.bytes6, lease);
+  writeNumber(writer, tag.varint7, ttlMs);
+}
+
+/** Of a tag with a number or a length after it. Nothing is written for 0. */
+function fieldBytes(number: number): number {
+  return number === 0 ? 0 : 1 + varintBytes(number);
 }
 
 export const noEntry: Entry = {

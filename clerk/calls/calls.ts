@@ -64,9 +64,13 @@ export class Calls {
 
   /** For several calls with one time-out together: its `timeoutMs` is always what is left. */
   sharedTime(options: CallOptions = {}): CallOptions {
-    const { environment } = this;
     const timeoutMs = checkTimeout(options.timeoutMs ?? this.options.timeoutMs);
-    const deadline = environment.now() + timeoutMs;
+    return this.timeUntil(this.environment.now() + timeoutMs, options);
+  }
+
+  /** As `sharedTime`, up to a deadline on the environment's clock. */
+  timeUntil(deadline: number, options: CallOptions | undefined): CallOptions {
+    const { environment } = this;
     return {
       ...options,
       get timeoutMs() {

@@ -1,7 +1,7 @@
 import { replicated } from "../../config/options.js";
 import { copyBytes } from "../store/freshBytes.js";
 import type { LeaseListener, Version, VersionedStore } from "../store/versionedStore.js";
-import { enlarged, noBytes } from "../../lib/bytes.js";
+import { compareBytes, enlarged, noBytes } from "../../lib/bytes.js";
 import { DeadlineHeap } from "./deadlineHeap.js";
 import { SharedLeases, type SharedLease } from "./sharedLeases.js";
 
@@ -244,7 +244,7 @@ export class Leases implements LeaseListener {
 function deleteInOrder(nodes: readonly number[], store: LeasedKeys): void {
   if (nodes.length === 1) return void store.delete(copyBytes(store.keyOfNode(nodes[0]!)));
   const keys = nodes.map((node) => copyBytes(store.keyOfNode(node)));
-  for (const key of keys.sort((a, b) => Buffer.compare(a, b))) store.delete(key);
+  for (const key of keys.sort(compareBytes)) store.delete(key);
 }
 
 /** Stays a safe integer with any time to live. */

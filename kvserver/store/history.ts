@@ -107,6 +107,8 @@ export class History {
   after(revision: number): number {
     let low = this.#first;
     let high = this.#events.end;
+    // Most reads are of the newest revision, and the search would touch memory all over the history.
+    if (low < high && this.#events.revision(high - 1) <= revision) return high;
     while (low < high) {
       const middle = Math.floor((low + high) / 2);
       if (this.#events.revision(middle) > revision) high = middle;

@@ -1,5 +1,7 @@
+import { compareBytes, equalBytes } from "../../lib/bytes.js";
 import { endOfKeys, type Range } from "../../proto/keyValue.js";
 import { DeletedKeys } from "./deletedKeys.js";
+import { copyBytes } from "./freshBytes.js";
 import type { History } from "./history.js";
 import { KeyWalk, type OrderedKeys } from "./keyWalk.js";
 import type { Cursor, Version } from "./versionedStore.js";
@@ -46,9 +48,9 @@ export class RangeCursor implements Cursor<Version> {
     this.#reverse = reverse;
     this.#walk = new KeyWalk(keys, reverse);
     this.#deleted = new DeletedKeys(versions, history, revision, reverse);
-    this.#range = { key: Uint8Array.from(range.key), end: Uint8Array.from(range.end) };
+    this.#range = { key: copyBytes(range.key), end: copyBytes(range.end) };
     const end = this.#end();
-    this.#isEmpty = end !== null && Buffer.compare(range.key, end) >= 0;
+    this.#isEmpty = end !== null && compareBytes(range.key, end) >= 0;
   }
 
   next(): Version | null | undefined {
@@ -90,7 +92,7 @@ export class RangeCursor implements Cursor<Version> {
   }
 
   #isBefore(a: number, b: number): boolean {
-    const order = Buffer.compare(this.#versions.key(a), this.#versions.key(b));
+    const order = compareBytes(this.#versions.key(a), this.#versions.key(b));
     return this.#reverse ? order > 0 : order < 0;
   }
 
@@ -115,7 +117,7 @@ export class RangeCursor implements Cursor<Version> {
     if (this.#reverse && this.#passedLength >= 0) return this.#passed.slice(0, this.#passedLength);
     const { key, end } = this.#range;
     if (end.length === 0) return justAfter(key);
-    return Buffer.compare(end, endOfKeys) === 0 ? null : end;
+    return equalBytes(end, endOfKeys) ? null : end;
   }
 }
 

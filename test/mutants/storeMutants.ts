@@ -47,8 +47,8 @@ export const storeMutants: readonly Mutant[] = [
     edits: [
       {
         file: "kvserver/store/rangeCursor.ts",
-        from: "=== 0 ? null : end;",
-        to: "=== 0 ? null : justAfter(end);",
+        from: "endOfKeys) ? null : end;",
+        to: "endOfKeys) ? null : justAfter(end);",
       },
     ],
   },
