@@ -635,6 +635,8 @@ export const rpcLimits = {
   surplusConnectionMs: 5_000,
   /** After this many requests of one connection, other connections and the timers get a turn. */
   requestsPerTurnMax: 1024,
+  /** When the requests of all clients together have taken this long, timers and privileged clients get a turn. */
+  requestsPerTurnMsMax: 10,
   /**
    * HTTP/2 frames that bring neither a request nor data, such as pings and resets. With more in a second, the
    * connection ends.

@@ -11,6 +11,7 @@ import {
 import { MethodTable } from "./server/methodTable.js";
 import { CallLoad } from "./server/serverCall.js";
 import { ServerConnection, type ServerConnectionOwner } from "./server/serverConnection.js";
+import { TurnBudget } from "./server/turnBudget.js";
 import type { ServerErrorContext } from "./server/serverErrors.js";
 import type { MethodDescriptor, RpcService, ServiceDescriptor } from "./api/service.js";
 import type { ServerTlsOptions } from "./tls/tlsOptions.js";
@@ -136,6 +137,7 @@ export class RpcProvider {
     const { options, methods, onError } = this.shared;
     const owner: ServerConnectionOwner = {
       ...this.shared,
+      budget: new TurnBudget(),
       onPrivileged: (connection) => this.#listener.onPrivileged(connection),
       onConnectionClosed: (connection) => this.#listener.forget(connection),
     };

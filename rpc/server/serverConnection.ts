@@ -23,6 +23,7 @@ import {
 import type { ProviderContext } from "./callRunner.js";
 import type { ClientLoad } from "./listener.js";
 import { ServerDispatch, type ServerDispatchOwner } from "./serverDispatch.js";
+import type { TurnBudget } from "./turnBudget.js";
 import { shuttingDown } from "./serverErrors.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 import { isSystemError } from "../connection/systemError.js";
@@ -30,6 +31,7 @@ import { isTlsHello } from "../tls/tlsError.js";
 import { turn } from "../../lib/turn.js";
 
 export interface ServerConnectionOwner extends ProviderContext {
+  readonly budget: TurnBudget;
   /** The client has authenticated as one that the server depends on: see `Principal.privileged`. */
   onPrivileged(connection: ServerConnection): void;
   onConnectionClosed(connection: ServerConnection): void;
@@ -196,8 +198,16 @@ export class ServerConnection
     if (error !== null && !isSystemError(error)) {
       this.#owner.onError(error, { peer: this.#peer, method: "" });
     }
-    this.#dispatch.onClosed(error === null);
-    this.#owner.onConnectionClosed(this);
+    const { budget } = this.#owner;
+    const endCalls = (): void => {
+      const { callsRunning } = this.#dispatch;
+      this.#dispatch.onClosed(error === null);
+      // Cancelling a call takes about as long as beginning it.
+      budget.spend(callsRunning);
+      this.#owner.onConnectionClosed(this);
+    };
+    if (this.#privileged || budget.spend(0)) endCalls();
+    else budget.wait(endCalls);
   }
 
   onOutputFull(full: boolean): void {
@@ -251,17 +261,23 @@ export class ServerConnection
   }
 
   /**
-   * Pauses a client that has sent too many requests in this turn of the event loop, so that others
-   * get their share.
+   * Pauses a client when it, or all clients together, have sent too many requests in this turn of the event
+   * loop. So the other clients and the timers get their share.
    */
   #countRequest(): void {
     if (this.#turn !== turn.count) this.#beginTurn();
-    if (--this.#requestsLeft > 0) return;
+    const hasRoom = this.#privileged || this.#owner.budget.spend(1);
+    if (--this.#requestsLeft <= 0 || !hasRoom) this.#waitForTurn();
+  }
+
+  #waitForTurn(): void {
     this.#setPaused(pausedUntilNextTurn, true);
-    setImmediate(() => {
+    const goOn = (): void => {
       this.#beginTurn();
       this.#setPaused(pausedUntilNextTurn, false);
-    });
+    };
+    if (this.#privileged) setImmediate(goOn);
+    else this.#owner.budget.wait(goOn);
   }
 
   #beginTurn(): void {

@@ -1,9 +1,11 @@
 import { afterEach, expect, test } from "vitest";
 import { rpcLimits } from "../../../config/options.js";
+import type { RpcProvider } from "../../../rpc/rpcProvider.js";
 import {
   bytes,
   closeAll,
   rawClient,
+  type RawSocket,
   settled,
   startProvider,
   TestService,
@@ -33,7 +35,7 @@ function largestTurn(count: () => number): () => number {
     nextTurn = setImmediate(look);
   };
   look();
-  return () => largest;
+  return () => Math.max(largest, count() - before);
 }
 
 test("a client that sends many requests at once gets its share of each turn, and all replies", async () => {
@@ -103,4 +105,56 @@ test("a service gets no more than requestBytesInFlightMax from one connection at
   waiting[4]!.answer();
   await until(() => waiting.length === 7, "small ones run together again");
   expect(keys()).toBe("g0 g1 m0 g2 g3 g4 g5");
+});
+
+/** Opens connections that the server has accepted, so that it can read from all of them in one turn. */
+async function manyClients(port: number, provider: RpcProvider): Promise<RawSocket[]> {
+  const clients = await Promise.all(Array.from({ length: 40 }, () => rawClient(port)));
+  await until(() => provider.connections === clients.length, "all connections were accepted");
+  return clients;
+}
+
+const burstRequests = 100;
+const burst = Buffer.concat(Array.from({ length: burstRequests }, (_, i) => get(i + 1, "k")));
+
+/** Takes 0.2 ms, or longer on a busy machine. Then a turn has time for even fewer requests. */
+function work(): void {
+  for (const until = performance.now() + 0.2; performance.now() < until;);
+}
+
+test("many clients together don't hold up the event loop, and each gets all its requests run", async () => {
+  const { service, port, provider } = await startProvider();
+  let run = 0;
+  service.get = () => {
+    run++;
+    work();
+    return { Err: bytes("OK") };
+  };
+  const clients = await manyClients(port, provider);
+  const largest = largestTurn(() => run);
+  for (const client of clients) client.send(burst);
+  await until(() => run === burstRequests * clients.length, "all requests were run");
+  expect(largest()).toBeLessThanOrEqual(run / 5);
+});
+
+test("when many clients leave together, their calls are cancelled over several turns", async () => {
+  const { service, port, provider } = await startProvider();
+  let [run, cancelled] = [0, 0];
+  service.get = (_request, controller) =>
+    new Promise((resolve) => {
+      run++;
+      controller.notifyOnCancel(() => {
+        cancelled++;
+        work();
+        resolve({});
+      });
+    });
+  const clients = await manyClients(port, provider);
+  for (const client of clients) client.send(burst);
+  await until(() => run === burstRequests * clients.length, "all requests are running");
+  const largest = largestTurn(() => cancelled);
+  for (const client of clients) client.socket.destroy();
+  await until(() => cancelled === run, "all calls were cancelled");
+  expect(largest()).toBeLessThanOrEqual(run / 5);
+  await until(() => provider.connections === 0, "all connections are closed");
 });
