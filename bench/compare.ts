@@ -27,7 +27,8 @@ const help = `usage: npm run bench:compare -- --with FOLDER [options]
                  (put:1,put:16,put:64,put:256,get:1,get:16,get:64,get:256,rpc:1,rpc:64,rpc:256)
   --starts N     how often everything is started anew (6)
   --seconds N    for each work after each start (10)
-  --value BYTES  of each value (256)`;
+  --value BYTES  of each value (256)
+  --watch        a watcher gets all changes, in this checkout only`;
 
 const values = orUsage(help, () => {
   const parsed = parseArgs({
@@ -40,6 +41,7 @@ const values = orUsage(help, () => {
       starts: { type: "string", default: "6" },
       seconds: { type: "string", default: "10" },
       value: { type: "string", default: "256" },
+      watch: { type: "boolean", default: false },
       help: { type: "boolean", short: "h", default: false },
     },
   });
@@ -64,7 +66,7 @@ interface Side {
 }
 
 /** The nodes, the Clerk and the RPC layer of one checkout. */
-async function start(checkout: string): Promise<Side> {
+async function start(checkout: string, isWatched = false): Promise<Side> {
   const part = (file: string): string => path.resolve(checkout, "dist", file);
   const { Clerk } = (await import(part("clerk/index.js"))) as typeof ClerkModule;
   const { MprpcChannel, RpcProvider } = (await import(part("rpc/index.js"))) as typeof RpcModule;
@@ -81,6 +83,8 @@ async function start(checkout: string): Promise<Side> {
   // The launcher has yet to write the list.
   const clerk = await eventually(async () => new Clerk(nodesFile));
   await inFlight(16, keys, (n) => clerk.put(keyOf(n), value));
+  // The watch fails when the Clerk is closed.
+  if (isWatched) takeAll(clerk.watch({ prefix: "" })).catch(() => {});
 
   const provider = new RpcProvider();
   provider.notifyService(new HealthService());
@@ -101,6 +105,10 @@ async function start(checkout: string): Promise<Side> {
       await rm(folder, { recursive: true, force: true });
     },
   };
+}
+
+async function takeAll(events: AsyncIterator<unknown>): Promise<void> {
+  while ((await events.next()).done !== true);
 }
 
 async function inFlight(count: number, total: number, call: Call): Promise<void> {
@@ -139,7 +147,7 @@ async function compare(ours: Call, other: Call, count: number): Promise<number> 
 
 const results = new Map<string, number[]>(works.map((work) => [work, []]));
 for (let i = 0; i < Number(values.starts); i++) {
-  const [ours, other] = [await start("."), await start(values.with)];
+  const [ours, other] = [await start(".", values.watch), await start(values.with)];
   for (const name of ["put", "get"])
     await Promise.all([ours, other].map(({ calls }) => rate(calls[name]!, 256, nodesWarmUpMs / 2)));
   for (const work of works) {

@@ -39,6 +39,10 @@ export class ClerkClient implements DataClient {
     return this.#clerk.get(key);
   }
 
+  delete(key: string): Promise<unknown> {
+    return this.#clerk.delete(key);
+  }
+
   async swap(key: string, value: Uint8Array, revision: number): Promise<Swapped> {
     const result = await this.#clerk
       .transaction()

@@ -14,6 +14,7 @@ export type KeyRange = readonly [from: string, to: string];
 export interface DataClient extends Caller {
   /** Sets `key` if `revision` is still its newest; 0: if there is no such key. */
   swap(key: string, value: Uint8Array, revision: number): Promise<Swapped>;
+  delete(key: string): Promise<unknown>;
   /** Adds 1 to the number in `key`. Null: the store can't. */
   readonly add: ((key: string) => Promise<unknown>) | null;
   /** Replaces the value of `key`, which depends on the present one. Null: the store's client has nothing for this. */

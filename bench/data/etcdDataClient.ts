@@ -8,6 +8,8 @@ import type { DataClient, KeyRange, Lease, Swapped } from "./client.js";
 
 const rangeRequest = etcdType("RangeRequest");
 const rangeResponse = etcdType("RangeResponse");
+const deleteRequest = etcdType("DeleteRangeRequest");
+const deleteResponse = etcdType("DeleteRangeResponse");
 const txnRequest = etcdType("TxnRequest");
 const txnResponse = etcdType("TxnResponse");
 const grantRequest = etcdType("LeaseGrantRequest");
@@ -60,6 +62,11 @@ export class EtcdDataClient extends EtcdClient implements DataClient {
 
   override async close(): Promise<void> {
     await Promise.all([super.close(), this.#puts.close()]);
+  }
+
+  delete(key: string): Promise<unknown> {
+    const request = deleteRequest.encode({ key: Buffer.from(key) }).finish();
+    return this.call("/etcdserverpb.KV/DeleteRange", request, deleteResponse);
   }
 
   async swap(key: string, value: Uint8Array, revision: number): Promise<Swapped> {

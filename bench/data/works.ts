@@ -64,6 +64,13 @@ const swap = ({ client, keys, value }: Bench): Operation => {
   };
 };
 
+const putAndDelete = ({ client, value }: Bench): Operation => {
+  return async (n) => {
+    await client.put(`gone${n % 1_000}`, value);
+    await client.delete(`gone${n % 1_000}`);
+  };
+};
+
 /** Each call swaps until it succeeds, so that successes are counted. */
 const swapHotKey = ({ client, value }: Bench): Operation => {
   let newest = 0;
@@ -238,6 +245,7 @@ export const works: Readonly<Record<string, Work>> = {
   "swap, 1 in flight": loop(1, swap),
   "swap, 64 in flight": loop(64, swap),
   "swap, 256 in flight": loop(256, swap),
+  "put and delete, 64 in flight": loop(64, putAndDelete),
   "swap one key, 16 in flight": loop(16, swapHotKey),
   "update one key, 16 in flight": loop(16, updateHotKey),
   "add to one key, 16 in flight": loop(16, addToHotKey),

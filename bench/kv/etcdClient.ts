@@ -17,6 +17,8 @@ const definition = `
   syntax = "proto3";
   package etcdserverpb;
   message ResponseHeader { uint32 member_id = 2; uint32 revision = 3; }
+  message DeleteRangeRequest { bytes key = 1; }
+  message DeleteRangeResponse { uint32 deleted = 2; }
   message PutRequest { bytes key = 1; bytes value = 2; uint32 lease = 3; }
   message PutResponse { ResponseHeader header = 1; }
   message RangeRequest { bytes key = 1; bytes range_end = 2; bool count_only = 9; }

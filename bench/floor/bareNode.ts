@@ -1,0 +1,46 @@
+/**
+ * A process that does the least that a replicated write needs: it passes the bytes on to its followers, writes and
+ * syncs them, and answers with one byte. It has no protocol, no checksums and no store.
+ *
+ *     node bareNode.js FILE RECORD_BYTES [PORT_OF_FOLLOWER ...]
+ */
+import { once } from "node:events";
+import { fdatasyncSync, openSync, writeSync } from "node:fs";
+import { connect, createServer, type AddressInfo, type Socket } from "node:net";
+
+const fileBytes = 32 * 1024 * 1024;
+const [name, recordBytes, ...ports] = process.argv.slice(2);
+
+// A sync is fastest in a file that is filled with zeros already.
+const file = openSync(name!, "w");
+writeSync(file, Buffer.alloc(fileBytes));
+fdatasyncSync(file);
+
+const followers = ports.map((port) => connect({ host: "127.0.0.1", port: +port, noDelay: true }));
+let received = 0;
+let answered = 0;
+
+/** Sends one byte for each of the first `records` that has no answer yet. */
+function answer(client: Socket, records: number): void {
+  if (records <= answered) return;
+  client.write(Buffer.alloc(records - answered));
+  answered = records;
+}
+
+const server = createServer({ noDelay: true }, (client) => {
+  client.on("data", (bytes: Buffer) => {
+    for (const follower of followers) follower.write(bytes);
+    writeSync(file, bytes, 0, bytes.length, received % (fileBytes / 2));
+    fdatasyncSync(file);
+    received += bytes.length;
+    if (followers.length === 0) answer(client, Math.floor(received / Number(recordBytes)));
+  });
+  for (const follower of followers) {
+    let synced = 0;
+    // One follower and the leader are a majority.
+    follower.on("data", (answers: Buffer) => answer(client, (synced += answers.length)));
+  }
+});
+await once(server.listen(0, "127.0.0.1"), "listening");
+process.send!((server.address() as AddressInfo).port);
+process.on("disconnect", () => process.exit(0));
