@@ -77,6 +77,10 @@ interface KindOfOperation {
   /** A service refuses other fields, because they would have no effect. */
   readonly fields: number;
   readonly needed?: number;
+  /** The first version of the cluster in which all nodes know this kind. Default: the first one with transactions. */
+  readonly since?: number;
+  /** A store that is full refuses this kind. `DataLimit` itself decides about puts and adds. */
+  readonly addsData?: boolean;
 }
 
 export const operationKinds: Readonly<Record<OperationKind, KindOfOperation>> = {
@@ -91,7 +95,7 @@ export const operationKinds: Readonly<Record<OperationKind, KindOfOperation>> = 
       field.keep_lease |
       field.previous,
   },
-  [OperationKind.append]: { name: "APPEND", fields: field.key | field.value },
+  [OperationKind.append]: { name: "APPEND", fields: field.key | field.value, addsData: true },
   [OperationKind.delete]: { name: "DELETE", fields: field.key | field.end | field.previous },
   [OperationKind.add]: { name: "ADD", fields: field.key | field.number },
   [OperationKind.read]: { name: "READ", fields: field.read | field.previous, needed: field.read },
@@ -99,10 +103,16 @@ export const operationKinds: Readonly<Record<OperationKind, KindOfOperation>> = 
     name: "GRANT",
     fields: field.lease | field.ttl_ms,
     needed: field.lease | field.ttl_ms,
+    addsData: true,
   },
   [OperationKind.revoke]: { name: "REVOKE", fields: field.lease, needed: field.lease },
-  [OperationKind.forget]: { name: "FORGET", fields: field.number, needed: field.number },
+  [OperationKind.forget]: { name: "FORGET", fields: field.number, needed: field.number, since: 6 },
 };
+
+/** From this version of the cluster on, all nodes know all kinds of operations. */
+export const versionWithAllKinds = Math.max(
+  ...Object.values(operationKinds).map(({ since = 0 }) => since),
+);
 
 export interface RangeRead extends Range {
   readonly limit: number;

@@ -2,6 +2,7 @@ import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ConfigError, formatAddress, type Logger, type Settings } from "../../config/index.js";
 import { cppNodes, rpcDefaults } from "../../config/options.js";
+import { versionWithAllKinds } from "../../proto/keyValue.js";
 import { WalPersister } from "../../raft/persister/walPersister.js";
 import type { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { complaintsOfCalls } from "../../raft/transport/complaints.js";
@@ -61,8 +62,11 @@ export interface NodeConfig {
   readonly connect?: (node: number, options: RaftRpcUtilOptions) => RaftPeer;
 }
 
-/** The newest version of the cluster that this program knows: see `RaftConfig.knownVersion`. */
-export const knownVersion = 7;
+/**
+ * The newest version of the cluster that this program knows: see `RaftConfig.knownVersion`. A new kind of operation
+ * raises it by its `since`, and any other change of what replicas do needs a higher number here.
+ */
+export const knownVersion = Math.max(7, versionWithAllKinds);
 /** A leader that stops waits at most so long for another node to take over. */
 const handoverMsMax = 500;
 /** C++ nodes send all entries that a follower lacks in one request. */

@@ -1,6 +1,11 @@
 import { formatBytes, noBytes } from "../../lib/bytes.js";
 import { platform } from "../../lib/platform.js";
-import { OperationKind, type KvOperation, type WriteRequest } from "../../proto/keyValue.js";
+import {
+  OperationKind,
+  operationKinds,
+  type KvOperation,
+  type WriteRequest,
+} from "../../proto/keyValue.js";
 import { needsRoom } from "../../proto/operations.js";
 import type { KeyRanges } from "../access/keyRanges.js";
 import type { Op } from "../op/op.js";
@@ -80,11 +85,8 @@ function addsData(
       return !readable.includes(operation) || needsRoom(data, "Put", key, value);
     case OperationKind.add:
       return !data.has(key);
-    case OperationKind.append:
-    case OperationKind.grant:
-      return true;
     default:
-      return false;
+      return operationKinds[kind].addsData === true;
   }
 }
 

@@ -11,6 +11,7 @@ import {
   operationKinds,
   Relation,
   Target,
+  versionWithAllKinds,
   type Compare,
   type KeepAliveRequest,
   type KvOperation,
@@ -33,6 +34,16 @@ export function checkWrite(request: WriteRequest, keyBytesMax: number): string |
     checkOperations("operations", operations, keyBytesMax) ??
     checkOperations("otherwise", otherwise, keyBytesMax)
   );
+}
+
+/** Whether all nodes of a cluster of this version know the operations of a request that has passed `checkWrite`. */
+export function checkVersion(request: WriteRequest, clusterVersion: number): string | null {
+  if (clusterVersion >= versionWithAllKinds) return null;
+  const tooNew = [...request.operations, ...request.otherwise]
+    .map(({ kind }) => operationKinds[kind])
+    .find(({ since = 0 }) => since > clusterVersion);
+  if (tooNew === undefined) return null;
+  return `there is no ${tooNew.name} until all nodes of the cluster have been updated`;
 }
 
 export function checkRead(request: ReadRequest, keyBytesMax: number): string | null {

@@ -4,7 +4,6 @@ import {
   OperationKind,
   Outcome,
   type KeepAliveRequest,
-  type KvOperation,
   type Range,
   type ReadRequest,
   type Result,
@@ -36,7 +35,13 @@ import type { Version } from "../store/versionedStore.js";
 import { encodedWatchMethod } from "../watch/events.js";
 import type { WatchHub } from "../watch/watchHub.js";
 import type { KeepAlives } from "./keepAlives.js";
-import { checkKeepAlive, checkRead, checkWatch, checkWrite } from "./keyValueChecks.js";
+import {
+  checkKeepAlive,
+  checkRead,
+  checkVersion,
+  checkWatch,
+  checkWrite,
+} from "./keyValueChecks.js";
 import { PendingWrite, type Done } from "./proposals.js";
 import { requestBytesInFlightMax, type ServiceParts } from "./serviceParts.js";
 import { checkKey } from "./refusals.js";
@@ -124,8 +129,8 @@ export class KeyValueService implements RpcService {
     this.#config.busyKeys.add("writes", request.operations);
     const write = new PendingTransaction(controller, done, this.#answerTo(request, controller));
     if (raft.clusterVersion < 2) return this.#writeOp(request, write);
-    if (raft.clusterVersion < 6 && [...request.operations, ...request.otherwise].some(isForget))
-      return write.refuse(RpcStatus.FAILED_PRECONDITION, noForgetText);
+    const tooNew = checkVersion(request, raft.clusterVersion);
+    if (tooNew !== null) return write.refuse(RpcStatus.FAILED_PRECONDITION, tooNew);
     const { clientId, requestId, firstUnfinished } = request;
     const known = state.machine.sessions.lookup(clientId, requestId, firstUnfinished);
     if (known !== null) return write.applied(known);
@@ -306,12 +311,6 @@ class PendingTransaction extends PendingWrite {
   wrongLeader(leader: number): void {
     this.done(wrongLeaderReply(leader));
   }
-}
-
-const noForgetText = "there is no FORGET until all nodes of the cluster have been updated";
-
-function isForget({ kind }: KvOperation): boolean {
-  return kind === OperationKind.forget;
 }
 
 function answerWithoutResults(packed: PackedOutcome, done: Done): void {
