@@ -8,7 +8,7 @@ import {
 } from "../config/options.js";
 import { setAsyncDispose } from "../lib/asyncDispose.js";
 import { noBytes } from "../lib/bytes.js";
-import { shown } from "../lib/errors.js";
+import { messageOf, shown } from "../lib/errors.js";
 import { realEnvironment, type ClerkEnvironment } from "../lib/environment.js";
 import type { NodeStatus } from "../proto/status.js";
 import { MprpcChannel, type ChannelOptions } from "../rpc/mprpcChannel.js";
@@ -222,6 +222,6 @@ function channelOptionsOf(
   try {
     return rpcOptionsOf({ ...defaults, ...Object.fromEntries(named) });
   } catch (error) {
-    throw new ClerkError("INVALID_ARGUMENT", (error as Error).message, { cause: error });
+    throw new ClerkError("INVALID_ARGUMENT", messageOf(error), { cause: error });
   }
 }

@@ -1,5 +1,6 @@
 /** `mprpc call`: lists, describes and calls the services of a running server. */
 // This import must stay the first: rpc/call/longs.ts says why.
+import { messageOf } from "../lib/errors.js";
 import { restoreLongs } from "../rpc/call/longs.js";
 import type protobuf from "protobufjs";
 import { parseAddress } from "../config/nodeAddress.js";
@@ -256,7 +257,7 @@ function parseJson(text: string): unknown {
   try {
     return JSON.parse(text);
   } catch (error) {
-    throw new UsageError(`the request is not JSON: ${(error as Error).message}`);
+    throw new UsageError(`the request is not JSON: ${messageOf(error)}`);
   }
 }
 

@@ -1,6 +1,9 @@
 /** Shared, so that fields without content need no new array. */
 export const noBytes: Uint8Array = new Uint8Array(0);
 
+/** As `noBytes`, where a Buffer is needed. */
+export const emptyBuffer: Buffer = Buffer.alloc(0);
+
 export function equalBytes(a: Uint8Array, b: Uint8Array): boolean {
   if (a.length !== b.length) return false;
   for (let i = 0; i < a.length; i++) if (a[i] !== b[i]) return false;

@@ -2,6 +2,7 @@
 import { createInterface } from "node:readline";
 import { Writable } from "node:stream";
 import { parseArgs, type ParseArgsConfig } from "node:util";
+import { emptyBuffer } from "./bytes.js";
 import { messageOf } from "./errors.js";
 import { escapeControls } from "./escape.js";
 
@@ -251,7 +252,7 @@ export async function* inputLines(
   { stdin }: Terminal,
   lineBytesMax: number,
 ): AsyncGenerator<string, void, undefined> {
-  let rest: Buffer = Buffer.alloc(0);
+  let rest: Buffer = emptyBuffer;
   for await (const chunk of stdin) {
     rest = Buffer.concat([rest, chunk]);
     for (let end = rest.indexOf(0x0a); end >= 0; end = rest.indexOf(0x0a)) {

@@ -2,6 +2,7 @@
 import { createRequire } from "node:module";
 import type * as OpenTelemetry from "@opentelemetry/api";
 import type { Context, Span, SpanKind, Tracer } from "@opentelemetry/api";
+import { messageOf } from "../lib/errors.js";
 import { packageVersion } from "../lib/version.js";
 import type {
   CallNext,
@@ -188,8 +189,7 @@ class CallSpan {
     const status = error instanceof RpcError ? error.status : RpcStatus.INTERNAL;
     if (this.#isError(status)) {
       this.#span.setAttribute("error.type", statusName(status));
-      const message = error instanceof Error ? error.message : String(error);
-      this.#span.setStatus({ code: this.#api.SpanStatusCode.ERROR, message });
+      this.#span.setStatus({ code: this.#api.SpanStatusCode.ERROR, message: messageOf(error) });
     }
     this.#end(status);
   }

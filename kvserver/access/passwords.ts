@@ -1,5 +1,6 @@
 import { createHash, createHmac, randomBytes, scrypt, timingSafeEqual } from "node:crypto";
 import { hostOf } from "../../config/nodeAddress.js";
+import { noBytes } from "../../lib/bytes.js";
 import type { Environment } from "../../lib/environment.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { Secret } from "./accessDocument.js";
@@ -74,7 +75,7 @@ export class Passwords {
       const text = `${what} has ${charsMin} to ${passwordCharsMax} characters`;
       throw new RpcError(RpcStatus.INVALID_ARGUMENT, text);
     }
-    if (isToken) return { id, salt: new Uint8Array(0), hash: hashOfToken(password), cost: 0 };
+    if (isToken) return { id, salt: noBytes, hash: hashOfToken(password), cost: 0 };
     const salt = randomBytes(16);
     return {
       id,

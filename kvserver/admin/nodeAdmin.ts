@@ -2,6 +2,7 @@ import { lookup } from "node:dns/promises";
 import { hostname } from "node:os";
 import { nodeDefaults, type NodeOptions } from "../../config/options.js";
 import { formatAddress, parseAddress } from "../../config/nodeAddress.js";
+import { noBytes } from "../../lib/bytes.js";
 import { messageOf } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
 import { isLoopback } from "../../lib/loopback.js";
@@ -124,7 +125,7 @@ export class NodeAdmin {
       },
       "/api/key": async (query, { user }) => {
         const key = bytesOf(query, "key");
-        if (!user.read.includes({ key, end: new Uint8Array(0) }))
+        if (!user.read.includes({ key, end: noBytes }))
           throw new HttpProblem(403, user.refusal?.text ?? "you may not read this key");
         const found = await keyView(kvServer, key);
         if (found === null) throw new HttpProblem(404, "there is no such key");

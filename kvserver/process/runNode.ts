@@ -217,7 +217,7 @@ export class RunningNode {
     this.#node.stop().then(
       () => this.#end(0),
       (error: unknown) => {
-        this.#complain(`did not stop cleanly: ${(error as Error).message}`);
+        this.#complain(`did not stop cleanly: ${messageOf(error)}`);
         this.#end(storageExitCode(error));
       },
     );

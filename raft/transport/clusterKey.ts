@@ -2,7 +2,7 @@ import { createHmac, randomBytes, timingSafeEqual } from "node:crypto";
 import { link, open, unlink } from "node:fs/promises";
 import path from "node:path";
 import { ConfigError } from "../../config/configError.js";
-import { errnoOf } from "../../lib/errors.js";
+import { errnoOf, messageOf } from "../../lib/errors.js";
 import { readSecretFile } from "../../lib/secretFile.js";
 import { nodeFs } from "../persister/disk/nodeFs.js";
 
@@ -132,7 +132,7 @@ async function read(file: string): Promise<string> {
   try {
     return await readSecretFile(file, fileBytesMax);
   } catch (error) {
-    const problem = `the cluster key can't be read: ${(error as Error).message}`;
+    const problem = `the cluster key can't be read: ${messageOf(error)}`;
     throw new ConfigError(file, 0, problem, { cause: error });
   }
 }
@@ -185,7 +185,7 @@ async function writeOnce(file: string, text: string): Promise<void> {
     const exists = errnoOf(error) === "EEXIST";
     const problem = exists
       ? "there is already a cluster key, which was not changed"
-      : `the cluster key can't be written: ${(error as Error).message}`;
+      : `the cluster key can't be written: ${messageOf(error)}`;
     throw new ConfigError(file, 0, problem, { cause: error });
   }
 }

@@ -1,4 +1,5 @@
 import { parseAddress } from "../../config/nodeAddress.js";
+import { noBytes } from "../../lib/bytes.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
 import { decodeMembers, encodeMembers, type Member, type Members } from "../core/members.js";
 
@@ -58,7 +59,7 @@ export class MemberBook {
    * cluster, from whose backup this node was restored: they would believe this node, and forget each other.
    */
   get introduction(): Introduction {
-    if (this.isAlone) return { Addresses: [...this.#ownAddresses], Members: new Uint8Array(0) };
+    if (this.isAlone) return { Addresses: [...this.#ownAddresses], Members: noBytes };
     const members = this.#committed.members.map((member) => ({
       ...member,
       addresses: this.#addressesOf(member.id),

@@ -1,10 +1,10 @@
 /** Reads the headers of `rpcheader.proto`, by hand for speed. `framing.ts` writes them. */
 import { rpcLimits } from "../../config/options.js";
+import { emptyBuffer } from "../../lib/bytes.js";
 import { skipField } from "../protobuf/fieldScan.js";
 import { ArrivedMetadata, noMetadata, type Metadata } from "../mprpcController.js";
 import { noDetails, type ErrorDetail } from "../api/status.js";
 import { readVarint, type VarintResult } from "../../lib/varint.js";
-import { emptyBuffer } from "./gatherer.js";
 
 /** First byte of a revision-2 reply. No message begins with it, since no field has number 0. */
 export const replyMark = 0x00;

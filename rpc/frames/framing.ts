@@ -6,9 +6,9 @@
  *     reply   = 0x00 | varint32(header size) | RpcReplyHeader | message
  */
 import { rpcLimits } from "../../config/options.js";
+import { emptyBuffer } from "../../lib/bytes.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
 import { cancelFlag, creditFlag, replyMark, type FrameLimits } from "./frameHeaders.js";
-import { emptyBuffer } from "./gatherer.js";
 import { noMetadata, type Metadata } from "../mprpcController.js";
 import { streamsRequests, type Codec, type MethodDescriptor } from "../api/service.js";
 import { noDetails, RpcError, RpcStatus, type ErrorDetail } from "../api/status.js";

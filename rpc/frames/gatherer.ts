@@ -1,7 +1,5 @@
 import { rpcLimits } from "../../config/options.js";
-
-/** As `noBytes`, where a Buffer is needed. */
-export const emptyBuffer: Buffer = Buffer.alloc(0);
+import { emptyBuffer } from "../../lib/bytes.js";
 
 /**
  * Puts a message together that arrives in pieces. Memory is reserved for what has really arrived,

@@ -1,4 +1,4 @@
-import { emptyBuffer } from "../frames/gatherer.js";
+import { emptyBuffer } from "../../lib/bytes.js";
 import type { HeaderList } from "../grpc/transport.js";
 import { FieldRule, fieldOf, pseudoFields, staticFields, type Field } from "./fields.js";
 import { ErrorCode, Http2Violation } from "./frames.js";

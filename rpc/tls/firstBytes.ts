@@ -1,4 +1,5 @@
 import type { Socket } from "node:net";
+import { emptyBuffer } from "../../lib/bytes.js";
 
 /** More than a ClientHello has. A client that sends this much is no longer watched. */
 const watchedBytesMax = 16_384;
@@ -11,7 +12,7 @@ const watchedBytesMax = 16_384;
 export class FirstBytes {
   readonly #socket: Socket;
   readonly #onBytes: (bytes: Buffer) => void;
-  #bytes: Buffer = Buffer.alloc(0);
+  #bytes: Buffer = emptyBuffer;
 
   constructor(socket: Socket, timeoutMs: number, onBytes: (bytes: Buffer) => void) {
     this.#socket = socket;

@@ -104,7 +104,7 @@ export class ProcessCluster {
     wrapper: readonly string[] = [],
   ): NodeProcess {
     const args = ["-f", this.nodesFileOf(id), "-i", `${id}`, "--data-dir", this.dataDir, ...extra];
-    return this.run(id, args, shell, wrapper);
+    return this.#run(id, args, shell, wrapper);
   }
 
   /** Starts a node that joins the cluster, with a folder of its own. `id`: the one that it will get. */
@@ -112,10 +112,10 @@ export class ProcessCluster {
     const dataDir = path.join(this.dir, `joined${id}`);
     await cp(path.join(this.dataDir, "cluster.key"), path.join(dataDir, "cluster.key"));
     const join = seeds.map(({ host, port }) => `${host}:${port}`).join(",");
-    return this.run(id, ["--join", join, "--data-dir", dataDir, ...extra]);
+    return this.#run(id, ["--join", join, "--data-dir", dataDir, ...extra]);
   }
 
-  private run(
+  #run(
     id: number,
     args: readonly string[],
     shell = "",
