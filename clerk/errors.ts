@@ -72,7 +72,7 @@ export class ClerkError extends Error {
 }
 
 /** Whether no node could be reached in time. What has begun to wait goes on, because the cluster may be back soon. */
-export function isPassing(error: unknown): boolean {
+export function isTemporary(error: unknown): boolean {
   if (!(error instanceof ClerkError)) return false;
   return error.code === "TIMEOUT" || error.code === "UNREACHABLE";
 }

@@ -24,7 +24,7 @@ export const operations = [
   "OpenSession",
   "CloseSession",
 ] as const satisfies readonly (ClientOperation | "CloseSession" | "Unknown")[];
-export type Operation = (typeof operations)[number];
+export type OpName = (typeof operations)[number];
 
 /** The data of the state machine, as far as a write needs it. */
 export interface KeyValueData {
@@ -64,7 +64,7 @@ export function applyWrite(
 /** Whether a write makes the data larger, so that a server without room must refuse it. */
 export function needsRoom(
   data: KeyValueData,
-  operation: Operation,
+  operation: OpName,
   key: Uint8Array,
   value: Uint8Array,
 ): boolean {

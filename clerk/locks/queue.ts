@@ -12,7 +12,7 @@ import {
 import { equalBytes, latin1Of, noBytes } from "../../lib/bytes.js";
 import type { Calls } from "../calls/calls.js";
 import type { Steps } from "../calls/requests.js";
-import { checkWhole, ClerkError, isPassing, type ClerkErrorCode } from "../errors.js";
+import { checkWhole, ClerkError, isTemporary, type ClerkErrorCode } from "../errors.js";
 import { readRest, readState } from "../list.js";
 import { Changes } from "../watch/changes.js";
 import { canTryAgain, leaseEnded, type KeptLease, type LeaseOptions } from "./lease.js";
@@ -64,7 +64,7 @@ export class Queue {
         return await this.#untilInFront(joined, options, permits);
       } catch (failure) {
         // If the client has lost its lease while it waited, it goes to the end of the queue.
-        if (!canTryAgain(failure) && !(hasJoined && isPassing(failure))) throw failure;
+        if (!canTryAgain(failure) && !(hasJoined && isTemporary(failure))) throw failure;
       }
     }
   }

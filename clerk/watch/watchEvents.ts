@@ -7,7 +7,7 @@ import type {
 import type { CallOptions } from "../calls/call.js";
 import type { Calls } from "../calls/calls.js";
 import type { ItemSource } from "../calls/itemStream.js";
-import { checkWhole, ClerkError, isPassing } from "../errors.js";
+import { checkWhole, ClerkError, isTemporary } from "../errors.js";
 import { newestRevision, readState, type ReadSource } from "../list.js";
 import type { Entry, View } from "../view.js";
 import { Changes } from "./changes.js";
@@ -140,7 +140,7 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
       if (!(error instanceof ClerkError)) throw error;
       // So much has changed during the read that the history no longer reaches back to its beginning.
       if (error.code === "REVISION_GONE") return null;
-      if (this.#hasBegun && isPassing(error)) return null;
+      if (this.#hasBegun && isTemporary(error)) return null;
       throw error;
     }
   }

@@ -5,7 +5,7 @@
  * unfinished> <log time>`. C++ nodes ignore what follows an archive. Other ops have no log time.
  */
 import { cppNodes } from "../../config/options.js";
-import type { Operation } from "../../proto/operations.js";
+import type { OpName } from "../../proto/operations.js";
 import { OpCodecError, type Op } from "../op/op.js";
 import { archiveFirstByte, ArchiveError, ArchiveReader, ArchiveWriter } from "./boostArchive.js";
 
@@ -17,7 +17,7 @@ const opArchiveVersion = 0;
 
 const int32Max = 2 ** 31 - 1;
 const operations = (["Put", "Append", "Get", "OpenSession"] as const).map(
-  (operation): [Operation, Uint8Array] => [operation, new TextEncoder().encode(operation)],
+  (operation): [OpName, Uint8Array] => [operation, new TextEncoder().encode(operation)],
 );
 
 /** Whether C++ nodes can apply this command. They crash on any other. */
@@ -83,7 +83,7 @@ function readOp(archive: ArchiveReader): Op {
   return { operation, key, value, clientId, requestId, firstUnfinished, logTimeMs };
 }
 
-function operationNamed(name: Uint8Array): Operation {
+function operationNamed(name: Uint8Array): OpName {
   return operations.find(([, bytes]) => Buffer.compare(bytes, name) === 0)?.[0] ?? "Unknown";
 }
 

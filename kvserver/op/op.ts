@@ -1,8 +1,8 @@
-import type { Operation } from "../../proto/operations.js";
+import type { OpName } from "../../proto/operations.js";
 
 /** The command of a log entry, decoded. */
 export interface Op {
-  readonly operation: Operation;
+  readonly operation: OpName;
   readonly key: Uint8Array;
   readonly value: Uint8Array;
   readonly clientId: Uint8Array;

@@ -4,7 +4,7 @@
  */
 import { noBytes } from "../../lib/bytes.js";
 import { readInt64, varintBytes, writeVarint, type ByteCursor } from "../../lib/varint.js";
-import { operations, type Operation } from "../../proto/operations.js";
+import { operations, type OpName } from "../../proto/operations.js";
 import { decodeBoostOp, encodeBoostOp, isBoostOp } from "../cpp/boostOp.js";
 import { freshBytes } from "../store/freshBytes.js";
 import { OpCodecError, type Op } from "./op.js";
@@ -100,7 +100,7 @@ function writeNumberField(into: Uint8Array, at: number, tag: number, field: numb
 
 /** The op that `decodeCompactOp` fills in field by field, in any order. */
 class OpReader implements Op, ByteCursor {
-  operation: Operation = "Unknown";
+  operation: OpName = "Unknown";
   key: Uint8Array = noBytes;
   value: Uint8Array = noBytes;
   clientId: Uint8Array = noBytes;

@@ -5,7 +5,7 @@ import { clusterVersionOf } from "../core/clusterVersions.js";
 import type { RaftLog } from "../core/raftLog.js";
 import type { Entry, SnapshotMeta } from "../core/types.js";
 
-function messageOf(entry: Entry): CommandMsg {
+function commandMsgOf(entry: Entry): CommandMsg {
   const { index, term, command, type } = entry;
   const message = {
     commandValid: true,
@@ -49,7 +49,7 @@ export class ApplyFeed {
     const applyChan = this.#applyChan;
     const log = this.#log;
     while (this.#next <= this.#commitIndex && applyChan.hasRoom) {
-      applyChan.push(messageOf(log.entry(this.#next)));
+      applyChan.push(commandMsgOf(log.entry(this.#next)));
       this.#next++;
     }
     applyChan.flush();

@@ -85,10 +85,10 @@ export function overwrite(
 
 type NameChange = { readonly path: string; readonly inode: Inode | null };
 
-export type Operation =
+export type DiskOpName =
   "write" | "sync" | "read" | "open" | "rename" | "unlink" | "syncDirectory" | "freeBytes";
 /** Returns the errno that the operation fails with, or null. */
-export type Fault = (operation: Operation, path: string) => string | null;
+export type Fault = (operation: DiskOpName, path: string) => string | null;
 
 export class MemoryDisk {
   fault: Fault = () => null;
@@ -115,7 +115,7 @@ export class MemoryDisk {
   /** The file system for one process. It fails after the next crash or kill. */
   mount(): StorageFs {
     const boot = this.#boots;
-    const alive = (operation: Operation, path: string): void => {
+    const alive = (operation: DiskOpName, path: string): void => {
       if (boot !== this.#boots) throw systemError(errno("EIO"), "a dead process'", path);
       this.calls.push(`${operation} ${path}`);
       const code = this.fault(operation, path);
@@ -289,13 +289,13 @@ export class MemoryDisk {
 class MemoryFile implements StorageFile {
   readonly path: string;
   readonly #inode: Inode;
-  readonly #alive: (operation: Operation, path: string) => void;
+  readonly #alive: (operation: DiskOpName, path: string) => void;
   readonly #defer: (task: () => void) => void;
 
   constructor(
     path: string,
     inode: Inode,
-    alive: (operation: Operation, path: string) => void,
+    alive: (operation: DiskOpName, path: string) => void,
     defer: (task: () => void) => void,
   ) {
     this.path = path;

@@ -1,6 +1,6 @@
 /** A recovery that fails half way does not harm the next one. */
 import { expect, test } from "vitest";
-import type { Operation } from "../../support/memoryDisk.js";
+import type { DiskOpName } from "../../support/memoryDisk.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { entries, entry, open, outline, recordsOf, refusal, save, segmentPath } from "./support.js";
 
@@ -19,7 +19,7 @@ async function tornWithWholeRecord(): Promise<MemoryDisk> {
   return disk;
 }
 
-function fail(disk: MemoryDisk, at: Operation, isMeant: (path: string) => boolean): void {
+function fail(disk: MemoryDisk, at: DiskOpName, isMeant: (path: string) => boolean): void {
   disk.fault = (operation, on) => (operation === at && isMeant(on) ? "EIO" : null);
 }
 

@@ -2,7 +2,7 @@
 import { beforeEach, describe, expect, test, vi } from "vitest";
 import { StorageError } from "../../../raft/persister/disk/storageError.js";
 import type { WalPersister } from "../../../raft/persister/walPersister.js";
-import { MemoryDisk, type Operation } from "../../support/memoryDisk.js";
+import { MemoryDisk, type DiskOpName } from "../../support/memoryDisk.js";
 import { entries, entry, open, save, segmentPath, writeSnapshot } from "./support.js";
 
 let disk: MemoryDisk;
@@ -12,7 +12,7 @@ beforeEach(() => {
 
 const big = (index: number) => entry(index, 1, new Uint8Array(1000).fill(index));
 
-function failOnce(operation: Operation, code: string, in_ = ".log"): void {
+function failOnce(operation: DiskOpName, code: string, in_ = ".log"): void {
   let failed = false;
   disk.fault = (called, path) => {
     if (failed || called !== operation || !path.includes(in_)) return null;

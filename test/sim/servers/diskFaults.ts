@@ -1,4 +1,4 @@
-import type { Operation } from "../../support/memoryDisk.js";
+import type { DiskOpName } from "../../support/memoryDisk.js";
 import type { Prng } from "../../support/prng.js";
 import type { VirtualClock } from "../../support/virtualClock.js";
 import type { DiskTuning } from "./serverTuning.js";
@@ -57,7 +57,7 @@ export class DiskFaults {
   }
 
   /** The error with which `operation` fails, or null. */
-  errorOf(operation: Operation): string | null {
+  errorOf(operation: DiskOpName): string | null {
     const { now } = this.#clock;
     if (operation === "write" && now < this.#fullUntil) return "ENOSPC";
     const isTransfer = operation === "write" || operation === "sync" || operation === "read";

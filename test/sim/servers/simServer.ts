@@ -3,7 +3,7 @@ import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import type { Members } from "../../../raft/core/index.js";
 import type { WalPersister } from "../../../raft/persister/walPersister.js";
 import type { CallRecorder } from "../../linearizability/revisions/callRecorder.js";
-import { MemoryDisk, type Operation } from "../../support/memoryDisk.js";
+import { MemoryDisk, type DiskOpName } from "../../support/memoryDisk.js";
 import type { Prng } from "../../support/prng.js";
 import { DurableState } from "../durableState.js";
 import { NodeClock } from "../nodeClock.js";
@@ -333,7 +333,7 @@ export class SimServer implements ProcessHost {
     this.#world.clock.after(this.diskFaults.syncMs(), () => process?.run(task));
   }
 
-  #diskFault(operation: Operation): string | null {
+  #diskFault(operation: DiskOpName): string | null {
     this.#disk.calls.length = 0;
     if (this.#operationsToCrash > 0 && --this.#operationsToCrash === 0) {
       this.crash();
