@@ -1,6 +1,7 @@
 /** `mprpc user`: creates, changes and removes users, with their passwords and tokens. */
 import { randomBytes } from "node:crypto";
 import { unlink, writeFile } from "node:fs/promises";
+import { hexOf } from "../lib/bytes.js";
 import {
   exitCodes,
   parseInteger,
@@ -101,7 +102,7 @@ async function list({ access }: Given): Promise<string> {
       ...(limits.requests_per_second > 0 ? [`--requests ${limits.requests_per_second}`] : []),
       ...(limits.bytes_per_second > 0 ? [`--bytes ${limits.bytes_per_second}`] : []),
       ...(tokens.length < secrets.length ? ["--password"] : []),
-      ...tokens.map(({ id }) => `(token ${Buffer.from(id).toString("hex")})`),
+      ...tokens.map(({ id }) => `(token ${hexOf(id)})`),
     ].join(" ");
   });
   return lines.map((line) => `${line}\n`).join("");

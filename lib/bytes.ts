@@ -26,6 +26,10 @@ export function latin1Of(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("latin1");
 }
 
+export function hexOf(bytes: Uint8Array): string {
+  return Buffer.from(bytes).toString("hex");
+}
+
 /* Little-endian integers, for the files of the data directory. */
 
 const TWO_32 = 0x1_0000_0000;
@@ -61,6 +65,11 @@ export function getU64(bytes: Uint8Array, at: number): number {
  */
 export function joinHalves(high: number, low: number): number {
   return high === 0 ? low : high * TWO_32 + low;
+}
+
+/** True for a safe integer that is not negative, such as a term or a log index. */
+export function isCount(value: unknown): boolean {
+  return Number.isSafeInteger(value) && (value as number) >= 0;
 }
 
 const zeros = new Uint8Array(64 * 1024);

@@ -1,4 +1,4 @@
-import { noBytes } from "../../lib/bytes.js";
+import { latin1Of, noBytes } from "../../lib/bytes.js";
 import { Err, readErr } from "../../proto/err.js";
 import { Outcome, type KvReply } from "../../proto/keyValue.js";
 import { RpcStatus } from "../../rpc/api/status.js";
@@ -41,7 +41,7 @@ function converted({ LeaderHint, Value = noBytes }: ServerReply, err: Err): Plai
 
 function unknownErr(err: Uint8Array): AttemptFailure {
   // For people, so it is shortened.
-  const text = Buffer.from(err.subarray(0, errBytesMax)).toString("latin1");
+  const text = latin1Of(err.subarray(0, errBytesMax));
   const answer = `answered Err=${JSON.stringify(text)}`;
   return { status: RpcStatus.INTERNAL, text: answer, sent: true };
 }

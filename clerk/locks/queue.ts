@@ -9,7 +9,7 @@ import {
   type KvReply,
   type Range,
 } from "../../proto/keyValue.js";
-import { equalBytes, latin1Of, noBytes } from "../../lib/bytes.js";
+import { equalBytes, hexOf, latin1Of, noBytes } from "../../lib/bytes.js";
 import type { Calls } from "../calls/calls.js";
 import type { Steps } from "../calls/requests.js";
 import { checkWhole, ClerkError, isTemporary, type ClerkErrorCode } from "../errors.js";
@@ -92,7 +92,7 @@ export class Queue {
 
   async #join(value: Uint8Array, options: QueueOptions, steps: Steps): Promise<Joined> {
     const keyOf = (id: Uint8Array): Buffer =>
-      Buffer.concat([this.#keys.key, Buffer.from(Buffer.from(id).toString("hex"))]);
+      Buffer.concat([this.#keys.key, Buffer.from(hexOf(id))]);
     const { lease, reply } = await this.#leases.grant("lock", options, (id) => {
       const put = { kind: OperationKind.put, key: keyOf(id), value, lease: id };
       return { ...steps, operations: [put, ...steps.operations] };

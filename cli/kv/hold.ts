@@ -2,6 +2,7 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { constants } from "node:os";
 import type { Held, LeaseOptions } from "../../clerk/index.js";
+import { hexOf } from "../../lib/bytes.js";
 import { complain, exitCodes, parseInteger, stopSignals } from "../../lib/commandLine.js";
 import { clerkLimits, timerMsMax } from "../../config/options.js";
 import { messageOf } from "../../lib/errors.js";
@@ -47,7 +48,7 @@ export function campaign(given: Given): Promise<number> {
 export function holdLease(given: Given): Promise<number> {
   return holdWhile(given, given.operands, async (options) => {
     const { id, signal } = await given.clerk.lease(options);
-    return { signal, facts: { KV_LEASE: Buffer.from(id).toString("hex") } };
+    return { signal, facts: { KV_LEASE: hexOf(id) } };
   });
 }
 

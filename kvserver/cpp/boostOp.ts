@@ -5,6 +5,7 @@
  * unfinished> <log time>`. C++ nodes ignore what follows an archive. Other ops have no log time.
  */
 import { cppNodes } from "../../config/options.js";
+import { latin1Of } from "../../lib/bytes.js";
 import type { OpName } from "../../proto/operations.js";
 import { OpCodecError, type Op } from "../op/op.js";
 import { archiveFirstByte, ArchiveError, ArchiveReader, ArchiveWriter } from "./boostArchive.js";
@@ -99,7 +100,7 @@ function sessionPart({ firstUnfinished, logTimeMs }: Op): string {
 /** Ignores bytes of any other form, as C++ nodes do. */
 function readSessionPart(rest: Uint8Array): [firstUnfinished: number, logTimeMs: number] {
   if (rest.length === 0 || rest.length > sessionPartCharsMax) return [0, 0];
-  const text = Buffer.from(rest).toString("latin1");
+  const text = latin1Of(rest);
   const [, first, time] = /^ session ([0-9]{1,16}) ([0-9]{1,16})$/.exec(text) ?? [];
   const numbers = [Number(first), Number(time)] as const;
   return numbers.every((number) => Number.isSafeInteger(number)) ? [...numbers] : [0, 0];

@@ -1,4 +1,5 @@
 /** Log entries as `mprpc data dump` prints them, one on each line. */
+import { hexOf } from "../../lib/bytes.js";
 import { escapeBytes } from "../../lib/escape.js";
 import { OperationKind, type KvOperation, type WriteRequest } from "../../proto/keyValue.js";
 import { clusterVersionOf, EntryType } from "../../raft/core/clusterVersions.js";
@@ -73,7 +74,7 @@ function fieldsOf(content: Content, keysOnly: boolean): string {
     case "noop":
       return "";
     case "version":
-      return `version=${content.raised.version} id=${Buffer.from(content.raised.id).toString("hex")}`;
+      return `version=${content.raised.version} id=${hexOf(content.raised.id)}`;
     case "members":
       return JSON.stringify(content.members);
     case "expire":

@@ -1,5 +1,6 @@
 /** `mprpc data list`: a summary of a data directory. */
 import path from "node:path";
+import { hexOf } from "../../lib/bytes.js";
 import type { Inspection, LogReport, SegmentReport } from "../../raft/persister/inspection.js";
 import { exitCodes } from "../../lib/commandLine.js";
 import { describeDamage, formatDamage, type Damage } from "./damage.js";
@@ -22,7 +23,7 @@ function asText(inspection: Inspection, damages: readonly Damage[]): string {
   const { directory, identity, segments, snapshots, logs, torn } = inspection;
   const rows: [string, string][] = [["directory", directory]];
   if (identity !== null) {
-    rows.push(["node", String(identity.nodeId)], ["storage id", hex(identity.storageId)]);
+    rows.push(["node", String(identity.nodeId)], ["storage id", hexOf(identity.storageId)]);
     if (!identity.initialised) rows.push(["log", "not begun: nothing was ever acknowledged"]);
   }
   for (const log of logs) rows.push(...logRows(log));
@@ -69,7 +70,7 @@ function asJson(inspection: Inspection, damages: readonly Damage[]): string {
   const { directory, identity, segments, snapshots, logs, torn, start } = inspection;
   const report = {
     directory,
-    identity: identity === null ? null : { ...identity, storageId: hex(identity.storageId) },
+    identity: identity === null ? null : { ...identity, storageId: hexOf(identity.storageId) },
     logs: logs.map(({ hardState, last, entries }) => ({
       term: hardState.term,
       votedFor: hardState.votedFor,
@@ -84,8 +85,4 @@ function asJson(inspection: Inspection, damages: readonly Damage[]): string {
     startable: start !== null,
   };
   return `${JSON.stringify(report, null, 2)}\n`;
-}
-
-function hex(bytes: Uint8Array): string {
-  return Buffer.from(bytes).toString("hex");
 }

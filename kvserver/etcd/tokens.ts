@@ -1,4 +1,5 @@
 import { timingSafeEqual } from "node:crypto";
+import { hexOf } from "../../lib/bytes.js";
 import type { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { UserPrincipal } from "../access/clients.js";
 
@@ -59,8 +60,4 @@ export class Tokens {
 interface Known {
   readonly principal: UserPrincipal;
   readonly untilMs: number;
-}
-
-function hexOf(bytes: Uint8Array): string {
-  return Buffer.from(bytes).toString("hex");
 }

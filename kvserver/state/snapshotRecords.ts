@@ -1,6 +1,7 @@
 /** The records of a snapshot. `stateSnapshot.ts` describes the format, `snapshotFormat1.ts` the older one. */
 import { replicated } from "../../config/options.js";
 import { getU32, joinHalves, putU32 } from "../../lib/bytes.js";
+import { clusterIdBytes } from "../../raft/core/clusterVersions.js";
 import type { ClusterVersion } from "../../raft/core/index.js";
 import { freshBytes } from "../store/freshBytes.js";
 import type { Version } from "../store/versionedStore.js";
@@ -51,7 +52,6 @@ export const versionHeadBytes = 40;
 
 const magic = new TextEncoder().encode("KVSTATE\n");
 const two32 = 2 ** 32;
-const clusterIdBytes = 16;
 
 export function encodeHeader(header: SnapshotHeader): Uint8Array {
   const { history } = header;

@@ -1,3 +1,4 @@
+import { isCount } from "../../lib/bytes.js";
 import { clusterIdBytes } from "../core/clusterVersions.js";
 import type { AppendEntries, InstallSnapshot, RequestVote } from "../core/types.js";
 
@@ -5,10 +6,6 @@ import type { AppendEntries, InstallSnapshot, RequestVote } from "../core/types.
  * Each function returns what is wrong with a request of another node, or null. So a broken request can't
  * violate an invariant of the core.
  */
-
-function isCount(value: number): boolean {
-  return Number.isSafeInteger(value) && value >= 0;
-}
 
 /**
  * Each election raises the term by one, so a cluster needs centuries for so many terms. A message with a

@@ -2,6 +2,7 @@ import { createHmac, randomBytes, timingSafeEqual } from "node:crypto";
 import { link, open, unlink } from "node:fs/promises";
 import path from "node:path";
 import { ConfigError } from "../../config/configError.js";
+import { hexOf } from "../../lib/bytes.js";
 import { errnoOf, messageOf } from "../../lib/errors.js";
 import { readSecretFile } from "../../lib/secretFile.js";
 import { nodeFs } from "../persister/disk/nodeFs.js";
@@ -70,7 +71,7 @@ export class ClusterKey {
   }
 
   has(keyId: Uint8Array): boolean {
-    return this.#keys.has(hex(keyId));
+    return this.#keys.has(hexOf(keyId));
   }
 
   /** Whether this is the key `other`, perhaps with more keys beside it. */
@@ -80,7 +81,7 @@ export class ClusterKey {
 
   /** Proves that this node has the key `keyId` and knows both hellos. */
   prove(prover: Prover, keyId: Uint8Array, hellos: readonly [Uint8Array, Uint8Array]): Buffer {
-    const key = this.#keys.get(hex(keyId));
+    const key = this.#keys.get(hexOf(keyId));
     if (key === undefined) throw new Error("there is no such key");
     const hmac = createHmac("sha256", key).update(`mprpc-raft handshake ${prover}\n`);
     const length = Buffer.alloc(4);
@@ -96,7 +97,7 @@ export class ClusterKey {
    * such key any more.
    */
   sign(text: string, keyId: Uint8Array = this.keyId): Buffer | null {
-    const key = this.#keys.get(hex(keyId));
+    const key = this.#keys.get(hexOf(keyId));
     return key === undefined
       ? null
       : createHmac("sha256", key).update(`mprpc-raft signature\n${text}`).digest();
@@ -117,10 +118,6 @@ export class ClusterKey {
 /** Whether `ClusterKey.load` failed because the file does not exist. */
 export function isMissing(error: unknown): boolean {
   return error instanceof ConfigError && errnoOf(error.cause) === "ENOENT";
-}
-
-function hex(bytes: Uint8Array): string {
-  return Buffer.from(bytes).toString("hex");
 }
 
 /** The id is derived from the key, so a file can't hold a wrong one. */

@@ -1,5 +1,5 @@
 import { parseAddress } from "../../config/nodeAddress.js";
-import { noBytes } from "../../lib/bytes.js";
+import { isCount, noBytes } from "../../lib/bytes.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
 import { decodeMembers, encodeMembers, type Member, type Members } from "../core/members.js";
 
@@ -203,10 +203,6 @@ function readMembers(bytes: Uint8Array): Members {
 
 function isListOf<T>(list: readonly T[] | undefined, isItem: (item: T) => boolean): boolean {
   return Array.isArray(list) && list.every(isItem);
-}
-
-function isCount(value: unknown): boolean {
-  return Number.isSafeInteger(value) && (value as number) >= 0;
 }
 
 function isText(value: unknown): boolean {

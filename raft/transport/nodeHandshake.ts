@@ -1,3 +1,4 @@
+import { hexOf } from "../../lib/bytes.js";
 import { silentLogger, type Logger } from "../../lib/logger.js";
 import { nodeHandshake, NodeHelloCodec, type raftRpcProctoc } from "../../proto/index.js";
 import type { Principal } from "../../rpc/api/peerIdentity.js";
@@ -40,8 +41,8 @@ export class NodeIdentity implements Principal {
     hello: Pick<NodeHello, "ClusterId" | "NodeId" | "Member" | "Version">,
     isMember = () => true,
   ) {
-    this.clusterId = Buffer.from(hello.ClusterId).toString("hex");
-    this.nodeId = Buffer.from(hello.NodeId).toString("hex");
+    this.clusterId = hexOf(hello.ClusterId);
+    this.nodeId = hexOf(hello.NodeId);
     this.member = hello.Member - 1;
     this.version = hello.Version;
     this.#isMember = isMember;

@@ -4,7 +4,7 @@ import { noBytes } from "../../lib/bytes.js";
 import { handCodec, lendBytes, writeNumber } from "../../rpc/api/handCodec.js";
 import type { Codec } from "../../rpc/api/service.js";
 import type { MessageReader } from "../../rpc/protobuf/messageReader.js";
-import { varintBytes } from "../../lib/varint.js";
+import { varintBytes, varintBytesMax } from "../../lib/varint.js";
 import type { AppendEntries, AppendEntriesReply, Entry } from "../core/types.js";
 
 /*
@@ -28,9 +28,6 @@ const commandTag = 10;
 const logTermTag = 16;
 const logIndexTag = 24;
 const typeTag = 32;
-
-/** A writer needs so many free bytes before it writes a number. */
-const varint64BytesMax = 10;
 
 /**
  * The largest size of an AppendEntries with one entry, without the command: six numbers of up to 9
@@ -102,7 +99,8 @@ function isLarge({ command }: Entry): boolean {
 function encodeEntries(entries: readonly Entry[]): Uint8Array {
   let size = 0;
   for (const entry of entries) size += withHead(entrySize(entry));
-  const writer = new ByteWriter(size + varint64BytesMax);
+  // The writer needs room for the longest varint before it writes any number.
+  const writer = new ByteWriter(size + varintBytesMax);
   for (const entry of entries) writeEntry(writer, entry);
   return writer.take();
 }

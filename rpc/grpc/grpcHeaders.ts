@@ -1,5 +1,6 @@
 /** What gRPC says in the headers and trailers of HTTP/2. */
 import { rpcLimits } from "../../config/options.js";
+import { latin1Of } from "../../lib/bytes.js";
 import {
   ArrivedMetadata,
   noMetadata,
@@ -126,7 +127,7 @@ export function withMetadata(headers: HeaderList, metadata: Metadata): HeaderLis
 }
 
 function asciiOf(key: string, value: Uint8Array): string {
-  const text = Buffer.from(value).toString("latin1");
+  const text = latin1Of(value);
   if (/^[ -~]*$/.test(text)) return text;
   throw badMetadata(`the value of ${key} is not ASCII; keys of other values end with -bin`);
 }

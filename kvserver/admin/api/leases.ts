@@ -1,4 +1,4 @@
-import { equalBytes, noBytes } from "../../../lib/bytes.js";
+import { equalBytes, hexOf, latin1Of, noBytes } from "../../../lib/bytes.js";
 import { prefixRange, type Range } from "../../../proto/keyValue.js";
 import type { AccessControl } from "../../access/accessControl.js";
 import type { User } from "../../access/users.js";
@@ -32,14 +32,14 @@ function leaseViews(store: Store, user: User): LeaseView[] {
   const shown: number[] = [];
   for (const lease of leases.allShared()) if (shown.push(lease) === leasesMax) break;
   const found = shown.map((lease) => {
-    const id = Buffer.from(leases.idOf(lease)).toString("hex");
+    const id = hexOf(leases.idOf(lease));
     const keys: string[] = [];
     let place: { readonly queue: Queue; readonly revision: number } | null = null;
     for (const key of leases.keysOf(lease, data)) {
       if (keys.length === keysPerLeaseMax) break;
       if (!user.read.includes({ key, end: noBytes })) continue;
       keys.push(textOf(key));
-      const text = Buffer.from(key).toString("latin1");
+      const text = latin1Of(key);
       if (!text.endsWith(id)) continue;
       const revision = data.newest(key)!.createRevision;
       const queue = queues.get(text.slice(0, -id.length)) ?? { first: Infinity, members: 0 };

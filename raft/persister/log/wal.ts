@@ -1,4 +1,5 @@
 /** The write-ahead log: a queue of batches, group commit, and the files. */
+import { isCount } from "../../../lib/bytes.js";
 import type { Histogram } from "../../../lib/measure.js";
 import type { HardState, SnapshotMeta } from "../../core/types.js";
 import type { FailureLatch } from "../disk/failureLatch.js";
@@ -219,10 +220,6 @@ function checkHardState({ term, votedFor }: HardState): void {
   const isNode = Number.isInteger(votedFor) && votedFor >= -1 && votedFor < 2 ** 31;
   if (!isCount(term) || !isNode)
     throw misuse(`a node can't have term ${term} and vote ${votedFor}`);
-}
-
-function isCount(value: number): boolean {
-  return Number.isSafeInteger(value) && value >= 0;
 }
 
 function misuse(explanation: string): StorageError {
