@@ -3,7 +3,7 @@
  * docs/guides/backup.md explains why this is safe.
  */
 import { MprpcConfig, readSettings } from "../../config/index.js";
-import { listens } from "../../lib/listens.js";
+import { listens } from "./listens.js";
 import { firstVersion } from "../../raft/core/clusterVersions.js";
 import type { SnapshotMeta } from "../../raft/core/types.js";
 import type { WalPersisterOptions } from "../../raft/persister/walPersister.js";

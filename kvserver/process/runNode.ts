@@ -7,7 +7,7 @@ import {
   type Settings,
 } from "../../config/index.js";
 import { messageOf } from "../../lib/errors.js";
-import { FollowedFile } from "../../lib/followedFile.js";
+import { FollowedFile } from "./followedFile.js";
 import { ClusterKey, isMissing } from "../../raft/transport/clusterKey.js";
 import { exitCodes } from "../../lib/commandLine.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";

@@ -1,4 +1,4 @@
-import { Heap } from "../../lib/heap.js";
+import { Heap } from "./heap.js";
 import type { History } from "./history.js";
 import { noBlock, type Versions } from "./versions.js";
 

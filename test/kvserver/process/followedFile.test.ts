@@ -2,7 +2,7 @@ import { mkdtemp, readFile, rename, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { FollowedFile } from "../../lib/followedFile.js";
+import { FollowedFile } from "../../../kvserver/process/followedFile.js";
 
 let folder: string;
 let file: string;
