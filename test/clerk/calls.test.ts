@@ -2,7 +2,7 @@ import { RpcStatus } from "../../rpc/api/status.js";
 import { describe, expect, it, vi } from "vitest";
 import { Clerk } from "../../clerk/clerk.js";
 import { writes } from "../../proto/operations.js";
-import { answerAsLeader } from "./fakeNode.js";
+import { answerAsLeader } from "../support/fakeNode.js";
 import { failureOf, harness, knownHarness, openedHarness } from "./harness.js";
 
 describe("values", () => {

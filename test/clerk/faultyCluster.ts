@@ -1,6 +1,6 @@
 import { RpcStatus } from "../../rpc/api/status.js";
-import { ExactlyOnceModel } from "./exactlyOnceModel.js";
-import { type FakeNode, type FakeRequest } from "./fakeNode.js";
+import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
+import { type FakeNode, type FakeRequest } from "../support/fakeNode.js";
 import type { VirtualEnvironment } from "../support/virtualClock.js";
 
 /** Probabilities from 0 to 1, for each request. */

@@ -1,6 +1,6 @@
 import { Clerk, type ClerkSettings } from "../../clerk/clerk.js";
 import { ClerkError } from "../../clerk/errors.js";
-import { FakeNode } from "./fakeNode.js";
+import { FakeNode } from "../support/fakeNode.js";
 import { VirtualEnvironment } from "../support/virtualClock.js";
 
 export interface Harness {

@@ -6,9 +6,9 @@ import { Authority } from "../../cli/cert/authority.js";
 import { writeIdentity } from "../../cli/cert/identityFolder.js";
 import { Clerk, type ClerkSettings } from "../../clerk/index.js";
 import { tlsFolder } from "../../rpc/tls/tlsFolder.js";
-import { ExactlyOnceModel } from "./exactlyOnceModel.js";
+import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
 import { failureOf } from "./harness.js";
-import { ServiceCluster } from "./kvServices.js";
+import { ServiceCluster } from "../support/kvServices.js";
 import { OneUser } from "./oneUser.js";
 
 describe("a Clerk of a node with TLS and users", () => {

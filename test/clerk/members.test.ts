@@ -2,7 +2,7 @@ import { describe, expect, it } from "vitest";
 import { Clerk } from "../../clerk/index.js";
 import { clerkLimits } from "../../config/options.js";
 import { RpcStatus } from "../../rpc/api/status.js";
-import { ChangingCluster } from "./changingCluster.js";
+import { ChangingCluster } from "../support/changingCluster.js";
 import { failureOf, knownHarness, whileTimePasses } from "./harness.js";
 
 async function valueOf(cluster: ChangingCluster, clerk: Clerk): Promise<string | undefined> {

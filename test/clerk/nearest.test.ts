@@ -3,7 +3,7 @@ import { noBytes } from "../../lib/bytes.js";
 import { Outcome } from "../../proto/keyValue.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { startTestCluster } from "../../testing/index.js";
-import { answerAsLeader, type FakeNode } from "./fakeNode.js";
+import { answerAsLeader, type FakeNode } from "../support/fakeNode.js";
 import { knownHarness, whileTimePasses, type Harness } from "./harness.js";
 
 /** Three nodes, of which the first one leads, and which need 5, 9 and 2 ms to answer. */

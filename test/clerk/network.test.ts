@@ -1,9 +1,9 @@
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import { Clerk } from "../../clerk/clerk.js";
 import { formatStatus, jsonLines } from "../../cli/status.js";
-import { ExactlyOnceModel } from "./exactlyOnceModel.js";
+import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
 import { failureOf } from "./harness.js";
-import { Revision1Server, ServiceCluster } from "./kvServices.js";
+import { Revision1Server, ServiceCluster } from "../support/kvServices.js";
 
 describe("over TCP", () => {
   let model: ExactlyOnceModel;

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { RpcStatus } from "../../rpc/api/status.js";
-import { answerAsLeader } from "./fakeNode.js";
+import { answerAsLeader } from "../support/fakeNode.js";
 import { failureOf, harness, openedHarness, type Harness } from "./harness.js";
 
 /** Revision-1 nodes, whose revision the Clerk does not know yet. */

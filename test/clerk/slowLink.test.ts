@@ -1,8 +1,8 @@
 import { afterEach, describe, expect, it } from "vitest";
 import { Clerk } from "../../clerk/index.js";
-import { ExactlyOnceModel } from "./exactlyOnceModel.js";
+import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
 import { openedHarness } from "./harness.js";
-import { ServiceCluster } from "./kvServices.js";
+import { ServiceCluster } from "../support/kvServices.js";
 import { SlowLink } from "./slowLink.js";
 
 const MiB = 1024 * 1024;

@@ -19,7 +19,7 @@ import type { Version } from "../../kvserver/store/versionedStore.js";
 import { holdsFor } from "../linearizability/revisions/transactionModel.js";
 import { itemsOf, ModelStore } from "../support/modelStore.js";
 import type { VirtualEnvironment } from "../support/virtualClock.js";
-import type { FakeRequest } from "./fakeNode.js";
+import type { FakeRequest } from "../support/fakeNode.js";
 
 interface Session {
   /** Requests with lower ids have no effect. */

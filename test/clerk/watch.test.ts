@@ -5,7 +5,7 @@ import type { WatchStream } from "../../clerk/calls/serverNode.js";
 import type { WatchRequest } from "../../proto/keyValue.js";
 import { watchRequestCodec, type Init } from "../../proto/keyValueCodecs.js";
 import { RpcStatus } from "../../rpc/api/status.js";
-import { received } from "./fakeNode.js";
+import { received } from "../support/fakeNode.js";
 import { failureOf, harness, whileTimePasses, type Harness } from "./harness.js";
 import { StoreModel } from "./storeModel.js";
 import { WatchModel } from "./watchModel.js";

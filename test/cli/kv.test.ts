@@ -9,8 +9,8 @@ import type { ServerNode } from "../../clerk/calls/serverNode.js";
 import type { ClerkSettings } from "../../clerk/clerk.js";
 import type { Command } from "../../lib/commandLine.js";
 import { RpcStatus } from "../../rpc/api/status.js";
-import { ExactlyOnceModel } from "../clerk/exactlyOnceModel.js";
-import { FakeNode, type FakeRequest } from "../clerk/fakeNode.js";
+import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
+import { FakeNode, type FakeRequest } from "../support/fakeNode.js";
 import { settled, VirtualEnvironment } from "../support/virtualClock.js";
 import { runInTerminal, type Ran } from "../support/terminal.js";
 

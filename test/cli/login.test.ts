@@ -7,8 +7,8 @@ import { writeIdentity } from "../../cli/cert/identityFolder.js";
 import { command } from "../../cli/kv.js";
 import { formatNodeList } from "../../config/mprpcConfig.js";
 import { tlsFolder } from "../../rpc/tls/tlsFolder.js";
-import { ExactlyOnceModel } from "../clerk/exactlyOnceModel.js";
-import { ServiceCluster } from "../clerk/kvServices.js";
+import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
+import { ServiceCluster } from "../support/kvServices.js";
 import { OneUser } from "../clerk/oneUser.js";
 import { runInTerminal, type Ran } from "../support/terminal.js";
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import { memberCommand } from "../../cli/member.js";
 import { RpcStatus } from "../../rpc/api/status.js";
-import { ChangingCluster } from "../clerk/changingCluster.js";
+import { ChangingCluster } from "../support/changingCluster.js";
 import { whileTimePasses } from "../clerk/harness.js";
 import { eventually } from "../support/eventually.js";
 import { runInTerminal, type Ran, type TestTerminal } from "../support/terminal.js";

@@ -4,8 +4,8 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { formatNodeList } from "../../config/mprpcConfig.js";
-import { ExactlyOnceModel } from "../clerk/exactlyOnceModel.js";
-import { ServiceCluster } from "../clerk/kvServices.js";
+import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
+import { ServiceCluster } from "../support/kvServices.js";
 import { mprpcScript } from "../support/processCluster.js";
 
 interface Ran {

@@ -3,7 +3,7 @@ import { join } from "node:path";
 import type { Browser, BrowserContextOptions, Page } from "playwright-core";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { freePorts } from "../support/freePorts.js";
-import { SecuredCluster } from "../security/securedCluster.js";
+import { SecuredCluster } from "../support/securedCluster.js";
 import { chromiumPath, openPage, startBrowser } from "./browser.js";
 
 describe.skipIf(chromiumPath === null)("to other machines, the page", () => {

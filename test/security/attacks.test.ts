@@ -19,7 +19,7 @@ import { tlsFolder } from "../../rpc/tls/tlsFolder.js";
 import { eventually, patienceMs } from "../support/eventually.js";
 import { sampleOf } from "../support/thorough.js";
 import { failureOf } from "../clerk/harness.js";
-import { SecuredCluster } from "./securedCluster.js";
+import { SecuredCluster } from "../support/securedCluster.js";
 
 /** Attacks on whole nodes. The attacker has whatever secret the test names. */
 

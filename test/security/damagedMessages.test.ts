@@ -12,7 +12,7 @@ import { NodeHandshake } from "../../raft/transport/nodeHandshake.js";
 import type { MethodDescriptor } from "../../rpc/api/service.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
-import { KvCluster } from "../kvserver/service/kvCluster.js";
+import { KvCluster } from "../support/kvCluster.js";
 import { mutate } from "../rpc/fuzz/mutate.js";
 import { bytes, closeAll, rawClient, until, type RawSocket } from "../rpc/support.js";
 import { frame, readReplies } from "../rpc/wireFrames.js";

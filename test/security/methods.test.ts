@@ -19,7 +19,7 @@ import { callServerStream } from "../../rpc/client/messageStream.js";
 import { HealthMethods, Reflection_Stub, ReflectionMethods } from "../../rpc/services/index.js";
 import type { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { patienceMs } from "../support/eventually.js";
-import { SecuredCluster } from "./securedCluster.js";
+import { SecuredCluster } from "../support/securedCluster.js";
 
 /**
  * The table in the guide says who may call which method. Here each method of a real node is called in each role,

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import type { Member, Members } from "../../../clerk/calls/members.js";
 import { NodeTable } from "../../../clerk/calls/nodeTable.js";
 import { VirtualEnvironment } from "../../support/virtualClock.js";
-import { FakeNode } from "../fakeNode.js";
+import { FakeNode } from "../../support/fakeNode.js";
 
 const environment = new VirtualEnvironment();
 

@@ -2,7 +2,7 @@ import { describe, expect, it } from "vitest";
 import { Session } from "../../../clerk/calls/session.js";
 import { revision1ClientId } from "../../../clerk/cpp/revision1.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
-import { answerAsLeader } from "../fakeNode.js";
+import { answerAsLeader } from "../../support/fakeNode.js";
 import { failureOf, harness, knownHarness, openedHarness } from "../harness.js";
 
 describe("opening a session", () => {

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import type { FakeNode, FakeRequest } from "../fakeNode.js";
+import type { FakeNode, FakeRequest } from "../../support/fakeNode.js";
 import { failureOf, harness, knownHarness, openedHarness } from "../harness.js";
 
 /** A frozen leader, whose connections stay open and which sends nothing. */

@@ -3,7 +3,7 @@ import type { Timer } from "../../../lib/environment.js";
 import { watchRequestCodec } from "../../../proto/keyValueCodecs.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
 import { VirtualEnvironment } from "../../support/virtualClock.js";
-import { FakeNode, received, type FakeRequest } from "../fakeNode.js";
+import { FakeNode, received, type FakeRequest } from "../../support/fakeNode.js";
 import { StoreModel } from "../storeModel.js";
 import { WatchModel } from "../watchModel.js";
 

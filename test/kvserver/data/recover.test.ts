@@ -11,7 +11,7 @@ import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import type { Ran } from "../../support/terminal.js";
 import { eventually } from "../../support/eventually.js";
-import { bytes, KvCluster } from "../service/kvCluster.js";
+import { bytes, KvCluster } from "../../support/kvCluster.js";
 import { save } from "../../raft/persister/support.js";
 import { run } from "./support.js";
 

@@ -7,7 +7,7 @@ import { OperationKind, Outcome, type Entry } from "../../../proto/keyValue.js";
 import { watchMethod } from "../../../proto/keyValueCodecs.js";
 import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
 import { callServerStream } from "../../../rpc/client/messageStream.js";
-import { KvCluster } from "../service/kvCluster.js";
+import { KvCluster } from "../../support/kvCluster.js";
 import { bytes, run } from "./support.js";
 
 const clusters: KvCluster[] = [];

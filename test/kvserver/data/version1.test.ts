@@ -5,7 +5,7 @@ import path from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { formatNodeList } from "../../../config/index.js";
 import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
-import { KvCluster } from "../service/kvCluster.js";
+import { KvCluster } from "../../support/kvCluster.js";
 import { bytes, run } from "./support.js";
 import files from "./fixtures/version1.json" with { type: "json" };
 

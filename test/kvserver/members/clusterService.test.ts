@@ -1,6 +1,6 @@
 import { afterEach, expect, test } from "vitest";
 import { atLeader, membersAt } from "../../support/clusterCalls.js";
-import { KvCluster } from "../service/kvCluster.js";
+import { KvCluster } from "../../support/kvCluster.js";
 
 /** `Member.Role.LEAVING` */
 const leaving = 2;

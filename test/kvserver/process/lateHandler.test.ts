@@ -7,7 +7,7 @@ import { silentLogger } from "../../../lib/logger.js";
 import { ClusterKey } from "../../../raft/transport/clusterKey.js";
 import { atLeader } from "../../support/clusterCalls.js";
 import { eventually } from "../../support/eventually.js";
-import { KvCluster } from "../service/kvCluster.js";
+import { KvCluster } from "../../support/kvCluster.js";
 
 // The others may tell a node that it was removed before `KvNode.start` has returned.
 test("a node says why it can't go on, also if that happened before anybody listened", async () => {

@@ -7,7 +7,7 @@ import { callServerStream } from "../../../rpc/client/messageStream.js";
 import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
 import { eventually } from "../../support/eventually.js";
 import { run } from "../data/support.js";
-import { bytes, KvCluster, text } from "./kvCluster.js";
+import { bytes, KvCluster, text } from "../../support/kvCluster.js";
 
 let cluster: KvCluster;
 afterEach(() => cluster.stop());

@@ -7,7 +7,7 @@ import {
   type KvReply,
 } from "../../../proto/keyValue.js";
 import type { Init } from "../../../proto/keyValueCodecs.js";
-import { bytes, KvCluster } from "./kvCluster.js";
+import { bytes, KvCluster } from "../../support/kvCluster.js";
 
 const dataBytesMax = 100_000;
 const environments = [{}, { KV_DATA_BYTES_MAX: `${dataBytesMax}` }, {}];

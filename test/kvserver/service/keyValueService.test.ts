@@ -11,7 +11,7 @@ import {
 } from "../../../proto/keyValue.js";
 import { writeMethod, writeRequestCodec, type Init } from "../../../proto/keyValueCodecs.js";
 import type { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
-import { bytes, KvCluster, text } from "./kvCluster.js";
+import { bytes, KvCluster, text } from "../../support/kvCluster.js";
 
 const invalid = { code: "INVALID_ARGUMENT" };
 const version1 = [{ settings: ["commandCodec=boost"], why: "a cluster with C++ nodes" }];

@@ -2,7 +2,7 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { command as backup } from "../../../cli/backup.js";
 import { runInTerminal } from "../../support/terminal.js";
-import { bytes, KvCluster } from "./kvCluster.js";
+import { bytes, KvCluster } from "../../support/kvCluster.js";
 
 test("a node without a leader gives only a backup that may lack the last writes", async () => {
   const cluster = await KvCluster.start(3);

@@ -10,7 +10,7 @@ import {
 } from "../../../proto/keyValue.js";
 import type { Init } from "../../../proto/keyValueCodecs.js";
 import { eventually } from "../../support/eventually.js";
-import { bytes, KvCluster, text } from "./kvCluster.js";
+import { bytes, KvCluster, text } from "../../support/kvCluster.js";
 
 // So that the nodes take snapshots all the time, and one that was down needs one.
 const settings = ["snapshotLogBytes=10000", "trailingEntries=10"];

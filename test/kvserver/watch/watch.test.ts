@@ -2,7 +2,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { Clerk, type WatchEvent } from "../../../clerk/index.js";
 import { RaftServerRpcUtil } from "../../../clerk/raftServerRpcUtil.js";
 import { Outcome } from "../../../proto/keyValue.js";
-import { bytes, KvCluster } from "../service/kvCluster.js";
+import { bytes, KvCluster } from "../../support/kvCluster.js";
 
 let cluster: KvCluster;
 let clerk: Clerk;

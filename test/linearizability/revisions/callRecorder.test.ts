@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { RpcStatus } from "../../../rpc/api/status.js";
-import type { FakeRequest } from "../../clerk/fakeNode.js";
+import type { FakeRequest } from "../../support/fakeNode.js";
 import { harness, whileTimePasses } from "../../clerk/harness.js";
 import { CallRecorder } from "./callRecorder.js";
 import { counted, logOf } from "./handMade.js";

@@ -2,7 +2,7 @@ import { Clerk, type ClerkSettings } from "../../clerk/index.js";
 import type { AttemptFailure } from "../../clerk/calls/serverNode.js";
 import type { mprpc } from "../../proto/index.js";
 import { RpcStatus } from "../../rpc/api/status.js";
-import { VirtualEnvironment } from "../support/virtualClock.js";
+import { VirtualEnvironment } from "./virtualClock.js";
 import { FakeNode, type FakeRequest } from "./fakeNode.js";
 
 type MemberList = mprpc.cluster.v1.MemberList.$Properties;

@@ -1,32 +1,27 @@
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { formatNodeList, MprpcConfig, readSettings } from "../../../config/index.js";
-import { KvNode, type NodeConfig } from "../../../kvserver/process/node.js";
-import { placeIn } from "../../../kvserver/process/place.js";
-import { freePorts } from "../../support/freePorts.js";
-import { silentLogger } from "../../../lib/logger.js";
-import { kvServerRpcMethods, type raftKVRpcProctoc } from "../../../proto/index.js";
+import { formatNodeList, MprpcConfig, readSettings } from "../../config/index.js";
+import { KvNode, type NodeConfig } from "../../kvserver/process/node.js";
+import { placeIn } from "../../kvserver/process/place.js";
+import { freePorts } from "./freePorts.js";
+import { silentLogger } from "../../lib/logger.js";
+import { kvServerRpcMethods, type raftKVRpcProctoc } from "../../proto/index.js";
 import {
   Outcome,
   type KeepAliveReply,
   type KvReply,
   type ReadRequest,
   type WriteRequest,
-} from "../../../proto/keyValue.js";
-import {
-  keepAliveMethod,
-  readMethod,
-  writeMethod,
-  type Init,
-} from "../../../proto/keyValueCodecs.js";
-import { ClusterKey } from "../../../raft/transport/clusterKey.js";
-import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
-import { callUnary } from "../../../rpc/api/stub.js";
-import type { MethodDescriptor } from "../../../rpc/api/service.js";
-import { MprpcChannel } from "../../../rpc/mprpcChannel.js";
-import { eventually } from "../../support/eventually.js";
-import type { Address } from "../../support/processCluster.js";
+} from "../../proto/keyValue.js";
+import { keepAliveMethod, readMethod, writeMethod, type Init } from "../../proto/keyValueCodecs.js";
+import { ClusterKey } from "../../raft/transport/clusterKey.js";
+import { RpcError, RpcStatus } from "../../rpc/api/status.js";
+import { callUnary } from "../../rpc/api/stub.js";
+import type { MethodDescriptor } from "../../rpc/api/service.js";
+import { MprpcChannel } from "../../rpc/mprpcChannel.js";
+import { eventually } from "./eventually.js";
+import type { Address } from "./processCluster.js";
 
 const lostLeader = (error: unknown): KvReply => {
   if (error instanceof RpcError && error.status === RpcStatus.UNAVAILABLE)

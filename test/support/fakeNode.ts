@@ -26,7 +26,7 @@ import { writes } from "../../proto/operations.js";
 import type { Codec } from "../../rpc/api/service.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
-import type { VirtualEnvironment } from "../support/virtualClock.js";
+import type { VirtualEnvironment } from "./virtualClock.js";
 
 type FakeMethod = "Write" | "Read" | "KeepAlive" | "PutAppend" | "Get" | "OpenSession" | "Status";
 

@@ -8,7 +8,7 @@ import { Clerk, type ClerkSettings } from "../../clerk/index.js";
 import { MprpcConfig, readSettings } from "../../config/index.js";
 import { KvNode, knownVersion } from "../../kvserver/process/node.js";
 import { placeIn } from "../../kvserver/process/place.js";
-import { freePorts } from "../support/freePorts.js";
+import { freePorts } from "./freePorts.js";
 import { silentLogger } from "../../lib/logger.js";
 import { Access_Stub, type mprpc } from "../../proto/index.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
@@ -17,7 +17,7 @@ import type { ChannelCredentials } from "../../rpc/api/authentication.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { MprpcChannel, type MprpcChannelOptions } from "../../rpc/mprpcChannel.js";
 import { clientTlsOf } from "../../rpc/tls/tlsFolder.js";
-import { eventually, patienceMs } from "../support/eventually.js";
+import { eventually, patienceMs } from "./eventually.js";
 
 export type Change = mprpc.access.v1.ChangeRequest.$Properties;
 
