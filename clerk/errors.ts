@@ -71,7 +71,10 @@ export class ClerkError extends Error {
   }
 }
 
-/** Whether no node could be reached in time. What has begun to wait goes on, because the cluster may be back soon. */
+/**
+ * True when no node could be reached in time. A watch or a wait for a lock that has already begun goes on after such
+ * an error, because the cluster may be back soon.
+ */
 export function isTemporary(error: unknown): boolean {
   if (!(error instanceof ClerkError)) return false;
   return error.code === "TIMEOUT" || error.code === "UNREACHABLE";

@@ -140,7 +140,7 @@ export class Pages implements ItemSource<Entry> {
     return this.#revision;
   }
 
-  /** Of the first page. */
+  /** The `history` that came with the first page. */
   get history(): Uint8Array | undefined {
     return this.#history;
   }

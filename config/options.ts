@@ -111,19 +111,19 @@ export function transferMsMax(size: number): number {
 
 /** The limits of the RPC layer, on both sides of a connection. */
 export const rpcTable = {
-  /** Of one RpcHeader; a larger one ends the connection. */
+  /** The size of one RpcHeader; a larger one ends the connection. */
   headerBytesMax: bytes(16 * KiB),
-  /** Of the arguments of one request. */
+  /** The size of the arguments of one request. */
   requestBytesMax: bytes(
     4 * MiB + 64 * KiB,
     "The largest request of a client. A key and its value must fit into it.",
   ),
   /**
-   * Of one request from an authenticated node of the cluster. The largest record of the log, which
-   * has 32 MiB, must fit into it.
+   * The size of one request from an authenticated node of the cluster. The largest record of the log, which has 32
+   * MiB, must fit into it.
    */
   peerRequestBytesMax: bytes(32 * MiB + 64 * KiB),
-  /** Of one reply. */
+  /** The size of one reply. */
   replyBytesMax: bytes(17 * MiB),
   /** Connections of authenticated nodes do not count, and a new connection may still authenticate. */
   connectionsMax: count(
@@ -295,7 +295,7 @@ export const storageTable = {
     1024 * MiB,
     "The size of a file of the log. The next file is made while one is filled.",
   ),
-  /** Of one log record; a larger one found on disk is damage. */
+  /** The size of one log record; a larger one found on disk is damage. */
   recordBytesMax: 32 * MiB,
   /** Writes are accepted again when a quarter more than this is free. */
   diskReserveBytes: whole(
@@ -469,11 +469,11 @@ export function kvOptionsOf(given: Partial<KvOptions>): KvOptions {
 /** Limits that must be the same on every node, because each applies them to the same log. */
 export const replicated = {
   /**
-   * Of the versions that the store remembers after they were replaced or deleted. The log in memory has at least
-   * as many bytes: see `SnapshotTaker`.
+   * The total size of the versions that the store remembers after they were replaced or deleted. The log in memory
+   * has at least as many bytes: see `SnapshotTaker`.
    */
   historyBytesMax: 24 * MiB,
-  /** Of one value. An Append that would make a longer one is refused. */
+  /** The size of one value. An Append that would make a longer one is refused. */
   valueBytesMax: 16 * MiB,
   /** With more sessions, the one that has been idle for longest is dropped. */
   sessionsMax: 100_000,
@@ -495,7 +495,7 @@ export const replicated = {
   expiredKeysPerEntryMax: 1000,
   /** Bytes of a client's id. */
   clientIdBytesMax: 256,
-  /** Of a session's name: a client's id, and for revision 1 also what identifies the process. */
+  /** The size of a session's name: a client's id, and for revision 1 also what identifies the process. */
   sessionNameBytesMax: 256 + 19,
   /**
    * Keys in the ranges and leases of one write: those that it compares, and those that it deletes. A write
@@ -506,9 +506,9 @@ export const replicated = {
   keysPerLeaseMax: 8192,
   /** Compares, operations, ranges or leases in one request of the service `KeyValue`. */
   requestItemsMax: 1024,
-  /** Of all users and roles together: room for some 5,000 users. */
+  /** The size of all users and roles together: room for some 5,000 users. */
   accessBytesMax: 1 * MiB,
-  /** Of a key in a log entry. Requests are checked against the smaller `KvOptions.keyBytesMax`. */
+  /** The size of a key in a log entry. Requests are checked against the smaller `KvOptions.keyBytesMax`. */
   keyBytesMax: 4 * MiB,
 } as const;
 
@@ -529,7 +529,7 @@ export const clerkDefaults = {
   /** Between attempts, after every node of the list has failed. */
   backoffMsMin: 5,
   backoffMsMax: 250,
-  /** Of one Clerk; further calls wait in order. */
+  /** The calls that one Clerk may have in flight; further calls wait in order. */
   callsInFlightMax: 1024,
   callsQueuedMax: 65_536,
 };
@@ -593,7 +593,7 @@ export const clerkLimits = {
 export const watchLimits = {
   /** A reply with several revisions has at most so many bytes of events. */
   replyBytes: 256 * KiB,
-  /** Of the events of one revision, which must fit into one reply. Watchers begin anew after a larger one. */
+  /** The size of the events of one revision, which must fit into one reply. Watchers begin anew after a larger one. */
   revisionBytesMax: 16 * MiB + 512 * KiB,
   /**
    * After events were sent to this many watchers or more, the next ones wait for `restShare` times as long as that
@@ -657,7 +657,7 @@ export const rpcLimits = {
   flushBytes: 16 * KiB,
   /** A value of this many bytes is written from where it lies; copying a smaller one costs less. */
   lentBytesMin: 32 * KiB,
-  /** Of one write to a revision-2 socket. A slow peer must take each write within the timeout. */
+  /** The size of one write to a revision-2 socket. A slow peer must take each write within the timeout. */
   socketWriteBytesMax: 1 * MiB,
   /** Streams pause while this many bytes wait for the kernel, so that replies need not wait. */
   streamOutputBytesMax: 1 * MiB,
@@ -668,8 +668,8 @@ export const rpcLimits = {
   /** When there is no room, a client whose handshake takes longer gives way to a new one. */
   tlsHandshakeMsWhenFull: 2_000,
   /**
-   * Of the requests of one connection that began a stream or wait in one, and of its gRPC requests that are
-   * incomplete or wait. Further ones are refused.
+   * The total size of the requests that one connection holds: those that began a stream or wait in one, and gRPC
+   * requests that are incomplete or waiting. Further requests are refused.
    */
   waitingRequestBytesMax: 64 * MiB,
   /** After this many messages of one stream, the other streams and the sockets get a turn. */
@@ -678,7 +678,7 @@ export const rpcLimits = {
   outputBufferBytes: 1 * KiB,
   /** Output buffers that are kept for the next turn, of all connections together. */
   outputPoolBytesMax: 8 * MiB,
-  /** A client reads into memory of this size, which doubles as long as more arrives than there is room for. */
+  /** The first size of a client's read buffer. The size doubles each time a read fills the buffer to its end. */
   readMemoryBytesMin: 4 * KiB,
   readMemoryBytesMax: 1 * MiB,
   /** The first buffer for a message that arrives in pieces. It grows as more arrives. */
@@ -713,7 +713,7 @@ export const rpcLimits = {
   goAwayLingerMs: 500,
   /** Connections of one channel that only wait for replies; with more, the oldest is closed. */
   retiredConnectionsMax: 16,
-  /** Of one file of TLS certificates or keys. All authorities of the web take a quarter of it. */
+  /** The size of one file of TLS certificates or keys. A bundle of all public authorities takes a quarter of it. */
   tlsFileBytesMax: 1 * MiB,
   /** The JSON that `mprpc call` reads from standard input as one request. */
   requestJsonBytesMax: 16 * MiB,

@@ -180,7 +180,7 @@ export function writeEntryPart(writer: ByteWriter, field: number, entry: Init<En
   writeNumber(writer, tag.varint7, ttlMs);
 }
 
-/** Of a tag with a number or a length after it. Nothing is written for 0. */
+/** The size of a tag with a number or a length after it. Nothing is written for 0. */
 function fieldBytes(number: number): number {
   return number === 0 ? 0 : 1 + varintBytes(number);
 }

@@ -55,7 +55,7 @@ export interface PeerOptions {
 
 /** The part of `MprpcChannel` that this class uses. */
 export interface PeerChannel extends UnaryChannel {
-  /** Of the current connection; undefined until the first reply on it. */
+  /** The protocol revision of the current connection; undefined until the first reply on it. */
   readonly revision: 1 | 2 | undefined;
   onConnectionLost: (error: RpcError, gaveUp: boolean) => void;
   onConnectFailed: (error: RpcError) => void;

@@ -13,7 +13,7 @@ const rowsTogether = 500;
 export class Printer {
   readonly #terminal: Terminal;
   readonly #notation: Notation;
-  /** Of all columns but the last one, which has the values. Written by `#table`. */
+  /** The widths of all columns but the last one, which has the values. Written by `#table`. */
   readonly #widths: number[] = [];
 
   constructor(terminal: Terminal, notation: Notation) {

@@ -189,8 +189,8 @@ export class AccessControl {
 
   get #lacksUsers(): boolean {
     const { raft, state, usersLoggedAt } = this.#config;
-    // The change may never have been committed. Then a shorter log has replaced this one, and does not grow while
-    // everybody is refused.
+    // The last change of users may never have been committed, and a shorter log may have replaced it. That log does
+    // not grow while all requests are refused, so the node also stops waiting once it has applied the whole log.
     return state.lastApplied < usersLoggedAt && state.lastApplied < raft.status().lastLogIndex;
   }
 

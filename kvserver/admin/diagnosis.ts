@@ -230,7 +230,7 @@ function followerFindings(answers: readonly NodeAnswer[]): Finding[] {
   for (const { NodeId, MatchIndex, State, Answers } of leader.status.Peers) {
     if (!answers.some(({ id }) => id === NodeId)) continue;
     const behind = leader.status.LastLogIndex - MatchIndex;
-    // Only a program that measures its load also says who answers.
+    // A leader that reports no `Load` runs an older version, which does not fill in `Answers` either.
     if (leader.status.Load !== null && !Answers)
       findings.push({
         id: "node-cut-off",

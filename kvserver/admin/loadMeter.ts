@@ -82,9 +82,9 @@ export class LoadMeter {
     this.#report = {
       StartedMs: Math.round(performance.timeOrigin),
       MemoryBytes: process.memoryUsage.rss(),
-      // A moment is too short to tell.
+      // Less than a second is too short to measure how busy the node is.
       Busy: seconds < 1 ? 0 : busy,
-      // A disk that hangs ends no sync.
+      // A hanging sync never reaches the histogram, so the time of the sync in progress counts too.
       SyncP50Ms: Math.max(syncingMs, this.#syncs.quantileMs(0.5)),
       SyncP99Ms: Math.max(syncingMs, this.#syncs.quantileMs(0.99)),
       Connections: provider.clients,
@@ -148,7 +148,8 @@ export class LoadMeter {
       atMs: performance.now(),
       busyTime: performance.eventLoopUtilization(),
       reads: busyKeys.readCount + (gets?.ended[RpcStatus.OK] ?? 0),
-      // Not those over the limit of a user, or without room for their data: the node is not busy with them.
+      // This leaves out requests that were refused for a user's limit or for lack of room for data, because they
+      // don't show that the node is overloaded.
       refused: load.refused + raft.putTimes.refusedCount,
       writes: raft.putTimes.commandCount,
       watchEvents: watches.eventCount,

@@ -24,7 +24,7 @@ import { Metrics } from "./metrics.js";
 
 export interface NodeAdminConfig {
   readonly options: Partial<NodeOptions>;
-  /** Of the node's other port. */
+  /** The node's RPC port, from which the default admin port is derived. */
   readonly port: number;
   readonly raft: Raft;
   readonly kvServer: KvServer;

@@ -54,7 +54,7 @@ export function stampedId({ operation, requestId, key, value }: Op): number {
 /** The part of `SessionTable` that the index reads. */
 interface SessionColumns {
   clientId(slot: number): Uint8Array;
-  /** Of a revision-1 client: the last request. */
+  /** For a revision-1 client, this is the id of its last request. */
   floor(slot: number): number;
 }
 

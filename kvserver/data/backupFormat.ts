@@ -33,7 +33,7 @@ export class BackupError extends Error {
   override readonly name = "BackupError";
   readonly code = "ERR_BACKUP";
   readonly file: string;
-  /** Of the first wrong byte. */
+  /** The position of the first wrong byte. */
   readonly offset: number;
 
   constructor(explanation: string, file: string, offset: number, advice = damagedAdvice) {

@@ -39,7 +39,8 @@ export class ElectionService extends Election {
     const leader = { name, key, rev, lease };
     if (found !== undefined && Buffer.compare(found.value, value) !== 0)
       await this.#proclaim(leader, value, controller);
-    // etcd does not look, so that two clients may believe that they lead.
+    // The client's key may have vanished while it waited. etcd does not check this, so two of its clients can both
+    // believe that they lead.
     if ((await queue.waitForTurn(place)) === undefined)
       throw new RpcError(RpcStatus.UNKNOWN, "election: not leader");
     return { header: this.#store.header(place.joinedAt), leader };

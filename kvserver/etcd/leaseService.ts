@@ -71,7 +71,7 @@ export class LeaseService extends Lease {
     const found = keys
       ? Array.from(this.#leases.keysOf(lease, data), (key) => Uint8Array.from(key))
       : [];
-    // Who may write the keys of a lease may renew it, but does not learn which ones there are.
+    // A client that may write the keys of a lease may renew it, but needs the right to read them to list them.
     if (keys) this.#store.mustRead(found, controller);
     return {
       header,

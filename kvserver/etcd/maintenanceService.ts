@@ -14,7 +14,7 @@ const { AlarmAction } = AlarmRequest;
 
 /** The version of etcd whose API this is. Clients decide by it what they may use. */
 const apiVersion = "3.5.21";
-/** Of a store without keys. Clients take 0 for a hash that is missing. */
+/** The hash of a store without keys. It is not 0, because clients take 0 to mean that the hash is missing. */
 const hashOfNothing = 1;
 
 /** etcd's service `Maintenance`. */

@@ -80,7 +80,7 @@ export class Queue {
           if (version === 0) break;
       }
     } catch (error) {
-      // The client's own call has ended, which must not end this one.
+      // The client's call has ended, so the deletion needs a controller of its own or it would be cancelled too.
       const controller = new MprpcController();
       controller.origin = this.#controller.origin;
       const steps = { compares: [isOf(key, revision)], operations: [deletion(key)] };

@@ -121,7 +121,8 @@ export class Watch implements StreamOutput {
     const { status } = this.#controller;
     if (status !== RpcStatus.OK)
       return this.#stream.ended(this.#id, { status, text: this.#controller.errorText() });
-    // The store can't say why it ends a watch while the client takes nothing. The history is the only reason.
+    // The store ended the watch without a status, because it can't send its reason while the client is not reading.
+    // That happens only when the history no longer has the events that the watch needs.
     this.#stream.compacted(this.#id, oldestChange(this.#store.kvServer.machine.data));
   }
 

@@ -109,8 +109,8 @@ export class BackupSchedule {
   }
 
   /**
-   * Those of this node, the oldest first. One from the future was made while the clock was wrong. It counts as the
-   * oldest, or the node would make no other until then.
+   * The backups of this node, the oldest first. A backup dated in the future was made while the clock was wrong. It
+   * counts as the oldest; otherwise the node would make no new backup until that date.
    */
   async #backups(): Promise<{ readonly name: string; readonly atMs: number }[]> {
     const pattern = new RegExp(

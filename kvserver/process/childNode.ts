@@ -43,7 +43,10 @@ export const allocatorSettings = {
   MALLOC_MMAP_THRESHOLD_: "262144",
   /** Without it, the heap would shrink and grow all the time. */
   MALLOC_TRIM_THRESHOLD_: "16777216",
-  /** So many pieces at most, then the heap: the kernel allows a process 65,530 pieces of memory of any kind. */
+  /**
+   * The allocator maps at most this many pieces and takes any more from the heap, because the kernel allows a process
+   * only 65,530 memory mappings in all.
+   */
   MALLOC_MMAP_MAX_: "16384",
 };
 

@@ -236,7 +236,7 @@ export class KvNode {
     book.hasNoData = () => raft.isJoining;
     book.onOldCluster = () => raft.clusterIsOld();
     book.onForgotten = (members) => {
-      // Before Raft runs, the book does not know what the log says.
+      // Until Raft runs, the book has not seen the members in the log, so it may be wrong that this node is alone.
       if (raft.isRunning) this.#fail(new ForgottenError(me, config.dataDir, members));
     };
     raft.onMembers = () => this.#followMembers(book);

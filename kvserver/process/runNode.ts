@@ -107,7 +107,7 @@ async function start(
     certs,
     settings,
     log,
-    // Whatever the log level is.
+    // Audit lines are written regardless of the configured log level.
     audit: makeLogger("info"),
     version: packageVersion(),
   };
@@ -203,7 +203,8 @@ export class RunningNode {
         this.#log.error({}, `${messageOf(error)}; the old content stays in use`);
       }
     };
-    // Each look waits for the one before. So a disk that hangs holds up one of the threads that also sync the log.
+    // A check starts only after the previous one has ended. So a hanging disk blocks at most one thread of the pool
+    // that also syncs the log.
     const lookAgain = (): void => {
       setTimeout(() => void look().then(lookAgain), followMs).unref();
     };
@@ -238,8 +239,8 @@ function makeLogger(level: string): Logger {
 function logOutput(): pino.DestinationStream {
   const open = (): pino.DestinationStream => {
     const stdout = pino.destination({ dest: 1, sync: true });
-    // The disk of the log may be full. Without a listener, that would end the node. With the old output, lines that
-    // can't be written would fill the memory.
+    // A write fails when the disk with the log file is full, and an error without a listener would end the node. The
+    // listener opens a new destination, because the old one would keep every unwritten line in memory.
     return stdout.on("error", () => (output = open()));
   };
   let output = open();

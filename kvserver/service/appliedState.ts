@@ -48,7 +48,7 @@ export class AppliedState {
   readonly #snapshots: SnapshotTaker;
   #machine: KvStateMachine;
   #lastApplied = 0;
-  /** Of the entry at `#lastApplied`. */
+  /** The term of the entry at `#lastApplied`. */
   #lastTerm = 0;
   #reads: PendingRead[] = [];
 

@@ -12,7 +12,7 @@ export type Done = (response: unknown) => void;
 
 /** A client's call that writes to the log. Exactly one of its methods is called, and answers it. */
 export abstract class PendingWrite implements Waiter<PackedOutcome> {
-  /** Of the log entry, once there is one. */
+  /** The term of the log entry, once there is one. */
   term = 0;
   readonly controller: MprpcController;
   protected readonly done: Done;

@@ -65,7 +65,7 @@ class Hash {
     this.#mix(Math.floor(value / 2 ** 32));
   }
 
-  /** Of a large value only the beginning counts, and the length. */
+  /** Only the length and the beginning of a large value go into the hash. */
   bytes(bytes: Uint8Array): void {
     this.#mix(bytes.length);
     this.#mix(crc32c(bytes, 0, Math.min(bytes.length, partBytesMax)));

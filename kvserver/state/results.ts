@@ -27,7 +27,7 @@ export interface ReadableState {
 }
 
 export interface ReadOptions {
-  /** Of all results together. A first entry may be larger, or nobody could ever read it. */
+  /** The size limit for all results together. The first entry may exceed it, or nobody could ever read that entry. */
   readonly bytesMax: number;
   /** The log's time, for `Entry.ttlMs`. */
   readonly timeMs: number;
@@ -120,11 +120,11 @@ export class Reading {
   readonly #results: ResultWriter;
   #done = 0;
   #cursor: Cursor<Version> | null = null;
-  /** Of the result that is being read. */
+  /** The number of entries in the result that is being read. */
   #entries = 0;
   #count = 0;
   #more = false;
-  /** Of all results. */
+  /** The size of all results so far. */
   #bytes = 0;
 
   constructor(state: ReadableState, reads: readonly (PlannedRead | null)[], options: ReadOptions) {
@@ -224,8 +224,9 @@ export class Reading {
   }
 
   /**
-   * Of a time to live of the key's own: the leader may have renewed a shared lease. The number in an outdated
-   * version may belong to another key by now.
+   * The time that is left of a key's own time to live. Returns 0 for a shared lease, which the leader may have
+   * renewed without this node knowing. Also returns 0 for an outdated version, whose lease number may belong to
+   * another key by now.
    */
   #ttlMs({ key, modRevision, lease }: Version): number {
     const { data, leases } = this.#state;

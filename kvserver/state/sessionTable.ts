@@ -13,7 +13,10 @@ export interface SessionRecord {
   readonly floor: number;
   /** By the log's clock. */
   readonly lastActiveMs: number;
-  /** Of the requests from `floor` on; 0 for one that was not carried out. The last one is not 0. */
+  /**
+   * The outcomes of the requests from `floor` on, with 0 for a request that was not carried out. The list never ends
+   * with 0.
+   */
   readonly outcomes: readonly PackedOutcome[];
 }
 

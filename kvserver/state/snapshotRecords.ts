@@ -37,8 +37,8 @@ export interface HistoryHeader {
 /** A pair, or the version that a change has replaced. */
 export interface VersionRecord extends Omit<Version, "lease"> {
   /**
-   * Of a pair: its lease, as `LeasesCapture.referenceTo` gives it. Of a change: its revision, which is
-   * negative if the change deleted the key. The `version` of a change is 0 if it created the key.
+   * For a pair, this is its lease, as `LeasesCapture.referenceTo` gives it. For a change, it is the revision, which
+   * is negative if the change deleted the key. The `version` of a change is 0 if it created the key.
    */
   readonly reference: number;
 }

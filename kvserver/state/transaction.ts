@@ -33,7 +33,7 @@ const noLeases: readonly number[] = [];
 const encoder = new TextEncoder();
 const latin1 = new TextDecoder("latin1");
 const decimalInteger = /^(0|-?[1-9][0-9]{0,15})$/;
-/** Of a safe integer, with its sign. */
+/** The most characters that a safe integer has, with its sign. */
 const digitsMax = 17;
 
 export class Transactions {

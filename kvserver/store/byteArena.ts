@@ -48,7 +48,7 @@ export type OnMoved = (owner: number, handle: number) => void;
 
 /** One piece of memory, seen in three ways. */
 export interface Memory {
-  /** Of `bytes`, which would need some time to find it. */
+  /** The same as `bytes.buffer`. It is kept here because that getter is slow. */
   readonly buffer: ArrayBufferLike;
   readonly bytes: Uint8Array;
   readonly words: Int32Array;

@@ -30,7 +30,7 @@ export class RangeCursor implements Cursor<Version> {
   readonly #isEmpty: boolean;
   /** The key that was returned last. It is copied, because the store may drop it. */
   #passed = new Uint8Array(passedBytesMin);
-  /** Of the key in `#passed`; -1: none was returned yet. */
+  /** The length of the key in `#passed`, or -1 if no key has been returned yet. */
   #passedLength = -1;
 
   constructor(

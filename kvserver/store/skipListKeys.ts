@@ -29,7 +29,7 @@ export class SkipListKeys implements OrderedKeys {
   readonly #path = new Int32Array(levelsMax);
   /** The first bytes of the key that the current call is about. */
   readonly #prefix = new Int32Array(prefixInts);
-  /** Of the key that `find` was last called with. */
+  /** The hash of the key that `find` was last called with. */
   #hash = 0;
   #height = 1;
   #count = 0;

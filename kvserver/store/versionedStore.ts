@@ -53,7 +53,7 @@ export interface LeaseListener {
  * never the changes of the newest revision. So replicas with the same log have the same floor.
  */
 export interface VersionedStore {
-  /** Of the last `commit`; 1 for a new store. */
+  /** The revision of the last `commit`; 1 for a new store. */
   readonly revision: number;
   /** The oldest revision that `at` and `range` can read. */
   readonly floor: number;
@@ -138,7 +138,7 @@ export interface CapturedStore extends VersionedStore {
    */
   capture(withHistory?: boolean): StoreCapture;
   restoreHistory(floor: number, revision: number): void;
-  /** Of `now`, only the key and `modRevision` are needed, and `version`, which is 0 for a deletion. */
+  /** Needs only three fields of `change.now`: the key, `modRevision`, and `version`, which is 0 for a deletion. */
   restoreChange(change: Change): void;
   /** False when the store has the key already. */
   restorePair(pair: Version): boolean;

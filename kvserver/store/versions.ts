@@ -20,7 +20,7 @@ const leaseWord = 8;
 const keyLengthWord = 9;
 const valueLengthWord = 10;
 const headBytes = 44;
-/** Of the id of a shared value, which follows the key instead of the value. */
+/** The size of the id of a shared value, which follows the key instead of the value. */
 const idBytes = 4;
 
 /**

@@ -508,7 +508,10 @@ export class Leader {
     return this.#furthest(now, (follower) => follower.canTakeOver);
   }
 
-  /** Of the followers that suit, vote and have answered lately, the one with the longest log; or -1. */
+  /**
+   * Returns the follower with the longest log among the voters that have answered lately and for which `suits` is
+   * true. Returns -1 if there is none.
+   */
   #furthest(now: number, suits: (follower: Progress) => boolean): number {
     let best: Progress | undefined;
     for (const follower of this.#followers) {

@@ -1,5 +1,5 @@
 interface Logged<T> {
-  /** Of the entry that has set the value. */
+  /** The index of the entry that has set the value. */
   readonly index: number;
   readonly value: T;
 }

@@ -26,7 +26,7 @@ export interface Member {
 
 /** All members of a cluster. The log, snapshots and handshakes hold this record as JSON. */
 export interface Members {
-  /** Of the log entry that holds this record; 0: the members are those of the node list. */
+  /** The index of the log entry that holds this record; 0: the members are those of the node list. */
   readonly index: number;
   readonly members: readonly Member[];
   /**

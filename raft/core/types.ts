@@ -141,7 +141,7 @@ export interface InstallSnapshot {
   readonly from: number;
   readonly lastIncludedIndex: number;
   readonly lastIncludedTerm: number;
-  /** Of the snapshot: see `SnapshotMeta`. */
+  /** The cluster version of the snapshot: see `SnapshotMeta`. */
   readonly clusterVersion?: ClusterVersion;
   readonly members?: Members;
   readonly offset: number;

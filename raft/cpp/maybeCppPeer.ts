@@ -18,7 +18,7 @@ import type { PeerKind } from "./peerKind.js";
 export interface MaybeCppPeerOptions {
   /** The id of the node, for logs. */
   readonly id: number;
-  /** Of the core that calls this peer. */
+  /** The policy of the core that calls this peer. */
   readonly policy: CppPolicy;
   /** Whether a C++ node can apply this command; one that it can't apply ends its process. */
   readonly cppNodeApplies: (command: Uint8Array) => boolean;

@@ -20,7 +20,7 @@ export class PutTimes {
   commandCount = 0;
   /** Commands that were refused because too many others wait. */
   refusedCount = 0;
-  // Of the batch that is being measured; 0: not yet.
+  // These fields describe the batch that is being measured. A time is 0 until the batch has reached that step.
   #proposedMs = 0;
   #saveId = 0;
   #count = 0;

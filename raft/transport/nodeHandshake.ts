@@ -208,7 +208,8 @@ export class NodeHandshake extends nodeHandshake {
   #membershipOf({ Member, KeyId }: NodeHello, origin: CallOrigin): () => boolean {
     const { book } = this.#options;
     const ids = nodeIdsIn(origin.identity);
-    // Every request of Raft asks, and searching for the key would take longer than all the rest.
+    // This check runs for every Raft request, and looking up the key id would be its slowest part. So the result is
+    // kept until the cluster key changes.
     let searched: ClusterKey | null = null;
     let isFound = false;
     return () => {

@@ -38,7 +38,7 @@ export function decodePart<T>(codec: Codec<T>, bytes: Uint8Array, start: number,
 
 /** A generated codec. */
 export interface NamedCodec<T, Init = T> extends Codec<T, Init> {
-  /** Of the message, with its package: `shop.v1.OutOfStock`. */
+  /** The name of the message, with its package: `shop.v1.OutOfStock`. */
   readonly fullName: string;
 }
 

@@ -28,7 +28,7 @@ export function startAttempt(
 /** What the attempts at a call need of the channel that makes them. */
 export interface AttemptingChannel extends Pick<RpcChannel, "callMethod" | "callStream"> {
   readonly isClosed: boolean;
-  /** Of a call that has no deadline of its own. */
+  /** The timeout of a call that has no deadline of its own. */
   readonly callTimeoutMs: number;
 }
 

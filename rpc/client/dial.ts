@@ -55,7 +55,7 @@ export class Dialer {
     );
   }
 
-  /** Of the last attempt, or of the first one to come. */
+  /** The address of the last attempt. Before any attempt, it is the address that will be tried first. */
   get address(): ServerAddress {
     return this.#current ?? this.#addresses()[0] ?? nowhere;
   }

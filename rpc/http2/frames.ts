@@ -48,7 +48,7 @@ export const frameBytesMax = 16_384;
 export const windowBytesDefault = 65_535;
 export const windowBytesMax = 2 ** 31 - 1;
 
-/** Of the settings that can be invalid: the least and the largest value, and the error. */
+/** For each setting that can be invalid: its smallest and largest value, and the error code for other values. */
 const settingRanges = new Map<number, readonly [min: number, max: number, code: number]>([
   [Setting.ENABLE_PUSH, [0, 1, Http2Error.PROTOCOL_ERROR]],
   [Setting.INITIAL_WINDOW_SIZE, [0, windowBytesMax, ErrorCode.FLOW_CONTROL_ERROR]],

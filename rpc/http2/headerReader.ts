@@ -14,7 +14,10 @@ export class HeaderReader {
   readonly #owner: HeaderReaderOwner;
   readonly #decoder: HpackDecoder;
   readonly #bytesMax: number;
-  /** Of the incomplete list: see `streamId`, whether its request ends with it, and what has arrived. */
+  /**
+   * The next three fields describe the header list that is still incomplete: its stream, whether the request ends
+   * with the list, and the bytes that have arrived so far.
+   */
   #streamId = 0;
   #endStream = false;
   readonly #bytes = new Gatherer();

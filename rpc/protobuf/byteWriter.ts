@@ -28,7 +28,7 @@ interface LentPart {
 export class ByteWriter {
   #bytes: Buffer;
   #length = 0;
-  /** Of each open `fork`: where its content begins, and how many bytes are left for its length. */
+  /** Two numbers for each open `fork`: where its content begins, and how many bytes are left for its length. */
   #forks: number[] = [];
   readonly #borrows: boolean;
   readonly #lent: LentPart[] = [];

@@ -32,7 +32,7 @@ export interface AcceptedConnection {
 }
 
 export interface ListenerTraffic {
-  /** Of the connections that are open. */
+  /** The load of each open connection. */
   readonly clients: readonly ClientLoad[];
   readonly receivedBytes: number;
   readonly sentBytes: number;
@@ -51,7 +51,7 @@ export interface ListenerOwner<C extends AcceptedConnection> {
 export class Listener<C extends AcceptedConnection> {
   readonly #owner: ListenerOwner<C>;
   readonly #connections = new Set<C>();
-  /** Of the connections that are closed. */
+  /** The traffic of all connections that have been closed. */
   readonly #closed = { receivedBytes: 0, sentBytes: 0 };
   /** Connections over the limit that have not authenticated yet, oldest first, and their timers. */
   readonly #surplus = new Map<C, NodeJS.Timeout>();

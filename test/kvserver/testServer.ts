@@ -12,7 +12,7 @@ import { eventually } from "../support/eventually.js";
 export interface TestServerConfig extends Omit<KvServerConfig, "raft" | "persister"> {
   readonly raftOptions?: Partial<RaftOptions>;
   readonly peers?: readonly (RaftPeer | null)[];
-  /** Of `RaftConfig`. */
+  /** See `RaftConfig.knownVersion`. */
   readonly knownVersion?: number;
 }
 

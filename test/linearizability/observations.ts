@@ -33,7 +33,7 @@ export interface UniqueReading {
 }
 
 export class OutputReader {
-  /** Of each output. */
+  /** One reading for each output. */
   readonly readings: Reading[] = [];
   /** All links; each comes after its `previous`. */
   readonly links: Link[] = [];

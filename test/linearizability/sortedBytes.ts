@@ -1,7 +1,7 @@
 /** Byte strings in order, each once; where a string stands is its rank. */
 export interface SortedBytes {
   readonly sorted: readonly Buffer[];
-  /** Of each string given: its rank. */
+  /** The rank of each string that was given. */
   readonly ranks: Int32Array;
 }
 
@@ -23,7 +23,7 @@ export function sortBytes(strings: readonly Uint8Array[]): SortedBytes {
 export class PrefixIndex {
   readonly lengthMax: number;
   readonly #sorted: readonly Buffer[];
-  /** Of each string: the rank of the longest other one that it begins with, or -1. */
+  /** For each string, the rank of the longest other one that it begins with, or -1. */
   readonly #parents: Int32Array;
 
   constructor(sorted: readonly Buffer[]) {

@@ -12,7 +12,7 @@ export interface Outcome {
 
 export interface Verdict {
   readonly mutant: Mutant;
-  /** Of the suites that ran. */
+  /** The outcomes of the suites that ran. */
   readonly outcomes: Readonly<Partial<Record<SuiteName, Outcome>>>;
 }
 

@@ -16,7 +16,7 @@ const stepsMax = 1_000;
 const keysCountedMax = 1_000;
 const valueBytesShown = 64 * 1024;
 const versionsShown = 50;
-/** Of each older value. */
+/** How much of each older value is shown. */
 const oldValueBytesShown = 16 * 1024;
 /** Some 1 ms of work. */
 const changesPerTurn = 4_096;

@@ -29,7 +29,7 @@ export type StorageErrorCode = keyof typeof storageErrorCodes;
 
 export interface StorageErrorDetails {
   readonly file?: string;
-  /** Of the first wrong byte in `file`. */
+  /** The position of the first wrong byte in `file`. */
   readonly offset?: number;
   readonly cause?: unknown;
 }

@@ -15,11 +15,11 @@ export interface SyncPolicy {
 export interface SyncPolicyOptions {
   /** If batches have more entries than this on average, the event loop does not wait for the disk. */
   readonly syncInlineEntriesMax: number;
-  /** Nor if a write and its sync take longer than this on average. */
+  /** If a write and its sync take longer than this on average, the event loop does not wait for the disk. */
   readonly syncInlineMsMax: number;
-  /** Nor for a batch with more bytes than this. */
+  /** The event loop does not wait for the disk for a batch with more bytes than this. */
   readonly syncInlineBytesMax: number;
-  /** After waiting took too long: batches until the event loop tries it again. */
+  /** After waiting for the disk took too long, this many batches pass before the event loop tries waiting again. */
   readonly syncRetryBatches: number;
 }
 

@@ -92,7 +92,7 @@ export function run(
   return runInTerminal(dataCommand({ fs, now }), argv, terminal);
 }
 
-/** Of a command line that never gets as far as a file. */
+/** The file system for a command line that never gets as far as opening a file. */
 const unusable = new MemoryDisk().mount();
 
 /** What `escapeBytes` made of them. */

@@ -41,7 +41,7 @@ export class ChangeLog {
   #first: State | null = null;
   /** A replica that has not begun to count: the last one that was followed. */
   #uncounted: Replica | null = null;
-  /** Of revision 2, 3 and so on. */
+  /** The changes of revision 2, 3 and so on. */
   readonly #revisions: (readonly LoggedChange[])[] = [];
   #newest = new Map<string, Item>();
   readonly #followed = new WeakMap<Replica["data"], number>();

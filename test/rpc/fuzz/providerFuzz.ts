@@ -38,7 +38,7 @@ const concurrency = 32;
 const batchInputs = 2_000;
 /** How much the heap of the provider may grow after the first batch. */
 const heapGrowthBytesMax = 32 * 1024 * 1024;
-/** Of the ordinary client. */
+/** The call timeout of the ordinary client. */
 const callTimeoutMs = 30_000;
 /** How long a provider may take to clean up closed connections. */
 const settleMs = 20_000;

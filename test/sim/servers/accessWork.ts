@@ -39,7 +39,7 @@ interface Rights {
 export class AccessWork {
   readonly #world: ServerWorld;
   readonly #place: number;
-  /** Of the watched user. */
+  /** The client of the watched user. */
   readonly #client: Client;
   readonly #prng: Prng;
   /** By revision of the users. */

@@ -46,7 +46,7 @@ export class SimStream implements StreamFlow, StreamOutput {
   /** and what is on its way to it. */
   readonly #travelling = new Map<number, (() => void)[]>();
   #credit = windowBytes;
-  /** Of the server, as are the next three. */
+  /** This field and the next three belong to the server's side of the stream. */
   #method: MethodDescriptor | undefined;
   readonly #controller = new MprpcController();
   #source: StreamSource | null = null;
