@@ -16,7 +16,7 @@ export type ChangeRequest = Decoded<mprpc.access.v1.ChangeRequest.$Properties>;
 type Roles = Map<string, Role>;
 type UserEntries = Map<string, UserEntry>;
 
-/** Each check of a request searches the ranges of a user. */
+/** This is limited because each check of a request searches the ranges of a user. */
 const grantsPerUserMax = 1024;
 const nameForm = /^[\w.@-]{1,64}$/;
 

@@ -24,7 +24,7 @@ export interface AccessControlConfig {
   readonly options: Pick<KvOptions, "revision1User">;
   readonly environment: Pick<RaftEnvironment, "now">;
   readonly state: Pick<AppliedState, "machine" | "lastApplied">;
-  /** The last change of users that the log had when this node started; 0 if there was none. */
+  /** The index of the last change of users that was in the log when this node started; 0 if there was none. */
   readonly usersLoggedAt: number;
   readonly watches: Pick<WatchHub, "recheck">;
   readonly passwords: Passwords;
@@ -37,11 +37,11 @@ const loadingText = "the node is loading its state";
 const tooEarly = refusedClient(RpcStatus.UNAVAILABLE, loadingText);
 
 /**
- * Answers for every service what the client of a call may do. Null: the request is allowed, and counts for the
- * limits of its user.
+ * Decides for every service what the client of a call may do. A check returns null when the request is allowed, and
+ * the request then counts towards the limits of its user.
  *
- * Each check looks first whether the log has brought other users. So a change holds from the next request on,
- * also on connections that were open before.
+ * Each check first picks up any change of users that has been applied. So a change holds from the next request on,
+ * even on connections that were already open.
  */
 export class AccessControl {
   readonly #config: AccessControlConfig;
@@ -107,7 +107,7 @@ export class AccessControl {
     );
   }
 
-  /** For the calls of the original, which name one key. @param bytes of the request. */
+  /** Checks a call of the original API, which names one key. @param bytes the size of the request. */
   refusalOfKey(
     key: Uint8Array,
     method: "Put" | "Append" | "Get",
@@ -152,8 +152,8 @@ export class AccessControl {
   }
 
   /**
-   * Null: wrong user or password.
-   * @throws RpcError with UNAVAILABLE when another node may know better, or this one later.
+   * Resolves with null if the user or the password is wrong.
+   * @throws RpcError with UNAVAILABLE when the login may succeed at another node, or at this one later.
    */
   async login(name: string, password: string, peer: string): Promise<Principal | null> {
     const { raft, state, passwords } = this.#config;
@@ -172,7 +172,7 @@ export class AccessControl {
     this.#config.audit.refused("login", { user, peer, method: "Login" }, wrongLoginText);
   }
 
-  /** Notes a change for a client of etcd's API. The leader knows only which node has asked for it. */
+  /** Audits a change that a client of etcd's API has made. The leader can't: it sees only the forwarding node. */
   changed(user: User, controller: MprpcController, method: string, names: object = {}): void {
     const fields = { user: user.name, peer: controller.peer, method, ...names };
     this.#config.audit.changed(fields, "a client of etcd's API has made a change");

@@ -3,7 +3,7 @@ import { DocumentCodec, type mprpc } from "../../proto/index.js";
 import { prefixRange } from "../../proto/keyValue.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 
-/** A decoded message. Only messages in it may be missing. */
+/** A decoded message. All its fields are present, except that nested messages may be missing. */
 export type Decoded<T> = {
   readonly [Name in Exclude<keyof T, `$${string}`>]-?: DecodedField<NonNullable<T[Name]>>;
 };

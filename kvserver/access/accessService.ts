@@ -40,7 +40,7 @@ export class AccessService extends Access {
       throw impossible("a password may only travel over TLS, or within one machine");
     const principal = await access.login(user, password, controller.peer);
     if (principal !== null) origin.authenticate?.(principal);
-    // Clients may begin to log in before users are in force, so that nothing fails when they are.
+    // Clients may begin to log in before users are in force, so that nothing fails once users are enforced.
     else if (access.users.areInForce || access.users.find(user) !== undefined) {
       access.loginRefused(user, controller.peer);
       throw new RpcError(RpcStatus.UNAUTHENTICATED, wrongLoginText);

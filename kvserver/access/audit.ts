@@ -1,6 +1,6 @@
 import type { Logger } from "../../lib/logger.js";
 
-/** The shortest time between two lines about what one user was refused. */
+/** The shortest time between two log lines about refused requests of the same user. */
 const quietMs = 5_000;
 const usersMax = 10_000;
 
@@ -24,7 +24,7 @@ export class Audit {
     this.#log.info({ audit: "change", ...fields }, text);
   }
 
-  /** @param user empty for a client that is no user: a password may stand where its name should. */
+  /** @param user empty if the client is no known user, because it may have sent a password in place of its name. */
   refused(
     audit: "login" | "refused",
     fields: { readonly user: string; readonly peer: string; readonly method: string },

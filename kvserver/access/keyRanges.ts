@@ -23,7 +23,7 @@ export class KeyRanges {
     return this.#ranges.length === 0;
   }
 
-  /** Whether these are all keys. */
+  /** True when the set contains every possible key. */
   get isAll(): boolean {
     const first = this.#ranges[0];
     return first !== undefined && first.key.length === 0 && isEndOfKeys(first.end);

@@ -10,19 +10,19 @@ const costOfPasswords = 15;
 const blockSize = 8;
 const hashBytes = 32;
 const passwordCharsMax = 1024;
-/** A token is not hashed slowly, so nobody may be able to guess it. */
+/** A token gets only a fast hash, so it must be too long to guess. */
 const tokenCharsMin = 32;
 const waitingMax = 16;
-/** So that one machine that guesses passwords keeps nobody else out. */
+/** A limit for each host, so that one machine that guesses passwords can't keep other clients out. */
 const waitingOfHostMax = waitingMax / 2;
 const knownMax = 10_000;
 
 /**
- * Hashes and checks passwords. Only one hash at a time is computed, and then none for as long as it took: the
- * threads that compute it also write the log to disk.
+ * Hashes and checks passwords. Hashes are computed one at a time, each followed by a pause of the same length,
+ * because the threads that compute them also write the log to disk.
  *
- * Once a password was right, the same login takes microseconds. This matters when a node has failed, and
- * ten thousand clients log in at another one.
+ * After one successful login, the same login takes microseconds. This matters when a node has failed, and ten
+ * thousand clients log in at another one.
  */
 export class Passwords {
   readonly #environment: Pick<Environment, "now" | "setTimer">;
@@ -41,7 +41,7 @@ export class Passwords {
   };
   #last: Promise<unknown> = Promise.resolve();
   #waiting = 0;
-  /** How many checks of each host wait. */
+  /** The number of waiting checks for each host. */
   readonly #waitingOf = new Map<string, number>();
 
   constructor(environment: Pick<Environment, "now" | "setTimer">) {

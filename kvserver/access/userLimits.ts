@@ -1,6 +1,6 @@
 import type { User } from "./users.js";
 
-/** What a user has left of its requests and bytes, both for at most one second. */
+/** The requests and bytes that a user has left. The budget holds at most one second's worth of each. */
 interface Budget {
   requests: number;
   bytes: number;
@@ -19,7 +19,7 @@ export class UserLimits {
     this.#now = now;
   }
 
-  /** Counts a request, or returns why it is too much. */
+  /** Counts a request, or returns which limit it exceeds. */
   refusalOf(user: User, bytes: number): string | null {
     const { requestsPerSecond, bytesPerSecond } = user;
     if (requestsPerSecond === 0 && bytesPerSecond === 0) return null;

@@ -62,7 +62,7 @@ export class Users {
   readonly areInForce: boolean;
   readonly #roles: ReadonlyMap<string, Role>;
   readonly #entries: ReadonlyMap<string, UserEntry>;
-  /** Made when they are first needed. */
+  /** Each user is created when it is first needed. */
   readonly #users = new Map<string, User>();
 
   constructor({ roles, users }: AccessDocument) {

@@ -149,7 +149,7 @@ export class AdminServer {
     response.writeHead(200, { ...headers, "Content-Type": "text/event-stream" });
     const stop = this.#config.follow(visitor, (event) => {
       if (!visitor.mayLook) response.end();
-      // A browser that takes nothing gets the next event instead.
+      // A browser that is not reading misses this event, and gets a later one.
       else if (!response.writableNeedDrain) response.write(`data: ${JSON.stringify(event)}\n\n`);
     });
     response.on("close", stop);

@@ -20,7 +20,7 @@ export function expired(node: number): Finding {
 export function certificateFindings({ id, status }: NodeAnswer, nowMs: number): Finding[] {
   const { CertificateEndsMs, AuthorityEndsMs, Insecure, Load } = status;
   if (CertificateEndsMs === 0) {
-    // Programs that don't measure their load may not know these fields either.
+    // Older versions that report no load may not report these fields either.
     return Insecure || Load === null ? [] : [unreadable(id)];
   }
   const isOwn = CertificateEndsMs <= AuthorityEndsMs;

@@ -11,7 +11,7 @@ export interface ClusterViewConfig extends ObserverConfig {
 }
 
 const periodMs = 5_000;
-/** While somebody looks, or clients suffer, this node asks the others more often. */
+/** While the page is open or clients are affected by a problem, this node asks the others more often. */
 const livePeriodMs = 1_000;
 const pointsMax = (15 * 60_000) / periodMs;
 const stageNames: readonly StageName[] = ["queue", "disk", "network", "apply"];

@@ -20,9 +20,9 @@ export interface Verdict {
   readonly findings: readonly Finding[];
 }
 
-/** The part of a limit from which on somebody should know. */
+/** The share of a limit at which an operator should be told. */
 const nearlyFull = 0.8;
-/** More elections than this in ten minutes don't come from an update of all nodes. */
+/** More elections than this in ten minutes can't be explained by a rolling update. */
 const usualElections = 5;
 /** A node that lacks more entries than this is behind: see `trailingEntries` in config/options.ts. */
 const behindEntriesMax = 10_000;
@@ -44,7 +44,7 @@ export function diagnose(nodes: readonly NodeStatus[], nowMs: number): Verdict {
     (best, { status }) => (best === null || status.CommitIndex > best.CommitIndex ? status : best),
     null,
   );
-  // Old programs don't name the voters.
+  // Older versions don't report the voters.
   const voters = newest?.Voters.length ? newest.Voters : nodes.map(({ id }) => id);
   const up = voters.filter((id) => answers.some((answer) => answer.id === id));
   const majority = Math.floor(voters.length / 2) + 1;
@@ -69,7 +69,7 @@ export function diagnose(nodes: readonly NodeStatus[], nowMs: number): Verdict {
   return { severity, sentence, mayFail, findings };
 }
 
-/** The worst first. A flood comes first among its like, because it may cause them. */
+/** The worst first. A flood comes before other findings of the same severity, because it may be their cause. */
 function rankOf({ id, severity }: Finding): number {
   return 2 * severities.indexOf(severity) - (id === "client-flood" ? 1 : 0);
 }
@@ -92,7 +92,7 @@ function sentenceOf(findings: readonly Finding[], voters: number, mayFail: numbe
   return `${state} ${mayFail === 1 ? "One more node" : `${mayFail} more nodes`} may fail.`;
 }
 
-/** Several nodes that don't answer are one accident. */
+/** Reports several nodes that don't answer as one finding. */
 function inSentence({ id, what }: Finding, findings: readonly Finding[]): string {
   const down = findings.filter((finding) => finding.id === "node-down").map(({ node }) => node);
   if (id === "node-down" && down.length > 1) return `nodes ${down.join(" and ")} do not answer`;
@@ -132,7 +132,7 @@ function leaderFindings(
   ];
 }
 
-/** A client that may learn nothing must not take that for good news. */
+/** A client that is not allowed to see the status must not conclude that the cluster is healthy. */
 function secrecyFindings(answers: readonly NodeAnswer[]): Finding[] {
   if (answers.length === 0 || !answers.every(({ status }) => isBrief(status))) return [];
   return [
@@ -147,7 +147,7 @@ function secrecyFindings(answers: readonly NodeAnswer[]): Finding[] {
   ];
 }
 
-/** A flood slows disks down and makes nodes look for a new leader. Then these are no findings of their own. */
+/** A flood slows disks down and makes nodes look for a new leader. These effects are then not reported separately. */
 function loadFindings(answers: readonly NodeAnswer[]): Finding[] {
   const [floods, disks] = [floodFindings(answers), diskFindings(answers)];
   const elections = electionFindings(answers);

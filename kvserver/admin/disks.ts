@@ -56,7 +56,7 @@ export function logOf(directory: string): string {
   return `"journalctl -u mprpc" or ${directory}.log`;
 }
 
-/** Where a node has its data that does not say so itself: the machines of a cluster are mostly set up alike. */
+/** Guesses the data directory of a node that does not report it. The machines of a cluster are mostly set up alike. */
 export function directoryOf(id: number, answers: readonly NodeAnswer[]): string | null {
   const known = answers.find(({ status }) => status.Directory !== "")?.status.Directory;
   return known === undefined ? null : path.join(path.dirname(known), `node${id}`);

@@ -8,9 +8,9 @@ const busyMax = 0.85;
 /** If half of the puts wait longer than this for their turn, a node that is less busy has no room either. */
 const queueMsMax = 20;
 const busyMaxWithQueue = 0.5;
-/** A client floods the cluster if it has so large a part of the requests, or of the bytes. */
+/** A client floods the cluster if it sends at least this share of the requests or of the bytes. */
 const floodShare = 0.5;
-/** With fewer requests and bytes, a client is not the reason: a node can also be busy for want of a processor. */
+/** A client with fewer requests and bytes is not blamed, because a node can also be busy for lack of CPU time. */
 const floodCallsPerS = 100;
 const floodBytesPerS = 1_000_000;
 

@@ -7,7 +7,7 @@ import type { CallOrigin } from "../../rpc/mprpcController.js";
 import { wrongLoginText, type AccessControl } from "../access/accessControl.js";
 import type { User } from "../access/users.js";
 
-/** An answer that is not what the client has asked for. */
+/** An HTTP error that is sent to the client in place of the answer it asked for. */
 export class HttpProblem extends Error {
   readonly status: number;
 
@@ -25,7 +25,7 @@ export interface GateConfig {
   readonly isProtected: boolean;
 }
 
-/** Who sends a request, and from where. The rights are those of now, also while a stream goes on. */
+/** Who sends a request, and from where. The rights are always the current ones, even during a stream. */
 export interface Visitor {
   readonly user: User;
   /** Whether the visitor may see how the cluster is, but not necessarily any key. */

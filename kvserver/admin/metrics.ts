@@ -38,8 +38,8 @@ const limitsShown = bucketLimitsMs.flatMap((ms, bucket) =>
 );
 
 /**
- * Shows in the format of Prometheus what the node has counted. Everything is looked up when somebody asks, so the
- * library is not even loaded before.
+ * Shows in the format of Prometheus what the node has counted. All values are looked up on request, so the library is
+ * not loaded until the first request.
  */
 export class Metrics {
   readonly #config: MetricsConfig;

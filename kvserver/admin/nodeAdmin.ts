@@ -36,7 +36,7 @@ export interface NodeAdminConfig {
   readonly log: Logger;
 }
 
-/** Measures a node, asks the others how they are, and shows all that on the admin port. */
+/** Measures a node, asks the others for their status, and shows all that on the admin port. */
 export class NodeAdmin {
   readonly view: ClusterView;
   readonly #config: NodeAdminConfig;
@@ -58,7 +58,7 @@ export class NodeAdmin {
     return this.#server?.port ?? null;
   }
 
-  /** Opens the admin port. A node that can't have it works without, and says so in its log. */
+  /** Opens the admin port. A node that can't open it runs without the page, and says so in its log. */
   async listen(): Promise<void> {
     const { options, log, security, kvServer, raft } = this.#config;
     const { files, isInsecure } = security;

@@ -44,7 +44,7 @@ export async function observe(config: ObserverConfig): Promise<Observation> {
   return { atMs: Date.now(), nodes };
 }
 
-/** Through the same encoding as that of the others, which fills in what is missing. */
+/** This node's status is encoded and decoded like that of the others, which fills in the missing fields. */
 function ownStatus({ kvServer }: ObserverConfig): ReturnType<typeof toStatus> {
   const { StatusReply } = raftKVRpcProctoc;
   return toStatus(StatusReply.decode(StatusReply.encode(kvServer.status).finish()));

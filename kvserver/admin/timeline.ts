@@ -37,7 +37,7 @@ export class Timeline {
     );
   }
 
-  /** Only what two observations in a row have found, or have not found, is worth a line. */
+  /** A finding is recorded as begun or ended only after two observations in a row agree on it. */
   #compareFindings(now: Map<string, string>, atMs: number): void {
     const before = this.#found;
     this.#found = now;

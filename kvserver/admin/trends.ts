@@ -11,12 +11,12 @@ interface Sample {
 
 const sampleMs = 60_000;
 const samplesMax = 24 * 60;
-/** A trend of less time says nothing. */
+/** A trend over a shorter time is not reliable. */
 const trendMsMin = 10 * 60_000;
 /** What is further away than this is not forecast. */
 const horizonMs = 365 * 24 * 3600 * 1000;
 
-/** Remembers one day of what may run full, a value each minute, to say when it will. */
+/** Keeps one value a minute, for a day, of everything that may fill up, in order to forecast when it will. */
 export class Trends {
   readonly #samples = new Map<string, Sample[]>();
   #sampledMs = 0;

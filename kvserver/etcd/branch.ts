@@ -27,7 +27,7 @@ import {
 
 type ResponseOp = etcdserverpb.ResponseOp.$Properties;
 
-/** What was found out about the operations of a transaction before the Write was made. */
+/** What this node has read for the operations of a transaction before it builds the Write. */
 export interface Plan {
   /** Which branch of each nested transaction is carried out. */
   readonly taken: ReadonlyMap<TxnRequest, boolean>;
@@ -41,7 +41,7 @@ export const noPlan: Plan = { taken: new Map(), past: new Map() };
 type Answer = (outcome: WriteOutcome) => ResponseOp | Promise<ResponseOp>;
 
 /**
- * One branch of a transaction: its operations in the words of the store, and the responses to them.
+ * One branch of a transaction: its operations, translated for the store, and the responses to them.
  *
  * For etcd, each operation sees what those before it have done. A read of the store sees all writes of the
  * transaction or none. So a read between two writes to its range is made of the state before all writes.
@@ -50,7 +50,7 @@ export class Branch {
   readonly operations: Init<KvOperation>[] = [];
   readonly #requests: readonly RequestOp[];
   readonly #plan: Plan;
-  /** Without nested transactions, whose operations are here instead. */
+  /** The operations of the branch, with each nested transaction replaced by its own operations. */
   readonly #all: readonly RequestOp[];
   readonly #answers: readonly Answer[];
 
@@ -98,7 +98,7 @@ export class Branch {
   /** Keys that an earlier operation deletes are not deleted again. */
   #delete(request: etcdserverpb.DeleteRangeRequest, at: number): Answer {
     const writes = this.#writesTo(request, 0, at);
-    // etcd allows this if the two are in different transactions inside this one. The store never does.
+    // etcd allows this if the two operations are in different nested transactions. The store never allows it.
     if (writes.some(({ request_put }) => request_put)) throw etcdError("duplicateKey");
     const earlier = writes.map((write) => rangeWritten(write)!);
     const operation = deleteOperation(request);
@@ -202,7 +202,7 @@ class WriteOutcome {
     return result;
   }
 
-  /** With those that had no room in the reply. */
+  /** Includes the entries that did not fit into the reply. */
   async entriesAt(place: number, read: RangeToRead, previous: boolean): Promise<readonly Entry[]> {
     const { entries, more } = this.resultAt(place);
     if (!more) return entries;
@@ -221,7 +221,7 @@ function branchTaken(request: TxnRequest, plan: Plan): readonly RequestOp[] {
   return plan.taken.get(request) === true ? request.success : request.failure;
 }
 
-/** Puts the responses to the operations of nested transactions into the responses to these. */
+/** Groups the responses to the operations of each nested transaction into one response for that transaction. */
 function nest(
   requests: readonly RequestOp[],
   plan: Plan,

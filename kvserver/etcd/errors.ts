@@ -66,7 +66,7 @@ const ofClerk: Partial<Record<ClerkErrorCode, EtcdErrorName>> = {
   CLOSED: "stopped",
 };
 
-/** For what etcd can do, and this store does in another way or not at all. */
+/** The error for a feature of etcd that this store provides in another way or not at all. */
 export function unsupported(text: string): RpcError {
   return new RpcError(RpcStatus.UNIMPLEMENTED, `etcdserver: not supported: ${text}`);
 }

@@ -115,7 +115,7 @@ export class EtcdPort {
     this.#calls.close();
   }
 
-  /** All nodes are taken to have the same setting as this one. */
+  /** Assumes that all nodes have the same setting as this one. */
   #clientUrlOf(address: string): string {
     const { host, port } = parseAddress(address)!;
     return this.#clientUrl(host, etcdPortOf(this.#config.options, port));

@@ -32,7 +32,7 @@ export class EtcdWrite extends WriteCall<KvReply> {
   refusal: unknown = null;
   readonly #controller: MprpcController;
   readonly #rights: Rights;
-  /** The check holds only at this node and in this term; 0: it holds everywhere. */
+  /** The term in which the check of rights is valid, at this node only; 0 if it is valid everywhere. */
   #term = 0;
 
   constructor(steps: Steps, controller: MprpcController, rights: Rights, timeoutMs: number) {

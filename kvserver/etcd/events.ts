@@ -25,11 +25,11 @@ interface Converted {
   readonly event: EncodedEvent;
 }
 
-/** So many of the last revisions are remembered. */
+/** How many of the latest revisions are remembered. */
 const revisionsMax = 4096;
-/** So many events of each, so that it takes no time to find one. */
+/** How many events of each revision are remembered. The number is small, so that finding one is fast. */
 const eventsOfRevisionMax = 8;
-/** Larger events cost little beside their transport. */
+/** Larger events are not remembered, because converting them costs little compared with sending them. */
 const rememberedBytesMax = 4096;
 
 /** Converts the events of one store, and remembers them for other watchers. */

@@ -68,7 +68,7 @@ export class KvService extends KV {
     const read = { key: range.key, end: noBytes };
     this.#store.readKey(read, controller, (found) => {
       if (found === null) {
-        // The slow way waits for a leader, and has etcd's words for the failure.
+        // The slow path waits for a leader, and reports a failure with etcd's error text.
         controller.clearFailure();
         return super.callMethod(method, controller, request, done);
       }

@@ -82,7 +82,7 @@ export class LeaseService extends Lease {
     };
   }
 
-  /** Without the leases of Clerks, which have longer ids. */
+  /** Leaves out the leases of Clerks, which have longer ids. */
   override async LeaseLeases(
     _request: etcdserverpb.LeaseLeasesRequest,
     controller: MprpcController,
@@ -100,7 +100,7 @@ export class LeaseService extends Lease {
   }
 }
 
-/** The time to live of a lease that was promised two thirds of it: see `promisedMs`. */
+/** Computes the full time to live from the promised time, which is two thirds of it: see `promisedMs`. */
 function secondsOf(promisedMs: number): number {
   return Math.round((promisedMs * 3) / 2 / 1000);
 }

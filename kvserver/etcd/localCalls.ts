@@ -34,9 +34,9 @@ export function callLocally<Req, Res>(
   hasReturned = true;
 }
 
-/** Is used again, because a new one would cost more than all the rest of a small call. */
+/** This is reused, because a new one would cost more than all the rest of a small call. */
 let writer = new ByteWriter();
-/** It grows to the size of the largest message so far, up to this. */
+/** The reused memory grows to the size of the largest message so far, but not beyond this limit. */
 const writerBytesMax = 1024 * 1024;
 
 function encoded<Init>(codec: Codec<unknown, Init>, message: Init): Buffer {

@@ -26,7 +26,7 @@ export class MaintenanceService extends Maintenance {
     this.#store = store;
   }
 
-  /** The sizes tell something of all keys, so only those who may read them all get them. */
+  /** The sizes reveal something about all keys, so only a client that may read all keys gets them. */
   override Status(
     _request: etcdserverpb.StatusRequest,
     controller: MprpcController,
@@ -73,7 +73,7 @@ export class MaintenanceService extends Maintenance {
     return this.HashKV({ revision: 0n }, controller);
   }
 
-  /** The hash is another one than that of etcd, but the same on all nodes. */
+  /** The hash differs from etcd's, but is the same on all nodes. */
   override async HashKV(
     { revision: asked }: etcdserverpb.HashKVRequest,
     controller: MprpcController,

@@ -65,9 +65,9 @@ export class Queue {
   }
 
   /**
-   * Waits until no older key is left, and returns the revision at which that was so. Undefined: the client's own key is
-   * gone, for example because its lease has ended, so that another client may have the turn. If the client gives up,
-   * its key is deleted.
+   * Waits until no older key is left, and returns the revision at which that was so. Returns undefined if the
+   * client's own key is gone, for example because its lease has ended, so that another client may have the turn. If
+   * the client gives up, its key is deleted.
    */
   async waitForTurn({ key, revision }: Place): Promise<number | undefined> {
     try {
@@ -147,7 +147,7 @@ export function deletion(key: Uint8Array): Init<KvOperation> {
   return { kind: OperationKind.delete, key };
 }
 
-/** Holds if `revision` has created the key; 0: if there is no such key. */
+/** A compare that holds if the key was created at `revision`. With 0, it holds if the key does not exist. */
 function isOf(key: Uint8Array, revision: number): Init<Compare> {
   return { key, target: Target.createRevision, relation: Relation.equal, number: revision };
 }

@@ -34,7 +34,7 @@ export function checkRange({ key, sort_order, sort_target }: RangeRequest): void
   if (!(sort_order in SortOrder) || !(sort_target in SortTarget)) throw etcdError("invalidSort");
 }
 
-/** A Range request in the words of the store: what to read for it, and how the response is made of that. */
+/** A Range request, translated for the store: what to read, and how to build the response from the results. */
 export class RangeQuery {
   /** One or two reads, of the entries and of their number. */
   readonly reads: readonly RangeToRead[];
@@ -51,7 +51,7 @@ export class RangeQuery {
     const limit = this.#readsAll ? 0 : numberOf(request.limit);
     const entries = {
       ...range,
-      // One more, to know whether there are more.
+      // Read one entry beyond the limit, to find out whether there are more.
       limit: limit > 0 && limit < Number.MAX_SAFE_INTEGER ? limit + 1 : 0,
       reverse: this.#isReverse,
       keysOnly: keys_only && sort_target !== SortTarget.VALUE,
@@ -89,7 +89,7 @@ export class RangeQuery {
     return sort_target === SortTarget.KEY && sort_order === SortOrder.DESCEND;
   }
 
-  /** Whether all entries must be there before it is known which are the first. */
+  /** True when all entries must be read before it is known which ones come first. */
   get #readsAll(): boolean {
     const { sort_order, sort_target } = this.#request;
     const isSorted = sort_order !== SortOrder.NONE && sort_target !== SortTarget.KEY;
@@ -125,7 +125,7 @@ function isWanted({ modRevision, createRevision }: Entry, request: RangeRequest)
   );
 }
 
-/** A bound of 0 is none. */
+/** A bound of 0 means that there is no bound. */
 function isBetween(revision: number, min: bigint, max: bigint): boolean {
   return (min === 0n || revision >= min) && (max === 0n || revision <= max);
 }

@@ -192,7 +192,7 @@ export class Store {
     }
   }
 
-  /** Waits until this node knows all that was answered before. */
+  /** Waits until this node has applied every write that was answered before this call. */
   async catchUp(controller: MprpcController, waitMs?: number): Promise<void> {
     await this.read({}, controller, waitMs);
   }
@@ -227,7 +227,7 @@ export class Store {
 
   /**
    * Renews leases. Returns for how long each will live; 0 for one that does not exist.
-   * @param look renews nothing.
+   * @param look true to report the times without renewing the leases.
    */
   async keepAlive(
     leases: readonly Uint8Array[],

@@ -5,7 +5,7 @@ import { UserPrincipal } from "../access/clients.js";
 
 /** etcd's clients log in again when a token is no longer valid. */
 const tokenMs = 3_600_000;
-/** With more, the oldest is read anew when it comes again. */
+/** The size of the cache of tokens. Beyond it, the oldest token is dropped, and checked again when it is next used. */
 const knownMax = 10_000;
 
 /**

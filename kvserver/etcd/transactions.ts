@@ -94,9 +94,9 @@ class Written {
 // --- running
 
 /**
- * Carries out a transaction. Most are one Write of the store. Those for which the store has no form are planned
- * first: this node reads what decides about their branches, and sends a Write that holds only if that has not
- * changed.
+ * Carries out a transaction. Most are one Write of the store. A transaction that the store can't express is planned
+ * first: this node reads the keys that decide which branches run, and sends a Write that succeeds only if they have
+ * not changed.
  */
 export async function runTransaction(
   store: Store,
@@ -144,11 +144,11 @@ async function runPlanned(
   }
 }
 
-/** Reads, at one revision, what decides about the branches of a transaction. */
+/** Reads, at one revision, the keys that decide which branches of a transaction run. */
 class Planner implements Plan {
   readonly taken = new Map<TxnRequest, boolean>();
   readonly past = new Map<etcdserverpb.RangeRequest, etcdserverpb.RangeResponse.$Properties>();
-  /** They hold as long as the decisions would be the same. */
+  /** These compares hold as long as the same branches would be chosen. */
   readonly guards: Init<Compare>[] = [];
   readonly #store: Store;
   readonly #controller: MprpcController;

@@ -19,11 +19,11 @@ export type WatchResponse = etcdserverpb.WatchResponse.$Properties | EventsRespo
 
 /** The stream that several watches share. */
 export interface WatchOwner {
-  /** Whether the client takes something now. If not, the watch's `onReady` is called when it does. */
+  /** True when the client can receive more now. If it can't, the watch's `onReady` is called as soon as it can. */
   hasRoom(watch: Watch): boolean;
-  /** Only after `hasRoom` was true. */
+  /** May be called only after `hasRoom` was true. */
   send(response: WatchResponse): void;
-  /** A watch has got further. */
+  /** Called when a watch has advanced to a later revision. */
   reached(): void;
   /** The store has ended a watch. */
   ended(id: bigint, why: { readonly status: RpcStatus; readonly text: string }): void;

@@ -13,12 +13,12 @@ import { rangeOf } from "./ranges.js";
 import type { Store } from "./store.js";
 import { Watch, type WatchOwner, type WatchResponse } from "./watch.js";
 
-/** In a response that belongs to no watch, or to all. */
+/** The watch id in a response that belongs to no watch, or to all. */
 const noWatch = -1n;
 const firstKey = Uint8Array.of(0);
-/** So many watches may share a stream. */
+/** How many watches may share a stream. */
 const watchesMax = 10_000;
-/** With more answers that the client does not take, its next requests wait. */
+/** When more answers than this wait for the client to read them, its next requests wait too. */
 const answersMax = 100;
 
 /**
@@ -32,7 +32,7 @@ export class WatchStream implements StreamSource, WatchOwner {
   readonly #watches = new Map<bigint, Watch>();
   /** The watches that have events for the client, in the order in which they get room for them. */
   readonly #waiting = new Set<Watch>();
-  /** Go out before any event. */
+  /** These answers are sent before any event. */
   readonly #answers = new Fifo<WatchResponse>();
   #output: StreamOutput | null = null;
   /** Called when the client has taken all answers. */
@@ -66,7 +66,7 @@ export class WatchStream implements StreamSource, WatchOwner {
       this.#waiting.delete(watch);
       watch.onReady();
     }
-    // The watches could not say how far they are while the client took nothing.
+    // The watches could not report their progress while the client was not reading.
     if (this.#progressDue > 0) this.#showProgress();
   }
 

@@ -1,4 +1,4 @@
-/** Puts and deletes of etcd's API in the words of the store, alone and in transactions. */
+/** Puts and deletes of etcd's API, translated for the store, alone and in transactions. */
 import { kvDefaults } from "../../config/options.js";
 import { equalBytes, noBytes } from "../../lib/bytes.js";
 import {
@@ -24,7 +24,7 @@ export interface TxnRequest {
   readonly failure: readonly RequestOp[];
 }
 
-/** One of these. */
+/** Exactly one of these fields is set. */
 export interface RequestOp {
   readonly request_range?: etcdserverpb.RangeRequest | null;
   readonly request_put?: etcdserverpb.PutRequest | null;
@@ -99,7 +99,7 @@ export function rangeWritten({ request_put, request_delete_range }: RequestOp): 
   return rangeOf(request_delete_range.key, request_delete_range.range_end);
 }
 
-/** What is left of a range without some others. */
+/** What is left of a range after some other ranges are taken out of it. */
 export function without(range: Range, others: readonly Range[]): readonly Range[] {
   return others.reduce<readonly Range[]>(
     (left, other) => left.flatMap((part) => withoutOne(part, other)),

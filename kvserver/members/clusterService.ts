@@ -20,9 +20,9 @@ import { addMember, promoteMember, removeMember, type NewMember } from "./plan.j
 
 type MemberList = mprpc.cluster.v1.MemberList.$Properties;
 
-/** Between two looks whether a change is committed. */
+/** The time between two checks whether a change is committed. */
 const pollMs = 2;
-/** A request waits so long for an earlier change to complete. */
+/** How long a request waits for an earlier change to complete. */
 const earlierChangeMsMax = 5_000;
 
 const noCertificateText =
@@ -107,7 +107,7 @@ export class ClusterService extends Cluster {
     return this.#change("RemoveMember", controller, (now) => removeMember(now, id, answers, force));
   }
 
-  /** A new leader does not know yet who answers. It has heard from all that do after an election timeout. */
+  /** A new leader does not know yet which members answer. After an election timeout it has heard from all that do. */
   async #hearFromOthersThan(id: number): Promise<void> {
     const { raft, environment } = this.#config;
     const until = environment.now() + raft.options.electionTimeoutMsMax;
@@ -129,7 +129,7 @@ export class ClusterService extends Cluster {
     await this.#whileLeading(term, () => isSettled(raft) || environment.now() > until);
     const now = raft.members;
     const next = planned(now);
-    // A request that is repeated must wait for the first one, which may still be taken back.
+    // A repeated request must wait for the first one, whose log entry may still be overwritten.
     const index = next === now ? now.index : raft.changeMembers(next);
     if (typeof index === "string") throw refused(index);
     await this.#whileLeading(term, () => raft.committedMembers.index >= index);

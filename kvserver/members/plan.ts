@@ -2,7 +2,7 @@ import type { Member, Members } from "../../raft/core/members.js";
 import { impossible } from "../access/accessChange.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 
-/** So many certificates of former members are remembered. */
+/** How many certificates of former members are remembered. */
 const formerCertificatesMax = 1_000;
 
 export interface NewMember {
@@ -45,7 +45,7 @@ export function addMember(now: Members, wanted: NewMember): { id: number; next: 
     ...(storageId !== undefined && { storageId, addresses }),
     ...(certificateId !== undefined && { certificateId }),
   };
-  // A learner counts for nothing, so it leaves at once. A voter leaves when its successor has caught up.
+  // A learner has no vote, so it leaves at once. A voter leaves when its successor has caught up.
   const leaves = (other: Member): boolean =>
     other === place || (other === old && old.role === "learner");
   const members = [...now.members.filter((other) => !leaves(other)), member];
@@ -84,7 +84,7 @@ export function removeMember(
   return { ...withFormer(now, removed), members };
 }
 
-/** The members with what the nodes themselves have told since; `now` if nothing is new. */
+/** Updates the members with what the nodes have since reported about themselves. Returns `now` if nothing is new. */
 export function withNews(
   now: Members,
   newsOf: (id: number) => {

@@ -20,10 +20,10 @@ export interface BackupScheduleConfig {
   readonly log: Logger;
 }
 
-/** Between two looks whether a backup is due. */
+/** The time between two checks whether a backup is due. */
 const lookMs = 1_000;
 const minuteMs = 60_000;
-/** A backup that has failed is tried again after so long. */
+/** A backup that has failed is tried again after this time. */
 const retryMs = minuteMs;
 
 /**

@@ -37,7 +37,8 @@ export const nodeFlags = [
 
 /**
  * Variables for the allocator of the C library, as glibc names them. The store takes its memory in pieces of 256 KiB.
- * By default they soon come from a heap that can hardly shrink. So they come from the kernel, and go back there.
+ * By default, glibc soon serves such pieces from a heap that can hardly shrink. With these settings it maps each
+ * piece from the kernel, and returns it when it is freed.
  */
 export const allocatorSettings = {
   MALLOC_MMAP_THRESHOLD_: "262144",
@@ -113,7 +114,7 @@ export class ChildNode {
     try {
       writeSync(this.#log, chunk);
     } catch {
-      // The disk of the log may be full. All nodes would stop with this process.
+      // The disk with the log file may be full. That must not end this process, or all nodes would stop with it.
     }
     this.#errors = (this.#errors + chunk.toString()).slice(-errorBytesKept);
   }

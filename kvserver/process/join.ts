@@ -50,7 +50,7 @@ const retryMs = 500;
 const connectMsMax = 2_000;
 const addMsMax = 15_000;
 
-/** After these the node tries again; all others are final. */
+/** The node tries again after these statuses; all others are final. */
 const temporary: ReadonlySet<RpcStatus> = new Set([
   RpcStatus.UNAVAILABLE,
   RpcStatus.DEADLINE_EXCEEDED,
@@ -116,8 +116,8 @@ async function ownAddress(
 }
 
 /**
- * The address of this machine in the network of the others, which need not answer: to connect a UDP socket sends
- * nothing.
+ * The address of this machine in the network of the other nodes. They need not be running, because connecting a UDP
+ * socket sends nothing.
  */
 async function hostTowards(others: readonly ServerAddress[]): Promise<string> {
   let problem: unknown;
@@ -175,7 +175,7 @@ async function addToCluster(
         const known = await stub.ListMembers({}, { timeoutMs: connectMsMax }).catch(() => null);
         for (const address of known?.members.flatMap((member) => member.addresses ?? []) ?? []) {
           const parsed = parseAddress(address);
-          // The loop goes on to what is added to the map.
+          // The loop also visits the entries that are added to the map while it runs.
           if (parsed !== null) candidates.set(textOf(parsed), parsed);
         }
       } finally {

@@ -40,9 +40,9 @@ export interface LauncherConfig {
 
 const timingDefaults = {
   pollMs: 50,
-  /** After so long without a leader, the user is told once. */
+  /** After this time without a leader, the user is told once. */
   noLeaderMs: 10_000,
-  /** From SIGTERM to SIGKILL. */
+  /** The time between SIGTERM and SIGKILL. */
   graceMs: 10_000,
 };
 

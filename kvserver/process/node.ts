@@ -67,16 +67,16 @@ export interface NodeConfig {
  * raises it by its `since`, and any other change of what replicas do needs a higher number here.
  */
 export const knownVersion = Math.max(7, versionWithAllKinds);
-/** A leader that stops waits at most so long for another node to take over. */
+/** A leader that stops waits at most this long for another node to take over. */
 const handoverMsMax = 500;
 /** C++ nodes send all entries that a follower lacks in one request. */
 const cppConnections = {
   requestBytesMax: cppNodes.requestBytesMax,
   firstRequestTimeoutMs: cppNodes.firstRequestTimeoutMs,
 };
-/** Between two looks at what the members have told of themselves. */
+/** The time between two checks of what the members have reported about themselves. */
 const newsMs = 1_000;
-/** Calls in flight have so much time to end when a node stops. */
+/** Calls in flight have this much time to end when a node stops. */
 const closeGraceMs = 1_000;
 
 /** A node: its data directory, Raft, the key-value service, and the port for both. */
@@ -93,7 +93,7 @@ export class KvNode {
   readonly #health = new HealthService();
   #stopping: Promise<void> | null = null;
   #onFailure: ((error: Error) => void) | null = null;
-  /** What happened before `onFailure` was set. */
+  /** A failure that happened before `onFailure` was set. */
   #earlyFailure: Error | null = null;
 
   private constructor(
@@ -130,7 +130,7 @@ export class KvNode {
       newNodeVotes: config.newNode === "newCluster",
       clusterIsOld: isSetAside(directory),
       ...(storageId && { randomBytes: () => storageId }),
-      // Late, so that requests to followers leave before the event loop waits for this node's disk.
+      // This runs late, so that requests to followers leave before the event loop waits for this node's disk.
       schedule: (task) => turn.late(task),
       log: (message) => log.warn({ node: id }, message),
     });
@@ -256,7 +256,7 @@ export class KvNode {
       maintenance: this.kvServer.services[4],
       log,
     });
-    // There is no admin page with C++ nodes, because they can't say how they are.
+    // There is no admin page with C++ nodes, because they can't report their status.
     await this.#openAdmin(config, security);
     if (settings.node.etcdPort) await this.#openEtcdPort(config, security, handshake, book);
   }
@@ -315,7 +315,7 @@ export class KvNode {
     await this.#admin.listen();
   }
 
-  /** If this node leads, the log gets what the members have told of themselves in their handshakes. */
+  /** If this node leads, the log gets what the members have reported about themselves in their handshakes. */
   #logNews(book: MemberBook): void {
     const { members } = this.raft;
     if (!this.raft.getState().isLeader || members.index === 0) return;

@@ -26,7 +26,7 @@ export function stopWhenParentDies(callback: () => void, self: ChildSide = proce
   self.channel?.unref();
 }
 
-/** `ScriptSignals` checks so often whether the parent process still runs. */
+/** How often `ScriptSignals` checks whether the parent process still runs. */
 const parentCheckMs = 200;
 /** Two signals within this time come from one press of Ctrl-C. */
 const sameSignalMs = 500;

@@ -6,7 +6,7 @@ import type { ServerAddress } from "../../rpc/client/dial.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import type { NodeSecurity } from "./nodeSecurity.js";
 
-/** The first time without a leader before this node looks for the others; it doubles with each attempt. */
+/** How long this node waits without a leader before it looks for the others. The wait doubles with each attempt. */
 const searchMsMin = 1_000;
 const searchMsMax = 8_000;
 
@@ -54,8 +54,8 @@ export class Peers {
 
   /**
    * While no leader is known, asks the other members and the nodes at `seeds` who the members are and where they can
-   * be reached. All members may have new addresses; then it is enough that each of them knows one of another. And if
-   * this node was removed, it finds out.
+   * be reached. All members may have new addresses; then it is enough that each member knows the address of one
+   * other. This is also how a removed node learns of its removal.
    */
   findLeader(seeds: readonly ServerAddress[], isLeaderKnown: () => boolean): void {
     const { book } = this.#config;

@@ -15,7 +15,7 @@ export interface Place {
   readonly members: Members;
   /** Where to ask for the others while no leader is known. */
   readonly seeds: readonly ServerAddress[];
-  /** What names `host`, for errors: the node list with the line, or an option. */
+  /** Where `host` was set, for error texts: a line of the node list, or an option. */
   readonly source: { readonly name: string; readonly line: number };
   /** The nodes of the node list; empty when the node has joined a cluster without one. */
   readonly nodes: readonly NodeAddress[];

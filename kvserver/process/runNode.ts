@@ -32,7 +32,7 @@ export interface RunArguments {
   readonly seeds: readonly ServerAddress[];
   /** Join a cluster that runs; undefined: run nodes of the node list. */
   readonly join: JoinOptions | undefined;
-  /** Write a list of so many nodes first; null: the list exists. */
+  /** Write a list of this many nodes first; null: the list exists. */
   readonly newNodes: number | null;
   readonly newNode: NewNode;
   /** Holds a directory for each node. */
@@ -47,7 +47,7 @@ export interface RunArguments {
   /** Stop when the process that started this one has ended. */
   readonly stopWithParent: boolean;
   readonly logLevel: LogLevel;
-  /** By key; they beat the environment and the node list: see `readSettings`. */
+  /** Settings by key. They override the environment and the node list: see `readSettings`. */
   readonly settings: ReadonlyMap<string, string>;
 }
 
@@ -131,7 +131,7 @@ async function loadClusterKey(file: string): Promise<ClusterKey> {
   }
 }
 
-/** Between two looks at the cluster key. */
+/** The time between two checks of the cluster key file. */
 const followMs = 1_000;
 
 export class RunningNode {
@@ -169,8 +169,8 @@ export class RunningNode {
   }
 
   /**
-   * As a start with `--rebuild`. A node that must do so twice has a fault that goes on, such as bad memory. So it
-   * stops then, before old data directories fill the disk.
+   * Has the same effect as a start with `--rebuild`. A node that needs this twice has a lasting fault, such as bad
+   * memory, so it stops instead, before old data directories fill the disk.
    */
   async #rebuild(cause: StateDiffersError): Promise<void> {
     this.#wasRebuilt = true;

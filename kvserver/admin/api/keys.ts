@@ -18,7 +18,7 @@ const valueBytesShown = 64 * 1024;
 const versionsShown = 50;
 /** How much of each older value is shown. */
 const oldValueBytesShown = 16 * 1024;
-/** Some 1 ms of work. */
+/** Reading this many changes takes about 1 ms. */
 const changesPerTurn = 4_096;
 const separator = "/".charCodeAt(0);
 
@@ -97,7 +97,7 @@ async function historyOf(
 ): Promise<KeyVersion[]> {
   const versions: Version[] = [];
   const keep = (version: Version): void => {
-    // A copy, because the store may use the memory again. One byte more tells that there are more.
+    // Copy the value, because the store may reuse its memory. One extra byte shows that the value was cut.
     const value = Uint8Array.from(version.value.subarray(0, oldValueBytesShown + 1));
     if (versions.push({ ...version, value }) > versionsShown) versions.shift();
   };
@@ -112,7 +112,7 @@ async function historyOf(
       keep(change.now);
     }
   } catch (error) {
-    // So much is written that the history has forgotten what was to be read next.
+    // Writes have come so fast that the history no longer has the changes that were to be read next.
     if (!(error instanceof RangeError)) throw error;
   }
   const shown: KeyVersion[] = [];

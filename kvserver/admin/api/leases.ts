@@ -65,7 +65,7 @@ function leaseViews(store: Store, user: User): LeaseView[] {
     });
 }
 
-/** Users see their own watchers, and administrators all. Somebody without a name may be anybody, and sees none. */
+/** Users see their own watchers, and administrators all. An anonymous visitor could be anybody, and sees none. */
 function watcherViews({ watches, access, machine }: Store, user: User): WatcherView[] {
   const watchers = watches.watchers.map((watcher) => ({
     watcher,

@@ -1,7 +1,7 @@
 /**
  * What the admin server answers in JSON, for the page in the browser and for other programs. Keys and values are
- * text, with escapes for what can't be shown. A key that is a parameter of another request is also there in base64url.
- * Times are milliseconds since 1970.
+ * text, with escapes for what can't be shown. A key that is a parameter of another request is also there in
+ * base64url. Times are milliseconds since 1970.
  *
  * | path                              | answer                                      |
  * | --------------------------------- | ------------------------------------------- |
@@ -14,7 +14,7 @@
  * | `/api/forecast`                   | `Forecasts`                                 |
  * | `/api/events`                     | server-sent events, each with an `Overview` |
  *
- * What fails answers with an HTTP status from 400 on and `ApiError`.
+ * A request that fails gets an HTTP status of 400 or higher and an `ApiError`.
  */
 
 export type Severity = "ok" | "notice" | "warning" | "critical";
@@ -50,7 +50,7 @@ export interface NodeView {
   /** Whether the node has answered the leader within the last election timeout. */
   answers: boolean;
   behindEntries: number;
-  /** Empty, and the numbers below 0, while the node has not told them. */
+  /** Until the node has reported them, this text is empty and the numbers that follow are -1. */
   version: string;
   startedMs: number;
   syncP99Ms: number;
@@ -181,7 +181,7 @@ export interface Timeline {
 /** What will expire or run full. */
 export interface Forecast {
   what: string;
-  /** Null: not within sight. For what has expired or is full already: the time of the answer. */
+  /** Null if it is too far away to forecast. If it has already happened, this is the time of the answer. */
   atMs: number | null;
   why: string;
   doNext: string;
