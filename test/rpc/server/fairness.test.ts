@@ -119,7 +119,7 @@ const burst = Buffer.concat(Array.from({ length: burstRequests }, (_, i) => get(
 
 /** Takes 0.2 ms, or longer on a busy machine. Then a turn has time for even fewer requests. */
 function work(): void {
-  for (const until = performance.now() + 0.2; performance.now() < until;);
+  for (const endMs = performance.now() + 0.2; performance.now() < endMs;);
 }
 
 test("many clients together don't hold up the event loop, and each gets all its requests run", async () => {
