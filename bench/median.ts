@@ -1,4 +1,4 @@
-/** Of an even count the mean of the two in the middle; of none 0. */
+/** For an even count this is the mean of the two values in the middle, and without values it is 0. */
 export function median(values: readonly number[]): number {
   const sorted = values.toSorted((a, b) => a - b);
   const middle = sorted.length >> 1;

@@ -25,7 +25,7 @@ const putResponse = etcdType("PutResponse");
 /** In `Compare`: the revision that last changed the key. */
 const modRevision = 2;
 
-/** Of the leases that locks belong to. */
+/** The time to live of the leases that locks belong to. */
 const lockTtlSeconds = 60;
 
 interface RangeFields {

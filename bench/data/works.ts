@@ -16,7 +16,7 @@ import type { Delivered, WatcherData } from "./watcher.js";
 /** What a work needs: a cluster that has been warmed up, with all keys in it. */
 export interface Bench {
   readonly store: string;
-  /** Of the node that leads. */
+  /** The address of the node that leads. */
   readonly address: string;
   readonly client: DataClient;
   readonly keys: readonly string[];

@@ -126,7 +126,7 @@ export class LeanEtcdClient implements Caller {
 
   #read(chunk: Buffer): void {
     let at = 0;
-    // Of the chunk, only the rest of the frame that has begun before is copied.
+    // Only the rest of a frame that has begun in an earlier chunk is copied.
     while (this.#input.length > 0 && at < chunk.length) {
       const end = at + frameBytes(this.#input, 0) - this.#input.length;
       this.#input = Buffer.concat([this.#input, chunk.subarray(at, end)]);
