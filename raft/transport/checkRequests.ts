@@ -4,7 +4,7 @@ import type { AppendEntries, InstallSnapshot, RequestVote } from "../core/types.
 
 /*
  * Each function returns what is wrong with a request of another node, or null. So a broken request can't
- * violate an invariant of the core.
+ * violate an invariant of the core. Who may send a request is checked in `RaftService`.
  */
 
 /**
