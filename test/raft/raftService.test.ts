@@ -1,8 +1,11 @@
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
+import { silentLogger } from "../../lib/logger.js";
+import { CppNodeAddresses } from "../../raft/cpp/cppNodeAddresses.js";
+import { CppRaftService } from "../../raft/cpp/cppRaftService.js";
 import type { Raft } from "../../raft/raft.js";
 import { RaftService } from "../../raft/raftService.js";
 import { raftService } from "../../raft/transport/raftMethods.js";
-import { MprpcController } from "../../rpc/mprpcController.js";
+import { MprpcController, type CallOrigin } from "../../rpc/mprpcController.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { identityOf } from "../support/identityOf.js";
 
@@ -21,21 +24,51 @@ const requests = {
   TimeoutNow: { Term: 1, LeaderId: 2 },
   ReadIndex: { NodeId: 2 },
 };
-const service = new RaftService({ isRunning: true } as unknown as Raft);
+const raft = { isRunning: true } as unknown as Raft;
+const service = new RaftService(raft);
+const addresses = await CppNodeAddresses.of([0, 1, 2].map((id) => ({ host: `10.0.0.${id}` })));
 
-/** Sends the request on a connection on which the node `member` has authenticated. */
-function send(name: string, request: object, member?: number): RpcStatus {
-  const controller = new MprpcController();
+/** A connection from `host`, on which the node `member` has authenticated, if one is given. */
+function connection(revision: 1 | 2, host: string, member?: number): CallOrigin {
   const principal = member === undefined ? undefined : identityOf(member);
-  controller.origin = { revision: 2, peer: "", principal };
+  return { revision, peer: `${host}:40000`, principal };
+}
+
+function send(to: RaftService, name: string, request: object, origin: CallOrigin): RpcStatus {
+  const controller = new MprpcController();
+  controller.origin = origin;
   const method = raftService.methods.find((each) => each.name === name)!;
-  service.callMethod(method, controller, request, () => {});
+  to.callMethod(method, controller, request, () => {});
   return controller.status;
 }
 
 describe.each(Object.entries(requests))("%s", (name, request) => {
+  const cppService = new CppRaftService(raft, silentLogger, addresses);
+  const statusAt = (to: RaftService, origin: CallOrigin) => send(to, name, request, origin);
+
   test("is refused when another node sends it, or nobody who has authenticated", () => {
-    expect(send(name, request, 1)).toBe(RpcStatus.PERMISSION_DENIED);
-    expect(send(name, request)).toBe(RpcStatus.UNAUTHENTICATED);
+    expect(statusAt(service, connection(2, "10.0.0.1", 1))).toBe(RpcStatus.PERMISSION_DENIED);
+    expect(statusAt(service, connection(2, "10.0.0.2"))).toBe(RpcStatus.UNAUTHENTICATED);
   });
+
+  test("is refused in revision 1 by a cluster without C++ nodes", () => {
+    expect(statusAt(service, connection(1, "10.0.0.2"))).toBe(RpcStatus.UNAUTHENTICATED);
+  });
+
+  test("is refused beside C++ nodes from an unlisted address, and from that of another node", () => {
+    expect(statusAt(cppService, connection(1, "10.0.0.9"))).toBe(RpcStatus.UNAUTHENTICATED);
+    expect(statusAt(cppService, connection(1, "10.0.0.1"))).toBe(RpcStatus.UNAUTHENTICATED);
+  });
+
+  test("needs authentication in revision 2 beside C++ nodes, also from the listed address", () => {
+    expect(statusAt(cppService, connection(2, "10.0.0.2"))).toBe(RpcStatus.UNAUTHENTICATED);
+  });
+});
+
+test("a request of a C++ node is accepted from its address in the node list", () => {
+  const timeoutNow = vi.fn<Raft["timeoutNow"]>();
+  const running = { isRunning: true, timeoutNow } as unknown as Raft;
+  const cppService = new CppRaftService(running, silentLogger, addresses);
+  send(cppService, "TimeoutNow", requests.TimeoutNow, connection(1, "10.0.0.2"));
+  expect(timeoutNow).toHaveBeenCalledOnce();
 });
