@@ -1,4 +1,5 @@
 import { expect, test } from "vitest";
+import { watchLimits } from "../../../config/options.js";
 import { Outcome, prefixRange } from "../../../proto/keyValue.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
 import { countCompares } from "../../support/countCompares.js";
@@ -86,6 +87,39 @@ test("a watch is told when the history does not reach back far enough", () => {
     { outcome: Outcome.revisionGone, revision: node.data.floor + 1 },
   ]);
   expect(client.ended).toBe(true);
+});
+
+/** The bytes of the events that the hub keeps for its first watcher and the others of the same ranges. */
+function keptBytes({ hub, data }: WatchedNode): number {
+  const group = hub.watchers[0]!.group!;
+  for (let reached = 0; reached < data.revision; reached++) {
+    const reply = group.recent(reached, data.revision);
+    if (reply !== null) return reply.events.reduce((sum, { length }) => sum + length, 0);
+  }
+  return 0;
+}
+
+test("a watcher that takes nothing costs bounded memory, and holds up no other watcher", () => {
+  const node = new WatchedNode({ historyBytesMax: 20_000 });
+  const slow = watching(node, { ranges: everything });
+  const fast = watching(node, { ranges: everything });
+  slow.open = false;
+  const written: string[] = [];
+  for (let revision = 2; revision < 200; revision++) {
+    const value = `${revision}`.padEnd(1_000, ".");
+    node.write({ key: value });
+    node.run();
+    written.push(`${revision} key=${value}`);
+    expect(fast.replies.at(-1)!.revision).toBe(revision);
+    expect(keptBytes(node)).toBeGreaterThan(0);
+    expect(keptBytes(node)).toBeLessThanOrEqual(2 * watchLimits.recentBytesPerWatcher);
+  }
+  expect(fast.events).toEqual(written);
+  // The slow watcher has not kept the history from shrinking either.
+  slow.open = true;
+  node.run();
+  expect(slow.events).toEqual([]);
+  expect(slow.isGone).toBe(true);
 });
 
 test("a watch of another history begins anew", () => {
