@@ -49,9 +49,8 @@ function setHistoryBytesMax(bytes: number): void {
   (replicated as { historyBytesMax: number }).historyBytesMax = bytes;
 }
 
-/** Over links, watches would take what the steady load needs. */
-function offersWatches({ links, kv }: ServerTuning): boolean {
-  return links === null && kv.commandCodec !== "boost";
+function offersWatches({ kv }: ServerTuning): boolean {
+  return kv.commandCodec !== "boost";
 }
 
 export interface ServerRunResult {
@@ -124,7 +123,7 @@ export class ServerSimulation {
   constructor(seed: number, options: ServerSimulationOptions = {}) {
     const prng = new Prng(seed);
     const tuning = { ...drawTuning(prng.fork()), ...options.tuning };
-    const hasUsers = tuning.users && offersWatches(tuning);
+    const hasUsers = tuning.users && tuning.links === null && offersWatches(tuning);
     const firstClient = Math.max(tuning.nodes, tuning.members.idsMax);
     const places = firstClient + tuning.client.clients + (hasUsers ? 1 : 0);
     this.#seed = seed;

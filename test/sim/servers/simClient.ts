@@ -245,8 +245,11 @@ export class SimClient {
 
   /** Watches all keys from now on, until `close`. */
   watch(): SimWatcher {
-    const watcher = new SimWatcher(this.#clerk, this.#world.clock, this.#prng.chance(0.5));
-    watcher.run().catch((error: unknown) => this.#world.failed(error as Error));
+    const { clock, failed } = this.#world;
+    const after = (ms: number, task: () => void): void =>
+      void clock.after(ms, () => this.#process.run(task));
+    const watcher = new SimWatcher(this.#clerk, after, this.#prng.chance(0.5));
+    this.#process.run(() => void watcher.run().catch(failed));
     return watcher;
   }
 

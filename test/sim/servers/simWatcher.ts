@@ -2,22 +2,24 @@ import type { Clerk, WatchEvent } from "../../../clerk/index.js";
 import { ClerkError } from "../../../clerk/errors.js";
 import { prefixRange } from "../../../proto/keyValue.js";
 import type { ChangeLog } from "../../linearizability/revisions/changeLog.js";
-import type { VirtualClock } from "../../support/virtualClock.js";
 import { checkWatcher } from "../../linearizability/revisions/watchers.js";
 
 const retryMs = 100;
 
+/** Runs a task in the process of the client, `ms` from now. */
+type After = (ms: number, task: () => void) => void;
+
 /** Watches all keys with a Clerk, from the moment on at which the cluster offers watches. */
 export class SimWatcher {
   readonly #clerk: Clerk;
-  readonly #clock: VirtualClock;
+  readonly #after: After;
   readonly #previous: boolean;
   readonly #leave = new AbortController();
   readonly #events: WatchEvent<Buffer>[] = [];
 
-  constructor(clerk: Clerk, clock: VirtualClock, previous: boolean) {
+  constructor(clerk: Clerk, after: After, previous: boolean) {
     this.#clerk = clerk;
-    this.#clock = clock;
+    this.#after = after;
     this.#previous = previous;
   }
 
@@ -38,7 +40,7 @@ export class SimWatcher {
         if (error.code === "CLOSED" || signal.aborted) return;
         // Before the first event, no node may be there, or all of them may have old programs.
         if (this.#events.length > 0) throw error;
-        await new Promise<void>((resolve) => this.#clock.after(retryMs, resolve));
+        await new Promise<void>((resolve) => this.#after(retryMs, resolve));
       }
     }
   }
