@@ -1,10 +1,13 @@
 import { expect, test } from "vitest";
+import { WatchResponseCodec } from "../../../kvserver/etcd/gen/services.js";
+import { EventsResponse } from "../../../kvserver/etcd/quickResponse.js";
 import type { Store } from "../../../kvserver/etcd/store.js";
 import { WatchStream } from "../../../kvserver/etcd/watchStream.js";
 import { noBytes } from "../../../lib/bytes.js";
 import { Outcome } from "../../../proto/keyValue.js";
 import type { StreamOutput, StreamSource } from "../../../rpc/api/service.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
+import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import { comparable } from "./caller.js";
 
 const revision = 5;
@@ -18,9 +21,9 @@ class SilentWatch implements StreamSource {
     this.showProgress();
   }
 
-  showProgress(): void {
+  showProgress(reached = revision): void {
     if (!this.#output!.ready) return;
-    this.#output!.send({ outcome: Outcome.ok, revision, events: [], history: noBytes });
+    this.#output!.send({ outcome: Outcome.ok, revision: reached, events: [], history: noBytes });
   }
 
   onReady(): void {}
@@ -39,6 +42,8 @@ function storeWith(watch: StreamSource): Store {
   return {
     revision,
     header: (at = revision) => ({ revision: BigInt(at) }),
+    writeHeader: (writer: ByteWriter, at: number) =>
+      WatchResponseCodec.encode({ header: { revision: BigInt(at) } }, writer),
     watch: () => watch,
     kvServer: {
       machine: { data: { floor: 4, changesFloor: 3 } },
@@ -47,18 +52,27 @@ function storeWith(watch: StreamSource): Store {
   } as unknown as Store;
 }
 
-async function* requests(): AsyncGenerator<never, void, undefined> {
-  const key = Buffer.from("key");
-  const create = { key, range_end: noBytes, start_revision: 0n, watch_id: 0n, filters: [] };
-  yield { create_request: create } as never;
-  yield { progress_request: {} } as never;
+const key = Buffer.from("key");
+const create = { key, range_end: noBytes, start_revision: 0n, watch_id: 0n, filters: [] };
+
+async function* streamOf(...requests: object[]): AsyncGenerator<never, void, undefined> {
+  yield* requests as never[];
+}
+
+/** A response as the client sees it. */
+function received(response: unknown): unknown {
+  if (!(response instanceof EventsResponse)) return comparable(response);
+  const writer = new ByteWriter();
+  response.write(writer);
+  return comparable(WatchResponseCodec.decode(writer.take()));
 }
 
 /** What a client is sent that takes nothing at first. */
 async function sentLater(watch: StreamSource): Promise<unknown[]> {
-  const stream = new WatchStream(storeWith(watch), new MprpcController(), requests());
+  const requests = streamOf({ create_request: create }, { progress_request: {} });
+  const stream = new WatchStream(storeWith(watch), new MprpcController(), requests);
   const sent: unknown[] = [];
-  const output = { ready: false, send: (each: unknown) => sent.push(comparable(each)), end() {} };
+  const output = { ready: false, send: (each: unknown) => sent.push(received(each)), end() {} };
   stream.start(output);
   await new Promise((resolve) => setImmediate(resolve));
   expect(sent).toEqual([]);
@@ -78,3 +92,21 @@ test("a client that was slow is told that its watch begins too far in the past",
   const canceled = { header: {}, canceled: true, compact_revision: 4 };
   expect(await sentLater(new CompactedWatch())).toEqual([created, canceled, progress]);
 });
+
+test.each([
+  { progress_notify: true, notices: [{ header: { revision: 9 }, watch_id: 7 }] },
+  { progress_notify: false, notices: [] },
+])(
+  "a watch without events hears how far it is only if it asks: progress_notify $progress_notify",
+  async ({ progress_notify, notices }) => {
+    const watch = new SilentWatch();
+    const requests = streamOf({ create_request: { ...create, watch_id: 7n, progress_notify } });
+    const stream = new WatchStream(storeWith(watch), new MprpcController(), requests);
+    const sent: unknown[] = [];
+    stream.start({ ready: true, send: (each: unknown) => sent.push(received(each)), end() {} });
+    await new Promise((resolve) => setImmediate(resolve));
+    // The store does this every few seconds.
+    watch.showProgress(9);
+    expect(sent).toEqual([{ ...created, watch_id: 7 }, ...notices]);
+  },
+);

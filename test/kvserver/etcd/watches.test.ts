@@ -65,3 +65,31 @@ test("a watch that begins while its node has no leader misses nothing", async ()
   expect(await valuesUpTo("last", watch)).toEqual(["new", "last"]);
   watch.end();
 });
+
+test("the events of a large revision come in several responses only with `fragment`", async () => {
+  const [caller] = ports.callers as [Caller];
+  const keys = ["large/1", "large/2", "large/3"];
+  const range = { key: Buffer.from("large/"), range_end: Buffer.from("large0") };
+  const [divided, whole] = [true, false].map((fragment) => {
+    const watch = caller.stream(WatchDescriptor, "Watch");
+    watch.send({ create_request: { ...range, fragment } });
+    watch.end();
+    return watch;
+  }) as [Stream, Stream];
+  for (const watch of [divided, whole]) expect(await watch.next()).toMatchObject({ created: true });
+  const value = Buffer.alloc(600_000);
+  const success = keys.map((each) => ({ request_put: { key: Buffer.from(each), value } }));
+  await caller.call(KVDescriptor, "Txn", { success });
+  expect(await nextKeys(whole)).toEqual({ keys, fragment: false });
+  expect(await nextKeys(divided)).toEqual({ keys: keys.slice(0, 2), fragment: true });
+  expect(await nextKeys(divided)).toEqual({ keys: keys.slice(2), fragment: false });
+});
+
+/** The keys in the next response of a watch, and whether the response says that more of them follow. */
+async function nextKeys(watch: Stream): Promise<{ keys: string[]; fragment: boolean }> {
+  const { events, fragment = false } = (await watch.next()) as {
+    events: { kv: { key: string } }[];
+    fragment?: boolean;
+  };
+  return { keys: events.map(({ kv }) => kv.key), fragment };
+}
