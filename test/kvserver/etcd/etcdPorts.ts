@@ -1,7 +1,11 @@
 import { afterAll, beforeAll } from "vitest";
 import { silentLogger } from "../../../lib/logger.js";
 import { RpcError } from "../../../rpc/api/status.js";
-import { startTestCluster, type TestCluster } from "../../../testing/index.js";
+import {
+  startTestCluster,
+  type TestCluster,
+  type TestClusterOptions,
+} from "../../../testing/index.js";
 import { Caller } from "./caller.js";
 
 export interface EtcdCluster {
@@ -10,11 +14,24 @@ export interface EtcdCluster {
   readonly addresses: readonly string[];
 }
 
+type Settings = TestClusterOptions["settings"];
+
+/** With these settings, the leader changes only when a test says so, however busy the machine is. */
+export const steadyLeader = { electionTimeoutMsMin: 300_000, electionTimeoutMsMax: 600_000 };
+
 /** Starts a cluster whose nodes have a port for clients of etcd. */
-export async function startEtcdPorts(nodes = 3, log = silentLogger): Promise<EtcdCluster> {
+export async function startEtcdPorts(
+  nodes = 3,
+  log = silentLogger,
+  settings: Settings = {},
+): Promise<EtcdCluster> {
   for (;;) {
     try {
-      const cluster = await startTestCluster({ nodes, log, settings: { etcdPort: -1 } });
+      const cluster = await startTestCluster({
+        nodes,
+        log,
+        settings: { ...settings, etcdPort: -1 },
+      });
       return { cluster, addresses: cluster.nodes.map(({ port }) => `127.0.0.1:${port + 2000}`) };
     } catch (error) {
       // Another program may use one of these ports.
@@ -30,10 +47,10 @@ export interface SharedPorts {
   callers: readonly Caller[];
 }
 
-export function shareEtcdPorts(nodes = 3): SharedPorts {
+export function shareEtcdPorts(nodes = 3, settings: Settings = {}): SharedPorts {
   const shared = {} as SharedPorts;
   beforeAll(async () => {
-    const { cluster, addresses } = await startEtcdPorts(nodes);
+    const { cluster, addresses } = await startEtcdPorts(nodes, silentLogger, settings);
     Object.assign(shared, { cluster, callers: addresses.map((address) => new Caller(address)) });
   });
   afterAll(async () => {

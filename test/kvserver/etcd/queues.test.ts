@@ -4,6 +4,7 @@ import {
   LeaseDescriptor,
   LockDescriptor,
 } from "../../../kvserver/etcd/gen/services.js";
+import type { Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 
 const ports = shareEtcdPorts(1);
@@ -29,3 +30,23 @@ test.each([
     expect(await second).toEqual({ status: 2, text });
   },
 );
+
+test("Resign lets the next candidate lead, unless it names a wrong revision", async () => {
+  const caller = ports.callers[0]!;
+  const name = Buffer.from("boss");
+  const campaign = async (lease: bigint, value: string): Promise<Outcome> => {
+    await caller.call(LeaseDescriptor, "LeaseGrant", { ID: lease, TTL: 1000n });
+    return caller.call(ElectionDescriptor, "Campaign", { name, lease, value: Buffer.from(value) });
+  };
+  const leads = (): Promise<Outcome> => caller.call(ElectionDescriptor, "Leader", { name });
+  const won = (await campaign(3n, "first")) as { reply: { leader: { key: string; rev: number } } };
+  const second = campaign(4n, "second");
+  await caller.untilThere("boss/4");
+  const { key, rev } = won.reply.leader;
+  const leader = { name, key: Buffer.from(key), rev: BigInt(rev), lease: 3n };
+  await caller.call(ElectionDescriptor, "Resign", { leader: { ...leader, rev: leader.rev - 1n } });
+  expect(await leads()).toHaveProperty("reply.kv.value", "first");
+  await caller.call(ElectionDescriptor, "Resign", { leader });
+  expect(await leads()).toHaveProperty("reply.kv.value", "second");
+  expect(await second).toHaveProperty("reply.leader.key", "boss/4");
+});

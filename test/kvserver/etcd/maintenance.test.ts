@@ -1,0 +1,57 @@
+import { expect, test } from "vitest";
+import { etcdserverpb } from "../../../kvserver/etcd/gen/messages.js";
+import {
+  ClusterDescriptor,
+  KVDescriptor,
+  LeaseDescriptor,
+  MaintenanceDescriptor,
+} from "../../../kvserver/etcd/gen/services.js";
+import { RpcStatus } from "../../../rpc/api/status.js";
+import type { Caller, Outcome } from "./caller.js";
+import { shareEtcdPorts } from "./etcdPorts.js";
+
+const dataBytesMax = 10_000;
+const ports = shareEtcdPorts(1, { dataBytesMax });
+
+const call: Caller["call"] = (...request) => ports.callers[0]!.call(...request);
+
+test("LeaseLeases lists the leases that exist, but not those of Clerks", async () => {
+  await ports.cluster.clerk().lease();
+  for (const ID of [1n, 2n]) await call(LeaseDescriptor, "LeaseGrant", { ID, TTL: 1000n });
+  await call(LeaseDescriptor, "LeaseRevoke", { ID: 1n });
+  const answer = await call(LeaseDescriptor, "LeaseLeases", {});
+  expect(answer).toHaveProperty("reply.leases", [{ ID: 2 }]);
+});
+
+test("Defragment succeeds, although there is nothing to do", async () => {
+  expect(await call(MaintenanceDescriptor, "Defragment", {})).toEqual({ reply: {} });
+});
+
+test("the alarm NOSPACE lasts as long as the store is full", async () => {
+  const alarms = (): Promise<Outcome> => call(MaintenanceDescriptor, "Alarm", {});
+  const putAnother = (): Promise<Outcome> => call(KVDescriptor, "Put", { key: Buffer.from("b") });
+  const key = Buffer.from("a");
+  expect(await alarms()).toEqual({ reply: {} });
+  await call(KVDescriptor, "Put", { key, value: Buffer.alloc(dataBytesMax) });
+  expect(await putAnother()).toEqual({
+    status: RpcStatus.RESOURCE_EXHAUSTED,
+    text: "etcdserver: mvcc: database space exceeded",
+  });
+  const alarm = etcdserverpb.AlarmType.NOSPACE;
+  expect(await alarms()).toEqual({ reply: { alarms: [{ memberID: 1, alarm }] } });
+  await call(KVDescriptor, "DeleteRange", { key });
+  expect(await alarms()).toEqual({ reply: {} });
+  expect(await putAnother()).toHaveProperty("reply");
+});
+
+test.each([
+  ["RangeStream", KVDescriptor, "unknown method RangeStream"],
+  ["MemberUpdate", ClusterDescriptor, "nodes tell the others themselves"],
+  ["Snapshot", MaintenanceDescriptor, "mprpc backup"],
+  ["Downgrade", MaintenanceDescriptor, "docs/upgrading.md"],
+] as const)("%s is refused as UNIMPLEMENTED", async (method, service, hint) => {
+  expect(await call(service, method, {})).toEqual({
+    status: RpcStatus.UNIMPLEMENTED,
+    text: expect.stringContaining(hint),
+  });
+});
