@@ -40,6 +40,7 @@ const errors = {
   badUrls: [RpcStatus.INVALID_ARGUMENT, "given member URLs are invalid"],
   notLeader: [RpcStatus.FAILED_PRECONDITION, "not leader"],
   badTransferee: [RpcStatus.FAILED_PRECONDITION, "bad leader transferee"],
+  transferTimeout: [RpcStatus.UNKNOWN, "request timed out, leader transfer took too long"],
   invalidToken: [RpcStatus.UNAUTHENTICATED, "invalid auth token"],
 } as const;
 

@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from "node:timers/promises";
 import { restOf, type RangeToRead } from "../../clerk/list.js";
 import { noBytes } from "../../lib/bytes.js";
 import { crc32c } from "../../lib/crc32c.js";
@@ -16,6 +17,8 @@ const { AlarmAction } = AlarmRequest;
 const apiVersion = "3.5.21";
 /** The hash of a store without keys. It is not 0, because clients take 0 to mean that the hash is missing. */
 const hashOfNothing = 1;
+/** Between two looks whether another member has taken over. */
+const pollMs = 5;
 
 /** etcd's service `Maintenance`. */
 export class MaintenanceService extends Maintenance {
@@ -97,6 +100,7 @@ export class MaintenanceService extends Maintenance {
     throw unsupported("etcd's database file; mprpc backup makes a backup of this store");
   }
 
+  /** As in etcd, the reply means that the target leads. */
   override async MoveLeader(
     { targetID }: etcdserverpb.MoveLeaderRequest,
     controller: MprpcController,
@@ -104,7 +108,18 @@ export class MaintenanceService extends Maintenance {
     await this.#store.mustBeAdmin("MoveLeader", controller);
     const { raft } = this.#store;
     if (!raft.getState().isLeader) throw etcdError("notLeader");
-    if (!raft.transferLeadership(Number(targetID) - 1)) throw etcdError("badTransferee");
+    const targetLeads = (): boolean => BigInt(raft.leaderHint) === targetID;
+    if (targetLeads()) return { header: this.#store.header() };
+    // For Raft, the target -1 would mean any follower.
+    if (targetID === 0n || !raft.transferLeadership(Number(targetID) - 1))
+      throw etcdError("badTransferee");
+    // The target has one election timeout to catch up, and one to be elected.
+    const untilMs = performance.now() + 2 * raft.options.electionTimeoutMsMax;
+    while (!targetLeads()) {
+      if (!raft.isRunning) throw etcdError("stopped");
+      if (performance.now() > untilMs) throw etcdError("transferTimeout");
+      await sleep(pollMs);
+    }
     return { header: this.#store.header() };
   }
 

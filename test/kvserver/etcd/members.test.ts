@@ -1,19 +1,71 @@
 import { expect, test } from "vitest";
-import { ClusterDescriptor } from "../../../kvserver/etcd/gen/services.js";
-import { Caller } from "./caller.js";
-import { startEtcdPorts } from "./etcdPorts.js";
+import {
+  AuthDescriptor,
+  ClusterDescriptor,
+  KVDescriptor,
+  MaintenanceDescriptor,
+} from "../../../kvserver/etcd/gen/services.js";
+import type { Outcome } from "./caller.js";
+import { shareEtcdPorts, steadyLeader } from "./etcdPorts.js";
+
+/** Node 0 leads at first. For clients of etcd, the id of a member is that of its node plus 1. */
+const ports = shareEtcdPorts(3, steadyLeader);
+
+const peerURLs = ["http://127.0.0.1:1"];
+const notFound = { status: 5, text: "etcdserver: member not found" };
+
+function ask(method: string, request: object): Promise<Outcome> {
+  return ports.callers[0]!.call(ClusterDescriptor, method, request);
+}
+
+function moveLeader(at: number, targetID: bigint): Promise<Outcome> {
+  return ports.callers[at]!.call(MaintenanceDescriptor, "MoveLeader", { targetID });
+}
 
 test("clients are not sent to a new member that has not started", async () => {
-  const { cluster, addresses } = await startEtcdPorts(1);
-  const caller = new Caller(addresses[0]!);
-  const peerURLs = ["http://127.0.0.1:1"];
-  const added = { ID: 2, peerURLs, isLearner: true };
-  const answer = await caller.call(ClusterDescriptor, "MemberAdd", { peerURLs });
+  const added = { ID: 4, peerURLs, isLearner: true };
+  const answer = await ask("MemberAdd", { peerURLs, isLearner: true });
   expect(answer).toMatchObject({ reply: { member: added } });
-  const { reply } = (await caller.call(ClusterDescriptor, "MemberList", {})) as {
-    reply: { members: object[] };
-  };
-  expect(reply.members).toEqual([expect.objectContaining({ name: "node0" }), added]);
-  caller.close();
-  await cluster.close();
+  const { reply } = (await ask("MemberList", {})) as { reply: { members: object[] } };
+  const started = [0, 1, 2].map((id) => expect.objectContaining({ name: `node${id}` }));
+  expect(reply.members).toEqual([...started, added]);
+});
+
+test("MemberPromote lets a learner become a voter as soon as it has caught up", async () => {
+  const clerk = ports.cluster.clerk({ attemptTimeoutMs: 60_000 });
+  const learner = async (): Promise<unknown> => (await clerk.members.list()).members[3];
+  expect(await learner()).toMatchObject({ role: "learner", becomesVoter: false });
+  expect(await ask("MemberPromote", { ID: 4n })).toHaveProperty("reply");
+  expect(await learner()).toMatchObject({ role: "learner", becomesVoter: true });
+  expect(await ask("MemberPromote", { ID: 9n })).toEqual(notFound);
+});
+
+test("MoveLeader is refused by a follower, and for a target that is no voter", async () => {
+  expect(await moveLeader(1, 3n)).toEqual({ status: 9, text: "etcdserver: not leader" });
+  const badTarget = { status: 9, text: "etcdserver: bad leader transferee" };
+  for (const target of [4n, 0n]) expect(await moveLeader(0, target)).toEqual(badTarget);
+});
+
+test("MemberRemove answers with the members that are left", async () => {
+  const members = [{ ID: 1 }, { ID: 2 }, { ID: 3 }];
+  expect(await ask("MemberRemove", { ID: 4n })).toMatchObject({ reply: { members } });
+  expect(await ask("MemberRemove", { ID: 4n })).toEqual(notFound);
+});
+
+test("MoveLeader to the leader itself succeeds", async () => {
+  expect(await moveLeader(0, 1n)).toHaveProperty("reply");
+});
+
+test("MoveLeader answers only when the other member leads", async () => {
+  const caller = ports.callers[0]!;
+  // Node 1 can't take over until it has this write.
+  ports.cluster.cutOff(1);
+  await caller.call(KVDescriptor, "Put", { key: Buffer.from("key") });
+  const moved = moveLeader(0, 2n);
+  // This call takes the same steps as the beginning of MoveLeader.
+  const later = caller.call(AuthDescriptor, "RoleList", {}).then(() => "still waiting");
+  expect(await Promise.race([moved, later])).toBe("still waiting");
+  ports.cluster.reconnect();
+  expect(await moved).toHaveProperty("reply");
+  expect(await caller.call(MaintenanceDescriptor, "Status", {})).toHaveProperty("reply.leader", 2);
 });
