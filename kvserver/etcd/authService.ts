@@ -52,6 +52,8 @@ export class AuthService extends Auth {
     { peer }: MprpcController,
   ): Promise<etcdserverpb.AuthenticateResponse.$Properties> {
     const { access } = this.#store.kvServer;
+    // A client that is told "not enabled" by a node that lags would go on without a token.
+    await this.#store.upToDate();
     if (!this.#areInForce) throw etcdError("authNotEnabled");
     const principal = await access.login(name, password, peer);
     if (principal === null) {
@@ -89,7 +91,8 @@ export class AuthService extends Auth {
     });
   }
 
-  override AuthStatus(): etcdserverpb.AuthStatusResponse.$Properties {
+  override async AuthStatus(): Promise<etcdserverpb.AuthStatusResponse.$Properties> {
+    await this.#store.upToDate();
     const authRevision = BigInt(this.#store.kvServer.machine.access.revision);
     return { header: this.#store.header(), enabled: this.#areInForce, authRevision };
   }

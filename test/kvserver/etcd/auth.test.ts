@@ -1,9 +1,9 @@
 import { expect, test } from "vitest";
-import { AuthDescriptor } from "../../../kvserver/etcd/gen/services.js";
+import { AuthDescriptor, MaintenanceDescriptor } from "../../../kvserver/etcd/gen/services.js";
 import type { Outcome } from "./caller.js";
-import { shareEtcdPorts } from "./etcdPorts.js";
+import { shareEtcdPorts, steadyLeader } from "./etcdPorts.js";
 
-const ports = shareEtcdPorts();
+const ports = shareEtcdPorts(3, steadyLeader);
 
 async function ask(at: number, method: string, request: object): Promise<unknown> {
   const outcome = await ports.callers[at % ports.callers.length]!.call(
@@ -48,4 +48,41 @@ test("rights are in force at all nodes from AuthEnable to AuthDisable", async ()
     caller.token = "";
   }
   expect(await listUsers()).toMatchObject(allowed);
+});
+
+test("RoleList names all roles in order", async () => {
+  await ask(0, "RoleAdd", { name: "zebra" });
+  await ask(0, "RoleAdd", { name: "ant" });
+  const { roles } = (await ask(1, "RoleList", {})) as { roles: string[] };
+  expect([roles[0], roles.at(-1)]).toEqual(["ant", "zebra"]);
+});
+
+test("AuthStatus and Authenticate know of AuthEnable, also at a node that lags", async () => {
+  const lagging = ports.callers[2]!;
+  expect(await ask(2, "AuthStatus", {})).not.toHaveProperty("enabled");
+  ports.cluster.cutOff(2);
+  await ask(0, "AuthEnable", {});
+  const status = lagging.call(AuthDescriptor, "AuthStatus", {});
+  const login = lagging.call(AuthDescriptor, "Authenticate", { name: "root", password: "secret" });
+  // The node has got both requests when it answers this one.
+  await lagging.call(MaintenanceDescriptor, "Status", {});
+  ports.cluster.reconnect();
+  expect(await login).toHaveProperty("reply.token");
+  expect(await status).toHaveProperty("reply.enabled", true);
+});
+
+test("UserChangePassword ends the old password and its tokens", async () => {
+  const caller = ports.callers[0]!;
+  const old = { name: "root", password: "secret" };
+  await caller.login(old.name, old.password);
+  await ask(0, "UserChangePassword", { ...old, password: "new" });
+  expect(await caller.call(AuthDescriptor, "UserList", {})).toEqual({
+    status: 16,
+    text: "etcdserver: invalid auth token",
+  });
+  expect(await caller.call(AuthDescriptor, "Authenticate", old)).toEqual({
+    status: 3,
+    text: "etcdserver: authentication failed, invalid user ID or password",
+  });
+  expect(await ask(1, "Authenticate", { ...old, password: "new" })).toHaveProperty("token");
 });
