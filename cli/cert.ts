@@ -113,10 +113,10 @@ async function issueNodes({ folder, values }: Given): Promise<string> {
   if (only !== null) nodeList.mustHave(only);
   const authority = await Authority.load(folder);
   const written: string[] = [];
-  for (const { id, nodeId } of nodeList.nodes) {
+  for (const { id, nodeId, host } of nodeList.nodes) {
     if (only !== null && id !== only) continue;
     const own = join(folder, `node${id}`);
-    const issued = await authority.issueNode(nodeId ?? (await newIdOf(id, values.file)));
+    const issued = await authority.issueNode(nodeId ?? (await newIdOf(id, values.file)), { host });
     await writeIdentity(own, authority.ca, issued);
     written.push(own);
   }

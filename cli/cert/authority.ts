@@ -24,6 +24,12 @@ export interface Issued {
   readonly key: string;
 }
 
+export interface NodeCertificateOptions {
+  /** Nodes and Clerks don't need it, but clients of etcd accept only a certificate that names the host they call. */
+  readonly host?: string;
+  readonly days?: number;
+}
+
 /** A certificate authority. */
 export class Authority {
   /** The certificates that a cluster trusts, this authority's first: the content of `ca.crt`. */
@@ -86,8 +92,10 @@ export class Authority {
   }
 
   /** A certificate for both ends of connections. */
-  issueNode(id: string, days = issuedDays): Promise<Issued> {
-    return this.issueServer(`node ${id}`, [nodeNameOf(id), anyNodeName], days);
+  issueNode(id: string, { host, days = issuedDays }: NodeCertificateOptions = {}): Promise<Issued> {
+    // A certificate has no room for the zone of an IPv6 address ("fe80::1%eth0").
+    const hosts = host === undefined ? [] : [host.replace(/%.*/, "")];
+    return this.issueServer(`node ${id}`, [nodeNameOf(id), anyNodeName, ...hosts], days);
   }
 
   /** @param names host names and IP addresses. */

@@ -90,6 +90,20 @@ describe("mprpc cert", () => {
     expect(new X509Certificate(read("alice", "tls.crt")).subject).toBe("CN=alice");
   });
 
+  it.each([
+    ["kv-1", "DNS:kv-1"],
+    ["10.0.0.1", "IP Address:10.0.0.1"],
+    ["fe80::1%eth0", "IP Address:FE80:0:0:0:0:0:0:1"],
+  ])(
+    "names the host %s in the certificate of its node, for clients of etcd",
+    async (host, name) => {
+      writeFileSync(nodeList, `node0ip=${host}\nnode0port=1\n`);
+      await cert("init", folder);
+      await cert("node", folder, "-f", nodeList);
+      expect(namesOf("node0")!.split(", ")).toContain(name);
+    },
+  );
+
   it("keeps what it writes from other users", async () => {
     await cert("init", folder);
     await cert("node", folder, "-f", nodeList, "-i", "1");
@@ -105,7 +119,9 @@ describe("mprpc cert", () => {
     await cert("node", folder, "-f", nodeList);
     expect(idOf(1)).toBe(id);
     expect(read("node1", "tls.key")).not.toBe(key);
-    expect(namesOf("node1")).toBe(`DNS:${nodeNameOf(id)}, DNS:${anyNodeName}`);
+    expect(namesOf("node1")).toBe(
+      `DNS:${nodeNameOf(id)}, DNS:${anyNodeName}, IP Address:127.0.0.1`,
+    );
   });
 
   it("makes a certificate for a node that joins later, and renews it under the same id", async () => {

@@ -122,7 +122,7 @@ test("a certificate ends soon, and then another has expired", async () => {
   const { nodeId } = MprpcConfig.loadFile(doomed.nodes.nodesFile).nodes[endsSoon]!;
   const authority = await Authority.load(certs);
   const folder = path.join(certs, `node${endsSoon}`);
-  await writeIdentity(folder, authority.ca, await authority.issueNode(nodeId!, 5));
+  await writeIdentity(folder, authority.ca, await authority.issueNode(nodeId!, { days: 5 }));
   await expectAlerts(doomed.pageOf(leader), ["MprpcCertificateEnds"]);
   await writeIdentity(folder, authority.ca, await authority.issueNode(nodeId!));
 

@@ -73,7 +73,7 @@ const accidents = {
     async strike({ certs, nodes, start }, _leader, follower) {
       const authority = await Authority.load(certs!);
       const { nodeId } = MprpcConfig.loadFile(nodes.nodesFile).nodes[follower]!;
-      const expired = await authority.issueNode(nodeId!, -0.5);
+      const expired = await authority.issueNode(nodeId!, { days: -0.5 });
       await nodes.stop(follower, "SIGTERM");
       await writeIdentity(path.join(certs!, `node${follower}`), authority.ca, expired);
       start(follower);

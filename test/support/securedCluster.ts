@@ -67,11 +67,11 @@ export class SecuredCluster {
     const authority = await Authority.create();
     const key = await ClusterKey.loadOrCreate(join(folder, "cluster.key"));
     const cluster = new SecuredCluster(folder, authority, nodeList, key);
-    for (const { id, nodeId } of nodeList.nodes)
+    for (const { id, nodeId, host } of nodeList.nodes)
       await writeIdentity(
         cluster.certs(`node${id}`),
         authority.ca,
-        await authority.issueNode(nodeId!),
+        await authority.issueNode(nodeId!, { host }),
       );
     await cluster.addCertificate("root");
     await writeIdentity(cluster.certs("stranger"), authority.ca);

@@ -1,7 +1,10 @@
 import { execFile, spawn } from "node:child_process";
+import { randomBytes } from "node:crypto";
 import { promisify } from "node:util";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { SecuredCluster } from "../../security/securedCluster.js";
 import { eventually } from "../../support/eventually.js";
+import { freePorts } from "../../support/freePorts.js";
 import { startEtcdPorts, type EtcdCluster } from "./etcdPorts.js";
 import { hasProgram, RealEtcd } from "./realEtcd.js";
 
@@ -110,6 +113,39 @@ describe.skipIf(!hasProgram("etcdctl") || !hasProgram("etcd"))("etcdctl", () => 
 
   test("holds a lock while a command runs", async () => {
     expect(await etcdctl(ports.addresses[1]!, "lock door echo held")).toContain("held");
+  });
+});
+
+describe.skipIf(!hasProgram("etcdctl"))("etcdctl over TLS", () => {
+  let cluster: SecuredCluster;
+  let endpoint: string;
+
+  beforeAll(async () => {
+    const [port] = await freePorts(1);
+    endpoint = `https://127.0.0.1:${port}`;
+    cluster = await SecuredCluster.start(1, `etcdPort=${port}\n`);
+    await cluster.addUser("ada", [{ prefix: Buffer.from("ada/"), read: true, write: true }]);
+  });
+  afterAll(() => cluster.stop());
+
+  const trusting = (): string => `--cacert ${cluster.certs("stranger")}/ca.crt`;
+
+  function asOwnerOf(user: string, command: string): Promise<string> {
+    const folder = cluster.certs(user);
+    const identity = `--cert ${folder}/tls.crt --key ${folder}/tls.key`;
+    return etcdctl(endpoint, `${trusting()} ${identity} ${command}`);
+  }
+
+  test("is the user that its certificate names", async () => {
+    expect(await asOwnerOf("ada", "put ada/1 x")).toBe("OK\n");
+    expect(await asOwnerOf("ada", "put bob/1 x")).toContain("permission denied");
+  });
+
+  test("needs a password if it has only the certificate of the authority", async () => {
+    expect(await etcdctl(endpoint, `${trusting()} put ada/2 x`)).toContain("user name is empty");
+    const id = randomBytes(8);
+    await cluster.change({ add_secret: { user: "ada", password: "secret", id } });
+    expect(await etcdctl(endpoint, `${trusting()} --user ada:secret put ada/2 x`)).toBe("OK\n");
   });
 });
 
