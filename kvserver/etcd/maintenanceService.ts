@@ -17,7 +17,7 @@ const { AlarmAction } = AlarmRequest;
 const apiVersion = "3.5.21";
 /** The hash of a store without keys. It is not 0, because clients take 0 to mean that the hash is missing. */
 const hashOfNothing = 1;
-/** Between two looks whether another member has taken over. */
+/** The time between two checks whether another member has taken over. */
 const pollMs = 5;
 
 /** etcd's service `Maintenance`. */

@@ -7,6 +7,7 @@ import { IdleTimer, type IdleTimerOwner } from "../connection/idleTimer.js";
 import { isSystemError } from "../connection/systemError.js";
 import { acceptHttp2 } from "../http2/http2Connection.js";
 import { MprpcController, type CallOrigin } from "../mprpcController.js";
+import { ByteWriter } from "../protobuf/byteWriter.js";
 import {
   CallRunner,
   originOf,
@@ -17,7 +18,13 @@ import type { AcceptedConnection, ClientLoad } from "../server/listener.js";
 import type { OfferedMethod } from "../server/methodTable.js";
 import { shuttingDown, tooMuchMemory, undecodable } from "../server/serverErrors.js";
 import { GrpcCall, type GrpcCallOwner } from "./grpcCall.js";
-import { readHead, replyHeaders, statusTrailers, type RequestHead } from "./grpcHeaders.js";
+import {
+  readHead,
+  replyHeaders,
+  statusTrailers,
+  type HttpRefusal,
+  type RequestHead,
+} from "./grpcHeaders.js";
 import type {
   HeaderList,
   Http2Connection,
@@ -47,6 +54,19 @@ const ignored: Http2StreamOwner = {
   onReady() {},
   onReset() {},
 };
+
+/** Reads a request that is not gRPC to its end, as web servers do, and then tells the client what this port is for. */
+function refusedAtEnd(stream: Http2Stream, { status, text }: HttpRefusal): Http2StreamOwner {
+  return {
+    ...ignored,
+    onData: (_bytes, start, end) => stream.taken(end - start),
+    onEnd() {
+      const headers = [":status", status, "content-type", "text/plain"];
+      if (text === "") stream.end(headers);
+      else stream.reply(headers, new ByteWriter(text.length).raw(Buffer.from(text)), noHeaders);
+    },
+  };
+}
 
 /** The server's end of one HTTP/2 connection. Its `CallRunner` runs the calls, as for mprpc. */
 export class GrpcConnection
@@ -136,10 +156,7 @@ export class GrpcConnection
       this.#head = readHead(headers);
     }
     const { path, timeoutMs, metadata, refusal } = this.#head;
-    if (refusal !== null) {
-      stream.end(refusal);
-      return ignored;
-    }
+    if (refusal !== null) return refusedAtEnd(stream, refusal);
     const offered = this.#find(path);
     const controller = new MprpcController();
     if (offered === null) {

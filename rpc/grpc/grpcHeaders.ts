@@ -13,8 +13,18 @@ import type { HeaderList } from "./transport.js";
 
 export const replyHeaders: HeaderList = [":status", "200", "content-type", "application/grpc"];
 export const okTrailers: HeaderList = ["grpc-status", "0"];
-const unsupportedMediaType: HeaderList = [":status", "415"];
-const methodNotAllowed: HeaderList = [":status", "405"];
+
+/** The response to a request that is not gRPC. */
+export interface HttpRefusal {
+  readonly status: string;
+  readonly text: string;
+}
+
+const text = "This port speaks gRPC: send POST with the content-type application/grpc.\n";
+const unsupportedMediaType: HttpRefusal = { status: "415", text };
+const methodNotAllowed: HttpRefusal = { status: "405", text };
+/** A response to HEAD must have no content. */
+const headNotAllowed: HttpRefusal = { status: "405", text: "" };
 
 /** What the headers of a request say. */
 export interface RequestHead {
@@ -22,14 +32,14 @@ export interface RequestHead {
   /** `Infinity`: no deadline. */
   readonly timeoutMs: number;
   readonly metadata: Metadata | ArrivedMetadata;
-  /** The whole response to a request that is not gRPC; null for one that is. */
-  readonly refusal: HeaderList | null;
+  /** Null for a request of gRPC. */
+  readonly refusal: HttpRefusal | null;
 }
 
 export function readHead(headers: HeaderList): RequestHead {
   let path = "";
   let timeoutMs = Infinity;
-  let refusal: HeaderList | null = unsupportedMediaType;
+  let refusal: HttpRefusal | null = unsupportedMediaType;
   let hasMetadata = false;
   for (let i = 0; i < headers.length; i += 2) {
     const value = headers[i + 1]!;
@@ -44,9 +54,9 @@ export function readHead(headers: HeaderList): RequestHead {
         if (isGrpc(value)) refusal = null;
         break;
       case ":method":
-        if (value !== "POST")
-          return { path, timeoutMs, metadata: noMetadata, refusal: methodNotAllowed };
-        break;
+        if (value === "POST") break;
+        refusal = value === "HEAD" ? headNotAllowed : methodNotAllowed;
+        return { path, timeoutMs, metadata: noMetadata, refusal };
       default:
         hasMetadata ||= isMetadata(headers[i]!);
     }

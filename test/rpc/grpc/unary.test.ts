@@ -212,6 +212,7 @@ test("a request that is not gRPC gets an error of HTTP", async () => {
     stream.end();
     const [headers] = (await once(stream, "response")) as [Record<string, unknown>];
     expect(headers[":status"]).toBe(code);
+    expect((await stream.toArray()).join("")).toContain("This port speaks gRPC");
   }
   client.close();
 });
