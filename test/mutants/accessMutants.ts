@@ -120,4 +120,17 @@ export const accessMutants: readonly Mutant[] = [
       },
     ],
   },
+  {
+    name: "replaced leader passes a write on",
+    breaks:
+      "a write of a client of etcd reaches the next leader with rights that outdated users gave it",
+    layer,
+    edits: [
+      {
+        file: "kvserver/etcd/etcdWrite.ts",
+        from: "this.#term === 0 || (node",
+        to: "this.#term >= 0 || (node",
+      },
+    ],
+  },
 ];

@@ -83,7 +83,11 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
   access: {
     seeds: ["test/kvserver/access/secrecy.test.ts"],
     scenarios: ["test/security/methods.test.ts"],
-    rules: ["test/kvserver/access/access.test.ts", "test/kvserver/access/keyRanges.test.ts"],
+    rules: [
+      "test/kvserver/access/access.test.ts",
+      "test/kvserver/access/keyRanges.test.ts",
+      "test/kvserver/etcd/rights.test.ts",
+    ],
   },
 };
 
