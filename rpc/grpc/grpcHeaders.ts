@@ -20,9 +20,9 @@ export interface HttpRefusal {
   readonly text: string;
 }
 
-const text = "This port speaks gRPC: send POST with the content-type application/grpc.\n";
-const unsupportedMediaType: HttpRefusal = { status: "415", text };
-const methodNotAllowed: HttpRefusal = { status: "405", text };
+const notGrpcText = "This port speaks gRPC: send POST with the content-type application/grpc.\n";
+const unsupportedMediaType: HttpRefusal = { status: "415", text: notGrpcText };
+const methodNotAllowed: HttpRefusal = { status: "405", text: notGrpcText };
 /** A response to HEAD must have no content. */
 const headNotAllowed: HttpRefusal = { status: "405", text: "" };
 

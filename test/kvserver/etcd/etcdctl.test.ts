@@ -2,7 +2,7 @@ import { execFile, spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { promisify } from "node:util";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { SecuredCluster } from "../../security/securedCluster.js";
+import { SecuredCluster } from "../../support/securedCluster.js";
 import { eventually } from "../../support/eventually.js";
 import { freePorts } from "../../support/freePorts.js";
 import { startEtcdPorts, type EtcdCluster } from "./etcdPorts.js";
