@@ -49,6 +49,8 @@ export const allocatorSettings = {
    * only 65,530 memory mappings in all.
    */
   MALLOC_MMAP_MAX_: "16384",
+  /** By default each of V8's threads gets a heap of its own, and keeps there what it has freed: 20 MiB together. */
+  MALLOC_ARENA_MAX: "1",
 };
 
 /**
