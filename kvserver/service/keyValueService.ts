@@ -181,9 +181,11 @@ export class KeyValueService implements RpcService {
     if (wrong !== null) return refuse(controller, done, RpcStatus.INVALID_ARGUMENT, wrong);
     // The state is empty until the first entry, also while a snapshot is being installed.
     if (request.stale) return state.whenApplied(1, () => this.#read(request, controller, done));
-    // What a node has applied of the past never changes, so this needs no other node.
+    // What a node has applied of the past never changes, so this needs no other node. But until the store counts
+    // revisions, all changes belong to revision 1, and this node may lack some of them.
     const { revision } = request;
-    const isPast = revision > 0 && revision <= state.machine.data.revision;
+    const { data, clusterVersion } = state.machine;
+    const isPast = revision > 0 && revision <= data.revision && clusterVersion.version > 1;
     if (isPast && (isForAnyNode || raft.getState().isLeader))
       return this.#read(request, controller, done);
     if (isForAnyNode) {

@@ -51,6 +51,16 @@ test("a node without a leader answers only reads that may be old", async () => {
     expect(await read(alone, how)).toMatchObject({ outcome: Outcome.wrongLeader });
 });
 
+test("a node that has not applied its log yet does not take its empty state for revision 1", async () => {
+  cluster = await KvCluster.start(3);
+  await put("1");
+  await cluster.stopAll();
+  await cluster.restart(0);
+  // Revision 1 has all keys that were written before the cluster had revisions.
+  const found = await read(0, { anyNode: true, revision: 1 });
+  expect(found).toMatchObject({ outcome: Outcome.wrongLeader });
+});
+
 test("a node that may answer with an old state still finds a revision that it did not know yet", async () => {
   cluster = await KvCluster.start(3);
   await put("0");
