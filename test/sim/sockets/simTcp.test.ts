@@ -1,4 +1,4 @@
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { calmNetwork, SimNetwork } from "../network.js";
 import { Prng } from "../../support/prng.js";
 import { VirtualClock } from "../../support/virtualClock.js";
@@ -64,6 +64,20 @@ describe("a simulated connection", () => {
     const [arrivedAt, bytes] = pair.arrivals[0]!.at(-1)!;
     expect(arrivedAt - begunAt).toBeCloseTo(1_000 + latencyMs);
     expect(bytes).toBe(1_000_000);
+  });
+
+  test("delivers nothing after a lost segment that its sender no longer repeats", async () => {
+    const pair = new Pair();
+    const socket = await pair.connect();
+    const isLost = vi.spyOn(pair.tcp, "isLost").mockReturnValue(true);
+    socket.write(Buffer.alloc(100));
+    pair.clock.after(latencyMs - 1, () => socket.write(Buffer.alloc(100)));
+    pair.clock.after(latencyMs + 1, () => {
+      isLost.mockReturnValue(false);
+      pair.tcp.processEnded(0, false);
+    });
+    await pair.run();
+    expect(pair.arrivals[0]).toEqual([]);
   });
 
   test("shares its link: a small message does not wait for the end of a large one", async () => {

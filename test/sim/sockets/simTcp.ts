@@ -259,6 +259,8 @@ export class SimSocket extends EventEmitter {
   #resending: Segment[] = [];
   /** Segments that have arrived but were not read yet. */
   #unread: Segment[] = [];
+  /** A segment was lost and will never be repeated, so TCP delivers none of those behind it. */
+  #hasGap = false;
   #isReading = true;
   #closesWhenWritten = false;
 
@@ -382,9 +384,14 @@ export class SimSocket extends EventEmitter {
   vanish(tellsPeer: boolean): void {
     if (tellsPeer && !this.destroyed) this.#sendReset();
     this.destroyed = true;
+    this.#dropUnsent();
+    this.#tcp.closed(this);
+  }
+
+  #dropUnsent(): void {
+    this.#hasGap ||= this.#resending.length > 0;
     this.#queue = [];
     this.#resending = [];
-    this.#tcp.closed(this);
   }
 
   get #isCut(): boolean {
@@ -392,6 +399,7 @@ export class SimSocket extends EventEmitter {
   }
 
   #segmentArrives(segment: Segment): void {
+    if (this.#hasGap) return;
     if (this.#resending.length > 0) {
       this.#resending.push(segment);
       return;
@@ -475,8 +483,7 @@ export class SimSocket extends EventEmitter {
   }
 
   #sendReset(): void {
-    this.#queue = [];
-    this.#resending = [];
+    this.#dropUnsent();
     const { peer } = this;
     if (peer === null) return;
     this.#tcp.clock.after(this.#tcp.latency(), () => {
