@@ -5,7 +5,7 @@
 import { parseArgs } from "node:util";
 import { Clerk } from "../clerk/index.js";
 import { ProcessCluster } from "../test/support/processCluster.js";
-import { Appenders, MovingCluster } from "../test/process/movingCluster.js";
+import { Appenders, MovingCluster } from "../test/support/movingCluster.js";
 import { median } from "./median.js";
 import { orUsage } from "./usage.js";
 

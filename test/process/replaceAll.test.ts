@@ -4,7 +4,7 @@ import { afterEach, expect, test } from "vitest";
 import { Clerk } from "../../clerk/index.js";
 import { callPauseMs } from "../support/eventually.js";
 import { ProcessCluster } from "../support/processCluster.js";
-import { Appenders, MovingCluster } from "./movingCluster.js";
+import { Appenders, MovingCluster } from "../support/movingCluster.js";
 
 /** `npm run soak:members` sets this. */
 const rounds = Number(process.env["MEMBER_ROUNDS"] ?? 1);

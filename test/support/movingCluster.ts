@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Clerk } from "../../clerk/index.js";
-import { eventually } from "../support/eventually.js";
-import type { NodeProcess, ProcessCluster } from "../support/processCluster.js";
+import { eventually } from "./eventually.js";
+import type { NodeProcess, ProcessCluster } from "./processCluster.js";
 
 /** What a removed node exits with. */
 const removedExitCode = 78;
