@@ -11,7 +11,7 @@ import {
 import type { Init } from "../proto/keyValueCodecs.js";
 import type { CallOptions } from "./calls/call.js";
 import type { Calls } from "./calls/calls.js";
-import { ReadCall } from "./calls/requests.js";
+import { ReadCall, wholeReply } from "./calls/requests.js";
 import type { ItemSource } from "./calls/itemStream.js";
 import { checkWhole } from "./errors.js";
 import type { Key, KeyRange, View } from "./view.js";
@@ -176,15 +176,11 @@ export class Pages implements ItemSource<Entry> {
 
   #page(): Promise<KvReply> {
     const request = { reads: [this.#read], revision: this.#revision, ...this.#source };
-    const page = this.#calls.run(() => new ReadCall("list", request, same, this.#options));
+    const page = this.#calls.run(() => new ReadCall("list", request, wholeReply, this.#options));
     // `next` throws the error. If it is not called any more, nobody needs to know.
     page.catch(() => {});
     return page;
   }
-}
-
-function same(reply: KvReply): KvReply {
-  return reply;
 }
 
 /** What is left to read after `entries`; null when there is nothing, or the limit is reached. */

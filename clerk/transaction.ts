@@ -13,7 +13,7 @@ import {
 import type { Init } from "../proto/keyValueCodecs.js";
 import type { Call, CallOptions } from "./calls/call.js";
 import type { Calls } from "./calls/calls.js";
-import { ReadCall, WriteCall } from "./calls/requests.js";
+import { ReadCall, WriteCall, wholeReply } from "./calls/requests.js";
 import { checkWhole, ClerkError } from "./errors.js";
 import { rangeRead, readRest, type RangeToRead, type ReadSettings } from "./list.js";
 import type { Lease } from "./locks/lease.js";
@@ -225,14 +225,14 @@ export class Transaction<
     const operations = this.#operations;
     if (this.#compares.length === 0 && operations.length > 0 && operations.every(isRead)) {
       const reads = operations.map(({ read }) => read!);
-      return new ReadCall("transaction", { reads }, same, options);
+      return new ReadCall("transaction", { reads }, wholeReply, options);
     }
     const steps = {
       compares: this.#compares,
       operations: inOrder(operations),
       otherwise: inOrder(this.#otherwise === null ? [] : this.#otherwise.#operations),
     };
-    return new WriteCall("transaction", steps, same, options);
+    return new WriteCall("transaction", steps, wholeReply, options);
   }
 
   async #readsOf(reply: KvReply, options: CallOptions | undefined): Promise<unknown[]> {
@@ -333,10 +333,6 @@ export function readOperation(
 }
 
 // --- helpers
-
-function same(reply: KvReply): KvReply {
-  return reply;
-}
 
 function isRead({ read }: Operation): boolean {
   return read !== undefined;

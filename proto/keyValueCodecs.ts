@@ -6,7 +6,7 @@
  * and nodes of different versions must not read different things in it.
  */
 import { noBytes } from "../lib/bytes.js";
-import { handCodec, writeBytes, writeNumber } from "../rpc/api/handCodec.js";
+import { handCodec, tag, writeBytes, writeNumber } from "../rpc/api/handCodec.js";
 import type { MethodDescriptor } from "../rpc/api/service.js";
 import { ByteWriter } from "../rpc/protobuf/byteWriter.js";
 import type { MessageReader } from "../rpc/protobuf/messageReader.js";
@@ -35,7 +35,6 @@ import {
   readRange,
   readRangeRead,
   refuseField,
-  tag,
   writeEntryPart,
   writeFlag,
   writePart,

@@ -2,7 +2,7 @@
 import { replicated } from "../config/options.js";
 import { noBytes } from "../lib/bytes.js";
 import { varintBytes } from "../lib/varint.js";
-import { writeBytes, writeNumber } from "../rpc/api/handCodec.js";
+import { tag, writeBytes, writeNumber } from "../rpc/api/handCodec.js";
 import type { ByteWriter } from "../rpc/protobuf/byteWriter.js";
 import type { MessageReader } from "../rpc/protobuf/messageReader.js";
 import type { Entry, Range, RangeRead } from "./keyValue.js";
@@ -15,27 +15,6 @@ export type Init<T> = T extends Uint8Array
     : T extends object
       ? { readonly [Name in keyof T]?: Init<T[Name]> | undefined }
       : T;
-
-/** Field tags: number * 8 + wire type. */
-export const tag = {
-  varint1: 8,
-  varint2: 16,
-  varint3: 24,
-  varint4: 32,
-  varint5: 40,
-  varint6: 48,
-  varint7: 56,
-  varint8: 64,
-  varint9: 72,
-  varint11: 88,
-  bytes1: 10,
-  bytes2: 18,
-  bytes3: 26,
-  bytes4: 34,
-  bytes5: 42,
-  bytes6: 50,
-  bytes10: 82,
-} as const;
 
 /** Shared by all messages without items, which saves an array each. Not frozen, because V8 is slow to iterate that. */
 export const none: readonly never[] = [];

@@ -3,24 +3,12 @@
  * a Buffer for each field. A property test compares them with the generated ones.
  */
 import { noBytes } from "../lib/bytes.js";
-import { handCodec, lendBytes, writeBytes, writeNumber } from "../rpc/api/handCodec.js";
+import { handCodec, lendBytes, tag, writeBytes, writeNumber } from "../rpc/api/handCodec.js";
 import type { MessageReader } from "../rpc/protobuf/messageReader.js";
 import type { MethodDescriptor } from "../rpc/api/service.js";
 import { errBytes } from "./err.js";
 import { kvServerRpcMethods } from "./gen/services.js";
 import { writes } from "./operations.js";
-
-/** Field tags: number * 8 + wire type. */
-const tag = {
-  bytes1: 10,
-  bytes2: 18,
-  bytes3: 26,
-  bytes4: 34,
-  varint2: 16,
-  varint3: 24,
-  varint5: 40,
-  varint6: 48,
-} as const;
 
 /** The most frequent `Err`. */
 const errOk = errBytes("OK");

@@ -3,7 +3,7 @@
  * client's request as it was received.
  */
 import { noBytes } from "../lib/bytes.js";
-import { handCodec, lendBytes, writeBytes, writeNumber } from "../rpc/api/handCodec.js";
+import { handCodec, lendBytes, tag, writeBytes, writeNumber } from "../rpc/api/handCodec.js";
 import type { ByteWriter } from "../rpc/protobuf/byteWriter.js";
 import type { MessageReader } from "../rpc/protobuf/messageReader.js";
 import type {
@@ -21,7 +21,6 @@ import {
   readPart,
   readRangeRead,
   refuseField,
-  tag,
   writeFlag,
   writePart,
   writeParts,

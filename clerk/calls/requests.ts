@@ -23,6 +23,11 @@ export interface Steps {
   readonly otherwise?: readonly Init<KvOperation>[];
 }
 
+/** The `resultOf` of a call whose result is the reply itself. */
+export function wholeReply(reply: KvReply): KvReply {
+  return reply;
+}
+
 export class WriteCall<Result = never> extends Call<Result> {
   readonly compares: readonly Init<Compare>[];
   readonly operations: readonly Init<KvOperation>[];

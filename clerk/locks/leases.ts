@@ -2,7 +2,7 @@ import { clerkLimits, replicated, timerMsMax } from "../../config/options.js";
 import type { Timer } from "../../lib/environment.js";
 import { OperationKind, Outcome, promisedMs, type KvReply } from "../../proto/keyValue.js";
 import type { Calls } from "../calls/calls.js";
-import { KeepAliveCall, ReadCall, WriteCall, type Steps } from "../calls/requests.js";
+import { KeepAliveCall, ReadCall, WriteCall, wholeReply, type Steps } from "../calls/requests.js";
 import { checkWhole, ClerkError } from "../errors.js";
 import {
   canTryAgain,
@@ -120,7 +120,7 @@ export class Leases implements LeaseKeeper {
   #grant(name: string, { id, ttlMs, signal }: KeptLease, steps: Steps): WriteCall<KvReply> {
     const grant = { kind: OperationKind.grant, lease: id, ttlMs };
     const all = { ...steps, operations: [grant, ...steps.operations] };
-    return new WriteCall(name, all, same, { signal });
+    return new WriteCall(name, all, wholeReply, { signal });
   }
 
   #forget(lease: KeptLease): void {
@@ -191,7 +191,8 @@ export class Leases implements LeaseKeeper {
     const holders = leases.filter(({ place }) => place !== null);
     if (holders.length === 0) return;
     const reads = holders.map(({ place }) => ({ key: place!.key, keysOnly: true }));
-    const read = (): ReadCall<KvReply> => new ReadCall("lock", { reads }, same, { timeoutMs });
+    const read = (): ReadCall<KvReply> =>
+      new ReadCall("lock", { reads }, wholeReply, { timeoutMs });
     const { results } = await this.#calls.run(read);
     const unanswered: KeptLease[] = [];
     for (const [i, lease] of holders.entries()) {
@@ -203,8 +204,4 @@ export class Leases implements LeaseKeeper {
     }
     await this.#checkPlaces(unanswered, timeoutMs);
   }
-}
-
-function same(reply: KvReply): KvReply {
-  return reply;
 }

@@ -1,5 +1,5 @@
 import type { Calls } from "../../clerk/calls/calls.js";
-import { WriteCall, type Steps } from "../../clerk/calls/requests.js";
+import { WriteCall, wholeReply, type Steps } from "../../clerk/calls/requests.js";
 import type { Attempt, ServerNode } from "../../clerk/calls/serverNode.js";
 import type { KvReply } from "../../proto/keyValue.js";
 import { RpcStatus } from "../../rpc/api/status.js";
@@ -36,7 +36,7 @@ export class EtcdWrite extends WriteCall<KvReply> {
   #term = 0;
 
   constructor(steps: Steps, controller: MprpcController, rights: Rights, timeoutMs: number) {
-    super("write", steps, same, { timeoutMs });
+    super("write", steps, wholeReply, { timeoutMs });
     this.#controller = controller;
     this.#rights = rights;
   }
@@ -101,8 +101,4 @@ class DelayedAttempt implements Attempt {
     this.#isCancelled = true;
     this.#started?.startCancel();
   }
-}
-
-function same(reply: KvReply): KvReply {
-  return reply;
 }

@@ -1,5 +1,5 @@
 import { readInt64, type ByteCursor } from "../../lib/varint.js";
-import { tag } from "../../proto/keyValueParts.js";
+import { tag } from "../../rpc/api/handCodec.js";
 import { headBytes } from "./entries.js";
 
 /** A Write that puts one key and does nothing else. The byte fields are views of the command. */

@@ -184,8 +184,8 @@ export class KeyValueService implements RpcService {
     // What a node has applied of the past never changes, so this needs no other node. But until the store counts
     // revisions, all changes belong to revision 1, and this node may lack some of them.
     const { revision } = request;
-    const { data, clusterVersion } = state.machine;
-    const isPast = revision > 0 && revision <= data.revision && clusterVersion.version > 1;
+    const { data, countsRevisions } = state.machine;
+    const isPast = revision > 0 && revision <= data.revision && countsRevisions;
     if (isPast && (isForAnyNode || raft.getState().isLeader))
       return this.#read(request, controller, done);
     if (isForAnyNode) {

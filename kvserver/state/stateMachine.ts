@@ -77,10 +77,15 @@ export class KvStateMachine {
     return this.#clusterVersion;
   }
 
-  /** Applies an entry that raises the version. From version 2 on, the store counts revisions. */
+  /** False until the cluster has version 2. Until then, all changes belong to revision 1. */
+  get countsRevisions(): boolean {
+    return this.#clusterVersion.version > 1;
+  }
+
+  /** Applies an entry that raises the version. */
   raiseVersion(clusterVersion: ClusterVersion): void {
     this.#clusterVersion = clusterVersion;
-    if (clusterVersion.version > 1) this.data.countRevisions();
+    if (this.countsRevisions) this.data.countRevisions();
   }
 
   /**

@@ -26,6 +26,7 @@ export interface WatchHubConfig {
       readonly data: Pick<VersionedStore, "revision" | "floor" | "changesFloor" | "changes">;
       readonly leases: WatchedState["leases"];
       readonly clusterVersion: ClusterVersion;
+      readonly countsRevisions: boolean;
       readonly access: AccessRecord;
     };
     /** 0 while a snapshot is being installed. */
@@ -178,11 +179,11 @@ export class WatchHub implements WatcherOwner {
   /** Begins a watch if that is possible now. */
   #begin(watcher: Watcher): void {
     if (!this.#canRead || !hasLeader(this.#raft)) return;
-    const { data, clusterVersion } = this.#state.machine;
+    const { data, clusterVersion, countsRevisions } = this.#state.machine;
     const { from, history } = watcher.request;
     if (from === 0 && !this.#reads.hasCaughtUp) return this.#awaitLog();
     const isOtherHistory = history.length > 0 && !equalBytes(history, clusterVersion.id);
-    if (clusterVersion.version < 2 || (from > data.revision + 1 && !isOtherHistory)) return;
+    if (!countsRevisions || (from > data.revision + 1 && !isOtherHistory)) return;
     this.#waiting.delete(watcher);
     this.#distribute();
     const reached = from === 0 ? this.#revision : from - 1;
@@ -377,10 +378,10 @@ export class WatchHub implements WatcherOwner {
 
   /** Says why a watch could not begin. */
   #refuse(watcher: Watcher): void {
-    const { data, clusterVersion } = this.#state.machine;
+    const { data, countsRevisions } = this.#state.machine;
     if (!this.canBegin)
       watcher.fail(RpcStatus.UNAVAILABLE, "the node has no leader, or is loading its state");
-    else if (clusterVersion.version > 1) watcher.end(Outcome.revisionAhead, data.revision);
+    else if (countsRevisions) watcher.end(Outcome.revisionAhead, data.revision);
     else if (this.#raft.status().role === "leader" && watcher.request.history.length === 0)
       watcher.fail(RpcStatus.FAILED_PRECONDITION, noWatchesText);
     // The cluster's version may have been raised in entries that this node does not have yet.

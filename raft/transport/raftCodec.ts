@@ -1,7 +1,7 @@
 import { rpcLimits } from "../../config/options.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { noBytes } from "../../lib/bytes.js";
-import { handCodec, lendBytes, writeNumber } from "../../rpc/api/handCodec.js";
+import { handCodec, lendBytes, tag, writeNumber } from "../../rpc/api/handCodec.js";
 import type { Codec } from "../../rpc/api/service.js";
 import type { MessageReader } from "../../rpc/protobuf/messageReader.js";
 import { varintBytes, varintBytesMax } from "../../lib/varint.js";
@@ -13,21 +13,10 @@ import type { AppendEntries, AppendEntriesReply, Entry } from "../core/types.js"
  * compares them with protobufjs.
  */
 
-/** Field tags: number * 8 + wire type. */
-const tag = {
-  varint1: 8,
-  varint2: 16,
-  varint3: 24,
-  varint4: 32,
-  bytes5: 42,
-  varint5: 40,
-  varint6: 48,
-  varint7: 56,
-} as const;
-const commandTag = 10;
-const logTermTag = 16;
-const logIndexTag = 24;
-const typeTag = 32;
+const commandTag = tag.bytes1;
+const logTermTag = tag.varint2;
+const logIndexTag = tag.varint3;
+const typeTag = tag.varint4;
 
 /**
  * The largest size of an AppendEntries with one entry, without the command: six numbers of up to 9

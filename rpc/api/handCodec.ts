@@ -10,6 +10,27 @@ import { MessageReader } from "../protobuf/messageReader.js";
 import type { Codec } from "./service.js";
 import { RpcError, RpcStatus } from "./status.js";
 
+/** Field tags: number * 8 + wire type. */
+export const tag = {
+  varint1: 8,
+  varint2: 16,
+  varint3: 24,
+  varint4: 32,
+  varint5: 40,
+  varint6: 48,
+  varint7: 56,
+  varint8: 64,
+  varint9: 72,
+  varint11: 88,
+  bytes1: 10,
+  bytes2: 18,
+  bytes3: 26,
+  bytes4: 34,
+  bytes5: 42,
+  bytes6: 50,
+  bytes10: 82,
+} as const;
+
 interface HandCodecOptions {
   /** Decoded messages own their bytes: the whole message is copied once. */
   readonly keepsBytes?: boolean;
@@ -57,24 +78,24 @@ export function handCodec<T, Init = T>(
   };
 }
 
-/** Writes nothing for 0. `tag` is the field's number * 8 + its wire type, here and below. */
-export function writeNumber(writer: ByteWriter, tag: number, value: number | undefined): void {
+/** Writes nothing for 0. `field` is a value of `tag`, here and below. */
+export function writeNumber(writer: ByteWriter, field: number, value: number | undefined): void {
   if (value === undefined || value === 0) return;
-  // `field` is faster, but only for these.
-  if (value > 0 && tag < 0x80 && Number.isSafeInteger(value)) writer.field(tag, value);
-  else writer.uint32(tag).int64(value);
+  // `writer.field` is faster, but only for these.
+  if (value > 0 && field < 0x80 && Number.isSafeInteger(value)) writer.field(field, value);
+  else writer.uint32(field).int64(value);
 }
 
-export function writeBytes(writer: ByteWriter, tag: number, value: Uint8Array | undefined): void {
-  if (value !== undefined && value.length > 0) writer.uint32(tag).bytes(value);
+export function writeBytes(writer: ByteWriter, field: number, value: Uint8Array | undefined): void {
+  if (value !== undefined && value.length > 0) writer.uint32(field).bytes(value);
 }
 
 /**
  * As `writeBytes`, but large values may be sent from their own memory. They must never change
  * again, unless the codec has `lendsFields`.
  */
-export function lendBytes(writer: ByteWriter, tag: number, value: Uint8Array | undefined): void {
-  if (value !== undefined && value.length > 0) writer.uint32(tag).lend(value);
+export function lendBytes(writer: ByteWriter, field: number, value: Uint8Array | undefined): void {
+  if (value !== undefined && value.length > 0) writer.uint32(field).lend(value);
 }
 
 /**

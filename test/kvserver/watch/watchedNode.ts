@@ -36,6 +36,7 @@ export class WatchedNode {
       leases: Leases;
       access: AccessRecord;
       clusterVersion: { version: number; id: Uint8Array };
+      countsRevisions: boolean;
     };
     lastApplied: number;
   };
@@ -51,6 +52,7 @@ export class WatchedNode {
         leases: new Leases(),
         access: noAccessRecord,
         clusterVersion: { version, id: historyId },
+        countsRevisions: version > 1,
       },
       lastApplied: 1,
     };
@@ -94,6 +96,7 @@ export class WatchedNode {
 
   raiseVersion(): void {
     this.#state.machine.clusterVersion.version = 2;
+    this.#state.machine.countsRevisions = true;
     this.hub.applied();
   }
 
