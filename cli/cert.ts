@@ -6,14 +6,16 @@ import { join } from "node:path";
 import { MprpcConfig } from "../config/mprpcConfig.js";
 import { parseNodeId } from "../kvserver/process/serverCommand.js";
 import { exitCodes, UsageError, type Command, type Values } from "../lib/commandLine.js";
-import { Authority } from "./cert/authority.js";
+import { optionalImport } from "../lib/errors.js";
+import type * as certificates from "./cert/authority.js";
 import { write, writeAuthority, writeIdentity } from "./cert/identityFolder.js";
 import { findSubcommand } from "./subcommands.js";
 
 const help = `Usage: mprpc cert COMMAND ...
 
 Makes the certificates with which the nodes and users of a cluster encrypt
-their connections and prove who they are.
+their connections and prove who they are. It needs two packages:
+npm install -D @peculiar/x509 reflect-metadata
 
   init DIR           create a certificate authority: DIR/ca.crt and DIR/ca.key.
                      Anybody who has ca.key can act as any node and any user:
@@ -55,6 +57,7 @@ const flags = {
 const ownName = /^(?!node[0-9]+$)[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$/;
 
 interface Given {
+  readonly Authority: typeof certificates.Authority;
   readonly folder: string;
   readonly name: string;
   readonly values: Values<typeof flags>;
@@ -74,12 +77,16 @@ export const command: Command<typeof flags> = {
   async run(values, operands, terminal) {
     const { run } = findSubcommand("cert", subcommands, operands, values);
     const [, folder = "", name = ""] = operands;
-    await terminal.writeOut(`${await run({ folder, name, values })}\n`);
+    // Loaded only here, because a server or a client is installed without these packages.
+    const packages = ["@peculiar/x509", "reflect-metadata"];
+    const loading = import("./cert/authority.js");
+    const { Authority } = await optionalImport(loading, "this command", packages);
+    await terminal.writeOut(`${await run({ Authority, folder, name, values })}\n`);
     return exitCodes.done;
   },
 };
 
-async function init({ folder, values }: Given): Promise<string> {
+async function init({ Authority, folder, values }: Given): Promise<string> {
   const file = join(folder, "ca.crt");
   if (values["only-newest"] === true) {
     const { newest } = await Authority.load(folder);
@@ -105,8 +112,9 @@ async function giveToAll(folder: string, ca: string): Promise<void> {
     if (existsSync(join(folder, name, "tls.crt"))) await write(join(folder, name), "ca.crt", ca);
 }
 
-async function issueNodes({ folder, values }: Given): Promise<string> {
-  if (values.new !== undefined) return issueNewNode(folder, values.new);
+async function issueNodes(given: Given): Promise<string> {
+  const { Authority, folder, values } = given;
+  if (values.new !== undefined) return issueNewNode({ ...given, name: values.new });
   if (values.file === undefined) throw new UsageError("-f FILE is missing: name the node list");
   const only = parseNodeId(values.id);
   const nodeList = MprpcConfig.loadFile(values.file);
@@ -124,7 +132,7 @@ async function issueNodes({ folder, values }: Given): Promise<string> {
 }
 
 /** A renewed certificate names the same node as before. */
-async function issueNewNode(folder: string, name: string): Promise<string> {
+async function issueNewNode({ Authority, folder, name }: Given): Promise<string> {
   const authority = await Authority.load(folder);
   const own = folderOf(folder, name);
   const old = await readFile(join(own, "tls.crt")).catch(() => null);
@@ -150,7 +158,7 @@ function folderOf(folder: string, name: string): string {
   throw new UsageError(`the name has ${allowed}: ${JSON.stringify(name)}`);
 }
 
-async function issueClient({ folder, name }: Given): Promise<string> {
+async function issueClient({ Authority, folder, name }: Given): Promise<string> {
   const authority = await Authority.load(folder);
   const own = folderOf(folder, name);
   await writeIdentity(own, authority.ca, await authority.issueClient(name));

@@ -18,3 +18,25 @@ export function errnoOf(thrown: unknown): string {
   const code = thrown instanceof Error && "code" in thrown ? thrown.code : undefined;
   return typeof code === "string" ? code : messageOf(thrown);
 }
+
+/**
+ * Waits for the import of an optional peer dependency, or of a module that needs one.
+ * @param user what needs the packages, as the subject of a sentence.
+ * @throws Error that says what to install.
+ */
+export async function optionalImport<T>(
+  loading: Promise<T>,
+  user: string,
+  packages: readonly string[],
+): Promise<T> {
+  try {
+    return await loading;
+  } catch (error) {
+    const names = packages.join(" and ");
+    const problem =
+      errnoOf(error) === "ERR_MODULE_NOT_FOUND"
+        ? `${user} needs ${names}: npm install -D ${packages.join(" ")}`
+        : `${names} can't be loaded: ${messageOf(error)}`;
+    throw new Error(problem, { cause: error });
+  }
+}

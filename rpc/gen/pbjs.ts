@@ -3,7 +3,7 @@
  * edits don't know, the generator fails.
  */
 import protobuf from "protobufjs";
-import { errnoOf, messageOf } from "../../lib/errors.js";
+import { optionalImport } from "../../lib/errors.js";
 import type { Int64 } from "./fields.js";
 
 export interface Module {
@@ -57,16 +57,9 @@ export async function runPbjs(
 
 /** Loaded only here, because a server or a client is installed without this package. */
 async function loadGenerate(): Promise<Generate> {
-  try {
-    const pbjs = await import("protobufjs-cli/pbjs.js");
-    return Reflect.get(pbjs.default, "generate") as Generate;
-  } catch (error) {
-    const problem =
-      errnoOf(error) === "ERR_MODULE_NOT_FOUND"
-        ? "the generator needs protobufjs-cli: npm install -D protobufjs-cli"
-        : `protobufjs-cli can't be loaded: ${messageOf(error)}`;
-    throw new Error(problem, { cause: error });
-  }
+  const loading = import("protobufjs-cli/pbjs.js");
+  const pbjs = await optionalImport(loading, "the generator", ["protobufjs-cli"]);
+  return Reflect.get(pbjs.default, "generate") as Generate;
 }
 
 /** Removes the comments, which people read in the .d.ts. */

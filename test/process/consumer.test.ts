@@ -148,6 +148,18 @@ it("only the generator needs protobufjs-cli", async () => {
   await linkPackage("protobufjs-cli", installed("protobufjs-cli"));
 });
 
+it("only the command for certificates needs their packages, and says so", async () => {
+  await expect(mprpc("cert", "init", "certs")).rejects.toMatchObject({
+    code: 1,
+    stderr:
+      "mprpc: this command needs @peculiar/x509 and reflect-metadata: npm install -D @peculiar/x509 reflect-metadata\n",
+  });
+  expect((await mprpc("cert", "--help")).stdout).toContain("Usage: mprpc cert");
+  for (const name of ["@peculiar/x509", "reflect-metadata"])
+    await linkPackage(name, installed(name));
+  expect((await mprpc("cert", "init", "certs")).stdout).toContain("Created certs/ca.crt");
+});
+
 describe.each([
   ["number", ""],
   ["bigint", "n"],
