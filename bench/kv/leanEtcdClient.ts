@@ -1,21 +1,28 @@
 import { connect, type Socket } from "node:net";
-import { etcdType, framed } from "./etcdClient.js";
+import { emptyBuffer } from "../../lib/bytes.js";
+import { varintBytes } from "../../lib/varint.js";
+import { tag } from "../../rpc/api/handCodec.js";
+import { prefixBytes } from "../../rpc/grpc/messageFrames.js";
+import {
+  Flag,
+  frameHeader,
+  frameHeaderBytes,
+  FrameType,
+  Setting,
+  windowBytesDefault,
+  writeHeaders,
+  writePing,
+  writeSettings,
+  writeSettingsAck,
+  writeWindowUpdate,
+} from "../../rpc/http2/frames.js";
+import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import type { Caller } from "./target.js";
 
-/** RFC 9113, section 6. */
-const frame = { data: 0, headers: 1, reset: 3, settings: 4, ping: 6, goAway: 7, window: 8 };
-const endStream = 1;
-const ack = 1;
-const endHeaders = 4;
-const headBytes = 9;
 const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/** What a server accepts on a new connection before it gives more. */
-const firstWindowBytes = 65_535;
+const headerTableSize = 1;
 const ownWindowBytes = 2 ** 30;
 const readBytesMax = 256 * 1024;
-
-const putRequest = etcdType("PutRequest");
-const rangeRequest = etcdType("RangeRequest");
 
 interface Call {
   resolve(): void;
@@ -25,7 +32,7 @@ interface Call {
 
 /**
  * Puts and gets of etcd's API with the least HTTP/2 that is possible. With `node:http2` the client needs several times
- * the CPU time of the server, and so would be all that is measured. Replies are counted, not read.
+ * the CPU time of the server, and so would be all that is measured. Replies are counted, not read. Keys are ASCII.
  */
 export class LeanEtcdClient implements Caller {
   readonly #socket: Socket;
@@ -34,13 +41,13 @@ export class LeanEtcdClient implements Caller {
   readonly #getHeaders: Buffer;
   readonly #calls = new Map<number, Call>();
   readonly #streams = new Map<number, (chunk: Buffer) => void>();
-  /** Requests for which the server has no room yet. */
-  readonly #waiting: Buffer[] = [];
-  #output: Buffer[] = [];
+  /** DATA frames for which the server has no room yet. */
+  readonly #waiting: ByteWriter[] = [];
+  readonly #output = new ByteWriter();
   /** The beginning of a frame whose end has not arrived yet. */
-  #input: Buffer = noContent;
-  #nextStream = 1;
-  #window = firstWindowBytes;
+  #input: Buffer = emptyBuffer;
+  #lastStream = -1;
+  #window = windowBytesDefault;
 
   constructor(host: string, port: number) {
     this.#authority = `${host}:${port}`;
@@ -55,22 +62,26 @@ export class LeanEtcdClient implements Caller {
     this.#socket = connect({ host, port, noDelay: true, onread });
     this.#socket.on("close", () => this.#fail(new Error("the connection is closed")));
     this.#socket.on("error", (error) => this.#fail(error));
-    const window = Buffer.alloc(4);
-    window.writeUInt32BE(ownWindowBytes);
-    // SETTINGS_INITIAL_WINDOW_SIZE, and no table for compressed headers.
-    const settings = Buffer.concat([Buffer.from([0, 1, 0, 0, 0, 0, 0, 4]), window]);
-    this.#send(Buffer.from(preface));
-    this.#send(frameOf(frame.settings, 0, 0, settings));
-    this.#send(frameOf(frame.window, 0, 0, window));
+    const writer = this.#open().raw(Buffer.from(preface));
+    writeSettings(writer, [
+      [headerTableSize, 0],
+      [Setting.INITIAL_WINDOW_SIZE, ownWindowBytes],
+    ]);
+    writeWindowUpdate(writer, 0, ownWindowBytes);
   }
 
   put(key: string, value: Uint8Array): Promise<void> {
-    const message = putRequest.encode({ key: Buffer.from(key), value }).finish();
-    return this.#call(this.#putHeaders, message);
+    const stream = this.#begin(this.#putHeaders);
+    const size = fieldBytes(key.length) + fieldBytes(value.length);
+    const writer = this.#message(stream, Flag.END_STREAM, size);
+    writeKey(writer, key).byte(tag.bytes2).bytes(value);
+    return this.#replyTo(stream);
   }
 
   get(key: string): Promise<void> {
-    return this.#call(this.#getHeaders, rangeRequest.encode({ key: Buffer.from(key) }).finish());
+    const stream = this.#begin(this.#getHeaders);
+    writeKey(this.#message(stream, Flag.END_STREAM, fieldBytes(key.length)), key);
+    return this.#replyTo(stream);
   }
 
   /**
@@ -78,50 +89,58 @@ export class LeanEtcdClient implements Caller {
    * chunk is valid only until it returns.
    */
   watch(onData: (chunk: Buffer) => void): (request: Uint8Array) => void {
-    const stream = this.#nextStream;
-    this.#nextStream += 2;
+    const stream = this.#begin(headersOf(this.#authority, "/etcdserverpb.Watch/Watch"));
     this.#streams.set(stream, onData);
-    const headers = headersOf(this.#authority, "/etcdserverpb.Watch/Watch");
-    this.#send(frameOf(frame.headers, endHeaders, stream, headers));
-    return (request) => {
-      this.#waiting.push(frameOf(frame.data, 0, stream, framed(request)));
-      this.#sendWaiting();
-    };
+    return (request) => void this.#message(stream, 0, request.length).raw(request);
   }
 
   async close(): Promise<void> {
     this.#socket.destroy();
   }
 
-  #call(headers: Buffer, message: Uint8Array): Promise<void> {
+  /** Streams must begin in the order of their numbers, so the headers never wait for room. */
+  #begin(headers: Buffer): number {
+    this.#lastStream += 2;
+    writeHeaders(this.#open(), this.#lastStream, headers, false);
+    return this.#lastStream;
+  }
+
+  /** Begins a DATA frame with one message, and returns the writer for the `size` bytes of that message. */
+  #message(stream: number, flags: number, size: number): ByteWriter {
+    const bytes = prefixBytes + size;
+    const hasRoom = this.#waiting.length === 0 && bytes <= this.#window;
+    const writer = hasRoom ? this.#open() : new ByteWriter(frameHeaderBytes + bytes);
+    if (hasRoom) this.#window -= bytes;
+    else this.#waiting.push(writer);
+    frameHeader(writer, FrameType.DATA, flags, stream, bytes).byte(0);
+    for (let shift = 24; shift >= 0; shift -= 8) writer.byte(size >>> shift);
+    return writer;
+  }
+
+  #replyTo(stream: number): Promise<void> {
     return new Promise((resolve, reject) => {
-      const stream = this.#nextStream;
-      this.#nextStream += 2;
       this.#calls.set(stream, { resolve, reject, hasReply: false });
-      // Streams must begin in the order of their numbers, so the headers don't wait for the message.
-      this.#send(frameOf(frame.headers, endHeaders, stream, headers));
-      this.#waiting.push(frameOf(frame.data, endStream, stream, framed(message)));
-      this.#sendWaiting();
     });
   }
 
   #sendWaiting(): void {
     for (let next = this.#waiting[0]; next !== undefined; next = this.#waiting[0]) {
-      const bytes = next.length - headBytes;
+      const bytes = next.length - frameHeaderBytes;
       if (bytes > this.#window) return;
       this.#window -= bytes;
-      this.#send(next);
+      this.#open().append(next);
       this.#waiting.shift();
     }
   }
 
-  #send(bytes: Buffer): void {
+  /** What is written to the result is sent at the end of this turn. */
+  #open(): ByteWriter {
     if (this.#output.length === 0)
       setImmediate(() => {
-        this.#socket.write(Buffer.concat(this.#output));
-        this.#output = [];
+        this.#socket.write(this.#output.finish());
+        this.#output.reset();
       });
-    this.#output.push(bytes);
+    return this.#output;
   }
 
   #read(chunk: Buffer): void {
@@ -132,40 +151,49 @@ export class LeanEtcdClient implements Caller {
       this.#input = Buffer.concat([this.#input, chunk.subarray(at, end)]);
       at = Math.min(end, chunk.length);
       if (this.#input.length < frameBytes(this.#input, 0)) continue;
-      this.#onFrame(this.#input);
-      this.#input = noContent;
+      this.#onFrame(this.#input, 0, this.#input.length);
+      this.#input = emptyBuffer;
     }
-    while (chunk.length - at >= headBytes) {
+    while (chunk.length - at >= frameHeaderBytes) {
       const end = at + frameBytes(chunk, at);
       if (end > chunk.length) break;
-      this.#onFrame(chunk.subarray(at, end));
+      this.#onFrame(chunk, at, end);
       at = end;
     }
     if (at < chunk.length) this.#input = Buffer.from(chunk.subarray(at));
   }
 
-  #onFrame(bytes: Buffer): void {
-    const type = bytes[3]!;
-    const flags = bytes[4]!;
-    const stream = bytes.readUInt32BE(5);
-    const content = bytes.subarray(headBytes);
-    if (type === frame.settings && (flags & ack) === 0)
-      this.#send(frameOf(type, ack, 0, noContent));
-    else if (type === frame.ping && (flags & ack) === 0) this.#send(frameOf(type, ack, 0, content));
-    else if (type === frame.goAway) this.#fail(new Error("the server has ended the connection"));
-    else if (type === frame.window && stream === 0) {
+  #onFrame(bytes: Buffer, at: number, end: number): void {
+    const type = bytes[at + 3]!;
+    const flags = bytes[at + 4]!;
+    const stream = bytes.readUInt32BE(at + 5);
+    const start = at + frameHeaderBytes;
+    if (stream === 0) return this.#onControl(type, flags, bytes.subarray(start, end));
+    const hasEnded =
+      type === FrameType.RST_STREAM ||
+      (type === FrameType.HEADERS && (flags & Flag.END_STREAM) !== 0);
+    if (!hasEnded && type !== FrameType.DATA) return;
+    const call = this.#calls.get(stream);
+    if (call === undefined) {
+      if (!hasEnded) this.#streams.get(stream)?.(bytes.subarray(start, end));
+    } else if (hasEnded) {
+      this.#calls.delete(stream);
+      // An error has no message.
+      if (call.hasReply) call.resolve();
+      else call.reject(new Error("the call has failed"));
+    } else call.hasReply = true;
+  }
+
+  #onControl(type: number, flags: number, content: Buffer): void {
+    if ((flags & Flag.ACK) !== 0) return;
+    if (type === FrameType.SETTINGS) writeSettingsAck(this.#open());
+    else if (type === FrameType.PING) writePing(this.#open(), Flag.ACK, content);
+    else if (type === FrameType.GOAWAY)
+      this.#fail(new Error("the server has ended the connection"));
+    else if (type === FrameType.WINDOW_UPDATE) {
       this.#window += content.readUInt32BE();
       this.#sendWaiting();
-    } else if (type === frame.data) this.#streams.get(stream)?.(content);
-    const call = this.#calls.get(stream);
-    if (call === undefined) return;
-    if (type === frame.data) call.hasReply = true;
-    const hasEnded = type === frame.reset || (type === frame.headers && (flags & endStream) !== 0);
-    if (!hasEnded) return;
-    this.#calls.delete(stream);
-    // An error has no message.
-    if (call.hasReply) call.resolve();
-    else call.reject(new Error("the call has failed"));
+    }
   }
 
   #fail(error: Error): void {
@@ -186,21 +214,21 @@ export function connectLeanly(address: string, connections: number): Promise<Cal
   );
 }
 
-const noContent = Buffer.alloc(0);
-
-/** The size of a frame, or of its head while that is incomplete. */
+/** The size of a frame, or of its header while that is incomplete. */
 function frameBytes(bytes: Buffer, at: number): number {
-  return headBytes + (bytes.length - at < headBytes ? 0 : bytes.readUIntBE(at, 3));
+  return frameHeaderBytes + (bytes.length - at < frameHeaderBytes ? 0 : bytes.readUIntBE(at, 3));
 }
 
-function frameOf(type: number, flags: number, stream: number, content: Uint8Array): Buffer {
-  const bytes = Buffer.allocUnsafe(headBytes + content.length);
-  bytes.writeUIntBE(content.length, 0, 3);
-  bytes[3] = type;
-  bytes[4] = flags;
-  bytes.writeUInt32BE(stream, 5);
-  bytes.set(content, headBytes);
-  return bytes;
+/** The size of a field with its tag and its length. */
+function fieldBytes(length: number): number {
+  return 1 + varintBytes(length) + length;
+}
+
+/** The key is the first field of a `PutRequest` and of a `RangeRequest`. */
+function writeKey(writer: ByteWriter, key: string): ByteWriter {
+  writer.byte(tag.bytes1).uint32(key.length);
+  for (let at = 0; at < key.length; at++) writer.byte(key.charCodeAt(at));
+  return writer;
 }
 
 /** RFC 7541: the numbers are places in the static table, and nothing is compressed. */
