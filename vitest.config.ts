@@ -16,11 +16,6 @@ const withoutTimers = ["test/sim/{servers,labs/kv}/*.test.ts"];
 /** What a mode leaves out of its files: clusters of whole nodes under faults and attacks. */
 const excludedIn = (mode: string): string[] =>
   mode === "quick" ? ["test/{process,security}/**", ...withoutTimers] : [];
-/** `mprpc call` changes how protobufjs reads 64-bit integers, for the whole process. */
-const needOwnProcess = [
-  "test/cli/{call,commands}.test.ts",
-  "test/process/{clusterVersion,encryption}.test.ts",
-];
 
 export default defineConfig(({ mode }) => ({
   test: {
@@ -37,7 +32,7 @@ export default defineConfig(({ mode }) => ({
         test: {
           name: "shared",
           include: [files[mode]!],
-          exclude: [...withoutTimers, ...needOwnProcess, ...excludedIn(mode)],
+          exclude: [...withoutTimers, ...excludedIn(mode)],
           isolate: false,
         },
       },
@@ -48,14 +43,6 @@ export default defineConfig(({ mode }) => ({
           include: files[mode] === all ? withoutTimers : [],
           exclude: excludedIn(mode),
           isolate: false,
-        },
-      },
-      {
-        extends: true,
-        test: {
-          name: "alone",
-          include: files[mode] === all ? needOwnProcess : [],
-          exclude: excludedIn(mode),
         },
       },
     ],

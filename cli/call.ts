@@ -1,10 +1,8 @@
 /** `mprpc call`: lists, describes and calls the services of a running server. */
-// This import must stay the first: rpc/call/longs.ts says why.
-import { messageOf } from "../lib/errors.js";
-import { restoreLongs } from "../rpc/call/longs.js";
 import type protobuf from "protobufjs";
 import { parseAddress } from "../config/nodeAddress.js";
 import { rpcLimits } from "../config/options.js";
+import { messageOf } from "../lib/errors.js";
 import {
   complain,
   exitCodes,
@@ -114,7 +112,6 @@ export const command: Command<typeof flags> = {
       metadata: values.metadata.map(readMetadata),
     };
     const tls = readTls(values);
-    restoreLongs();
     const channel = new MprpcChannel({
       ...readAddress(address),
       ...(tls === undefined ? {} : { tls }),

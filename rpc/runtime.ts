@@ -13,7 +13,7 @@ export { callUnary, settle, unimplemented } from "./api/stub.js";
 export { callServerStream, type MessageStream } from "./client/messageStream.js";
 export { requestsOf } from "./client/requestSource.js";
 export { ByteWriter } from "./protobuf/byteWriter.js";
-export { protobuf } from "./protobuf/messageReader.js";
+export { MessageReader, protobuf, utilWithoutLong } from "./protobuf/messageReader.js";
 
 /*
  * Keys of protobuf maps. JavaScript has them as strings; these functions return what is encoded.

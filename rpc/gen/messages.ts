@@ -6,6 +6,9 @@ import { classPathOf, identifiersFor, type Schema } from "./schema.js";
 
 export type { Module } from "./pbjs.js";
 
+/** What the edited code may need of the runtime. The code has a `$` before each of these names. */
+const runtimeNames = ["MessageReader", "utilWithoutLong", "integerKey", "bigintKey", "booleanKey"];
+
 /** Generates the message classes, and a short alias for each message that is in a package. */
 export async function generateMessages(
   schema: Schema,
@@ -14,7 +17,7 @@ export async function generateMessages(
 ): Promise<Module> {
   const made = await runPbjs(schema.root, registryName(schema, int64), int64);
   const header = `// Made by mprpc gen from .proto files. Changes are lost.\n`;
-  const js = [header, throughRuntime(made.js, runtime), "\n"];
+  const js = [header, throughRuntime(withRuntimeReader(made.js), runtime), "\n"];
   const dts = [header, throughRuntime(fromRoot(schema, made.dts), runtime), "\n"];
   for (const [name, path] of aliases(schema)) {
     js.push(`export const ${name} = ${path};\n`);
@@ -34,18 +37,28 @@ function registryName(schema: Schema, int64: Int64): string {
 }
 
 /**
- * Makes the code import protobufjs from the runtime. So there is only one copy of protobufjs, it is set
- * up for plain numbers before the classes are made, and users need not depend on it.
+ * Makes the code import protobufjs from the runtime. So there is only one copy of protobufjs, and users need not
+ * depend on it.
  */
 function throughRuntime(source: string, runtime: string): string {
   const imported = /^import (?:\* as )?\$protobuf from "protobufjs\/minimal\.js";$/m;
-  if (!imported.test(source))
-    throw new Error("this version of pbjs imports protobufjs in an unknown way; use another one");
-  const keys = ["integerKey", "bigintKey", "booleanKey"].filter((name) =>
-    source.includes(`$${name}(`),
-  );
-  const names = ["protobuf", ...keys].map((name) => `${name} as $${name}`).join(", ");
+  if (!imported.test(source)) throw unknownPbjs();
+  const used = runtimeNames.filter((name) => source.includes(`$${name}`));
+  const names = ["protobuf", ...used].map((name) => `${name} as $${name}`).join(", ");
   return source.replace(imported, `import { ${names} } from ${JSON.stringify(runtime)};`);
+}
+
+/** Makes the code read 64-bit integers as the runtime does, and never as objects of the package `long`. */
+function withRuntimeReader(js: string): string {
+  const changed = js
+    .replace("$Reader = $protobuf.Reader", () => "$Reader = $MessageReader")
+    .replace("$util = $protobuf.util", () => "$util = $utilWithoutLong");
+  if (/\$protobuf\.(?:Reader|util(?!\.toJSONOptions))/.test(changed)) throw unknownPbjs();
+  return changed;
+}
+
+function unknownPbjs(): Error {
+  return new Error("this version of pbjs imports protobufjs in an unknown way; use another one");
 }
 
 /**

@@ -2,7 +2,7 @@
  * Runs pbjs and edits the code that it generates. If another version of pbjs generates code that the
  * edits don't know, the generator fails.
  */
-import protobuf from "protobufjs";
+import type protobuf from "protobufjs";
 import { optionalImport } from "../../lib/errors.js";
 import type { Int64 } from "./fields.js";
 
@@ -35,10 +35,6 @@ export async function runPbjs(
   registryName: string,
   int64: Int64,
 ): Promise<Module> {
-  // The runtime removes Long from protobufjs, and without it pbjs treats 64-bit fields as numbers.
-  if (int64 === "bigint" && protobuf.util.Long === undefined) {
-    throw new Error("bigint code must be generated in a process that has not loaded the runtime");
-  }
   const generate = await loadGenerate();
   // JSON has no bigints, so the conversions toObject and toJSON would only fail.
   const integers =

@@ -2,12 +2,15 @@ import protobuf from "protobufjs/minimal.js";
 import { joinHalves } from "../../lib/bytes.js";
 import { fromHalves } from "./bigIntegers.js";
 
-// Without this, 64-bit fields are objects of the `long` package if that is installed. protobufjs
-// checks for it when a generated class is made, so this module must be loaded before generated code.
-Reflect.set(protobuf.util, "Long", undefined);
-protobuf.configure();
-
 export { protobuf };
+
+/**
+ * protobufjs's helpers for generated code, which then uses plain numbers for 64-bit fields and not the package `long`.
+ * protobufjs itself stays as it is, because the application may use it, too.
+ */
+export const utilWithoutLong: unknown = Object.create(protobuf.util, {
+  Long: { value: undefined },
+});
 
 /** The part of protobufjs's reader that is used here. Its own types say that 64-bit integers are objects. */
 interface PlainReader {
@@ -44,6 +47,12 @@ export class MessageReader extends PlainReader {
   /** `buf.buffer` and `buf.byteOffset`, which are slow to read. Null until they are needed. */
   #memory: ArrayBufferLike | null = null;
   #offset = 0;
+
+  /** The `decode` of a generated class calls this when it is given bytes. */
+  static create(bytes: Uint8Array): MessageReader {
+    if (!(bytes instanceof Uint8Array)) throw new TypeError("not a Uint8Array");
+    return new MessageReader(bytes);
+  }
 
   /** Begins to read the message `bytes[start..end)`. */
   open(bytes: Uint8Array, start = 0, end: number = bytes.length): this {

@@ -2,9 +2,8 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { rmSync } from "node:fs";
 import { Readable } from "node:stream";
-// Before the runtime: see rpc/call/longs.ts.
-import { command } from "../../cli/call.js";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
+import { command } from "../../cli/call.js";
 import {
   RpcError,
   RpcProvider,
@@ -131,8 +130,7 @@ const call = (...args: string[]) => run([shop.address, ...args]);
 
 beforeAll(async () => {
   protos.write({ "shop.proto": proto });
-  // In its own process: in this one the runtime has removed what the generator needs for bigints.
-  await protos.generateApart("gen", "--int64", "bigint", protos.path("shop.proto"));
+  await protos.generate("gen", "--int64", "bigint", protos.path("shop.proto"));
   codecs = await protos.import("gen");
   shop = await start();
 });
@@ -302,7 +300,7 @@ message Order {
 
   it("calls services that were generated with --full-names", async () => {
     const file = protos.path("shop.proto");
-    await protos.generateApart("full", "--int64", "bigint", "--full-names", file);
+    await protos.generate("full", "--int64", "bigint", "--full-names", file);
     const { ShopDescriptor } = await protos.import("full");
     const service = new Shop();
     const descriptor = ShopDescriptor as ServiceDescriptor;

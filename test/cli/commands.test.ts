@@ -1,7 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { command as backup } from "../../cli/backup.js";
 import { command as bench } from "../../cli/bench.js";
-// Before the others: see rpc/call/longs.ts.
 import { command as call } from "../../cli/call.js";
 import { command as cert } from "../../cli/cert.js";
 import { command as data } from "../../cli/data.js";

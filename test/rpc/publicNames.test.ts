@@ -26,9 +26,9 @@ it.each([
   ],
   [
     "runtime.ts",
-    "ByteWriter CallOptions MessageStream MethodDescriptor MprpcController NamedCodec RpcChannel " +
+    "ByteWriter CallOptions MessageReader MessageStream MethodDescriptor MprpcController NamedCodec RpcChannel " +
       "RpcService ServiceDescriptor UnaryChannel bigintKey booleanKey callServerStream callUnary defineCodec " +
-      "integerKey protobuf requestsOf settle unimplemented",
+      "integerKey protobuf requestsOf settle unimplemented utilWithoutLong",
   ],
 ])("%s exports these names and no others", (file, names) => {
   expect(exportedNames(file).join(" ")).toBe(names);

@@ -1,5 +1,6 @@
 import { rmSync } from "node:fs";
 import fc from "fast-check";
+import protobuf from "protobufjs";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { RpcError } from "../../../rpc/index.js";
 import { codecOf, encode, Protos } from "./support.js";
@@ -27,8 +28,8 @@ beforeAll(async () => {
         enum Colour { RED = 0; BLUE = 3; } }
       service Same { rpc A(Wide) returns (Wide); }`,
   });
-  await protos.generateApart("number", protos.path("wide.proto"));
-  await protos.generateApart("bigint", "--int64", "bigint", protos.path("wide.proto"));
+  await protos.generate("number", protos.path("wide.proto"));
+  await protos.generate("bigint", "--int64", "bigint", protos.path("wide.proto"));
   numbers = await protos.import("number");
   bigints = await protos.import("bigint");
 });
@@ -120,6 +121,25 @@ test("a field that is left out is 0n, and 0n takes no bytes", () => {
   expect(empty["maybe_int64"]).toBeNull();
   expect(codec.decode(encode(codec, { maybe_int64: 0n }))["maybe_int64"]).toBe(0n);
   expect(codec.decode(encode(codec, { one: 0n }))).toMatchObject({ pick: "one", one: 0n });
+});
+
+test("the application's own use of protobufjs still gets exact 64-bit integers", () => {
+  const own = protobuf.parse('syntax = "proto3"; message Own { int64 id = 1; }').root;
+  const type = own.lookupType("Own");
+  const id = "9007199254740993";
+  const bytes = type.encode(type.fromObject({ id })).finish();
+  expect(type.toObject(type.decode(bytes), { longs: String })).toEqual({ id });
+});
+
+test.each([
+  ["number", 5, 0],
+  ["bigint", 5n, 0n],
+])("the message classes for %s decode without a codec, too", async (out, five, zero) => {
+  const { Wide } = (await protos.import(out, "messages")) as {
+    Wide: { decode(bytes: Uint8Array): Record<string, unknown> };
+  };
+  const { a_int64, a_uint64 } = Wide.decode(Buffer.from([8, 5]));
+  expect([a_int64, a_uint64]).toEqual([five, zero]);
 });
 
 describe("maps", () => {

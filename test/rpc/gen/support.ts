@@ -1,14 +1,9 @@
-import { execFile } from "node:child_process";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
-import { promisify } from "node:util";
 import type { Codec } from "../../../rpc/index.js";
 import { ByteWriter } from "../../../rpc/runtime.js";
 import { command } from "../../../cli/gen.js";
-import { mprpcScript } from "../../support/processCluster.js";
 import { runInTerminal, type Ran } from "../../support/terminal.js";
-
-const execute = promisify(execFile);
 
 /** A folder of .proto files inside the project, so that the generated code finds its packages. */
 export class Protos {
@@ -35,19 +30,6 @@ export class Protos {
   generate(out: string, ...args: string[]): Promise<Ran> {
     const runtime = ["--runtime", "../../../rpc/runtime.js"];
     return runInTerminal(command, ["--out", this.path(out), ...runtime, ...args]);
-  }
-
-  /** Does the same in its own process. */
-  async generateApart(out: string, ...args: string[]): Promise<void> {
-    const runtime = ["--runtime", "../../../rpc/runtime.js"];
-    await execute(process.execPath, [
-      mprpcScript,
-      "gen",
-      "--out",
-      this.path(out),
-      ...runtime,
-      ...args,
-    ]);
   }
 
   async import(out: string, module = "services"): Promise<Record<string, unknown>> {
