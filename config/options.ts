@@ -642,8 +642,6 @@ export const rpcLimits = {
    * connection ends.
    */
   controlFramesPerSecondMax: 10_000,
-  /** After this many HTTP/2 frames of one connection, others get a turn. */
-  framesPerTurnMax: 4_096,
   /**
    * A header list of HTTP/2 with more than `headerBytesMax` ends its request, and one with this many times as
    * much the connection.

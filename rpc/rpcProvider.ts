@@ -56,6 +56,7 @@ export class RpcProvider {
       options,
       methods: new MethodTable(),
       load: new CallLoad(options.callsInFlightTotalMax),
+      budget: new TurnBudget(),
       onError,
       tls,
       interceptors,
@@ -137,7 +138,6 @@ export class RpcProvider {
     const { options, methods, onError } = this.shared;
     const owner: ServerConnectionOwner = {
       ...this.shared,
-      budget: new TurnBudget(),
       onPrivileged: (connection) => this.#listener.onPrivileged(connection),
       onConnectionClosed: (connection) => this.#listener.forget(connection),
     };

@@ -108,11 +108,12 @@ export class GrpcConnection
     this.#runner = new CallRunner(this.#peer, owner, this);
     this.#idle = new IdleTimer(this);
     this.#idle.start(options.firstRequestTimeoutMs);
-    this.#http2 = acceptHttp2(socket, this, {
+    const limits = {
       ...options,
       streamsMax: options.callsInFlightMax + options.streamsMax + rpcLimits.callsWaitingMax,
       windowBytes: options.streamWindowBytes,
-    });
+    };
+    this.#http2 = acceptHttp2(socket, this, limits, owner.budget);
   }
 
   end(): void {

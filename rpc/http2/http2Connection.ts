@@ -1,6 +1,5 @@
 import type { Socket } from "node:net";
 import { rpcLimits } from "../../config/options.js";
-import { turn } from "../../lib/turn.js";
 import { Connection, type ConnectionOwner } from "../connection/connection.js";
 import { FrameWatch, type FrameProgress } from "../connection/frameWatch.js";
 import { Keepalive, type KeepaliveOwner } from "../connection/keepalive.js";
@@ -10,6 +9,7 @@ import {
   type Http2ConnectionOwner,
   type Http2Limits,
 } from "../grpc/transport.js";
+import type { TurnBudget } from "../server/turnBudget.js";
 import { isTlsHello } from "../tls/tlsError.js";
 import {
   frameBytesMax,
@@ -31,8 +31,9 @@ export function acceptHttp2(
   socket: Socket,
   owner: Http2ConnectionOwner,
   limits: Http2Limits,
+  budget: TurnBudget,
 ): Http2Connection {
-  return new ServerSession(socket, owner, limits);
+  return new ServerSession(socket, owner, limits, budget);
 }
 
 /** What a ping contains is of no interest, because any frame shows that the client is alive. */
@@ -51,6 +52,7 @@ class ServerSession
 {
   readonly #owner: Http2ConnectionOwner;
   readonly #limits: Http2Limits;
+  readonly #budget: TurnBudget;
   readonly #connection: Connection;
   readonly #sender: Sender;
   readonly #streams: ServerStreams;
@@ -63,13 +65,17 @@ class ServerSession
   #error: Error | null = null;
   #lingerTimer: NodeJS.Timeout | null = null;
   #outputStops = false;
-  /** The turn of the event loop in which frames have arrived last, and how many came before it. */
-  #turn = 0;
-  #framesBefore = 0;
+  /** A chunk has arrived for which this turn of the event loop has no time left. */
   #waitsForTurn = false;
 
-  constructor(socket: Socket, owner: Http2ConnectionOwner, limits: Http2Limits) {
+  constructor(
+    socket: Socket,
+    owner: Http2ConnectionOwner,
+    limits: Http2Limits,
+    budget: TurnBudget,
+  ) {
     this.#owner = owner;
+    this.#budget = budget;
     this.#limits = limits;
     this.#connection = new Connection(socket, this, limits);
     this.#sender = new Sender(this.#connection, limits, this);
@@ -154,8 +160,20 @@ class ServerSession
   }
 
   onData(chunk: Buffer): void {
-    if (this.#over) return;
     this.#keepalive.heard();
+    if (this.#over || this.#budget.spend(0)) return this.#read(chunk);
+    this.#waitsForTurn = true;
+    this.#updateReading();
+    this.#budget.wait(() => {
+      this.#waitsForTurn = false;
+      this.#read(chunk);
+      this.#updateReading();
+    });
+  }
+
+  #read(chunk: Buffer): void {
+    if (this.#over) return;
+    const { framesRead } = this;
     try {
       this.#splitter.push(chunk);
     } catch (error) {
@@ -167,24 +185,7 @@ class ServerSession
     this.#anyData = true;
     this.#sender.run();
     this.#frameWatch.onChunk();
-    this.#shareTurn();
-  }
-
-  /** A client that has sent many frames in this turn of the event loop waits, so that others get their share. */
-  #shareTurn(): void {
-    const { framesRead } = this.#streams;
-    if (this.#turn !== turn.count) {
-      this.#turn = turn.count;
-      this.#framesBefore = framesRead;
-    }
-    if (framesRead - this.#framesBefore < rpcLimits.framesPerTurnMax) return;
-    this.#waitsForTurn = true;
-    this.#updateReading();
-    setImmediate(() => {
-      this.#framesBefore = framesRead;
-      this.#waitsForTurn = false;
-      this.#updateReading();
-    });
+    this.#budget.spend(this.framesRead - framesRead);
   }
 
   onOutputFull(full: boolean): void {
@@ -210,8 +211,13 @@ class ServerSession
     this.#frameWatch.stop();
     this.#keepalive.stop();
     if (this.#lingerTimer !== null) clearTimeout(this.#lingerTimer);
-    this.#streams.resetAll();
-    this.#owner.onClosed(this.#error ?? error);
+    this.#budget.run(() => {
+      const { streams } = this;
+      this.#streams.resetAll();
+      // Cancelling a call takes about as long as beginning it.
+      this.#budget.spend(streams);
+      this.#owner.onClosed(this.#error ?? error);
+    });
   }
 
   #fail(error: Error): void {

@@ -29,12 +29,14 @@ import {
   tooMuchMemory,
   type ServerErrorContext,
 } from "./serverErrors.js";
+import type { TurnBudget } from "./turnBudget.js";
 
 /** What all connections of a provider share. */
 export interface ProviderContext {
   readonly options: RpcOptions;
   readonly methods: MethodTable;
   readonly load: CallLoad;
+  readonly budget: TurnBudget;
   readonly onError: (error: Error, context: ServerErrorContext) => void;
 }
 

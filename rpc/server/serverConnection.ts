@@ -23,7 +23,6 @@ import {
 import type { ProviderContext } from "./callRunner.js";
 import type { ClientLoad } from "./listener.js";
 import { ServerDispatch, type ServerDispatchOwner } from "./serverDispatch.js";
-import type { TurnBudget } from "./turnBudget.js";
 import { shuttingDown } from "./serverErrors.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 import { isSystemError } from "../connection/systemError.js";
@@ -31,7 +30,6 @@ import { isTlsHello } from "../tls/tlsError.js";
 import { turn } from "../../lib/turn.js";
 
 export interface ServerConnectionOwner extends ProviderContext {
-  readonly budget: TurnBudget;
   /** The client has authenticated as one that the server depends on: see `Principal.privileged`. */
   onPrivileged(connection: ServerConnection): void;
   onConnectionClosed(connection: ServerConnection): void;
@@ -206,8 +204,8 @@ export class ServerConnection
       budget.spend(callsRunning);
       this.#owner.onConnectionClosed(this);
     };
-    if (this.#privileged || budget.spend(0)) endCalls();
-    else budget.wait(endCalls);
+    if (this.#privileged) endCalls();
+    else budget.run(endCalls);
   }
 
   onOutputFull(full: boolean): void {

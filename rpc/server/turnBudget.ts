@@ -28,6 +28,12 @@ export class TurnBudget {
     return !this.#isSpent;
   }
 
+  /** Runs `task` now if this turn has time left, and otherwise as `wait` does. */
+  run(task: () => void): void {
+    if (this.spend(0)) task();
+    else this.wait(task);
+  }
+
   /** Calls `goOn` in a later turn that has time left, after all connections that wait already. */
   wait(goOn: () => void): void {
     this.#waiting.push(goOn);

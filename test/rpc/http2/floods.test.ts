@@ -2,6 +2,7 @@ import { afterEach, expect, test } from "vitest";
 import { Http2Error } from "../../../rpc/grpc/transport.js";
 import { Setting } from "../../../rpc/http2/frames.js";
 import { closeAll, rawClient, until } from "../support.js";
+import { largestTurn, work } from "../turns.js";
 import {
   echo,
   flag,
@@ -88,6 +89,44 @@ test("many frames at once only take turns with other clients", async () => {
   client.send(frame(type.data, flag.end, 1, noContent));
   await client.responded(1);
   expect(client.data(1)).toEqual(Buffer.alloc(20_000, 7));
+});
+
+const burst = Array.from({ length: 100 }, (_, n) => request(2 * n + 1));
+
+/** Opens connections that the server has accepted, so that it can read from all of them in one turn. */
+async function manyClients({ port }: TestServer): Promise<FrameClient[]> {
+  const clients = await Promise.all(Array.from({ length: 40 }, () => FrameClient.connect(port)));
+  await Promise.all(clients.map((client) => client.settled()));
+  return clients;
+}
+
+test("many clients together don't hold up the event loop, and each gets all its requests run", async () => {
+  const server = await TestServer.start({}, work);
+  const clients = await manyClients(server);
+  const largest = largestTurn(() => server.requests.length);
+  for (const client of clients) client.send(...burst);
+  const total = burst.length * clients.length;
+  await until(() => server.requests.length === total, "all requests were run");
+  expect(largest()).toBeLessThanOrEqual(total / 5);
+});
+
+test("when many clients leave together, their streams are reset over several turns", async () => {
+  let resets = 0;
+  const server = await TestServer.start({}, (ended) => {
+    ended.onReset = () => {
+      resets++;
+      work();
+    };
+  });
+  const clients = await manyClients(server);
+  for (const client of clients) client.send(...burst);
+  const total = burst.length * clients.length;
+  await until(() => server.requests.length === total, "all requests have arrived");
+  const largest = largestTurn(() => resets);
+  for (const client of clients) client.raw.socket.destroy();
+  await until(() => server.endings.length === clients.length, "all connections are closed");
+  expect(resets).toBe(total);
+  expect(largest()).toBeLessThanOrEqual(total / 5);
 });
 
 test("output is full while much of it waits for a window", async () => {

@@ -12,6 +12,7 @@ import { frameHeader } from "../../../rpc/http2/frames.js";
 import { HpackDecoder } from "../../../rpc/http2/hpackDecoder.js";
 import { acceptHttp2 } from "../../../rpc/http2/http2Connection.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import { TurnBudget } from "../../../rpc/server/turnBudget.js";
 import { closeLater, rawClient, until, type RawSocket } from "../support.js";
 
 export const replyHeaders: HeaderList = [":status", "200", "content-type", "application/grpc"];
@@ -78,6 +79,7 @@ export class TestServer {
   ): Promise<TestServer> {
     const test = new TestServer();
     const all = { ...rpcDefaults, windowBytes: 65_535, ...limits };
+    const budget = new TurnBudget();
     const server = createServer({ allowHalfOpen: true }, (socket) => {
       const owner = {
         onRequest(stream: Http2Stream, list: HeaderList): TestRequest {
@@ -88,7 +90,7 @@ export class TestServer {
         onRoom: () => test.timesRoom++,
         onClosed: (error: Error | null) => test.endings.push(error),
       };
-      test.connections.push(acceptHttp2(socket, owner, all));
+      test.connections.push(acceptHttp2(socket, owner, all, budget));
     });
     server.listen(0, "127.0.0.1");
     await once(server, "listening");

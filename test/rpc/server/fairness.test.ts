@@ -12,31 +12,12 @@ import {
   text,
   until,
 } from "../support.js";
+import { largestTurn, work } from "../turns.js";
 import { getFrame } from "../wireFrames.js";
 
-/** The next turn that `largestTurn` watches. */
-let nextTurn: NodeJS.Immediate | undefined;
-
-afterEach(() => {
-  clearImmediate(nextTurn);
-  return closeAll();
-});
+afterEach(closeAll);
 
 const get = (callId: number, key: string): Buffer => getFrame(callId, { Key: bytes(key) });
-
-/** Watches by how much `count()` grows in each turn of the event loop; returns the most so far. */
-function largestTurn(count: () => number): () => number {
-  let before = 0;
-  let largest = 0;
-  const look = (): void => {
-    const now = count();
-    largest = Math.max(largest, now - before);
-    before = now;
-    nextTurn = setImmediate(look);
-  };
-  look();
-  return () => Math.max(largest, count() - before);
-}
 
 test("a client that sends many requests at once gets its share of each turn, and all replies", async () => {
   const { service, port } = await startProvider({ callsInFlightMax: 100_000 });
@@ -116,11 +97,6 @@ async function manyClients(port: number, provider: RpcProvider): Promise<RawSock
 
 const burstRequests = 100;
 const burst = Buffer.concat(Array.from({ length: burstRequests }, (_, i) => get(i + 1, "k")));
-
-/** Takes 0.2 ms, or longer on a busy machine. Then a turn has time for even fewer requests. */
-function work(): void {
-  for (const endMs = performance.now() + 0.2; performance.now() < endMs;);
-}
 
 test("many clients together don't hold up the event loop, and each gets all its requests run", async () => {
   const { service, port, provider } = await startProvider();
