@@ -4,6 +4,7 @@ import { existsSync } from "node:fs";
 import { appendFile, readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { MprpcConfig } from "../config/mprpcConfig.js";
+import { parseHost } from "../config/nodeAddress.js";
 import { parseNodeId } from "../kvserver/process/serverCommand.js";
 import { exitCodes, UsageError, type Command, type Values } from "../lib/commandLine.js";
 import { optionalImport } from "../lib/errors.js";
@@ -24,9 +25,10 @@ npm install -D @peculiar/x509 reflect-metadata
                      a certificate for node N of the node list, or for each
                      node, in DIR/node0 and so on. Nodes that have no id in the
                      list yet get one there. Valid for a year
-  node DIR --new NAME
+  node DIR --new NAME [--host HOST]
                      a certificate for a node that joins the cluster later, in
-                     DIR/NAME
+                     DIR/NAME. Clients of etcd accept it only if it names the
+                     HOST that they call
   client DIR NAME    a certificate for the user NAME, in DIR/NAME. Valid for a
                      year
 
@@ -49,6 +51,7 @@ const flags = {
   file: { type: "string", short: "f" },
   id: { type: "string", short: "i" },
   new: { type: "string" },
+  host: { type: "string" },
   add: { type: "boolean" },
   "only-newest": { type: "boolean" },
 } as const;
@@ -66,7 +69,7 @@ interface Given {
 /** Each resolves to what it did, and what to do next. */
 const subcommands = {
   init: { takes: ["DIR"], flags: ["add", "only-newest"], run: init },
-  node: { takes: ["DIR"], flags: ["file", "id", "new"], run: issueNodes },
+  node: { takes: ["DIR"], flags: ["file", "id", "new", "host"], run: issueNodes },
   client: { takes: ["DIR", "NAME"], flags: [], run: issueClient },
 };
 
@@ -115,6 +118,8 @@ async function giveToAll(folder: string, ca: string): Promise<void> {
 async function issueNodes(given: Given): Promise<string> {
   const { Authority, folder, values } = given;
   if (values.new !== undefined) return issueNewNode({ ...given, name: values.new });
+  if (values.host !== undefined)
+    throw new UsageError("--host is only for --new: the node list has the hosts of its nodes");
   if (values.file === undefined) throw new UsageError("-f FILE is missing: name the node list");
   const only = parseNodeId(values.id);
   const nodeList = MprpcConfig.loadFile(values.file);
@@ -131,14 +136,18 @@ async function issueNodes(given: Given): Promise<string> {
   return `Created ${written.join(", ")}. Copy each to its machine, with the node list, and name it with --certs`;
 }
 
-/** A renewed certificate names the same node as before. */
-async function issueNewNode({ Authority, folder, name }: Given): Promise<string> {
+/** A renewed certificate names the same node as before, and the same host unless another one is given. */
+async function issueNewNode({ Authority, folder, name, values }: Given): Promise<string> {
+  const given = values.host === undefined ? undefined : parseHost(values.host);
+  if (given === null) throw new UsageError(`--host ${values.host} is no host name or IP address`);
   const authority = await Authority.load(folder);
   const own = folderOf(folder, name);
   const old = await readFile(join(own, "tls.crt")).catch(() => null);
   const names = old === null ? "" : (new X509Certificate(old).subjectAltName ?? "");
   const [id] = /[0-9a-f]{32}/.exec(names) ?? [randomBytes(16).toString("hex")];
-  const issued = await authority.issueNode(id);
+  // The host follows the two names that each node has.
+  const host = given ?? names.split(", ")[2]?.replace(/^(?:DNS|IP Address):/, "");
+  const issued = await authority.issueNode(id, host === undefined ? {} : { host });
   await writeIdentity(own, authority.ca, issued);
   return `Created ${own}. Copy it to the new machine, with the cluster key, and start the node there with: mprpc server --join HOST:PORT --certs ${name}`;
 }

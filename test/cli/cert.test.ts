@@ -104,6 +104,26 @@ describe("mprpc cert", () => {
     },
   );
 
+  it.each([
+    ["kv-4.example.com", "DNS:kv-4.example.com"],
+    ["[fd00::4]", "IP Address:FD00:0:0:0:0:0:0:4"],
+  ])("names the host %s of a node that joins later, also after a renewal", async (host, name) => {
+    await cert("init", folder);
+    await cert("node", folder, "--new", "spare", "--host", host);
+    const names = namesOf("spare");
+    expect(names!.split(", ")).toContain(name);
+    await cert("node", folder, "--new", "spare");
+    expect(namesOf("spare")).toBe(names);
+  });
+
+  it("refuses a host that is none, or that the node list has already", async () => {
+    await cert("init", folder);
+    expect(await errorOf("node", folder, "--new", "a", "--host", "b c")).toContain("no host name");
+    expect(await errorOf("node", folder, "-f", nodeList, "--host", "b")).toContain(
+      "only for --new",
+    );
+  });
+
   it("keeps what it writes from other users", async () => {
     await cert("init", folder);
     await cert("node", folder, "-f", nodeList, "-i", "1");
