@@ -3,7 +3,7 @@
  * transaction is carried out as a whole or not at all.
  */
 import { replicated } from "../../config/options.js";
-import { equalBytes, noBytes } from "../../lib/bytes.js";
+import { equalBytes, latin1Of, noBytes } from "../../lib/bytes.js";
 import {
   OperationKind,
   Outcome,
@@ -30,8 +30,6 @@ export interface WritableState {
 const versionWithExactAdd = 7;
 
 const noLeases: readonly number[] = [];
-const encoder = new TextEncoder();
-const latin1 = new TextDecoder("latin1");
 const decimalInteger = /^(0|-?[1-9][0-9]{0,15})$/;
 /** The most characters that a safe integer has, with its sign. */
 const digitsMax = 17;
@@ -238,7 +236,7 @@ export class Transactions {
     const { data } = this.#state;
     const old = data.newest(key);
     const sum = numberIn(old?.value) + number;
-    data.put(key, encoder.encode(String(sum)), old?.lease ?? 0);
+    data.put(key, Buffer.from(String(sum), "latin1"), old?.lease ?? 0);
   }
 
   #delete({ key, end }: KvOperation): void {
@@ -302,6 +300,6 @@ function orderOf(
 /** The decimal integer in a value; a missing value counts as 0, and any other text gives NaN. */
 function numberIn(value: Uint8Array | undefined): number {
   if (value === undefined) return 0;
-  const text = value.length > digitsMax ? "" : latin1.decode(value);
+  const text = value.length > digitsMax ? "" : latin1Of(value);
   return decimalInteger.test(text) ? Number(text) : Number.NaN;
 }

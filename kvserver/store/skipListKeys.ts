@@ -25,7 +25,7 @@ export class SkipListKeys implements OrderedKeys {
   readonly #hasher: ByteHash;
   /** The last node on each level. */
   readonly #tails = new Int32Array(levelsMax);
-  /** Result of `#findPath`: on each level the last node before the key. */
+  /** On each level the last node before the key that was last searched, added or removed. */
   readonly #path = new Int32Array(levelsMax);
   /** The first bytes of the key that the current call is about. */
   readonly #prefix = new Int32Array(prefixInts);
@@ -79,7 +79,8 @@ export class SkipListKeys implements OrderedKeys {
 
   /** Removes the key that `find` has just found. */
   remove(node: number, key: Uint8Array): void {
-    this.#findPath(key);
+    // The keys of a range are removed in their order, and then the path to the last key leads to this one, too.
+    if (this.nodes.next(this.#path[0]!) !== node) this.#findPath(key);
     this.#unlink(node);
     this.#index.remove(this.#hash, node);
     this.nodes.destroy(node);
