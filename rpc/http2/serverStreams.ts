@@ -27,6 +27,7 @@ import type { Http2FrameSink } from "./frameSplitter.js";
 import { HeaderReader, type HeaderReaderOwner } from "./headerReader.js";
 import type { Sender } from "./sender.js";
 import { ServerStream, type ServerStreamHost } from "./serverStream.js";
+import { StreamTable } from "./streamTable.js";
 
 /** Obeys the frames of one client, and keeps its streams. */
 export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerStreamHost {
@@ -37,7 +38,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
   readonly #onStreamEnded: () => void;
   readonly #headers: HeaderReader;
   readonly #flood = new FloodGuard();
-  readonly #streams = new Map<number, ServerStream>();
+  readonly #streams = new StreamTable<ServerStream>();
   /** The last stream that the client has opened. */
   #lastId = 0;
   /** The last stream that ended before its request did, so that frames for it may still come. */
@@ -107,7 +108,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
 
   /** The connection is closed. */
   resetAll(): void {
-    for (const stream of this.#streams.values()) this.#drop(stream);
+    for (const stream of this.#streams.all()) this.#drop(stream);
   }
 
   #onControl(
@@ -190,7 +191,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
     // Until the client has read the settings, its streams begin with the default window.
     const credit = Math.max(this.windowBytes, windowBytesDefault);
     const stream = new ServerStream(this, id, this.#window, credit);
-    this.#streams.set(id, stream);
+    this.#streams.add(stream);
     if ((rules & FieldRule.CONTENT_LENGTH) !== 0)
       stream.contentLeft = Number(headers[headers.indexOf("content-length") + 1]);
     stream.requestEnded = endStream;
@@ -232,7 +233,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
     if (window === null) return;
     const growth = window - this.#window;
     this.#window = window;
-    for (const stream of this.#streams.values()) if (!this.#widen(stream, growth)) throw tooWide();
+    for (const stream of this.#streams.all()) if (!this.#widen(stream, growth)) throw tooWide();
   }
 
   #onWindowUpdate(id: number, increment: number): void {
@@ -293,7 +294,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
   }
 
   #remove(stream: ServerStream): void {
-    this.#streams.delete(stream.id);
+    this.#streams.delete(stream);
     this.#onStreamEnded();
   }
 }

@@ -138,6 +138,9 @@ export class ServerCalls {
     else call.previous.next = call.next;
     if (call.next === null) this.#last = call.previous;
     else call.next.previous = call.previous;
+    // An ended call in V8's old generation would keep all later calls alive until a full garbage collection.
+    call.previous = null;
+    call.next = null;
     this.#count--;
     this.#requestBytes -= call.requestBytes;
   }
@@ -149,13 +152,10 @@ export class ServerCalls {
     return call;
   }
 
-  /** Calls `visit` with each call; `visit` may remove that call. */
+  /** Calls `visit` with each call; `visit` may add and remove calls. */
   forEach(visit: (call: ServerCall) => void): void {
-    let call = this.#first;
-    while (call !== null) {
-      const { next } = call;
-      visit(call);
-      call = next;
-    }
+    const calls: ServerCall[] = [];
+    for (let call = this.#first; call !== null; call = call.next) calls.push(call);
+    for (const call of calls) if (call.previous !== null || call === this.#first) visit(call);
   }
 }
