@@ -18,6 +18,7 @@ import {
 } from "./gen/services.js";
 import { isOneKey, quickly, QuickResponse } from "./quickResponse.js";
 import { keyValueOf } from "./keyValue.js";
+import { LonePut } from "./lonePut.js";
 import { checkRange, numberOf, readRange } from "./ranges.js";
 import type { Store } from "./store.js";
 import { checkTransaction, runTransaction } from "./transactions.js";
@@ -84,7 +85,7 @@ export class KvService extends KV {
   ): boolean {
     if (!isPlain(request) || !this.#store.raft.getState().isLeader) return false;
     this.#store.submit(
-      { operations: [{ kind: OperationKind.put, key: request.key, value: request.value }] },
+      { operations: [new LonePut(request.key, request.value)] },
       controller,
       ({ revision }) => done(new QuickResponse(this.#store, revision)),
       (error) => {
