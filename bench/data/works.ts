@@ -199,6 +199,10 @@ const lockAndUnlock = ({ client }: Bench): Operation => {
   return () => client.lockAndUnlock("lock");
 };
 
+const lockAndUnlockOwn = ({ client }: Bench): Operation => {
+  return (n) => client.lockAndUnlock(`lock${n}`);
+};
+
 // --- watches
 
 const putsPerSecond = 1_000;
@@ -237,14 +241,17 @@ function watchedPuts(watchers: number): Work {
   };
 }
 
-/** In the order of the table. The first ones also warm up the nodes for those that follow. */
+/**
+ * In the order of the table. Many callers come before one caller of the same work, who would need a minute to warm up
+ * the nodes.
+ */
 export const works: Readonly<Record<string, Work>> = {
   "put, 64 in flight": loop(64, put),
   "put, 256 in flight": loop(256, put),
   "put, 1 in flight": loop(1, put),
-  "swap, 1 in flight": loop(1, swap),
   "swap, 64 in flight": loop(64, swap),
   "swap, 256 in flight": loop(256, swap),
+  "swap, 1 in flight": loop(1, swap),
   "put and delete, 64 in flight": loop(64, putAndDelete),
   "swap one key, 16 in flight": loop(16, swapHotKey),
   "update one key, 16 in flight": loop(16, updateHotKey),
@@ -260,6 +267,7 @@ export const works: Readonly<Record<string, Work>> = {
   "renew 64 leases at once: leases": keepAllAlive,
   "10,000 leases of 5 s: the last ends late by": endLeases,
   "100,000 keys due together: the last ends late by": endKeys,
+  "lock and unlock, 64 callers of different locks": loop(64, lockAndUnlockOwn),
   "lock and unlock, 1 in flight": loop(1, lockAndUnlock),
   "lock and unlock, 16 callers of one lock": loop(16, lockAndUnlock),
 };
