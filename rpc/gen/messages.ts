@@ -1,4 +1,3 @@
-import { createHash } from "node:crypto";
 import protobuf from "protobufjs";
 import type { Int64 } from "./fields.js";
 import { runPbjs, type Module } from "./pbjs.js";
@@ -15,25 +14,15 @@ export async function generateMessages(
   runtime: string,
   int64: Int64,
 ): Promise<Module> {
-  const made = await runPbjs(schema.root, registryName(schema, int64), int64);
+  const made = await runPbjs(schema.root, int64);
   const header = `// Made by mprpc gen from .proto files. Changes are lost.\n`;
-  const js = [header, throughRuntime(withRuntimeReader(made.js), runtime), "\n"];
+  const js = [header, throughRuntime(selfContained(made.js), runtime), "\n"];
   const dts = [header, throughRuntime(fromRoot(schema, made.dts), runtime), "\n"];
   for (const [name, path] of aliases(schema)) {
     js.push(`export const ${name} = ${path};\n`);
     dts.push(`export import ${name} = ${path};\n`);
   }
   return { js: js.join(""), dts: dts.join("") };
-}
-
-/**
- * protobufjs registers the classes in the process under this name. It is made from the content of the
- * files, so that messages with the same name from other files don't replace these.
- */
-function registryName(schema: Schema, int64: Int64): string {
-  const hash = createHash("sha256").update(int64);
-  for (const { source } of schema.files.values()) hash.update(source.text).update("\0");
-  return `mprpc-${hash.digest("hex").slice(0, 16)}`;
 }
 
 /**
@@ -48,12 +37,16 @@ function throughRuntime(source: string, runtime: string): string {
   return source.replace(imported, `import { ${names} } from ${JSON.stringify(runtime)};`);
 }
 
-/** Makes the code read 64-bit integers as the runtime does, and never as objects of the package `long`. */
-function withRuntimeReader(js: string): string {
+/**
+ * Makes the code independent of what the process shares through protobufjs. It reads 64-bit integers as the runtime
+ * does, and keeps its classes out of the registry, where other code with the same names would replace them.
+ */
+function selfContained(js: string): string {
   const changed = js
     .replace("$Reader = $protobuf.Reader", () => "$Reader = $MessageReader")
-    .replace("$util = $protobuf.util", () => "$util = $utilWithoutLong");
-  if (/\$protobuf\.(?:Reader|util(?!\.toJSONOptions))/.test(changed)) throw unknownPbjs();
+    .replace("$util = $protobuf.util", () => "$util = $utilWithoutLong")
+    .replace(/^const \$root = \$protobuf\.roots.*$/m, () => "const $root = {};");
+  if (/\$protobuf\.(?:Reader|roots|util(?!\.toJSONOptions))/.test(changed)) throw unknownPbjs();
   return changed;
 }
 

@@ -29,18 +29,14 @@ const options = {
   service: false,
 };
 
-/** Generates the message classes. protobufjs registers them in the process under `registryName`. */
-export async function runPbjs(
-  root: protobuf.Root,
-  registryName: string,
-  int64: Int64,
-): Promise<Module> {
+/** Generates the message classes. */
+export async function runPbjs(root: protobuf.Root, int64: Int64): Promise<Module> {
   const generate = await loadGenerate();
   // JSON has no bigints, so the conversions toObject and toJSON would only fail.
   const integers =
     int64 === "bigint" ? { "force-long": true, convert: false } : { "force-number": true };
   const made = await new Promise<Module>((resolve, reject) => {
-    generate(root, { ...options, ...integers, root: registryName }, (error, js = "", dts = "") => {
+    generate(root, { ...options, ...integers }, (error, js = "", dts = "") => {
       if (error === null) resolve({ js, dts });
       else reject(error);
     });

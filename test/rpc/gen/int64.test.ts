@@ -142,6 +142,13 @@ test.each([
   expect([a_int64, a_uint64]).toEqual([five, zero]);
 });
 
+test("a second copy of the same code, as in another package, leaves the first one alone", async () => {
+  const { Wide } = await protos.import("number", "messages");
+  await protos.generate("copy", protos.path("wide.proto"));
+  await protos.import("copy");
+  expect(codecOf(numbers, "Wide").decode(Buffer.alloc(0))).toBeInstanceOf(Wide);
+});
+
 describe("maps", () => {
   test("of every kind of key", () => {
     for (const services of [numbers, bigints]) {
