@@ -6,6 +6,7 @@ import type { Call, CallOptions } from "./call.js";
 import { Dispatcher } from "./dispatcher.js";
 import type { Members } from "./members.js";
 import type { KnownNode, NodeTable } from "./nodeTable.js";
+import type { Session } from "./session.js";
 
 /** What all parts of a Clerk share: its nodes, and the way to call the one that leads. */
 export class Calls {
@@ -60,6 +61,18 @@ export class Calls {
     const timeoutMs = checkTimeout(call.timeoutMs ?? this.options.timeoutMs);
     call.deadline = this.environment.now() + timeoutMs;
     this.#dispatcher.submit(call);
+  }
+
+  /**
+   * For a caller that makes the first attempt of a write itself; null while it would have to wait. The caller takes an
+   * id with `begin`. Then it must either call `succeeded`, or submit a call that has this session and this id.
+   */
+  sessionWithRoom(): Session | null {
+    return this.#dispatcher.sessionWithRoom();
+  }
+
+  succeeded(session: Session, requestId: number): void {
+    this.#dispatcher.succeeded(session, requestId);
   }
 
   /** For several calls with one time-out together: its `timeoutMs` is always what is left. */

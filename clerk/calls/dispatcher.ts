@@ -10,6 +10,7 @@ import type { Members } from "./members.js";
 import type { KnownNode, NodeTable } from "./nodeTable.js";
 import { OpenSessionCall } from "./requests.js";
 import { Schedule } from "./schedule.js";
+import type { Session } from "./session.js";
 import { WriteSessions } from "./writeSessions.js";
 
 /** Without a session no write can start, and these errors say that there will be none. */
@@ -74,13 +75,27 @@ export class Dispatcher {
     // First, because it throws if the signal is none.
     this.#listen(call);
     this.#schedule.add(call);
-    if (call.isUrgent) return this.#start(call);
+    // A write that has an id must not wait for room in its session, which only its own end may make.
+    if (call.isUrgent || call.session !== null) return this.#start(call);
     if (call.isWrite) this.#sessions.leaveIdle();
     this.#queue.add(call);
     this.#pump();
     if (this.#queue.size > this.#options.callsQueuedMax && !call.settled && !call.inFlight) {
       this.#fail(call, "QUEUE_FULL");
     }
+  }
+
+  /** See `Calls.sessionWithRoom`. */
+  sessionWithRoom(): Session | null {
+    if (this.#closed || this.#queue.size > 0) return null;
+    this.#sessions.leaveIdle();
+    return this.#sessions.withRoom();
+  }
+
+  succeeded(session: Session, requestId: number): void {
+    this.#sessions.succeeded();
+    this.#sessions.finished(session, requestId);
+    if (this.#queue.size > 0) this.#pump();
   }
 
   /** Rejects every call that is not settled, and all later ones. */
@@ -118,7 +133,7 @@ export class Dispatcher {
   #start(call: Call): void {
     this.#inFlight++;
     call.inFlight = true;
-    if (call.isWrite) {
+    if (call.isWrite && call.session === null) {
       call.session = this.#sessions.withRoom()!;
       call.requestId = call.session.begin();
     }

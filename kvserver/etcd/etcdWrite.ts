@@ -5,6 +5,7 @@ import type { KvReply } from "../../proto/keyValue.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { etcdError } from "./errors.js";
+import type { LeaderPut } from "./leaderPut.js";
 import { LocalNode } from "./localCalls.js";
 
 /** What this node knows of the rights of users. */
@@ -46,6 +47,15 @@ export class EtcdWrite extends WriteCall<KvReply> {
     this.#term = this.#rights.leaderTerm();
     if (this.#term > 0) this.#checkAndSubmit(calls);
     else this.#rights.whenUpToDate(() => this.#checkAndSubmit(calls), this.reject);
+  }
+
+  /** Goes on after a first attempt, whose rights this node has checked as the leader of `term`. */
+  takeOver({ session, requestId }: LeaderPut, term: number, isAmbiguous: boolean): this {
+    this.session = session;
+    this.requestId = requestId;
+    this.ambiguous = isAmbiguous;
+    this.#term = term;
+    return this;
   }
 
   #checkAndSubmit(calls: Calls): void {

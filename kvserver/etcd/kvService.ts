@@ -18,7 +18,6 @@ import {
 } from "./gen/services.js";
 import { isOneKey, quickly, QuickResponse } from "./quickResponse.js";
 import { keyValueOf } from "./keyValue.js";
-import { LonePut } from "./lonePut.js";
 import { checkRange, numberOf, readRange } from "./ranges.js";
 import type { Store } from "./store.js";
 import { checkTransaction, runTransaction } from "./transactions.js";
@@ -83,17 +82,10 @@ export class KvService extends KV {
     controller: MprpcController,
     done: (response: unknown) => void,
   ): boolean {
-    if (!isPlain(request) || !this.#store.raft.getState().isLeader) return false;
-    this.#store.submit(
-      { operations: [new LonePut(request.key, request.value)] },
-      controller,
-      ({ revision }) => done(new QuickResponse(this.#store, revision)),
-      (error) => {
-        controller.setThrown(error);
-        done(null);
-      },
+    if (!isPlain(request)) return false;
+    return this.#store.putAtLeader(request.key, request.value, controller, (revision) =>
+      done(revision > 0 ? new QuickResponse(this.#store, revision) : null),
     );
-    return true;
   }
 
   override async Range(

@@ -30,6 +30,7 @@ import { EtcdWrite, type Rights } from "./etcdWrite.js";
 import { Events } from "./events.js";
 import { etcdError, refusalError, toEtcdError } from "./errors.js";
 import type { etcdserverpb } from "./gen/messages.js";
+import { LeaderPut, plainPut } from "./leaderPut.js";
 import { callLocally } from "./localCalls.js";
 import type { Tokens } from "./tokens.js";
 
@@ -46,6 +47,8 @@ export interface StoreConfig {
 /** As in etcd: how long a request may wait for a leader. */
 const timeoutMs = 7_000;
 const retryMs = 20;
+/** A larger value takes the usual way, which also checks whether a request to another node could hold it. */
+const leaderPutBytesMax = 1024 * 1024;
 
 /**
  * The key-value store, as the services of etcd's API use it. Writes go to the leader through a Clerk, whose user is
@@ -130,24 +133,56 @@ export class Store {
   /** @throws RpcError with the error that etcd has for it. */
   async write(steps: Steps, controller: MprpcController): Promise<KvReply> {
     const reply = await new Promise<KvReply>((resolve, reject) =>
-      this.submit(steps, controller, resolve, reject),
+      this.#writeOf(steps, controller, resolve, reject).submitTo(this.calls),
     );
     // As with etcd, the next watch or serializable read at this node sees the write.
     if (!this.raft.getState().isLeader) await this.catchUp(controller).catch(() => {});
     return reply;
   }
 
-  /** As `write`, without a promise, and without waiting until a node that does not lead knows the write. */
-  submit(
+  /**
+   * Puts a key with less work than `write`, if this node leads and has a session. Otherwise it returns false, and does
+   * nothing. `done` gets the revision, or 0 when the controller has failed.
+   * @throws RpcError if the client may not do this.
+   */
+  putAtLeader(
+    key: Uint8Array,
+    value: Uint8Array,
+    controller: MprpcController,
+    done: (revision: number) => void,
+  ): boolean {
+    const { calls, kvServer } = this.#config;
+    const term = this.#rights.leaderTerm();
+    const session = term > 0 && value.length <= leaderPutBytesMax ? calls.sessionWithRoom() : null;
+    if (session === null) return false;
+    const steps = { operations: [plainPut(key, value)] };
+    this.#rights.check(steps, controller);
+    const put = new LeaderPut(session, steps.operations);
+    put.send(kvServer.services[1], (revision, isAmbiguous) => {
+      if (revision > 0) {
+        calls.succeeded(session, put.requestId);
+        return done(revision);
+      }
+      const fail = (error: unknown): void => {
+        controller.setThrown(error);
+        done(0);
+      };
+      const call = this.#writeOf(steps, controller, (reply) => done(reply.revision), fail);
+      calls.submit(call.takeOver(put, term, isAmbiguous));
+    });
+    return true;
+  }
+
+  #writeOf(
     steps: Steps,
     controller: MprpcController,
     done: (reply: KvReply) => void,
     fail: (error: unknown) => void,
-  ): void {
+  ): EtcdWrite {
     const call = new EtcdWrite(steps, controller, this.#rights, timeoutMs);
     call.resolve = done;
     call.reject = (error) => fail(call.refusal ?? toEtcdError(error));
-    call.submitTo(this.calls);
+    return call;
   }
 
   /** @throws RpcError if the client's user is no administrator. */
