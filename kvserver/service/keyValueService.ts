@@ -243,8 +243,7 @@ export class KeyValueService implements RpcService {
       if (results === null) return done(replyOf(Outcome.revisionGone, machine.data.floor));
       access.replied(results.length, controller);
       // Before the cluster's version 2 there are no watches, and the id is to come.
-      const { version, id } = machine.clusterVersion;
-      const history = version > 1 ? id : noBytes;
+      const history = machine.countsRevisions ? machine.clusterVersion.id : noBytes;
       done({ outcome: Outcome.ok, revision, results, history } satisfies KvReplyInit);
     };
     // One key takes less time than measuring how long it takes.
