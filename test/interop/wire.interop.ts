@@ -74,10 +74,10 @@ describe("a JS node", () => {
     const wrong: string[] = [];
     let newestIndex = 0;
     let term = 0;
-    let lost = 0;
     /** Whether the first request after each lost reply began at the end of the log. */
     const probes: boolean[] = [];
-    let probeIsDue = false;
+    /** The last AppendEntries to the C++ node, until its reply has passed. */
+    let unanswered: SeenRequest | null = null;
     let largest = 0;
     tap.onRequest = (id, request) => {
       if (id !== 0) return;
@@ -85,15 +85,16 @@ describe("a JS node", () => {
       const { append } = request;
       if (append === null) return;
       largest = Math.max(largest, request.bytes);
-      if (tap.abandoned > lost) probeIsDue = true;
-      lost = tap.abandoned;
       // A new leader has another log.
       if (append.Term !== term) newestIndex = 0;
       term = append.Term;
       const last = append.PrevLogIndex + append.Entries.length;
-      if (probeIsDue) probes.push(append.PrevLogIndex >= newestIndex);
-      probeIsDue = false;
+      if (unanswered !== null) probes.push(append.PrevLogIndex >= newestIndex);
+      unanswered = request;
       newestIndex = Math.max(newestIndex, last);
+    };
+    tap.onReply = (_id, _reply, request) => {
+      if (request === unanswered) unanswered = null;
     };
     cluster.bootAll();
     await cluster.leader();
@@ -103,9 +104,9 @@ describe("a JS node", () => {
     const isEnough = (rounds: number): boolean =>
       rounds >= 20 || (rounds >= 5 && largest >= 20_000);
     for (let round = 0; !isEnough(round); round++) {
-      const before = tap.abandoned;
+      const before = probes.length;
       tap.hold(0, true);
-      await eventually("a lost reply", async () => tap.abandoned > before);
+      await eventually("a lost reply", async () => probes.length > before);
       // More than one batch can hold.
       const value = Buffer.alloc(2_000, "v");
       const puts = Array.from({ length: 100 }, (_, i) => cluster.clerk.put(`${round}.${i}`, value));

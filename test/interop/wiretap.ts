@@ -15,8 +15,8 @@ export class Wiretap {
   readonly violations: string[] = [];
   /** Called for each request to node `id` before it is forwarded. */
   onRequest: (id: number, request: SeenRequest) => void = () => {};
-  /** Called with each piece of data that node `id` sends. */
-  onReply: (id: number, reply: Buffer) => void = () => {};
+  /** Called with each piece of data that node `id` sends, and the connection's last request. */
+  onReply: (id: number, reply: Buffer, request: SeenRequest | null) => void = () => {};
   readonly #lines: readonly Line[];
 
   private constructor(lines: readonly Line[]) {
@@ -81,6 +81,7 @@ class Pair {
   readonly #client: Socket;
   readonly #node: Socket;
   #outstanding = 0;
+  #lastRequest: SeenRequest | null = null;
   #unread = Buffer.alloc(0);
 
   constructor(client: Socket, port: number, tap: Wiretap, { id, held }: Line) {
@@ -98,7 +99,7 @@ class Pair {
     });
     this.#node.on("data", (reply: Buffer) => {
       this.#outstanding--;
-      tap.onReply(id, reply);
+      tap.onReply(id, reply, this.#lastRequest);
       client.write(reply);
     });
     client.on("close", () => {
@@ -123,6 +124,7 @@ class Pair {
 
   #note(request: SeenRequest, tap: Wiretap, id: number): void {
     tap.requests++;
+    this.#lastRequest = request;
     const wrong = (what: string): number => tap.violations.push(`node ${id}: ${what}`);
     if (++this.#outstanding > 1) wrong("a request before the reply to the previous request");
     if (request.bytes > 60_000) wrong(`a request of ${request.bytes} bytes`);
