@@ -1,13 +1,11 @@
 /**
- * A backup file: all keys and values of a store as of one entry of its log. It belongs to no node.
+ * A backup file: the state of a store as of one entry of its log. It belongs to no node.
  * docs/reference/storage.md has every field.
  *
  *     header (64) | blocks: length (4), crc (4), payload | trailer (64)
  *
- * The payloads together are the pairs in the order of their keys, encoded as in a snapshot of the same
- * format. In format 3 the users and roles come before them. Older programs have made format 1. A pair's lease
- * is always one of its own: what is left of its time to live. Each checksum continues the one before it, so
- * that a lost, doubled or moved block is noticed.
+ * The payloads together are the state as in a snapshot, without its history. Before version 4 they had no header,
+ * leases or sessions. Each checksum continues the one before it, so that a lost, doubled or moved block is noticed.
  */
 import type { SnapshotMeta } from "../../raft/core/types.js";
 import { getU32, getU64, putU32, putU64 } from "../../lib/bytes.js";
@@ -22,8 +20,8 @@ const digestBytes = 32;
 
 const MAGIC = Buffer.from("KVBACKUP", "latin1");
 const END_MAGIC = Buffer.from("KVBKEND\0", "latin1");
-/** The newest version that this program reads. */
-const VERSION = 3;
+/** The version that this program writes. It reads the older ones, too. */
+const VERSION = 4;
 const REVISION_AT = 52;
 const HEADER_CRC_AT = 60;
 const throughLogFlag = 1;
@@ -54,8 +52,6 @@ export interface BackupHeader {
   readonly throughLog: boolean;
   /** The store's revision. */
   readonly revision: number;
-  /** The backup contains users and roles. */
-  readonly hasAccess: boolean;
 }
 
 export interface BackupTrailer {
@@ -66,11 +62,10 @@ export interface BackupTrailer {
 }
 
 export function encodeBackupHeader(header: BackupHeader): Uint8Array {
-  const { meta, storageId, throughLog, revision, hasAccess } = header;
+  const { meta, storageId, throughLog, revision } = header;
   const bytes = new Uint8Array(backupHeaderBytes);
   bytes.set(MAGIC);
-  // Without users an older program can read the backup.
-  putU32(bytes, 8, hasAccess ? 3 : 2);
+  putU32(bytes, 8, VERSION);
   putU32(bytes, 12, blockPayloadBytesMax);
   bytes.set(storageId, 16);
   putU64(bytes, 32, meta.index);
@@ -90,7 +85,7 @@ export function headerCrc(header: Uint8Array): number {
 export function decodeBackupHeader(
   bytes: Uint8Array,
   file: string,
-): BackupHeader & { readonly isFormat1: boolean } {
+): BackupHeader & { readonly version: number } {
   if (Buffer.compare(bytes.subarray(0, MAGIC.length), MAGIC) !== 0) {
     throw new BackupError("the file is no backup", file, 0, "name one that export has written");
   }
@@ -103,14 +98,13 @@ export function decodeBackupHeader(
     throw new BackupError(explanation, file, 8, "use the version that wrote it, or a later one");
   }
   const meta = { index: getU64(bytes, 32), term: getU64(bytes, 40) };
-  const isFormat1 = version === 1;
-  const revision = isFormat1 ? 1 : getU64(bytes, REVISION_AT);
+  const revision = version === 1 ? 1 : getU64(bytes, REVISION_AT);
   if (![meta.index, meta.term, revision].every((number) => Number.isSafeInteger(number))) {
     throw new BackupError("an index, term or revision is above 2^53", file, 32);
   }
   const storageId = bytes.slice(16, 16 + storageIdBytes);
   const throughLog = (getU32(bytes, 48) & throughLogFlag) !== 0;
-  return { meta, storageId, throughLog, revision, hasAccess: version === 3, isFormat1 };
+  return { meta, storageId, throughLog, revision, version };
 }
 
 /** Fills in the head of a block that has its payload. Returns the checksum. */

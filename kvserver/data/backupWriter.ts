@@ -1,12 +1,5 @@
 import { createHash } from "node:crypto";
 import { dataSync, type StorageFile, type StorageFs } from "../../raft/persister/disk/storageFs.js";
-import type { AccessRecord } from "../state/accessRecord.js";
-import {
-  encodeAccessRecord,
-  versionHeadBytes,
-  writeVersionHead,
-  type VersionRecord,
-} from "../state/snapshotRecords.js";
 import {
   blockHeadBytes,
   blockPayloadBytesMax,
@@ -24,13 +17,11 @@ export interface BackupSummary {
   readonly digest: string;
 }
 
-/** Writes a backup: `begin`, `access` and `pair` fill blocks in memory, `flush` writes the full ones. */
+/** Writes a backup: `begin` and `append` fill blocks in memory, `flush` writes the full ones. */
 export class BackupWriter {
   readonly #file: StorageFile;
   readonly #hash = createHash("sha256");
-  readonly #head = new Uint8Array(versionHeadBytes);
   #crc = 0;
-  #keys = 0;
   #payloadBytes = 0;
   #written = 0;
   #block = new Uint8Array(blockHeadBytes + blockPayloadBytesMax);
@@ -52,16 +43,16 @@ export class BackupWriter {
     this.#add(bytes);
   }
 
-  /** Adds the users and roles, before any pair. */
-  access(record: AccessRecord): void {
-    this.#append(encodeAccessRecord(record));
-  }
-
-  /** Adds a pair; the keys must come in order. Copies its bytes. */
-  pair(pair: VersionRecord): void {
-    writeVersionHead(this.#head, 0, pair);
-    for (const part of [this.#head, pair.key, pair.value]) this.#append(part);
-    this.#keys++;
+  /** Adds the next bytes of the state. Copies them. */
+  append(bytes: Uint8Array): void {
+    this.#payloadBytes += bytes.length;
+    for (let at = 0; at < bytes.length;) {
+      if (this.#used === this.#block.length) this.#endBlock();
+      const end = Math.min(bytes.length, at + this.#block.length - this.#used);
+      this.#block.set(bytes.subarray(at, end), this.#used);
+      this.#used += end - at;
+      at = end;
+    }
   }
 
   async flush(): Promise<void> {
@@ -73,11 +64,10 @@ export class BackupWriter {
     }
   }
 
-  /** Writes the rest, and resolves when the content would survive a crash. */
-  async finish(): Promise<BackupSummary> {
+  /** Writes the rest, and resolves when the content would survive a crash. `keys`: how many the state has. */
+  async finish(keys: number): Promise<BackupSummary> {
     this.#endBlock();
     const digest = this.#hash.digest();
-    const keys = this.#keys;
     const payloadBytes = this.#payloadBytes;
     this.#waiting.push(encodeBackupTrailer({ keys, payloadBytes, digest }, this.#crc));
     await this.flush();
@@ -87,17 +77,6 @@ export class BackupWriter {
 
   close(): Promise<void> {
     return this.#file.close();
-  }
-
-  #append(bytes: Uint8Array): void {
-    this.#payloadBytes += bytes.length;
-    for (let at = 0; at < bytes.length;) {
-      if (this.#used === this.#block.length) this.#endBlock();
-      const end = Math.min(bytes.length, at + this.#block.length - this.#used);
-      this.#block.set(bytes.subarray(at, end), this.#used);
-      this.#used += end - at;
-      at = end;
-    }
   }
 
   #endBlock(): void {

@@ -8,14 +8,8 @@ import { firstVersion } from "../../raft/core/clusterVersions.js";
 import type { SnapshotMeta } from "../../raft/core/types.js";
 import type { WalPersisterOptions } from "../../raft/persister/walPersister.js";
 import { withFile } from "../../raft/persister/disk/storageFs.js";
-import {
-  encodeAccessRecord,
-  encodeHeader,
-  encodeVersion,
-  SnapshotFormatError,
-  type HistoryHeader,
-} from "../state/snapshotRecords.js";
-import { ignoreRecords, StateParser } from "../state/stateParser.js";
+import { encodeHeader, SnapshotFormatError } from "../state/snapshotRecords.js";
+import { StateParser } from "../state/stateParser.js";
 import { BackupError, backupHeaderBytes } from "./backupFormat.js";
 import { BackupReader } from "./backupReader.js";
 import {
@@ -28,7 +22,7 @@ import {
   type NewDirectory,
 } from "./newDirectory.js";
 import { Progress } from "./progress.js";
-import { KeyOrder } from "./readState.js";
+import { firstHistory, withoutHistory } from "./readState.js";
 import { DataError, type DataWorld } from "./world.js";
 
 export interface ImportCommand {
@@ -101,8 +95,7 @@ async function make(
 }
 
 /**
- * The state with the backup's users and pairs, and without sessions. A client that retries a write in an old
- * session learns that the session has expired, so the write is not applied twice unnoticed.
+ * The state of the backup, at a revision after all that clients of the old cluster may have seen.
  *
  * The version of the new cluster is 1 at first. Its leader raises it, and so gives the history a new id.
  */
@@ -110,20 +103,15 @@ async function* stateOf(
   backup: BackupReader,
   file: string,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  const { isFormat1, revision, hasAccess } = backup.header;
-  const common = { logTimeMs: 0, sessionCount: 0, keyCount: backup.trailer.keys };
-  const history = { ...historyAfter(revision), hasAccess };
-  let state = [encodeHeader({ ...common, history })];
-  const order = new KeyOrder();
-  const parser = new StateParser({
-    ...ignoreRecords,
-    access: (record) => state.push(encodeAccessRecord(record)),
-    pair(pair) {
-      order.check(pair.key);
-      state.push(encodeVersion(pair));
-    },
-  });
-  parser.push(encodeHeader({ ...common, history: isFormat1 ? null : history }));
+  const revision = revisionAfter(backup.header.revision);
+  const beginning = { clusterVersion: firstVersion, revision, floor: revision };
+  let state: Uint8Array[] = [];
+  const visitor = withoutHistory(
+    (header) => ({ ...header, history: { ...header.history, ...beginning } }),
+    (record) => state.push(record),
+  );
+  const parser = new StateParser(visitor);
+  if (backup.header.version < 4) parser.push(missingHeaderOf(backup));
   let at = backupHeaderBytes;
   try {
     for await (const payload of backup.payloads()) {
@@ -140,9 +128,8 @@ async function* stateOf(
   yield Buffer.concat(state);
 }
 
-/** The new history begins after all revisions that clients of the old cluster may have seen. */
-function historyAfter(revision: number): Omit<HistoryHeader, "hasAccess"> {
-  const beginning = revisionAfter(revision);
-  const counts = { leaseCount: 0, changeCount: 0 };
-  return { clusterVersion: firstVersion, revision: beginning, floor: beginning, ...counts };
+/** The payload of an older backup has only users and pairs, whose times to live count from 0. */
+function missingHeaderOf({ header: { version }, trailer }: BackupReader): Uint8Array {
+  const history = version === 1 ? null : { ...firstHistory, hasAccess: version === 3 };
+  return encodeHeader({ logTimeMs: 0, sessionCount: 0, keyCount: trailer.keys, history });
 }

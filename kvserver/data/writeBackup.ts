@@ -7,15 +7,10 @@ import { basename, dirname, resolve } from "node:path";
 import { formatBytes } from "../../lib/bytes.js";
 import type { SnapshotMeta } from "../../raft/core/types.js";
 import { storageIdBytes } from "../../raft/persister/identity.js";
-import type { AccessRecord } from "../state/accessRecord.js";
-import type { SharedLease } from "../state/leases.js";
-import type { SnapshotHeader, VersionRecord } from "../state/snapshotRecords.js";
-import type { StateVisitor } from "../state/stateParser.js";
-import type { BackupHeader } from "./backupFormat.js";
 import { BackupReader } from "./backupReader.js";
 import { BackupWriter, type BackupSummary } from "./backupWriter.js";
 import { Progress } from "./progress.js";
-import { KeyOrder, readState } from "./readState.js";
+import { readState, withoutHistory } from "./readState.js";
 import { DataError, type DataWorld } from "./world.js";
 
 const noStorageId = new Uint8Array(storageIdBytes);
@@ -62,65 +57,23 @@ async function write(
   const progress = new Progress(world, "backup", bytes);
   const writer = await BackupWriter.create(world.fs, path);
   try {
-    const visitor = new ExportVisitor(writer, { meta, storageId, throughLog });
+    let keys = 0;
+    const visitor = withoutHistory(
+      (header) => {
+        writer.begin({ meta, storageId, throughLog, revision: header.history.revision });
+        keys = header.keyCount;
+        return header;
+      },
+      (record) => writer.append(record),
+    );
     await readState(chunks(progress), file, visitor, async () => {
       progress.advance(0);
       await writer.flush();
     });
-    return await writer.finish();
+    return await writer.finish(keys);
   } finally {
     progress.clear();
     await writer.close();
-  }
-}
-
-type SourceHeader = Omit<BackupHeader, "revision" | "hasAccess">;
-
-/** Writes the users and the pairs of a state to a backup. */
-class ExportVisitor implements StateVisitor {
-  readonly #writer: BackupWriter;
-  readonly #header: SourceHeader;
-  readonly #order = new KeyOrder();
-  /** Deadlines of the shared leases. */
-  readonly #deadlines: number[] = [];
-  #logTimeMs = 0;
-
-  constructor(writer: BackupWriter, header: SourceHeader) {
-    this.#writer = writer;
-    this.#header = header;
-  }
-
-  header({ logTimeMs, history }: SnapshotHeader): void {
-    this.#logTimeMs = logTimeMs;
-    const { revision, hasAccess } = history ?? { revision: 1, hasAccess: false };
-    this.#writer.begin({ ...this.#header, revision, hasAccess });
-  }
-
-  access(record: AccessRecord): void {
-    this.#writer.access(record);
-  }
-
-  lease({ deadlineMs }: SharedLease): void {
-    this.#deadlines.push(deadlineMs);
-  }
-
-  session(): void {}
-
-  change(): void {}
-
-  pair(pair: VersionRecord): void {
-    this.#order.check(pair.key);
-    this.#writer.pair({ ...pair, reference: this.#timeLeft(pair.reference) });
-  }
-
-  /**
-   * The clock of the new cluster begins at 0. Nobody there will renew a lease of the old one, so each of
-   * its keys gets the time that is left.
-   */
-  #timeLeft(reference: number): number {
-    if (reference === 0) return 0;
-    const deadlineMs = reference > 0 ? reference : (this.#deadlines[-reference - 1] ?? 0);
-    return Math.max(1, deadlineMs - this.#logTimeMs);
   }
 }
 

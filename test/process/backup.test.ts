@@ -82,6 +82,21 @@ test("a cluster's backup begins another cluster, which goes on from it", async (
   expect(await second.getString("log")).toBe("before, after");
 });
 
+test("a Clerk keeps its lock through a restore, and can release it", async () => {
+  const cluster = await newCluster(1);
+  cluster.start(0);
+  const lock = await newClerk(cluster).lock("job", { ttlMs: 3_600_000 });
+  const backup = await backupOf(cluster, 0);
+  await rm(path.join(cluster.dataDir, "node0"), { recursive: true });
+  await succeeds("import", backup, "-f", cluster.nodesFile, "--data-dir", cluster.dataDir);
+  cluster.start(0);
+  const other = newClerk(cluster);
+  expect(await other.tryLock("job")).toBeUndefined();
+  expect(lock.signal.aborted).toBe(false);
+  await lock.release();
+  expect((await other.tryLock("job"))?.token).toBeGreaterThan(lock.token);
+});
+
 test("a restored cluster has the users of the old one, and is open to nobody else", async () => {
   const login = { user: "root", password: "long and secret" };
   const old = await newCluster(1);

@@ -10,6 +10,8 @@ import { BackupReader } from "../../../kvserver/data/backupReader.js";
 import { BackupError } from "../../../kvserver/data/backupFormat.js";
 import { BackupWriter } from "../../../kvserver/data/backupWriter.js";
 import { beginningOf } from "../../../kvserver/data/newDirectory.js";
+import { firstHistory } from "../../../kvserver/data/readState.js";
+import { encodeHeader, encodeVersion } from "../../../kvserver/state/snapshotRecords.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { crc32c } from "../../../lib/crc32c.js";
 import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
@@ -19,6 +21,7 @@ import { directory, flip, readSnapshot } from "../../raft/persister/support.js";
 import type { Ran } from "../../support/terminal.js";
 import { bytes, type World, run, Store } from "./support.js";
 import { sampleOf } from "../../support/thorough.js";
+import olderBackups from "./fixtures/olderBackups.json" with { type: "json" };
 
 const file = "/backups/b";
 const hex = (part: Uint8Array): string => Buffer.from(part).toString("hex");
@@ -39,7 +42,7 @@ async function someStore(): Promise<Store> {
 function readAsDocumented(backup: Uint8Array): { index: bigint; flags: number; pairs: string[] } {
   const view = Buffer.from(backup);
   expect(view.subarray(0, 8).toString()).toBe("KVBACKUP");
-  expect(view.readUInt32LE(8)).toBe(2);
+  expect(view.readUInt32LE(8)).toBe(4);
   let crc = view.readUInt32LE(60);
   expect(crc).toBe(crc32c(view, 0, 60));
   const payloads = [];
@@ -60,7 +63,13 @@ function readAsDocumented(backup: Uint8Array): { index: bigint; flags: number; p
   const payload = Buffer.concat(payloads);
   expect(view.readBigUInt64LE(at + 24)).toBe(BigInt(payload.length));
   const pairs = [];
-  for (let p = 0; p < payload.length;) {
+  // These states have no users, leases or changes.
+  expect(payload.subarray(0, 12).toString()).toBe("KVSTATE\n\x02\0\0\0");
+  expect([payload.readBigUInt64LE(80), payload.readBigUInt64LE(88)]).toEqual([0n, 0n]);
+  let p = 96;
+  for (let sessions = payload.readUInt32LE(24); sessions > 0; sessions--)
+    p += 28 + payload.readUInt32LE(p) + 8 * payload.readUInt32LE(p + 4);
+  while (p < payload.length) {
     const key = payload.subarray(p + 40, p + 40 + payload.readUInt32LE(p));
     const valueAt = p + 40 + key.length;
     const value = payload.subarray(valueAt, valueAt + payload.readUInt32LE(p + 4));
@@ -186,12 +195,15 @@ async function backupOf(
   const disk = new MemoryDisk();
   const header = { meta: { index: 7, term: 2 }, storageId: new Uint8Array(16), throughLog: false };
   const writer = await BackupWriter.create(disk.mount(), file);
-  writer.begin({ ...header, revision: 5, hasAccess: false });
+  writer.begin({ ...header, revision: 5 });
+  const history = { ...firstHistory, revision: 5, floor: 5 };
+  writer.append(encodeHeader({ logTimeMs: 0, sessionCount: 0, keyCount: pairs.length, history }));
+  const head = { createRevision: 2, modRevision: 3, version: 2, reference: 0 };
   for (const [key, value] of pairs) {
-    writer.pair({ key, value, createRevision: 2, modRevision: 3, version: 2, reference: 0 });
+    writer.append(encodeVersion({ key, value, ...head }));
     await writer.flush();
   }
-  await writer.finish();
+  await writer.finish(pairs.length);
   await writer.close();
   return disk;
 }
@@ -210,7 +222,7 @@ describe("a backup", () => {
       [bytes("b"), bytes("22")],
     ]);
     const whole = disk.contents(file);
-    expect(hex(await readAll(disk))).toHaveLength(2 * (40 + 2 + 40 + 3));
+    expect(hex(await readAll(disk))).toHaveLength(2 * (96 + 40 + 2 + 40 + 3));
     for (let bit = 0; bit < whole.length * 8; bit++) {
       const changed = whole.slice();
       changed[bit >> 3]! ^= 1 << (bit & 7);
@@ -316,7 +328,7 @@ describe("import", () => {
       const machine = await restoreState([(await readSnapshot(persister))!]);
       await persister.close();
       expect(machine.keyCount).toBe(pairs.length);
-      expect(machine.sessionCount).toBe(0);
+      expect(machine.sessionCount).toBe(pairs.length === 0 ? 0 : 1);
       for (const [key, value] of pairs) expect(hex(machine.get(key)!)).toBe(hex(value));
     });
     await fc.assert(property, { numRuns: sampleOf(15) });
@@ -331,7 +343,6 @@ describe("import", () => {
     await store.snapshot();
     await store.close();
     await run(store.disk, ["export", directory, file]);
-    expect(Buffer.from(store.disk.contents(file)).readUInt32LE(8)).toBe(3);
     expect(await importBackup(store.disk, ["-i", "0"])).toMatchObject({ code: 0 });
     const persister = await openNode(0);
     const machine = await restoreState([(await readSnapshot(persister))!]);
@@ -339,6 +350,22 @@ describe("import", () => {
     expect(machine.access.revision).toBe(2);
     expect(Buffer.from(machine.access.document).equals(document)).toBe(true);
     expect(machine.get(bytes("a"))).toEqual(new Uint8Array(bytes("1")));
+  });
+
+  // Each has the key "a" with a minute left to live. That of version 3 also has the document "users".
+  test.each(Object.entries(olderBackups))("restores version %s", async (version, base64) => {
+    const disk = new MemoryDisk();
+    disk.replace(file, Buffer.from(base64, "base64"));
+    expect(await importBackup(disk, ["-i", "0"])).toMatchObject({ code: 0 });
+    const persister = await openNode(0);
+    const { data, leases, access, logTimeMs } = await restoreState([
+      (await readSnapshot(persister))!,
+    ]);
+    await persister.close();
+    const found = data.newest(bytes("a"))!;
+    expect(found).toMatchObject({ value: new Uint8Array(bytes("1")), modRevision: 3, version: 2 });
+    expect(leases.deadlineMs(found.lease) - logTimeMs).toBe(60_000);
+    expect(Buffer.from(access.document).toString()).toBe(version === "3" ? "users" : "");
   });
 
   test("never changes a directory that has files", async () => {

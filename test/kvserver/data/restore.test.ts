@@ -3,8 +3,9 @@ import { writeFile } from "node:fs/promises";
 import path from "node:path";
 import { afterEach, expect, test } from "vitest";
 import { formatNodeList } from "../../../config/index.js";
-import { OperationKind, Outcome, type Entry } from "../../../proto/keyValue.js";
-import { watchMethod } from "../../../proto/keyValueCodecs.js";
+import { kvServerRpcMethods } from "../../../proto/index.js";
+import { OperationKind, Outcome, promisedMs, type Entry } from "../../../proto/keyValue.js";
+import { keepAliveMethod, watchMethod } from "../../../proto/keyValueCodecs.js";
 import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
 import { callServerStream } from "../../../rpc/client/messageStream.js";
 import { KvCluster } from "../../support/kvCluster.js";
@@ -33,13 +34,18 @@ async function entryOf(cluster: KvCluster, key: string): Promise<Entry> {
   return (await cluster.read({ reads: [{ key: bytes(key) }] })).results[0]!.entries[0]!;
 }
 
-test("a restored cluster has the old versions and times to live, and a history of its own", async () => {
+test("a restored cluster has the old versions, leases and sessions, and a history of its own", async () => {
   const old = await startCluster(1);
   const lease = bytes("lease");
   const hourMs = 3_600_000;
   await old.write({ operations: [{ kind: OperationKind.grant, lease, ttlMs: hourMs }] });
   for (const value of ["1", "2"])
     await old.write({ operations: [{ key: bytes("a"), value: bytes(value), ttlMs: hourMs }] });
+  const clientId = bytes("client");
+  await old.call(kvServerRpcMethods.OpenSession, { ClientId: clientId });
+  const count = { kind: OperationKind.add, key: bytes("count"), number: 1 };
+  const add = { clientId, requestId: 1, firstUnfinished: 1, operations: [count] };
+  const added = await old.write(add);
   const { revision } = await old.write({ operations: [{ key: bytes("b"), lease }] });
   const [before, history] = [await entryOf(old, "a"), await historyOf(old)];
   await old.stopAll();
@@ -57,9 +63,15 @@ test("a restored cluster has the old versions and times to live, and a history o
   const restored = await startCluster(1, dataDir);
   const [a, b] = [await entryOf(restored, "a"), await entryOf(restored, "b")];
   expect({ ...a, ttlMs: 0 }).toEqual({ ...before, ttlMs: 0 });
-  // Nobody renews the old lease, so its keys have a time to live instead.
-  expect(b.lease).toHaveLength(0);
-  for (const { ttlMs } of [a, b]) expect(ttlMs).toBeGreaterThan(hourMs / 2);
+  expect(a.ttlMs).toBeGreaterThan(hourMs / 2);
+  expect(a.ttlMs).toBeLessThanOrEqual(hourMs);
+  expect(Buffer.from(b.lease)).toEqual(lease);
+  const renewed = await restored.call(keepAliveMethod, { leases: [lease] });
+  expect(renewed.ttlMs).toEqual([promisedMs(hourMs)]);
+  expect(await restored.write(add)).toEqual(added);
+  expect(await entryOf(restored, "count")).toMatchObject({ version: 1 });
+  await restored.write({ operations: [{ kind: OperationKind.revoke, lease }] });
+  expect(await entryOf(restored, "b")).toBeUndefined();
   expect((await restored.write({ operations: [{ key: bytes("c") }] })).revision).toBeGreaterThan(
     revision + 1e9,
   );
