@@ -45,7 +45,8 @@ export function beginningOf({ index, term }: SnapshotMeta, digest: Uint8Array): 
 
 /**
  * Clients may have seen later revisions of the old cluster than the data has, and the store's revision must
- * never go backwards for them. So the new store goes on after all that the old one can have reached.
+ * never go backwards for them. So the new store goes on after all that the old one can have reached. Its history
+ * must begin there, too: otherwise a read or a watch at a lost revision would get other data without being told.
  */
 export function revisionAfter(revision: number): number {
   return (Math.floor(revision / revisionStep) + 1) * revisionStep;

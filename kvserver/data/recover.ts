@@ -158,7 +158,7 @@ async function make(source: Source, dataDir: string, world: DataWorld): Promise<
   const members = aloneIn(membersAfter(start), identity.nodeId, beginning.index);
   const meta = { ...beginning, members, ...(version > 1 && { clusterVersion }) };
   await moveWhenWritten([newDirectory(dataDir, identity.nodeId)], (target) =>
-    writeDirectory(target, meta, withLaterRevision(captureState(machine))),
+    writeDirectory(target, meta, withLaterRevision(captureState(machine, false))),
   );
   await ClusterKey.create(path.join(dataDir, "cluster.key"));
   return members.members[0]!;
@@ -195,7 +195,7 @@ function aloneIn(old: Members | undefined, id: number, index: number): Members {
   return { index, members: [alone], oldVoters: [], nextId: Math.max(old?.nextId ?? 0, id + 1) };
 }
 
-/** The state with its history, and with a revision that no client of the old cluster can have seen. */
+/** Gives a state without history a revision that no client of the old cluster can have seen. */
 function* withLaterRevision(state: Iterable<Uint8Array>): Generator<Uint8Array> {
   let isFirst = true;
   for (const chunk of state) {
@@ -213,5 +213,5 @@ function raiseRevision(state: Uint8Array): void {
   const header = decodeHeader(bytes);
   const history = header.history!;
   const revision = revisionAfter(history.revision);
-  bytes.set(encodeHeader({ ...header, history: { ...history, revision } }));
+  bytes.set(encodeHeader({ ...header, history: { ...history, revision, floor: revision } }));
 }

@@ -5,10 +5,12 @@ import path from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { kvServerRpcMethods } from "../../../proto/index.js";
 import { OperationKind, Outcome, type Entry } from "../../../proto/keyValue.js";
+import { watchMethod } from "../../../proto/keyValueCodecs.js";
 import { EntryType } from "../../../raft/core/clusterVersions.js";
 import { encodeMembers, firstMembers } from "../../../raft/core/members.js";
 import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
+import { callServerStream } from "../../../rpc/client/messageStream.js";
 import type { Ran } from "../../support/terminal.js";
 import { eventually } from "../../support/eventually.js";
 import { bytes, KvCluster } from "../../support/kvCluster.js";
@@ -62,14 +64,12 @@ test("the new cluster has everything of the newest directory, and later revision
   expect(await entryOf("leased")).toMatchObject({ lease });
   const retried = await cluster.write(add, left);
   expect(retried).toEqual(counted);
-  const past = await cluster.read(
-    { reads: [{ key: bytes("count") }], revision: counted.revision },
-    left,
-  );
-  expect(past).toMatchObject({
-    outcome: Outcome.ok,
-    results: [{ entries: [{ value: bytes("1") }] }],
-  });
+  // Nodes that are lost may have reached later revisions. A client that saw one must not get other data for it.
+  const lostRevision = { reads: [{ key: bytes("count") }], revision: revision + 1 };
+  expect(await cluster.read(lostRevision, left)).toMatchObject({ outcome: Outcome.revisionGone });
+  const resumed = { ranges: [{ key: bytes("count") }], from: revision + 2 };
+  const watch = callServerStream(cluster.channels[left]!, watchMethod, resumed);
+  expect((await watch.next()).value).toMatchObject({ outcome: Outcome.revisionGone });
   const next = await cluster.write({ operations: [{ key: bytes("new") }] }, left);
   expect(next.revision).toBeGreaterThan(revision + 1e9);
 
