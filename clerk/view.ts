@@ -117,8 +117,9 @@ export class View<In, Out> {
   }
 
   entryOf<Value>(stored: StoredEntry, value: Value, ageMs?: number): Entry<Value> {
-    const keyBytes = Buffer.from(stored.key.subarray(this.#prefix.length));
-    return {
+    const { length } = this.#prefix;
+    const keyBytes = pooledCopy(length === 0 ? stored.key : stored.key.subarray(length));
+    const entry = {
       key: keyBytes.toString("utf8"),
       keyBytes,
       value,
@@ -127,15 +128,36 @@ export class View<In, Out> {
       version: stored.version,
       ttlMs: stored.ttlMs === 0 ? undefined : stored.ttlMs,
       lease: stored.lease.length === 0 ? undefined : Buffer.from(stored.lease),
-      ...(ageMs !== undefined && { ageMs }),
     };
+    return ageMs === undefined ? entry : { ...entry, ageMs };
   }
 }
 
 export function toBytes(data: Key, name: string): Uint8Array {
-  if (typeof data === "string") return Buffer.from(data, "utf8");
+  if (typeof data === "string") return utf8Of(data);
   if (data instanceof Uint8Array) return data;
   throw new ClerkError("INVALID_ARGUMENT", `${name} must be a string or a Uint8Array`);
+}
+
+/** Up to this length a loop encodes ASCII faster than native code does: a usual key in a third of the time. */
+const shortTextMax = 64;
+
+function utf8Of(text: string): Buffer {
+  if (text.length > shortTextMax) return Buffer.from(text, "utf8");
+  const bytes = Buffer.allocUnsafe(text.length);
+  for (let i = 0; i < text.length; i++) {
+    const code = text.charCodeAt(i);
+    if (code > 0x7f) return Buffer.from(text, "utf8");
+    bytes[i] = code;
+  }
+  return bytes;
+}
+
+/** As `Buffer.from`, without its checks of what kind of thing it is given. */
+function pooledCopy(bytes: Uint8Array): Buffer {
+  const copy = Buffer.allocUnsafe(bytes.length);
+  copy.set(bytes);
+  return copy;
 }
 
 /**
@@ -143,7 +165,7 @@ export function toBytes(data: Key, name: string): Uint8Array {
  * costs less than memory of their own.
  */
 function ownBytes(value: Uint8Array): Buffer {
-  if (value.length < rpcLimits.lentBytesMin) return Buffer.from(value);
+  if (value.length < rpcLimits.lentBytesMin) return pooledCopy(value);
   const { buffer, byteOffset, length } = keepBytes(value);
   return Buffer.from(buffer, byteOffset, length);
 }

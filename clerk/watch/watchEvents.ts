@@ -157,10 +157,16 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
 
   #eventOf({ entry, previous }: StoredEvent): WatchEvent<Out> {
     const before = previous === null ? undefined : this.#view.entry(previous);
-    if (entry.version > 0) return { type: "put", ...this.#view.entry(entry), previous: before };
+    if (entry.version > 0) return putEventOf(this.#view.entry(entry), before);
     const { key, keyBytes, revision } = this.#view.entryOf(entry, undefined);
     return { type: "delete", key, keyBytes, value: undefined, revision, previous: before };
   }
+}
+
+/** Names each field, because `...entry` would take as long as all else that is done for an event. */
+function putEventOf<Value>(entry: Entry<Value>, previous: Entry<Value> | undefined): PutEvent<Value> {
+  const { key, keyBytes, value, revision, createRevision, version, ttlMs, lease } = entry;
+  return { type: "put", key, keyBytes, value, revision, createRevision, version, ttlMs, lease, previous };
 }
 
 /** Several ranges may have the same key. */
