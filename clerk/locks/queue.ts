@@ -122,48 +122,28 @@ export class Queue {
     const { lease, token } = member;
     let entries = first;
     let revision = token;
-    for (;;) {
-      const ahead = entries.filter(({ createRevision }) => createRevision < token);
-      if (ahead.length < permits) break;
-      ahead.sort((a, b) => a.createRevision - b.createRevision);
-      // As long as the last `permits` of them are there, enough clients are ahead. So a release wakes few others.
-      // When one more than these leaves, this client learns that it is next, and need not ask when its turn comes.
-      const { signal } = lease;
-      const leftAt = await this.#oneLeaves(ahead.slice(-permits - 1), member, revision + 1, signal);
-      if (leftAt > 0 && ahead.length === permits) break;
-      ({ entries, revision } = await this.#readAt(leftAt, signal));
-      if (!entries.some(({ createRevision }) => createRevision === token)) throw hasLeft();
-    }
-    lease.signal.throwIfAborted();
-  }
-
-  /**
-   * Resolves with a revision at which one has left; 0 when the history does not reach back to `from`. Rejects if
-   * `own` has left, too: somebody may have deleted the keys of all.
-   */
-  async #oneLeaves(
-    members: readonly Entry[],
-    own: Member,
-    from: number,
-    signal: AbortSignal,
-  ): Promise<number> {
-    const keys = new Set(members.map(({ key }) => latin1Of(key)));
-    const each = [...members, own].map(({ key }) => ({ key, end: noBytes }));
-    // A semaphore with more permits than a request can have ranges watches the whole queue.
-    const ranges = each.length > replicated.requestItemsMax ? [this.#keys] : each;
-    // The leader knows first that somebody has left.
-    const changes = new Changes(this.#calls, ranges, from, false, signal, this.#calls.leader);
+    let departures: Departures | undefined;
     try {
       for (;;) {
-        const reply = await changes.next();
-        if (reply === null) return 0;
-        const left = reply.events.filter(({ entry }) => entry.version === 0);
-        if (left.some(({ entry }) => equalBytes(entry.key, own.key))) throw hasLeft();
-        if (left.some(({ entry }) => keys.has(latin1Of(entry.key)))) return reply.revision;
+        const ahead = entries.filter(({ createRevision }) => createRevision < token);
+        if (ahead.length < permits) break;
+        ahead.sort((a, b) => a.createRevision - b.createRevision);
+        // As long as the last `permits` of them are there, enough clients are ahead. So a release wakes few others.
+        // When one more than these leaves, this client learns that it is next, and need not ask when its turn comes.
+        const watched = ahead.slice(-permits - 1);
+        if (departures === undefined || !departures.canTellOf(watched)) {
+          departures?.stop();
+          departures = new Departures(this.#calls, this.#keys, watched, member, revision + 1);
+        }
+        const leftAt = await departures.oneLeaves(watched);
+        if (leftAt > 0 && ahead.length === permits) break;
+        ({ entries, revision } = await this.#readAt(leftAt, lease.signal));
+        if (!entries.some(({ createRevision }) => createRevision === token)) throw hasLeft();
       }
     } finally {
-      changes.stop();
+      departures?.stop();
     }
+    lease.signal.throwIfAborted();
   }
 
   // --- reading
@@ -194,6 +174,54 @@ export class Queue {
     const rest = await readRest(this.#calls, this.#keys, result, reply.revision, options);
     return [...result.entries, ...rest];
   }
+}
+
+/** A watch on some clients in a queue. */
+class Departures {
+  readonly #changes: Changes;
+  readonly #own: Uint8Array;
+  readonly #keys: Set<string>;
+
+  constructor(calls: Calls, queue: Range, others: readonly Entry[], own: Member, from: number) {
+    this.#own = own.key;
+    this.#keys = namesOf(others);
+    const each = [...others, own].map(({ key }) => ({ key, end: noBytes }));
+    // A semaphore with more permits than a request can have ranges watches the whole queue.
+    const ranges = each.length > replicated.requestItemsMax ? [queue] : each;
+    // The leader knows first that somebody has left.
+    this.#changes = new Changes(calls, ranges, from, false, own.lease.signal, calls.leader);
+  }
+
+  canTellOf(others: readonly Entry[]): boolean {
+    return others.every(({ key }) => this.#keys.has(latin1Of(key)));
+  }
+
+  /**
+   * Resolves with a revision at which one of `others` has left; 0 when the history does not reach back far enough.
+   * Rejects if this client has left, too: somebody may have deleted the keys of all.
+   */
+  async oneLeaves(others: readonly Entry[]): Promise<number> {
+    const keys = namesOf(others);
+    for (
+      let reply = await this.#changes.next();
+      reply !== null;
+      reply = await this.#changes.next()
+    ) {
+      const left = reply.events.filter(({ entry }) => entry.version === 0);
+      if (left.some(({ entry }) => equalBytes(entry.key, this.#own))) throw hasLeft();
+      if (left.some(({ entry }) => keys.has(latin1Of(entry.key)))) return reply.revision;
+    }
+    this.#keys.clear();
+    return 0;
+  }
+
+  stop(): void {
+    this.#changes.stop();
+  }
+}
+
+function namesOf(entries: readonly Entry[]): Set<string> {
+  return new Set(entries.map(({ key }) => latin1Of(key)));
 }
 
 /** The history has lost the revision, or a backup with an older one was restored. */

@@ -164,9 +164,23 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
 }
 
 /** Names each field, because `...entry` would take as long as all else that is done for an event. */
-function putEventOf<Value>(entry: Entry<Value>, previous: Entry<Value> | undefined): PutEvent<Value> {
+function putEventOf<Value>(
+  entry: Entry<Value>,
+  previous: Entry<Value> | undefined,
+): PutEvent<Value> {
   const { key, keyBytes, value, revision, createRevision, version, ttlMs, lease } = entry;
-  return { type: "put", key, keyBytes, value, revision, createRevision, version, ttlMs, lease, previous };
+  return {
+    type: "put",
+    key,
+    keyBytes,
+    value,
+    revision,
+    createRevision,
+    version,
+    ttlMs,
+    lease,
+    previous,
+  };
 }
 
 /** Several ranges may have the same key. */
