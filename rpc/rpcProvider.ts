@@ -5,6 +5,7 @@ import { interceptService } from "./server/interceptService.js";
 import {
   Listener,
   type Address,
+  type Counted,
   type ListenerOwner,
   type ListenerTraffic,
 } from "./server/listener.js";
@@ -40,6 +41,8 @@ export interface SharedProvider extends ProviderContext {
   readonly interceptors: readonly Interceptor[];
   /** One for each port on which clients can call the services. */
   readonly listeners: { readonly traffic: ListenerTraffic }[];
+  /** The ports whose clients count for `connectionsMax`. */
+  readonly group: Counted[];
 }
 
 /** Offers services on a port: the server of the RPC framework. */
@@ -61,6 +64,7 @@ export class RpcProvider {
       tls,
       interceptors,
       listeners: [],
+      group: [],
     };
     this.#listener = new Listener(this.#listenerOwner, tls);
     this.shared.listeners.push(this.#listener);
@@ -71,9 +75,9 @@ export class RpcProvider {
     return this.#listener.connections.size;
   }
 
-  /** Clients that count for `connectionsMax`. */
+  /** Clients that count for `connectionsMax`, also those of gRPC. */
   get clients(): number {
-    return this.#listener.clients;
+    return this.shared.group.reduce((sum, { clients }) => sum + clients, 0);
   }
 
   get connectionsMax(): number {
@@ -135,7 +139,7 @@ export class RpcProvider {
   }
 
   get #listenerOwner(): ListenerOwner<ServerConnection> {
-    const { options, methods, onError } = this.shared;
+    const { options, group, methods, onError } = this.shared;
     const owner: ServerConnectionOwner = {
       ...this.shared,
       onPrivileged: (connection) => this.#listener.onPrivileged(connection),
@@ -143,6 +147,7 @@ export class RpcProvider {
     };
     return {
       options,
+      group,
       get authenticates() {
         return methods.authenticates;
       },

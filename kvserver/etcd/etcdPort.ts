@@ -38,6 +38,8 @@ import { WatchService } from "./watchService.js";
 export interface EtcdPortConfig {
   readonly options: Partial<NodeOptions>;
   readonly rpc: Partial<RpcOptions>;
+  /** Serves the node's own port. The clients of both ports together must leave files for the log. */
+  readonly nodeProvider: RpcProvider;
   readonly security: Pick<NodeSecurity, "serverTls" | "exposesDataAt">;
   readonly log: Logger;
   readonly raft: Raft;
@@ -83,7 +85,7 @@ export class EtcdPort {
     for (const service of services)
       provider.notifyService(traceService(new LeaderCheck(service, raft)));
     this.#provider = provider;
-    this.#server = new GrpcServer(provider);
+    this.#server = new GrpcServer(provider, { countsWith: config.nodeProvider });
   }
 
   get load(): ProviderLoad {

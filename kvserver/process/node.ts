@@ -287,6 +287,7 @@ export class KvNode {
     this.#etcdPort = await EtcdPort.open({
       options: settings.node,
       rpc: settings.rpc,
+      nodeProvider: this.#provider,
       security,
       log,
       raft: this.raft,

@@ -7,6 +7,11 @@ import { GrpcConnection, type GrpcConnectionOwner } from "./grpcConnection.js";
 export interface GrpcServerOptions {
   /** Default: as the provider. `null`: plain TCP, which clients must use without asking (h2c). */
   readonly tls?: ServerTlsOptions | null;
+  /**
+   * The provider for whose `connectionsMax` the clients count, together with its own. Default: the one whose
+   * services are offered.
+   */
+  readonly countsWith?: RpcProvider;
 }
 
 /**
@@ -17,7 +22,7 @@ export class GrpcServer {
   readonly #listener: Listener<GrpcConnection>;
 
   /** @throws Error for invalid TLS credentials. */
-  constructor(provider: RpcProvider, { tls }: GrpcServerOptions = {}) {
+  constructor(provider: RpcProvider, { tls, countsWith = provider }: GrpcServerOptions = {}) {
     const { shared } = provider;
     const owner: GrpcConnectionOwner = {
       ...shared,
@@ -25,7 +30,8 @@ export class GrpcServer {
     };
     this.#listener = new Listener(
       {
-        options: shared.options,
+        options: { ...shared.options, connectionsMax: countsWith.connectionsMax },
+        group: countsWith.shared.group,
         authenticates: false,
         serve: (socket) => new GrpcConnection(socket, owner),
         onError: shared.onError,

@@ -38,8 +38,17 @@ export interface ListenerTraffic {
   readonly sentBytes: number;
 }
 
+/** The connections of one port, without privileged ones. */
+export interface Counted {
+  readonly clients: number;
+  /** Connections whose TLS handshake has not ended yet. */
+  readonly handshakes: number;
+}
+
 export interface ListenerOwner<C extends AcceptedConnection> {
   readonly options: RpcOptions;
+  /** All listeners whose clients count together for `connectionsMax`. A new listener adds itself. */
+  readonly group: Counted[];
   /** Whether clients can authenticate as privileged ones. */
   readonly authenticates: boolean;
   /** Serves a client; the owner calls `forget` when its connection is closed. */
@@ -75,6 +84,7 @@ export class Listener<C extends AcceptedConnection> {
   ) {
     this.#owner = owner;
     this.#tls = tls === null ? null : this.#tlsAcceptor(tls, protocols);
+    owner.group.push(this);
   }
 
   get connections(): ReadonlySet<C> {
@@ -84,6 +94,10 @@ export class Listener<C extends AcceptedConnection> {
   /** Clients that count for `connectionsMax`. */
   get clients(): number {
     return this.#connections.size - this.#privileged;
+  }
+
+  get handshakes(): number {
+    return this.#tls?.pending ?? 0;
   }
 
   /** What all clients have sent and received, also those that have gone. */
@@ -175,7 +189,10 @@ export class Listener<C extends AcceptedConnection> {
 
   /** The connections that count for `connectionsMax`, also before the end of their TLS handshake. */
   get #counted(): number {
-    return this.clients + (this.#tls?.pending ?? 0);
+    return this.#owner.group.reduce(
+      (sum, { clients, handshakes }) => sum + clients + handshakes,
+      0,
+    );
   }
 
   get #isFull(): boolean {

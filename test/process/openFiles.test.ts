@@ -2,7 +2,9 @@
 import { connect, type Socket } from "node:net";
 import { afterEach, expect, it } from "vitest";
 import { Clerk } from "../../clerk/index.js";
-import { patienceMs } from "../support/eventually.js";
+import { listens } from "../../kvserver/data/listens.js";
+import { eventually, patienceMs } from "../support/eventually.js";
+import { freePorts } from "../support/freePorts.js";
 import { ProcessCluster } from "../support/processCluster.js";
 
 const filesMax = 256;
@@ -28,12 +30,21 @@ async function callIn(port: number): Promise<void> {
   await new Promise((resolve) => socket.once("connect", resolve).once("close", resolve));
 }
 
-it("the node can still write its log and its snapshots", async () => {
-  cluster = await ProcessCluster.create(1, options);
+it.each([
+  ["its own port", true, false],
+  ["the port of etcd", false, true],
+  ["both ports", true, true],
+])("the node can still write its log and its snapshots: %s", async (_, atOwn, atEtcd) => {
+  const [etcdPort = 0] = await freePorts(1);
+  cluster = await ProcessCluster.create(1, atEtcd ? [...options, `etcdPort=${etcdPort}`] : options);
   const node = cluster.start(0, [], `ulimit -n ${filesMax}`);
   clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
   await clerk.put("k", "v");
-  for (let i = 0; i < 2 * filesMax; i++) await callIn(cluster.ports[0]!);
+  if (atEtcd) await eventually("the port of etcd", async () => listens("127.0.0.1", etcdPort));
+  for (let i = 0; i < 2 * filesMax; i++) {
+    if (atOwn) await callIn(cluster.ports[0]!);
+    if (atEtcd) await callIn(etcdPort);
+  }
   const value = Buffer.alloc(4 * KiB);
   for (let i = 0; i < 200; i++) await clerk.put(`key${i}`, value);
   const [one] = await clerk.status();
