@@ -4,6 +4,7 @@ import {
   type AbortListener,
 } from "../../lib/abortListeners.js";
 import { setAsyncDispose } from "../../lib/asyncDispose.js";
+import { noBytes } from "../../lib/bytes.js";
 import { withoutStack } from "../../rpc/api/status.js";
 import { ClerkError } from "../errors.js";
 
@@ -57,6 +58,8 @@ export class KeptLease implements Lease, AbortListener {
   renewAt = Infinity;
   /** If somebody deletes this key, the lease ends, too. */
   place: Place | null = null;
+  /** The history in which the others left the queue before `place`; empty if the client did not wait. */
+  wonIn = noBytes;
   readonly #keeper: LeaseKeeper;
   readonly #controller = new AbortController();
   #givingUp: AbortSignal | undefined;

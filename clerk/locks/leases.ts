@@ -1,4 +1,5 @@
 import { clerkLimits, replicated, timerMsMax } from "../../config/options.js";
+import { equalBytes, noBytes } from "../../lib/bytes.js";
 import type { Timer } from "../../lib/environment.js";
 import { OperationKind, Outcome, promisedMs, type KvReply } from "../../proto/keyValue.js";
 import type { Calls } from "../calls/calls.js";
@@ -186,17 +187,24 @@ export class Leases implements LeaseKeeper {
     }
   }
 
-  /** A lock is lost when somebody has deleted its key, though its lease lives on. */
+  /**
+   * A lock is lost when somebody has deleted its key, though its lease lives on. It is also lost when a restore may
+   * have brought back the keys of those who held it before.
+   */
   async #checkPlaces(leases: readonly KeptLease[], timeoutMs: number): Promise<void> {
     const holders = leases.filter(({ place }) => place !== null);
     if (holders.length === 0) return;
     const reads = holders.map(({ place }) => ({ key: place!.key, keysOnly: true }));
     const read = (): ReadCall<KvReply> =>
       new ReadCall("lock", { reads }, wholeReply, { timeoutMs });
-    const { results } = await this.#calls.run(read);
+    const { results, history = noBytes } = await this.#calls.run(read);
     const unanswered: KeptLease[] = [];
     for (const [i, lease] of holders.entries()) {
       const result = results[i];
+      if (history.length > 0 && lease.wonIn.length > 0 && !equalBytes(history, lease.wonIn)) {
+        void lease.end(leaseEnded("a backup was restored, in which others may hold the lock"));
+        continue;
+      }
       if (result?.entries[0]?.createRevision === lease.place!.token) continue;
       // The key is there, but the reply had no room for it.
       if (result?.more === true) unanswered.push(lease);

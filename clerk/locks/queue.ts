@@ -131,13 +131,14 @@ export class Queue {
         // As long as the last `permits` of them are there, enough clients are ahead. So a release wakes few others.
         // When one more than these leaves, this client learns that it is next, and need not ask when its turn comes.
         const watched = ahead.slice(-permits - 1);
-        if (departures === undefined || !departures.canTellOf(watched)) {
+        if (departures === undefined || !departures.covers(watched)) {
           departures?.stop();
           departures = new Departures(this.#calls, this.#keys, watched, member, revision + 1);
         }
         const leftAt = await departures.oneLeaves(watched);
+        lease.wonIn = departures.history;
         if (leftAt > 0 && ahead.length === permits) break;
-        ({ entries, revision } = await this.#readAt(leftAt, lease.signal));
+        ({ entries, revision, history: lease.wonIn } = await this.#readAt(leftAt, lease.signal));
         if (!entries.some(({ createRevision }) => createRevision === token)) throw hasLeft();
       }
     } finally {
@@ -192,7 +193,12 @@ class Departures {
     this.#changes = new Changes(calls, ranges, from, false, own.lease.signal, calls.leader);
   }
 
-  canTellOf(others: readonly Entry[]): boolean {
+  get history(): Uint8Array {
+    return this.#changes.history;
+  }
+
+  /** Whether `oneLeaves` can be called for these clients. */
+  covers(others: readonly Entry[]): boolean {
     return others.every(({ key }) => this.#keys.has(latin1Of(key)));
   }
 
@@ -211,6 +217,7 @@ class Departures {
       if (left.some(({ entry }) => equalBytes(entry.key, this.#own))) throw hasLeft();
       if (left.some(({ entry }) => keys.has(latin1Of(entry.key)))) return reply.revision;
     }
+    // The watch has missed changes, so it covers nobody any more.
     this.#keys.clear();
     return 0;
   }

@@ -67,6 +67,11 @@ export class Changes implements AbortListener {
     if (signal !== undefined) listenToAbort(signal, this);
   }
 
+  /** The history to which the last reply belongs; empty if that is not known. */
+  get history(): Uint8Array {
+    return this.#history;
+  }
+
   /**
    * The next reply. Null: the history no longer reaches back to `from`, or not up to it, because an older backup was
    * restored.

@@ -51,6 +51,23 @@ describe("a lock", () => {
     await world.wait(Promise.all([second, third]));
   });
 
+  it("is lost in a restore if its holder had to wait, because those before it may be back", async () => {
+    const world = new World();
+    world.model.history = Uint8Array.of(1);
+    const atOnce = await world.wait(world.client().clerk.lock("free"));
+    const first = await world.wait(world.client().clerk.lock("x"));
+    const second = world.client().clerk.lock("x");
+    await world.clock.advance(5);
+    await world.wait(first.release());
+    const { signal } = await world.wait(second);
+    await world.clock.advance(5_000);
+    expect(signal.aborted).toBe(false);
+    world.model.history = Uint8Array.of(2);
+    await world.clock.advance(5_000);
+    expect(String(signal.reason)).toContain("a backup was restored");
+    expect(atOnce.signal.aborted).toBe(false);
+  });
+
   it("wakes only the next two clients when it is released", async () => {
     const world = new World();
     const holder = await world.wait(world.client().clerk.lock("x"));
