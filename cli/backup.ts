@@ -25,11 +25,11 @@ import { channelsTo, clusterFlags, clusterHelp, timeoutOf, withClerk } from "./o
 
 const help = `Usage: mprpc backup FILE [options]
 
-Writes a backup of a running cluster: all keys, values, users and roles as they
-are at one moment. It has every write that was acknowledged before the command
-began. The data comes from a learner or a follower if there is one, and from
-another node if that one fails. FILE gets its name only when all of it was
-written, synced and read back.
+Writes a backup of a running cluster: all keys, values, leases, sessions, users
+and roles as they are at one moment. It has every write that was acknowledged
+before the command began. The data comes from a learner or a follower if there
+is one, and from another node if that one fails. FILE gets its name only when
+all of it was written, synced and read back.
 
 "mprpc restore" begins a new cluster with a backup. Once the store has users,
 only an administrator can make one.

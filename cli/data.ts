@@ -37,7 +37,7 @@ it. Nothing in the directory is changed; the node can't start meanwhile.
   verify DIR [--json]
       check every checksum of every file, and whether the files fit together
   export DIR FILE [--through-log] [--force]
-      a backup: the keys and values of the newest snapshot, which is what was
+      a backup: all data of the newest snapshot, which is what was
       committed up to there. --through-log: with every entry of the log after
       it. That is newer, but the last entries may never have been committed.
       Stop a majority of the nodes, and take the one whose log ends last, by
@@ -48,7 +48,7 @@ it. Nothing in the directory is changed; the node can't start meanwhile.
       when a majority of the nodes is lost for good: say which of the data
       directories that are left has the newest log, and what may be missing;
       then make a new cluster in the folder NEW, which begins with one node and
-      everything that this log holds. The directories may be copies
+      the data that this log leads to. The directories may be copies
 
   -f, --file FILE    the node list
   -i, --id N         node N alone

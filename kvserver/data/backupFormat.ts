@@ -4,8 +4,8 @@
  *
  *     header (64) | blocks: length (4), crc (4), payload | trailer (64)
  *
- * The payloads together are the state as in a snapshot, without its history. Before version 4 they had no header,
- * leases or sessions. Each checksum continues the one before it, so that a lost, doubled or moved block is noticed.
+ * The payloads together are the state as in a snapshot, without its history. Before version 4 they had only the
+ * users and the pairs. Each checksum continues the one before it, so that a lost, doubled or moved block is noticed.
  */
 import type { SnapshotMeta } from "../../raft/core/types.js";
 import { getU32, getU64, putU32, putU64 } from "../../lib/bytes.js";

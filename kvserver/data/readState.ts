@@ -75,7 +75,7 @@ export const firstHistory: HistoryHeader = {
 /**
  * A visitor that encodes the state again, in format 2 or 3, and leaves out the changes of the history.
  * @param begin gets the header, and returns the one to write.
- * @param write gets each record, in memory of its own.
+ * @param write gets each record, and may keep it.
  */
 export function withoutHistory(
   begin: (header: FullHeader) => FullHeader,
