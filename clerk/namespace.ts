@@ -139,7 +139,8 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
    *     await clerk.withCodec(json<number>()).update("stock", (stock = 0) => stock + 12);
    *
    * Updates of one key that this Clerk makes at the same time share a transaction, unless they have options. So
-   * others may see only the last of their values.
+   * others may see only the last of their values. The time-out of such an update begins when the transaction before
+   * it has ended; with `options.timeoutMs` it begins at once.
    */
   async update(
     key: Key,
