@@ -85,6 +85,8 @@ export interface CallOrigin {
   readonly isPrivate?: boolean | undefined;
   /** Undefined without TLS, or when the client has sent no certificate. */
   readonly identity?: PeerIdentity | undefined;
+  /** For a client of gRPC: whether more than `outputBytesMax` of its replies wait for it to read them. */
+  readonly isOutputFull?: () => boolean;
   /** Undefined until the client has authenticated. */
   principal?: Principal | undefined;
   /** Called by a service that `authenticates`. Sets `principal` for all later calls. */

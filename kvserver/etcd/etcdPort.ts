@@ -16,6 +16,9 @@ import type { Logger } from "../../lib/logger.js";
 import type { Raft } from "../../raft/raft.js";
 import type { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { complaintsOfCalls } from "../../raft/transport/complaints.js";
+import type { MethodDescriptor } from "../../rpc/api/service.js";
+import { RpcStatus } from "../../rpc/api/status.js";
+import type { MprpcController } from "../../rpc/mprpcController.js";
 import { GrpcServer } from "../../rpc/grpc/index.js";
 import { traceService } from "../../rpc/tracing.js";
 import { RpcProvider, type ProviderLoad } from "../../rpc/rpcProvider.js";
@@ -64,8 +67,16 @@ export class EtcdPort {
     const { raft, kvServer, clusterKey } = config;
     const tokens = new Tokens(clusterKey);
     const clientUrlOf = (address: string): string => this.#clientUrlOf(address);
-    const store = new Store({ raft, kvServer, calls: this.#calls, tokens, clientUrlOf });
     const { rpc, security, log } = config;
+    const watchesMax = rpc.callsInFlightTotalMax ?? rpcDefaults.callsInFlightTotalMax;
+    const store = new Store({
+      raft,
+      kvServer,
+      calls: this.#calls,
+      tokens,
+      clientUrlOf,
+      watchesMax,
+    });
     const tls = security.serverTls;
     const provider = new RpcProvider({
       ...rpc,
@@ -135,12 +146,34 @@ function etcdPortOf(options: Partial<NodeOptions>, port: number): number {
   return etcdPort < 0 ? port + 2000 : etcdPort;
 }
 
+/**
+ * When the cluster key changes, the leader refuses a connection that was authenticated with the old key, and closes it.
+ * The next connection will work, so the call must be repeated instead of failing.
+ */
+class NodeChannel extends MprpcChannel {
+  override callMethod<Req, Res>(
+    method: MethodDescriptor<Req, Res>,
+    controller: MprpcController,
+    request: Req,
+    done: (response: Res | null) => void,
+  ): void {
+    super.callMethod(method, controller, request, (response) => {
+      if (controller.status === RpcStatus.UNAUTHENTICATED) {
+        const text = controller.errorText();
+        controller.clearFailure();
+        controller.setFailed(text, RpcStatus.UNAVAILABLE);
+      }
+      done(response);
+    });
+  }
+}
+
 /** Calls the leader, in this process if it is this node. */
 function callsOf({ kvServer, address, channel }: EtcdPortConfig): Calls {
   const ownAddress = formatAddress(address.host, address.port);
   const table = new NodeTable([address], (addresses) => {
     if (addresses()[0] === address) return new LocalNode(ownAddress, kvServer.services);
-    const remote = new MprpcChannel({ ...channel, addresses });
+    const remote = new NodeChannel({ ...channel, addresses });
     return new RaftServerRpcUtil(() => formatAddress(remote.host, remote.port), remote);
   });
   return new Calls(table, clerkDefaults, rpcDefaults, realEnvironment);

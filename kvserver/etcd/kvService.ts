@@ -64,7 +64,10 @@ export class KvService extends KV {
     if (method.name === "Put" && this.#putAtLeader(request as PutRequest, controller, done)) return;
     const range = request as etcdserverpb.RangeRequest;
     if (method.name !== "Range" || !isOneKey(range))
-      return super.callMethod(method, controller, request, done);
+      return super.callMethod(method, controller, request, (response) => {
+        this.#store.largeReads.end(controller);
+        done(response);
+      });
     const read = { key: range.key, end: noBytes };
     this.#store.readKey(read, controller, (found) => {
       if (found === null) {

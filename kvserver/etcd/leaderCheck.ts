@@ -2,6 +2,7 @@ import type { Raft } from "../../raft/raft.js";
 import type { MethodDescriptor, RpcService, ServiceDescriptor } from "../../rpc/api/service.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { hasLeader } from "../service/linearizableReads.js";
+import { requestBytesInFlightMax } from "../service/serviceParts.js";
 import { etcdError } from "./errors.js";
 
 type CallStream = NonNullable<RpcService["callStream"]>;
@@ -20,6 +21,7 @@ export function requiresLeader({ metadata }: MprpcController): boolean {
 export class LeaderCheck implements RpcService {
   readonly descriptor: ServiceDescriptor;
   readonly lendsBytes: boolean;
+  readonly requestBytesInFlightMax = requestBytesInFlightMax;
   /** Absent when the service has no streams. */
   readonly callStream?: CallStream;
   readonly #service: RpcService;

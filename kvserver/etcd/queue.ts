@@ -95,7 +95,9 @@ export class Queue {
     const { results, revision } = await this.#store.read({ reads: [range] }, this.#controller);
     const first = results[0]!.entries;
     const all = results[0]!.more
-      ? await this.#store.readRest(range, first, revision, this.#controller)
+      ? await this.#store
+          .readRest(range, first, revision, this.#controller)
+          .finally(() => this.#store.largeReads.end(this.#controller))
       : [...first];
     return { at: revision, entries: all.sort((a, b) => a.createRevision - b.createRevision) };
   }

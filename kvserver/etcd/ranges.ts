@@ -1,4 +1,5 @@
 import type { RangeToRead } from "../../clerk/list.js";
+import { rpcDefaults } from "../../config/options.js";
 import { equalBytes } from "../../lib/bytes.js";
 import {
   endOfKeys,
@@ -78,7 +79,8 @@ export class RangeQuery {
     const request = this.#request;
     const limit = numberOf(request.limit);
     const chosen = this.#sorted(entries.filter((entry) => isWanted(entry, request)));
-    const more = limit > 0 && chosen.length > limit;
+    // A range with a limit also ends where the reply is full.
+    const more = limit > 0 && (chosen.length > limit || entries.length < (counted ?? 0));
     const kvs = (more ? chosen.slice(0, limit) : chosen).map(keyValueOf);
     if (request.keys_only) for (const kv of kvs) delete kv.value;
     return { kvs, more, count: BigInt(counted ?? entries.length) };
@@ -161,8 +163,9 @@ export async function answerOf(
   const [first, counted] = results as [Result, Result | undefined];
   const [read] = query.reads as [RangeToRead];
   if (read.countOnly === true) return { count: BigInt(first.count) };
+  const bytesMax = counted === undefined ? Infinity : rpcDefaults.replyBytesMax;
   const entries = first.more
-    ? await store.readRest(read, first.entries, revision, controller)
+    ? await store.readRest(read, first.entries, revision, controller, bytesMax)
     : first.entries;
   return query.answer(entries, counted?.count);
 }

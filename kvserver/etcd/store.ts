@@ -30,6 +30,7 @@ import { EtcdWrite, type Rights } from "./etcdWrite.js";
 import { Events } from "./events.js";
 import { etcdError, refusalError, toEtcdError } from "./errors.js";
 import type { etcdserverpb } from "./gen/messages.js";
+import { bytesOf, LargeReads } from "./largeReads.js";
 import { LeaderPut, plainPut } from "./leaderPut.js";
 import { callLocally } from "./localCalls.js";
 import type { Tokens } from "./tokens.js";
@@ -40,6 +41,8 @@ export interface StoreConfig {
   readonly clientUrlOf: (address: string) => string;
   readonly raft: Raft;
   readonly kvServer: KvServer;
+  /** How many watches the node may have, on both its ports together, before it refuses those of etcd's clients. */
+  readonly watchesMax: number;
   /** Reaches the leader from this node. */
   readonly calls: Calls;
 }
@@ -56,6 +59,7 @@ const leaderPutBytesMax = 1024 * 1024;
  */
 export class Store {
   readonly events = new Events();
+  readonly largeReads = new LargeReads();
   readonly #config: StoreConfig;
   readonly #clusterId: { history: Uint8Array; id: bigint } = { history: noBytes, id: 0n };
 
@@ -73,7 +77,10 @@ export class Store {
     this.#rights = {
       leaderTerm: () => (kvServer.leadsWithUsers ? raft.term : 0),
       whenUpToDate: (go, fail) => this.#whenUpToDate(go, fail),
-      check: (steps, controller) => this.#checkRights(steps, this.#originOf(controller)),
+      check: (steps, controller) => {
+        controller.origin = this.#originOf(controller);
+        this.#checkRights(steps, controller.origin);
+      },
     };
   }
 
@@ -87,6 +94,10 @@ export class Store {
 
   get calls(): Calls {
     return this.#config.calls;
+  }
+
+  get hasRoomForWatch(): boolean {
+    return this.kvServer.watches.size < this.#config.watchesMax;
   }
 
   clientUrlOf(address: string): string {
@@ -135,9 +146,18 @@ export class Store {
     const reply = await new Promise<KvReply>((resolve, reject) =>
       this.#writeOf(steps, controller, resolve, reject).submitTo(this.calls),
     );
+    this.#countResults(reply, controller);
     // As with etcd, the next watch or serializable read at this node sees the write.
     if (!this.raft.getState().isLeader) await this.catchUp(controller).catch(() => {});
     return reply;
+  }
+
+  /** The leader has counted the results for this node, not for the limits of the client's user. */
+  #countResults({ results }: KvReply, controller: MprpcController): void {
+    let bytes = 0;
+    for (const { entries } of results)
+      for (const { key, value } of entries) bytes += key.length + value.length;
+    this.kvServer.access.replied(bytes, controller);
   }
 
   /**
@@ -242,22 +262,36 @@ export class Store {
     this.kvServer.services[1].readKey(read, controller, answer);
   }
 
-  /** All entries after those that a reply had room for, as they were at `revision`. */
+  /**
+   * `entries`, and all after them that their reply had no room for, as they were at `revision`. Call
+   * `largeReads.end` when they are not needed any more.
+   * @param bytesMax the result ends early instead of having more bytes than this.
+   * @throws RpcError when the client has left, or the range is too large.
+   */
   async readRest(
     read: RangeToRead,
     entries: readonly Entry[],
     revision: number,
     controller: MprpcController,
+    bytesMax = Infinity,
   ): Promise<Entry[]> {
-    const all = [...entries];
-    for (let more = true; more;) {
-      const rest = restOf(read, all);
-      if (rest === null) break;
-      const { results } = await this.read({ reads: [rest], revision }, controller);
-      for (const entry of results[0]!.entries) all.push(entry);
-      ({ more } = results[0]!);
+    // The read has only reached its limit, and need not wait for its turn.
+    if (restOf(read, entries) === null) return [...entries];
+    await this.largeReads.begin(controller);
+    const all: Entry[] = [];
+    let bytes = 0;
+    for (let page = { entries, more: true }; ;) {
+      for (const entry of page.entries) {
+        bytes += bytesOf(entry);
+        if (bytes > bytesMax && all.length > 0) return all;
+        this.largeReads.count(controller, bytesOf(entry));
+        all.push(entry);
+      }
+      const rest = page.more ? restOf(read, all) : null;
+      if (rest === null) return all;
+      if (controller.isCanceled()) throw controller.abortSignal.reason;
+      page = (await this.read({ reads: [rest], revision }, controller)).results[0]!;
     }
-    return all;
   }
 
   /**

@@ -138,7 +138,10 @@ async function runPlanned(
     const reply = branch.writes
       ? await store.write({ compares: planner.guards, operations: branch.operations }, controller)
       : await planner.read(branch.operations);
-    if (reply.outcome === Outcome.comparedFalse) continue;
+    if (reply.outcome === Outcome.comparedFalse) {
+      store.largeReads.end(controller);
+      continue;
+    }
     const responses = await branch.answer(store, reply, controller);
     return { header: store.header(reply.revision), succeeded, responses };
   }
@@ -188,8 +191,10 @@ class Planner implements Plan {
     const { key, end, target } = compare;
     const read = { key, end, keysOnly: target !== Target.value };
     const { results } = await this.#read([read]);
-    const [{ entries: first }] = results as [Result];
-    const entries = await this.#store.readRest(read, first, this.#revision, this.#controller);
+    const [{ entries: first, more }] = results as [Result];
+    const entries = more
+      ? await this.#store.readRest(read, first, this.#revision, this.#controller)
+      : first;
     const stays = { ...compare, target: Target.modRevision, relation: Relation.equal };
     if (entries.length === 0)
       return compareHolds(compare, undefined, () => noBytes) ? null : { ...stays, number: 0 };

@@ -147,7 +147,8 @@ export class WatchStream implements StreamSource, WatchOwner {
     const isEmpty =
       range.end.length > 0 && !equalBytes(range.end, endOfKeys) && equalBytes(range.key, range.end);
     if (isEmpty) return this.#refuse("mvcc: watcher range is empty");
-    if (this.#watches.size === watchesMax) return this.#refuse("etcdserver: too many requests");
+    if (this.#watches.size === watchesMax || !this.#store.hasRoomForWatch)
+      return this.#refuse("etcdserver: too many requests");
     if (request.watch_id !== 0n && this.#watches.has(request.watch_id))
       return this.#refuse("mvcc: duplicate watch ID provided on the WatchStream");
     const id = request.watch_id === 0n ? this.#newId() : request.watch_id;

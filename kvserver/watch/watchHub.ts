@@ -56,6 +56,7 @@ export class WatchHub implements WatcherOwner {
   readonly #reads: WatchHubConfig["reads"];
   readonly #groups = new Map<string, WatchGroup<Watcher>>();
   readonly #index = new RangeIndex<WatchGroup<Watcher>>();
+  readonly #watchers = new Set<Watcher>();
   /** Watches that can't begin yet, with the time since when they wait. */
   readonly #waiting = new Map<Watcher, number>();
   /** Watchers that are to read the history. */
@@ -90,6 +91,11 @@ export class WatchHub implements WatcherOwner {
 
   get watchers(): readonly Watcher[] {
     return this.#all();
+  }
+
+  /** How many watches there are. */
+  get size(): number {
+    return this.#watchers.size;
   }
 
   /** Whether a watch from now on begins at once. Otherwise it would miss the changes until it begins. */
@@ -158,6 +164,7 @@ export class WatchHub implements WatcherOwner {
       this.#leaderSeenMs = this.#environment.now();
       this.#tickLater();
     }
+    this.#watchers.add(watcher);
     this.#waiting.set(watcher, this.#environment.now());
     this.#begin(watcher);
   }
@@ -167,6 +174,7 @@ export class WatchHub implements WatcherOwner {
   }
 
   ended(watcher: Watcher): void {
+    this.#watchers.delete(watcher);
     this.#waiting.delete(watcher);
     this.#behind.delete(watcher);
     const { group } = watcher;
@@ -222,9 +230,7 @@ export class WatchHub implements WatcherOwner {
   }
 
   #all(): Watcher[] {
-    const watchers = [...this.#waiting.keys()];
-    for (const group of this.#groups.values()) watchers.push(...group.watchers);
-    return watchers;
+    return [...this.#watchers];
   }
 
   #endAll(why: string): void {

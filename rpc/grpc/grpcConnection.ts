@@ -104,7 +104,7 @@ export class GrpcConnection
     this.options = options;
     this.#socket = socket;
     this.#peer = `${socket.remoteAddress ?? "?"}:${socket.remotePort ?? 0}`;
-    this.#origin = originOf(socket, this.#peer);
+    this.#origin = { ...originOf(socket, this.#peer), isOutputFull: () => this.outputOverLimit };
     this.#runner = new CallRunner(this.#peer, owner, this);
     this.#idle = new IdleTimer(this);
     this.#idle.start(options.firstRequestTimeoutMs);

@@ -24,7 +24,9 @@ export class Caller {
   readonly #client: Client;
 
   constructor(address: string) {
-    this.#client = new Client(address, credentials.createInsecure());
+    this.#client = new Client(address, credentials.createInsecure(), {
+      "grpc.max_receive_message_length": -1,
+    });
   }
 
   call(service: ServiceDescriptor, name: string, request: unknown): Promise<Outcome> {

@@ -1,4 +1,10 @@
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { mkdtemp, rm, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { Readable } from "node:stream";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { command as user } from "../../../cli/user.js";
+import { formatNodeList } from "../../../config/index.js";
 import {
   AuthDescriptor,
   ClusterDescriptor,
@@ -10,6 +16,7 @@ import {
 import type { Logger } from "../../../lib/logger.js";
 import type { ServiceDescriptor } from "../../../rpc/api/service.js";
 import { eventually } from "../../support/eventually.js";
+import { runInTerminal } from "../../support/terminal.js";
 import { Caller, type Outcome } from "./caller.js";
 import { startEtcdPorts, type EtcdCluster } from "./etcdPorts.js";
 
@@ -145,6 +152,24 @@ test("only who may read all keys learns how large they are", async () => {
   const whole = await root.call(MaintenanceDescriptor, "Status", {});
   expect(whole).toHaveProperty("reply.dbSizeInUse");
   anybody.close();
+});
+
+test("what a write reads counts for the bytes that its user may receive", async () => {
+  const folder = await mkdtemp(path.join(tmpdir(), "etcd-rights-"));
+  onTestFinished(() => rm(folder, { recursive: true }));
+  const nodeList = path.join(folder, "nodes.conf");
+  await writeFile(nodeList, formatNodeList(ports.cluster.nodes));
+  const args = ["set", "eve", "--admin", "--password", "--bytes", "1000", "-f", nodeList];
+  const env = { KV_USER: "root", KV_PASSWORD: "secret" };
+  const stdin = Readable.from([Buffer.from("long and secret")]);
+  expect(await runInTerminal(user, args, { stdin, env })).toMatchObject({ code: 0, err: "" });
+  await must(KVDescriptor, "Put", { key: letter, value: Buffer.alloc(400_000) });
+  const eve = new Caller(ports.addresses[lagging]!);
+  onTestFinished(() => eve.close());
+  await eve.login("eve", "long and secret");
+  const put = (): Promise<Outcome> => eve.call(KVDescriptor, "Put", { key: letter, prev_kv: true });
+  expect(await put()).toHaveProperty("reply.prev_kv");
+  expect(await put()).toHaveProperty("status", 8);
 });
 
 test("the log tells of failed logins, and who has made a change", async () => {
