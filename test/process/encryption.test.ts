@@ -147,7 +147,7 @@ test("authority, certificates and cluster key are exchanged while the cluster se
   await runCert("init", certs, "--add");
   await renewCertificates();
   await runCert("init", certs, "--only-newest");
-  await exchangeClusterKey();
+  await cluster.exchangeClusterKey();
 
   // All connections are made anew, with the new certificates alone.
   await restartEach(clerk, startEncrypted);
@@ -155,22 +155,6 @@ test("authority, certificates and cluster key are exchanged while the cluster se
   const expected = await load.stop();
   expect(await clerk.getString("x")).toBe(expected);
 });
-
-/** In the three steps that the file explains. */
-async function exchangeClusterKey(): Promise<void> {
-  const file = path.join(cluster.dataDir, "cluster.key");
-  const text = await readFile(file, "utf8");
-  const [old = ""] = /^key=.*$/m.exec(text) ?? [];
-  const key = `key=${"5a".repeat(32)}`;
-  for (const [step, keys] of [`${old}\n${key}`, `${key}\n${old}`, key].entries()) {
-    await writeFile(file, text.replace(old, keys));
-    await eventually("all nodes have read the new key", async () =>
-      [...cluster.processes.values()].every(
-        ({ output }) => output.split(`read ${file} again`).length > step + 1,
-      ),
-    );
-  }
-}
 
 test("a node that was removed is shut out, whatever it has kept", async () => {
   await makeCertificates();

@@ -1,6 +1,6 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { existsSync } from "node:fs";
-import { cp, mkdtemp, rm, writeFile } from "node:fs/promises";
+import { cp, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
@@ -162,6 +162,23 @@ export class ProcessCluster {
 
   stopAll(signal: NodeJS.Signals): Promise<unknown> {
     return Promise.all([...this.processes.keys()].map((id) => this.stop(id, signal)));
+  }
+
+  /** In the three steps that the file explains. `afterStep` is called when all running nodes have taken a step. */
+  async exchangeClusterKey(afterStep = async (): Promise<void> => {}): Promise<void> {
+    const file = path.join(this.dataDir, "cluster.key");
+    const text = await readFile(file, "utf8");
+    const [old = ""] = /^key=.*$/m.exec(text) ?? [];
+    const key = `key=${"5a".repeat(32)}`;
+    for (const [step, keys] of [`${old}\n${key}`, `${key}\n${old}`, key].entries()) {
+      await writeFile(file, text.replace(old, keys));
+      await eventually("all nodes have read the new key", async () =>
+        [...this.processes.values()].every(
+          ({ output }) => output.split(`read ${file} again`).length > step + 1,
+        ),
+      );
+      await afterStep();
+    }
   }
 
   /** Writes the node list and the cluster key. */
