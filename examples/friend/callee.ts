@@ -1,4 +1,4 @@
-/** The server: offers the FriendService until SIGINT or SIGTERM. */
+/** The server: offers the FriendService until SIGINT or SIGTERM. Arguments: [PORT [HOST]] */
 import { RpcProvider } from "mprpc-raft/rpc";
 import type { GetFriendsListRequest, GetFriendsListResponse } from "./gen/messages.js";
 import { FiendServiceRpc } from "./gen/services.js";
@@ -26,5 +26,7 @@ const stop = (): void => void provider.close();
 process.once("SIGINT", stop);
 process.once("SIGTERM", stop);
 
-const { host, port } = await provider.run("127.0.0.1", Number(process.argv[2] ?? 7788));
-console.log(`FriendService on ${host}:${port}`);
+// The defaults are the address that is compiled into the client of the C++ example.
+const [port = "7788", host = "127.0.1.1"] = process.argv.slice(2);
+const address = await provider.run(host, Number(port));
+console.log(`FriendService on ${address.host}:${address.port}`);

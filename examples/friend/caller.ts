@@ -1,10 +1,10 @@
-/** The client: prints the friends of a user. */
+/** The client: prints the friends of a user. Arguments: [USER [PORT [HOST]]] */
 import { MprpcChannel, RpcError } from "mprpc-raft/rpc";
 import { FiendServiceRpc_Stub } from "./gen/services.js";
 
-const userid = Number(process.argv[2] ?? 1000);
-const port = Number(process.argv[3] ?? 7788);
-const channel = new MprpcChannel({ host: "127.0.0.1", port });
+const [user = "1000", port = "7788", host = "127.0.1.1"] = process.argv.slice(2);
+const userid = Number(user);
+const channel = new MprpcChannel({ host, port: Number(port) });
 const stub = new FiendServiceRpc_Stub(channel);
 
 try {

@@ -1,4 +1,4 @@
-"""Prints the friends of a user, from the server examples/friend/callee.ts: python3 friends.py [USER [PORT]]"""
+"""Prints the friends of a user, from the server examples/friend/callee.ts: python3 friends.py [USER [PORT [HOST]]]"""
 
 import sys
 
@@ -6,8 +6,9 @@ from mprpc import Client, field, fields, first
 
 user = int(sys.argv[1]) if len(sys.argv) > 1 else 1000
 port = int(sys.argv[2]) if len(sys.argv) > 2 else 7788
+host = sys.argv[3] if len(sys.argv) > 3 else "127.0.1.1"
 
-with Client("127.0.0.1", port) as client:
+with Client(host, port) as client:
     reply = client.call("FiendServiceRpc", "GetFriendsList", field(1, user), timeout_ms=2000)
 response = fields(reply.message)
 result = fields(first(response, 1, b""))

@@ -3,7 +3,7 @@
 It uses one connection and one thread. Messages are bytes: `field` and `fields` write and read small
 ones. If you have a protobuf library, use its SerializeToString and FromString instead.
 
-    with Client("127.0.0.1", 7788) as client:
+    with Client("127.0.1.1", 7788) as client:
         reply = client.call("Health", "Check", field(1, b"shop"), timeout_ms=1000)
         print(fields(reply.message))
 """

@@ -23,25 +23,31 @@ async function script(name: string): Promise<string> {
   return scripts[name]!.replace(/^node /, "");
 }
 
-async function call(user: string, at = port) {
-  const run = execute(process.execPath, [await script("example:friend:caller"), user, at], {
-    cwd: root,
-    timeout: patienceMs,
-  });
+async function call(user: string, ...host: string[]) {
+  const run = execute(
+    process.execPath,
+    [await script("example:friend:caller"), user, port, ...host],
+    {
+      cwd: root,
+      timeout: patienceMs,
+    },
+  );
   return run.then(
     ({ stdout, stderr }) => ({ code: 0, stdout, stderr }),
     (error: { code: number; stdout: string; stderr: string }) => error,
   );
 }
 
-beforeEach(async () => {
-  callee = spawn(process.execPath, [await script("example:friend:callee"), "0"], {
+async function startCallee(...host: string[]): Promise<void> {
+  callee = spawn(process.execPath, [await script("example:friend:callee"), "0", ...host], {
     cwd: root,
     stdio: ["ignore", "pipe", "inherit"],
   });
   const [line] = (await once(createInterface(callee.stdout!), "line")) as [string];
-  port = /^FriendService on 127\.0\.0\.1:(\d+)$/.exec(line)![1]!;
-});
+  port = /^FriendService on .+:(\d+)$/.exec(line)![1]!;
+}
+
+beforeEach(() => startCallee());
 
 afterEach(() => callee.kill("SIGKILL"));
 
@@ -52,6 +58,16 @@ it("the caller prints the friends that the callee knows", async () => {
     stderr: "",
   });
   expect(await call("7")).toMatchObject({ code: 1, stderr: "refused: there is no user 7\n" });
+});
+
+it("the callee listens where the C++ client connects", async () => {
+  expect(await call("1001", "127.0.1.1")).toMatchObject({ code: 0, stdout: "1. Ada\n" });
+});
+
+it("both take a host", async () => {
+  callee.kill("SIGKILL");
+  await startCallee("127.0.0.1");
+  expect(await call("1001", "127.0.0.1")).toMatchObject({ code: 0, stdout: "1. Ada\n" });
 });
 
 it("the callee stops when it is told to, and then the caller says so", async () => {
