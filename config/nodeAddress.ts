@@ -1,4 +1,4 @@
-import { isIPv4, isIPv6 } from "node:net";
+import { BlockList, isIP, isIPv4, isIPv6 } from "node:net";
 
 /** A node can listen at these addresses, but other machines can't reach it there. */
 export const everywhere = ["0.0.0.0", "::"];
@@ -32,6 +32,22 @@ export function parseAddress(text: string): { host: string; port: number } | nul
   const host = parseHost(hostText);
   const port = parsePort(portText);
   return host === null || port === null ? null : { host, port };
+}
+
+/**
+ * Parses a comma-separated list of IP addresses and CIDR subnets, such as `10.0.0.7,10.1.0.0/16`, into a function that
+ * tests whether an IP address is covered. Null when `text` is malformed.
+ */
+export function parseSubnets(text: string): ((address: string) => boolean) | null {
+  const list = new BlockList();
+  for (const part of text.split(",")) {
+    const [, address = "", prefix] = /^([^/%]+)(?:\/([0-9]{1,3}))?$/.exec(part.trim()) ?? [];
+    const maxBits = isIPv6(address) ? 128 : 32;
+    const bits = Number(prefix ?? maxBits);
+    if (isIP(address) === 0 || bits > maxBits) return null;
+    list.addSubnet(address, bits, isIPv6(address) ? "ipv6" : "ipv4");
+  }
+  return (address) => list.check(address, isIPv6(address) ? "ipv6" : "ipv4");
 }
 
 /** `host:port`, with brackets around an IPv6 address. */

@@ -10,7 +10,7 @@
  * check them; `Raft`, `KvServer` and `WalPersister` trust the program and check nothing.
  */
 
-import { parseHost } from "./nodeAddress.js";
+import { parseHost, parseSubnets } from "./nodeAddress.js";
 
 const KiB = 1024;
 const MiB = 1024 * KiB;
@@ -424,6 +424,14 @@ export const nodeTable = {
   insecure: yesOrNo(
     "true: the node also accepts connections that are not encrypted, and may listen beyond this machine without certificates.",
   ),
+  cppSourceAddresses: {
+    default: "",
+    kind: "a comma-separated list of",
+    range: "IP addresses or CIDR subnets",
+    allows: (value) => typeof value === "string" && parseSubnets(value) !== null,
+    about:
+      "With commandCodec=boost: additional addresses from which C++ nodes may send Raft requests, for NAT or machines with several interfaces. Anybody who can send from them can overwrite all data.",
+  } as Option<string>,
   adminPort: whole(
     -1,
     -1,

@@ -74,6 +74,12 @@ export class RaftService implements RpcService {
     return principal instanceof NodeIdentity && principal.member === from && principal.isMember;
   }
 
+  /** Explains why the request of an unauthenticated sender, who claims to be the node `from`, is rejected. */
+  protected describeUnauthenticated(_from: number, { revision }: CallOrigin): string {
+    const rule = "only nodes that have authenticated with the cluster key may send Raft requests";
+    return revision === 1 ? `${rule}. If the sender is a C++ node, set commandCodec=boost` : rule;
+  }
+
   protected appendEntries(request: AppendEntries, _controller: MprpcController, done: Done): void {
     this.raft.appendEntries(request, done);
   }
@@ -140,7 +146,7 @@ export class RaftService implements RpcService {
       const text =
         principal instanceof NodeIdentity
           ? `node ${principal.member} was shut out: it was removed, or has an old key or certificate`
-          : "only nodes that have authenticated with the cluster key may send Raft requests";
+          : this.describeUnauthenticated(from, origin);
       this.#refuse(text, controller, done, RpcStatus.UNAUTHENTICATED);
     }
     return false;

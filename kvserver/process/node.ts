@@ -387,7 +387,7 @@ export function describeNode({ id, host, port }: Place): string {
 }
 
 /** Loads the code for C++ nodes, which other clusters don't need. */
-async function loadCppCluster({ place }: NodeConfig): Promise<CppCluster> {
+async function loadCppCluster({ place, settings }: NodeConfig): Promise<CppCluster> {
   const { CppCluster } = await import("../../raft/cpp/cppCluster.js");
-  return CppCluster.of(place.nodes);
+  return CppCluster.of(place.nodes, settings.node.cppSourceAddresses);
 }

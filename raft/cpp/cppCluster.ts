@@ -29,8 +29,9 @@ export class CppCluster {
     this.#addresses = addresses;
   }
 
-  static async of(nodes: readonly NodeAddress[]): Promise<CppCluster> {
-    return new CppCluster(nodes, await CppNodeAddresses.of(nodes));
+  /** @param extraSources the setting `cppSourceAddresses`. */
+  static async of(nodes: readonly NodeAddress[], extraSources?: string): Promise<CppCluster> {
+    return new CppCluster(nodes, await CppNodeAddresses.of(nodes, extraSources));
   }
 
   /** The Raft service of this node. */

@@ -1,49 +1,82 @@
 import { lookup } from "node:dns/promises";
 import { isIP } from "node:net";
+import { hostOf, parseSubnets } from "../../config/nodeAddress.js";
+import { isLoopback } from "../../lib/loopback.js";
 
-/** The least time between two questions to the name service. */
-const lookupMsMin = 5_000;
+/** The minimum time between two DNS lookups. */
+const minLookupIntervalMs = 5_000;
 
 /**
- * The IP addresses of a node list. C++ nodes can't authenticate, so they are recognised by their address.
- * Anybody who can send from such an address can therefore pretend to be its node.
+ * The source addresses from which C++ nodes may send. C++ nodes can't authenticate, so anybody who can send from such
+ * an address can impersonate the node.
+ *
+ * The kernel chooses the source of a connection, so it need not be the address that the node listens on. On Debian, a
+ * C++ node listens on 127.0.1.1 and connects from 127.0.0.1.
  */
 export class CppNodeAddresses {
   readonly #hosts: readonly string[];
-  readonly #addresses: ReadonlySet<string>[];
+  /** The IP addresses of each host. */
+  readonly #addresses: (readonly string[])[];
+  readonly #isExtraSource: (address: string) => boolean;
   #lookedUpAt = -Infinity;
 
-  private constructor(hosts: readonly string[]) {
+  private constructor(hosts: readonly string[], extraSources: string) {
     this.#hosts = hosts;
-    this.#addresses = hosts.map((host) => new Set(isIP(host) === 0 ? [] : [host]));
+    this.#addresses = hosts.map(() => []);
+    this.#isExtraSource = parseSubnets(extraSources) ?? (() => false);
   }
 
-  /** Looks up the host names of `nodes`. A node whose name is not found has no address for now. */
-  static async of(nodes: readonly { readonly host: string }[]): Promise<CppNodeAddresses> {
-    const found = new CppNodeAddresses(nodes.map(({ host }) => host));
+  /**
+   * Resolves the host names of `nodes`. A node whose name does not resolve has no address for now.
+   * @param extraSources the setting `cppSourceAddresses`.
+   */
+  static async of(
+    nodes: readonly { readonly host: string }[],
+    extraSources = "",
+  ): Promise<CppNodeAddresses> {
+    const hosts = nodes.map(({ host }) => host);
+    const found = new CppNodeAddresses(hosts, extraSources);
     await found.#lookUp();
     return found;
   }
 
-  /** Whether `peer`, an IP address with a port, belongs to the node `id`. */
+  /** Whether the node `id` may send from `peer`, an IP address with a port. */
   isNode(id: number, peer: string): boolean {
-    const address = peer.slice(0, peer.lastIndexOf(":")).replace(/^::ffff:/i, "");
-    if (this.#addresses[id]?.has(address) === true) return true;
+    const addresses = this.#addresses[id];
+    if (addresses === undefined) return false;
+    const source = sourceAddress(peer);
+    if (addresses.includes(source) || this.#isExtraSource(source)) return true;
+    if (isLoopback(source) && addresses.some(isLoopback)) return true;
     // The node may have moved to another machine. Its next request will find the new address.
     void this.#lookUp();
     return false;
   }
 
+  /** Explains why `isNode` returned false. */
+  describeMismatch(id: number, peer: string): string {
+    const source = sourceAddress(peer);
+    const host = this.#hosts[id];
+    const claim = `${source} sent a request as C++ node ${id}`;
+    if (host === undefined) return `${claim}, which is not in the config file`;
+    const resolved = this.#addresses[id]!.join(", ") || "unresolved";
+    const listed = isIP(host) === 0 ? `${host} (${resolved})` : host;
+    return `${claim}, whose address in the config file is ${listed}. If that node does send from ${source}, set cppSourceAddresses=${source}`;
+  }
+
   async #lookUp(): Promise<void> {
     const now = performance.now();
-    if (now - this.#lookedUpAt < lookupMsMin) return;
+    if (now - this.#lookedUpAt < minLookupIntervalMs) return;
     this.#lookedUpAt = now;
     await Promise.all(
       this.#hosts.map(async (host, id) => {
-        if (isIP(host) !== 0) return;
         const found = await lookup(host, { all: true }).catch(() => null);
-        if (found !== null) this.#addresses[id] = new Set(found.map(({ address }) => address));
+        if (found !== null) this.#addresses[id] = found.map(({ address }) => address);
       }),
     );
   }
+}
+
+/** A server that listens on IPv6 sees IPv4 peers as `::ffff:10.0.0.1`. */
+function sourceAddress(peer: string): string {
+  return hostOf(peer).replace(/^::ffff:/i, "");
 }

@@ -28,8 +28,8 @@ const installSnapshotMethod: typeof InstallSnapshot = {
 };
 
 /**
- * The raftRpc service in a cluster that may hold C++ nodes. C++ nodes can't authenticate, so requests of
- * revision 1 are taken from the addresses of the node list.
+ * The raftRpc service in a cluster that may hold C++ nodes. C++ nodes can't authenticate, so protocol v1
+ * requests are accepted by their source address: see `CppNodeAddresses`.
  */
 export class CppRaftService extends RaftService {
   override readonly descriptor = withMethods(raftRpcDescriptor, [
@@ -58,6 +58,11 @@ export class CppRaftService extends RaftService {
     if (origin.revision !== 1 || !this.#addresses.isNode(from, origin.peer)) return false;
     this.#onRequest(from);
     return true;
+  }
+
+  protected override describeUnauthenticated(from: number, origin: CallOrigin): string {
+    if (origin.revision !== 1) return super.describeUnauthenticated(from, origin);
+    return this.#addresses.describeMismatch(from, origin.peer);
   }
 
   protected override appendEntries(

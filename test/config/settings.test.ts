@@ -70,10 +70,11 @@ describe("settings", () => {
       ...nodeDefaults,
       revision1User: "somebody",
       backupDir: "backups",
+      cppSourceAddresses: "10.0.0.0/8",
     };
     const help = describeSettings();
     const explained = Object.entries(all).filter(([key]) => help.includes(`  ${key}=`));
-    expect(explained).toHaveLength(28);
+    expect(explained).toHaveLength(29);
     expect(help).toContain("  heartbeatMs=25 (1 to 60000)\n      The time between two");
     const groups = readSettings(list(...explained.map(([key, value]) => `${key}=${value}`)));
     expect(Object.assign({}, ...Object.values(groups))).toEqual(Object.fromEntries(explained));

@@ -2,7 +2,7 @@ import { afterAll, afterEach, describe, expect, it } from "vitest";
 import { Clerk } from "../../clerk/index.js";
 import { eventually } from "../support/eventually.js";
 import { leaderOf, ProcessCluster } from "../support/processCluster.js";
-import { CppClerk } from "./cppProcesses.js";
+import { cppHost, CppClerk } from "./cppProcesses.js";
 
 /** C++ clerks on a cluster of this project. */
 
@@ -12,7 +12,7 @@ const cppClerks: CppClerk[] = [];
 const total = { operations: 0, restarts: 0, kills: 0 };
 
 async function start(options: readonly string[] = []): Promise<CppClerk> {
-  cluster = await ProcessCluster.create(3, options);
+  cluster = await ProcessCluster.create(3, options, cppHost);
   cluster.startAll();
   clerk = new Clerk(cluster.nodes);
   await leaderOf(clerk);

@@ -2,7 +2,7 @@ import { afterAll, afterEach, describe, expect, it } from "vitest";
 import { Clerk } from "../../clerk/index.js";
 import { ProcessCluster } from "../support/processCluster.js";
 import { eventually, patienceMs } from "../support/eventually.js";
-import { cppLeaderOf, CppNode, readySoon } from "./cppProcesses.js";
+import { cppHost, cppLeaderOf, CppNode, readySoon } from "./cppProcesses.js";
 import { Wiretap } from "./wiretap.js";
 
 /** The Clerk of this project on a cluster of C++ nodes. */
@@ -13,7 +13,7 @@ let tap: Wiretap;
 const clerks: Clerk[] = [];
 
 async function startCppNodes(): Promise<void> {
-  cluster = await ProcessCluster.create(3);
+  cluster = await ProcessCluster.create(3, [], cppHost);
   cppNodes = cluster.ports.map((_, id) => new CppNode(cluster.nodesFile, id, readySoon));
   await cppLeaderOf(cppNodes);
   tap = await Wiretap.before(cluster.ports);

@@ -6,7 +6,7 @@ import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { ProcessCluster } from "../support/processCluster.js";
 import { frame } from "../rpc/wireFrames.js";
 import { eventually } from "../support/eventually.js";
-import { CppNode, readySoon } from "./cppProcesses.js";
+import { cppHost, CppNode, readySoon } from "./cppProcesses.js";
 
 /**
  * The C++ program of `cpp/` must answer as the original did, or the other tests here would prove
@@ -39,7 +39,7 @@ afterEach(async () => {
 
 /** Node 0 of three; the other two don't run. */
 async function startLoneNode(stateBytesMax = -1): Promise<{ node: CppNode; ask: Ask }> {
-  const cluster = await ProcessCluster.create(3);
+  const cluster = await ProcessCluster.create(3, [], cppHost);
   const node = new CppNode(cluster.nodesFile, 0, { ...readySoon, stateBytesMax });
   const sockets: Socket[] = [];
   started.push({ cluster, node, sockets });
@@ -58,7 +58,7 @@ const silenceMs = 150;
 
 function asker(port: number, sockets: Socket[]): Ask {
   return async (pieces, enoughBytes = Infinity) => {
-    const socket = connect({ host: "127.0.0.1", port, noDelay: true });
+    const socket = connect({ host: cppHost, port, noDelay: true });
     sockets.push(socket);
     let received = Buffer.alloc(0);
     let heardAt = performance.now();
@@ -152,7 +152,7 @@ describe("a C++ follower", () => {
   );
 
   it("ends when a Raft request comes before it is ready", async () => {
-    const cluster = await ProcessCluster.create(3);
+    const cluster = await ProcessCluster.create(3, [], cppHost);
     const node = new CppNode(cluster.nodesFile, 0);
     const sockets: Socket[] = [];
     started.push({ cluster, node, sockets });

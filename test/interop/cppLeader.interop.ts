@@ -9,7 +9,7 @@ import {
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { eventually } from "../support/eventually.js";
 import { ProcessCluster } from "../support/processCluster.js";
-import { CppNode, readySoon } from "./cppProcesses.js";
+import { cppHost, CppNode, readySoon } from "./cppProcesses.js";
 import { framesIn, type SeenRequest } from "./seenRequests.js";
 
 /** The C++ program of `cpp/` must lead as the original does. */
@@ -35,7 +35,7 @@ class FakeFollower {
   }
 
   listen(port: number): Promise<void> {
-    return new Promise((resolve) => this.#server.listen(port, "127.0.0.1", resolve));
+    return new Promise((resolve) => this.#server.listen(port, cppHost, resolve));
   }
 
   close(): void {
@@ -74,7 +74,7 @@ afterEach(async () => {
 
 /** Makes node 0 the leader of two fake followers. */
 async function lead(answer: FakeFollower["answer"]): Promise<void> {
-  cluster = await ProcessCluster.create(3);
+  cluster = await ProcessCluster.create(3, [], cppHost);
   followers = [new FakeFollower(), new FakeFollower()];
   for (const [i, follower] of followers.entries()) {
     follower.answer = answer;

@@ -10,6 +10,9 @@ import { eventually } from "../support/eventually.js";
 
 export const cppBinary = path.join(path.dirname(fileURLToPath(import.meta.url)), "build/peer");
 
+/** The only address on which C++ nodes listen. Their connections come from 127.0.0.1. */
+export const cppHost = "127.0.1.1";
+
 export interface CppEnd {
   readonly code: number | null;
   readonly signal: NodeJS.Signals | null;

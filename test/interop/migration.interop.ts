@@ -4,7 +4,7 @@ import { afterEach, expect, it } from "vitest";
 import { Clerk } from "../../clerk/index.js";
 import { eventually } from "../support/eventually.js";
 import { ProcessCluster } from "../support/processCluster.js";
-import { cppLeaderOf, CppNode, readySoon } from "./cppProcesses.js";
+import { cppHost, cppLeaderOf, CppNode, readySoon } from "./cppProcesses.js";
 
 /** C++ nodes are replaced by the steps of docs/guides/migrating-from-cpp.md. */
 
@@ -22,7 +22,7 @@ afterEach(async () => {
 
 async function startCppNodes(): Promise<void> {
   const starts = ["cppStartMs=400", "cppStartMsPerNode=50"];
-  cluster = await ProcessCluster.create(3, [boost, ...starts]);
+  cluster = await ProcessCluster.create(3, [boost, ...starts], cppHost);
   cppNodes = cluster.ports.map((_, id) => new CppNode(cluster.nodesFile, id, readySoon));
   clerk = new Clerk(cluster.nodes);
 }

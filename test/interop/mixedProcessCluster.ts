@@ -5,7 +5,7 @@ import { freePorts } from "../support/freePorts.js";
 import { eventually } from "../support/eventually.js";
 import { ProcessCluster, temporaryFolder, type Address } from "../support/processCluster.js";
 import { Wiretap } from "./wiretap.js";
-import { CppNode, readySoon, type CppEnd, type CppNodeOptions } from "./cppProcesses.js";
+import { cppHost, CppNode, readySoon, type CppEnd, type CppNodeOptions } from "./cppProcesses.js";
 
 /** `cpp`: a C++ node; `js`: a node of this project. */
 export type Kind = "cpp" | "js";
@@ -49,7 +49,7 @@ export class MixedProcessCluster extends ProcessCluster {
     options: readonly string[] = startOptions,
     cppOptions: CppNodeOptions = readySoon,
   ): Promise<MixedProcessCluster> {
-    const nodes = (await freePorts(kinds.length)).map((port) => ({ host: "127.0.0.1", port }));
+    const nodes = (await freePorts(kinds.length)).map((port) => ({ host: cppHost, port }));
     const cluster = new MixedProcessCluster(await temporaryFolder(), nodes, kinds, cppOptions);
     await cluster.writeFiles(["commandCodec=boost", ...options]);
     return cluster;

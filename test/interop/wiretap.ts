@@ -1,5 +1,6 @@
 import { connect, createServer, type AddressInfo, type Server, type Socket } from "node:net";
 import { freePorts } from "../support/freePorts.js";
+import { cppHost } from "./cppProcesses.js";
 import { framesIn, type SeenRequest } from "./seenRequests.js";
 
 /**
@@ -22,7 +23,7 @@ export class Wiretap {
   private constructor(lines: readonly Line[]) {
     this.#lines = lines;
     this.nodes = lines.map(({ server }) => {
-      return { host: "127.0.0.1", port: (server.address() as AddressInfo).port };
+      return { host: cppHost, port: (server.address() as AddressInfo).port };
     });
   }
 
@@ -62,7 +63,7 @@ class Line {
   }
 
   listen(port: number): Promise<void> {
-    return new Promise((resolve) => this.server.listen(port, "127.0.0.1", resolve));
+    return new Promise((resolve) => this.server.listen(port, cppHost, resolve));
   }
 
   hold(held: boolean): void {
@@ -86,7 +87,7 @@ class Pair {
 
   constructor(client: Socket, port: number, tap: Wiretap, { id, held }: Line) {
     this.#client = client;
-    this.#node = connect({ host: "127.0.0.1", port, noDelay: true });
+    this.#node = connect({ host: cppHost, port, localAddress: "127.0.0.1", noDelay: true });
     if (held) this.#node.pause();
     client.on("data", (chunk: Buffer) => {
       this.#unread = Buffer.concat([this.#unread, chunk]);

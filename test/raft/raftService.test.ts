@@ -72,3 +72,13 @@ test("a request of a C++ node is accepted from its address in the node list", ()
   send(cppService, "TimeoutNow", requests.TimeoutNow, connection(1, "10.0.0.2"));
   expect(timeoutNow).toHaveBeenCalledOnce();
 });
+
+test("the log names the source of a rejected C++ request, the configured address and the setting", () => {
+  const lines: unknown[] = [];
+  const log = { ...silentLogger, error: (_: object, text: string) => lines.push(text) };
+  const cppService = new CppRaftService(raft, log, addresses);
+  send(cppService, "RequestVote", requests.RequestVote, connection(1, "10.0.0.9"));
+  expect(lines).toEqual([
+    expect.stringMatching(/10\.0\.0\.9 .* node 2.* 10\.0\.0\.2.*cppSourceAddresses=10\.0\.0\.9$/),
+  ]);
+});

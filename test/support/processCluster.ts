@@ -68,12 +68,16 @@ export class ProcessCluster {
   }
 
   /** @param options extra lines of the node list, such as `snapshotLogBytes=65536`. */
-  static async create(size: number, options: readonly string[] = []): Promise<ProcessCluster> {
+  static async create(
+    size: number,
+    options: readonly string[] = [],
+    host = "127.0.0.1",
+  ): Promise<ProcessCluster> {
     const ports = await freePorts(size);
     const dir = await temporaryFolder();
     const cluster = new ProcessCluster(
       dir,
-      ports.map((port) => ({ host: "127.0.0.1", port })),
+      ports.map((port) => ({ host, port })),
     );
     await cluster.writeFiles(options);
     return cluster;

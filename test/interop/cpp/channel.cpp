@@ -13,6 +13,11 @@ constexpr size_t replyBytesMax = 1024;
 
 std::shared_ptr<Socket> connectTo(const NodeAddress& address) {
   auto socket = std::make_shared<Socket>(::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
+  // Linux chooses this source for every loopback target. Binding makes that so on other kernels, too.
+  sockaddr_in source{};
+  source.sin_family = AF_INET;
+  source.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+  if (bind(socket->fd, reinterpret_cast<const sockaddr*>(&source), sizeof source) != 0) return nullptr;
   sockaddr_in target{};
   target.sin_family = AF_INET;
   target.sin_port = htons(address.port);

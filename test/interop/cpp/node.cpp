@@ -11,6 +11,9 @@
 
 namespace {
 
+/** The original listens on the address of the host name, which is this one on Debian and Ubuntu. */
+const std::string listenIp = "127.0.1.1";
+
 /** Runs `handle` where the arguments parse; otherwise nothing is said. */
 template <class Args, class Reply, class Handle>
 std::string answer(const std::string& bytes, Handle handle) {
@@ -66,6 +69,7 @@ void runNode(const NodeOptions& options) {
   std::signal(SIGPIPE, SIG_IGN);
   const auto own = readNodeList(options.listPath);
   if (options.id >= own.size()) endByRule("the list has no such node");
+  if (own[options.id].ip != listenIp) endByRule("a C++ node must be listed at " + listenIp);
   Raft raft(static_cast<int>(options.id), options.maxState);
   KvService kv(raft);
   const Handler handler = [&](const Request& request) {
@@ -73,7 +77,7 @@ void runNode(const NodeOptions& options) {
     if (request.service == "kvServerRpc") return answerKv(kv, request);
     return std::string();
   };
-  std::thread([&] { serve(own[options.id].ip, own[options.id].port, handler); }).detach();
+  std::thread([&] { serve(listenIp, own[options.id].port, handler); }).detach();
 
   std::this_thread::sleep_for(options.listDelay);
   const auto nodes = readNodeList(options.listPath);

@@ -1,4 +1,5 @@
 import { expect, test } from "vitest";
+import { readSettings } from "../../../config/index.js";
 import { CppNodeAddresses } from "../../../raft/cpp/cppNodeAddresses.js";
 
 test("a C++ node is recognised by the address that it has in the node list", async () => {
@@ -16,3 +17,32 @@ test("a C++ node is recognised by the address that it has in the node list", asy
   expect(addresses.isNode(5, "10.0.0.1:4711")).toBe(false);
   expect(addresses.isNode(-1, "10.0.0.1:4711")).toBe(false);
 });
+
+test("loopback addresses match each other, and no other address", async () => {
+  const addresses = await CppNodeAddresses.of([{ host: "127.0.1.1" }, { host: "10.0.0.2" }]);
+  for (const source of ["127.0.0.1", "::ffff:127.0.0.1", "::1"]) {
+    expect(addresses.isNode(0, `${source}:4711`)).toBe(true);
+    expect(addresses.isNode(1, `${source}:4711`)).toBe(false);
+  }
+  expect(addresses.isNode(0, "10.0.0.2:4711")).toBe(false);
+});
+
+test("cppSourceAddresses allows further addresses and subnets", async () => {
+  const sources = "192.168.0.7, 172.17.0.0/16,fd00::/8";
+  const addresses = await CppNodeAddresses.of([{ host: "10.0.0.1" }], sources);
+  for (const source of ["10.0.0.1", "192.168.0.7", "::ffff:172.17.3.4", "fd12::1"])
+    expect(addresses.isNode(0, `${source}:4711`)).toBe(true);
+  for (const source of ["192.168.0.8", "172.18.0.1", "127.0.0.1", "?"])
+    expect(addresses.isNode(0, `${source}:4711`)).toBe(false);
+  expect(addresses.isNode(1, "192.168.0.7:4711")).toBe(false);
+});
+
+test.each(["node1.example", "10.0.0.1:29016", "10.0.0.0/33", "10.0.0.1,"])(
+  "cppSourceAddresses=%s is rejected",
+  (value) => {
+    const flags = new Map([["cppSourceAddresses", value]]);
+    expect(() => readSettings({ fileName: "", options: new Map() }, {}, flags)).toThrow(
+      "must be a comma-separated list of IP addresses or CIDR subnets",
+    );
+  },
+);
