@@ -10,7 +10,7 @@ import { setAsyncDispose } from "../lib/asyncDispose.js";
 import { noBytes } from "../lib/bytes.js";
 import { messageOf, shown } from "../lib/errors.js";
 import { realEnvironment, type ClerkEnvironment } from "../lib/environment.js";
-import type { NodeStatus } from "../proto/status.js";
+import { measureClock, type NodeStatus } from "../proto/status.js";
 import { MprpcChannel, type ChannelOptions } from "../rpc/mprpcChannel.js";
 import { Calls, checkTimeout } from "./calls/calls.js";
 import { NodeTable, type ClerkNode, type KnownNode } from "./calls/nodeTable.js";
@@ -160,8 +160,9 @@ export class Clerk extends Namespace {
 
   #nodeStatus({ id, stub: node }: KnownNode, timeoutMs: number): Promise<NodeStatus> {
     return new Promise((resolve) => {
+      const sentMs = Date.now();
       const end = (status: ServerStatus | null, problem: string | null): void =>
-        resolve({ id, address: node.address, status, problem });
+        resolve({ id, address: node.address, status, problem, ...measureClock(status, sentMs) });
       if (this.#calls.closing.aborted) end(null, "the Clerk is closed");
       else if (node.revision === 1)
         end(null, "the node answers, but speaks revision 1, which has no status");

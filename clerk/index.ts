@@ -1,3 +1,4 @@
+export { isBrief } from "../proto/status.js";
 export type { CallOptions } from "./calls/call.js";
 export type { ItemStream } from "./calls/itemStream.js";
 export type { Member, Members } from "./calls/members.js";

@@ -7,16 +7,17 @@ import { formatBytes } from "../lib/bytes.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
 import { clusterFlags, clusterHelp, timeoutOf, withClerk } from "./openClerk.js";
 import { formatTable } from "../lib/table.js";
-import { isBrief } from "../proto/status.js";
+import { briefFields, isBrief } from "../proto/status.js";
 
 const help = `Usage: mprpc status [options]
 
 Prints the role, term and log position of every node, the revision of its data,
-how many keys, client sessions and bytes of data it has, and the version of the
-cluster. "1 of 2" means that the node's program knows version 2, and waits for
-nodes with an older program. "tls" shows how many days are left of the node's
-certificate and of its authority, and "plain" if the node takes connections
-without TLS. Below is what this means for the cluster; "mprpc doctor" says more.
+how many keys, client sessions and bytes of data it has, its software version,
+and the cluster version. "1 of 2" means that the node supports cluster version
+2, and waits for the other nodes to be upgraded. "tls" shows the days until the
+node's certificate and its CA certificate expire, and "plain" if the node
+accepts connections without TLS. "-" marks a value that the node did not report.
+Below is what this means for the cluster; "mprpc doctor" says more.
 
 ${clusterHelp}
   --json             print all that each node says as one JSON object: also the
@@ -53,7 +54,13 @@ export function statusCommand(settings: ClerkSettings): Command<typeof flags> {
 
 /** A line for each node. */
 export function jsonLines(nodes: readonly NodeStatus[]): string {
-  return nodes.map((node) => `${printableJson(node)}\n`).join("");
+  return nodes.map((node) => `${printableJson(omitUnreported(node))}\n`).join("");
+}
+
+function omitUnreported(node: NodeStatus): object {
+  const { status } = node;
+  if (status === null || !isBrief(status)) return node;
+  return { ...node, status: Object.fromEntries(briefFields.map((name) => [name, status[name]])) };
 }
 
 const columns = [
@@ -68,6 +75,7 @@ const columns = [
   "keys",
   "data",
   "sessions",
+  "software",
   "version",
   "tls",
 ];
@@ -76,7 +84,7 @@ const columns = [
 export function formatStatus(nodes: readonly NodeStatus[]): string {
   const { sentence, findings } = diagnose(nodes, Date.now());
   const notes = nodes.map(({ id, problem, status }) => {
-    if (status !== null && isBrief(status)) return "log in to see more (--login or --certs)";
+    if (status !== null && isBrief(status)) return "details require permission to read all keys";
     return problem ?? findings.find(({ node }) => node === id)?.what ?? null;
   });
   const more = findings.length === 0 ? "" : "mprpc doctor says why, and what to do.\n";
@@ -86,9 +94,20 @@ export function formatStatus(nodes: readonly NodeStatus[]): string {
 function row({ id, address, status }: NodeStatus): readonly string[] {
   if (status === null) return [String(id), address];
   const { Role, Term, CommitIndex, LastApplied, LastLogIndex, Revision, Keys, Sessions } = status;
+  const software = status.Version || "-";
+  if (isBrief(status)) {
+    const known: Record<string, string> = {
+      node: String(id),
+      address,
+      role: Role,
+      term: String(Term),
+      software,
+    };
+    return columns.map((name) => known[name] ?? "-");
+  }
   const log = [Role, Term, CommitIndex, LastApplied, LastLogIndex].map(String);
   const data = [String(Revision), String(Keys), formatBytes(status.DataBytes), String(Sessions)];
-  return [String(id), address, ...log, ...data, versionOf(status), tlsOf(status)];
+  return [String(id), address, ...log, ...data, software, versionOf(status), tlsOf(status)];
 }
 
 /** Such as "364/3649 d", "plain", or both. */

@@ -621,6 +621,8 @@ export const watchLimits = {
   catchUpGroupsMin: 16,
   /** and for each of them if the events for all would take more memory than this. */
   catchUpBytesMax: 16 * MiB,
+  /** A watcher is reported as stalled once its client has left events unread for this long. */
+  stalledAfterMs: 5_000,
   /** Between two signs of life of a watch without events. */
   progressMs: 5_000,
   /** A watch waits for so long until the node has a leader, and the revision to begin with. */

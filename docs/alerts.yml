@@ -62,7 +62,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: The cluster has nearly as much data as it takes. Then it refuses writes.
+          summary: Storage is full or nearly full. At the limit, writes that add data are rejected.
 
       # Without "for": after a minority has rebuilt itself, the finding is gone, and somebody should still hear of it.
       - alert: MprpcDataDiffers
@@ -97,7 +97,29 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: The leader changes often, and requests wait meanwhile.
+          summary: Elections are frequent, and requests wait meanwhile.
+
+      - alert: MprpcClockSkew
+        expr: max by (job, member) (mprpc_finding{finding="clock-skew"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The clocks of the nodes disagree. "mprpc doctor" shows which, and by how much.
+
+      - alert: MprpcWatcherStalled
+        expr: max by (job, member) (mprpc_finding{finding="watcher-stalled"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A client of node {{ $labels.member }} has stopped reading the events of its watch.
+
+      # Long enough for a rolling upgrade to finish.
+      - alert: MprpcMixedVersions
+        expr: max by (job) (mprpc_finding{finding="mixed-versions"}) > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: The nodes run different software versions.
 
       - alert: MprpcCertificateExpired
         expr: max by (job, member) (mprpc_finding{finding="certificate-expired"}) > 0

@@ -18,7 +18,7 @@ export type LoadStatus = Omit<AllLoad, "Stages" | "Clients"> & {
 
 type AllStatus = Fields<raftKVRpcProctoc.StatusReply.$Properties>;
 
-/** What a node says about itself: the fields of `StatusReply` in kvServerRPC.proto. */
+/** What a node says about itself: the fields of `StatusReply` in kvServerRPC.proto. Check `isBrief` first. */
 export type ServerStatus = Omit<AllStatus, "Peers" | "Load" | "Voters" | "DifferingNodes"> & {
   readonly Peers: readonly PeerStatus[];
   /** Null when the node's program is older, or this client may not read everything. */
@@ -35,7 +35,27 @@ export interface NodeStatus {
   readonly status: ServerStatus | null;
   /** Why `status` is null. */
   readonly problem: string | null;
+  /** Absent if the node has not reported its time. */
+  readonly clockOffset?: ClockOffset;
 }
+
+/** Bounds on how far a node's wall clock is ahead of the caller's. They are one round trip apart. */
+export interface ClockOffset {
+  readonly minMs: number;
+  readonly maxMs: number;
+}
+
+/** Call this as soon as `status` has arrived. @param sentMs `Date.now()` when the request was sent. */
+export function measureClock(
+  status: ServerStatus | null,
+  sentMs: number,
+): Pick<NodeStatus, "clockOffset"> {
+  if (!status?.ClockMs) return {};
+  return { clockOffset: { minMs: status.ClockMs - Date.now(), maxMs: status.ClockMs - sentMs } };
+}
+
+/** Overrides the fields of a `NodeLoad` that identify clients, which only administrators may see. */
+export const redactedClients = { Clients: [], StalledWatcherPeer: "" };
 
 /** A node that has answered. */
 export interface NodeAnswer {
@@ -44,7 +64,21 @@ export interface NodeAnswer {
   readonly status: ServerStatus;
 }
 
-/** Whether the node has said only who leads, because this client may not read all keys. */
+/** The fields that a client gets without permission to read all keys. */
+export const briefFields = [
+  "NodeId",
+  "Role",
+  "Term",
+  "LeaderHint",
+  "Version",
+  "ClockMs",
+  "ProcessId",
+] as const;
+
+/**
+ * Whether the node has sent only `briefFields`, because this client may not read all keys. The other fields then hold
+ * protobuf defaults (0, "", false), which say nothing about the node.
+ */
 export function isBrief({ KnownVersion, LastLogIndex }: ServerStatus): boolean {
   // Programs that don't know the first field send the second one.
   return KnownVersion === 0 && LastLogIndex === 0;

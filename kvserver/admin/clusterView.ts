@@ -1,4 +1,4 @@
-import type { LoadStatus, NodeStatus } from "../../proto/status.js";
+import { redactedClients, type LoadStatus, type NodeStatus } from "../../proto/status.js";
 import type { Latency, Point, Stage, StageName } from "./api/types.js";
 import { diagnose, type Verdict } from "./diagnosis.js";
 import type { LoadMeter } from "./loadMeter.js";
@@ -119,5 +119,5 @@ export function sumOf(
 function withoutClients(node: NodeStatus): NodeStatus {
   const { status } = node;
   if (!status?.Load) return node;
-  return { ...node, status: { ...status, Load: { ...status.Load, Clients: [] } } };
+  return { ...node, status: { ...status, Load: { ...status.Load, ...redactedClients } } };
 }

@@ -7,8 +7,11 @@ import {
 import { formatBytes } from "../../lib/bytes.js";
 import type { Finding, Severity } from "./api/types.js";
 import { certificateFindings, expired } from "./certificates.js";
+import { clockFindings } from "./clocks.js";
 import { diskFindings, directoryOf, logOf } from "./disks.js";
 import { floodFindings } from "./flood.js";
+import { versionFindings } from "./versions.js";
+import { watcherFindings } from "./watchers.js";
 
 export interface Verdict {
   readonly severity: Severity;
@@ -60,9 +63,12 @@ export function diagnose(nodes: readonly NodeStatus[], nowMs: number): Verdict {
       ...certificateFindings(answer, nowMs),
       ...connectionFindings(answer),
       ...backupFindings(answer),
+      ...watcherFindings(answer),
     ]),
     ...followerFindings(answers),
     ...dataFindings(answers),
+    ...clockFindings(nodes),
+    ...versionFindings(answers),
   ].sort((a, b) => rankOf(a) - rankOf(b));
   const severity = findings[0]?.severity ?? "ok";
   const sentence = sentenceOf(findings, voters.length, mayFail);
@@ -169,8 +175,8 @@ function electionFindings(answers: readonly NodeAnswer[]): Finding[] {
     {
       id: "many-elections",
       severity: "warning",
-      what: `The leader has changed ${elections} times in the last ten minutes`,
-      why: "requests wait during each change. The nodes elect another leader when they don't hear from the present one in time",
+      what: `The cluster has held ${elections} elections in the last ten minutes`,
+      why: "requests wait during each election. The nodes elect another leader when they don't hear from the present one in time",
       doNext:
         'Look for the nodes that led ("What happened" on the page): their processors, disks and network may be overloaded',
     },
@@ -201,7 +207,7 @@ function connectionFindings({ id, status: { Load } }: NodeAnswer): Finding[] {
       id: "connections-full",
       severity: Load.Connections >= Load.ConnectionsMax ? "critical" : "warning",
       node: id,
-      what: `Node ${id} has ${Load.Connections} connections of at most ${Load.ConnectionsMax}`,
+      what: `Node ${id} is ${Load.Connections >= Load.ConnectionsMax ? "at" : "near"} its connection limit (${Load.Connections} of ${Load.ConnectionsMax})`,
       why: "at the limit, the node closes each further connection",
       doNext:
         "Find out who opens so many (ss -tn on that machine), or raise connectionsMax and the limit of open files (ulimit -n)",
@@ -262,33 +268,20 @@ function dataFindings(answers: readonly NodeAnswer[]): Finding[] {
   const { DataBytes = 0, DataBytesMax = 0 } = leader?.status ?? {};
   if (DataBytesMax > 0 && DataBytes >= nearlyFull * DataBytesMax) {
     const isFull = DataBytes >= DataBytesMax;
+    const usage = `${formatBytes(DataBytes)} of ${formatBytes(DataBytesMax)}`;
     findings.push({
       id: "data-full",
       severity: isFull ? "critical" : "warning",
-      what: `The cluster has ${formatBytes(DataBytes)} of data, and takes ${formatBytes(DataBytesMax)}`,
-      why: `${isFull ? "the cluster refuses" : "at the limit, the cluster refuses"} writes that add data`,
+      what: isFull
+        ? `Storage is full (${usage}): writes are rejected`
+        : `Storage is nearly full (${usage})`,
+      why: "at the limit (dataBytesMax), the cluster rejects writes that add data. Reads and deletes still work",
       doNext:
         'Delete keys, or raise dataBytesMax on every node (docs/guides/cluster.md, "How much data fits")',
     });
   }
   findings.push(...differenceFindings(answers));
-  const old = answers.filter(
-    ({ status }) => !isBrief(status) && status.KnownVersion < newestVersion(answers),
-  );
-  if (old.length > 0)
-    findings.push({
-      id: "old-program",
-      severity: "notice",
-      what: `Nodes with an older program: ${old.map(({ id }) => id).join(", ")}`,
-      why: "the cluster uses new features only when all nodes know them",
-      doNext:
-        'Update these nodes one after the other (docs/guides/cluster.md, "Updating a cluster")',
-    });
   return findings;
-}
-
-function newestVersion(answers: readonly NodeAnswer[]): number {
-  return Math.max(...answers.map(({ status }) => status.KnownVersion));
 }
 
 /** What the node that has applied the most says about the last comparison of all nodes: see `StateChecks`. */

@@ -30,14 +30,15 @@ function full({ id, status }: NodeAnswer, answers: readonly NodeAnswer[]): Findi
 
 function slow({ id, status }: NodeAnswer, answers: readonly NodeAnswer[]): Finding[] {
   const others = answers.filter((answer) => answer.id !== id);
-  const usualMs = (name: "SyncP50Ms" | "SyncP99Ms"): number => {
-    const times = others.map((answer) => answer.status.Load?.[name] ?? 0).sort((a, b) => a - b);
-    return times[Math.floor(times.length / 2)] ?? 0;
-  };
-  const { SyncP50Ms = 0, SyncP99Ms = 0 } = status.Load ?? {};
-  if (SyncP50Ms <= Math.max(slowSyncMs, slowSyncFactor * usualMs("SyncP50Ms"))) return [];
-  const usualP99Ms = usualMs("SyncP99Ms");
-  const usual = usualP99Ms > 0 ? `, and ${usualP99Ms.toFixed(1)} ms on other nodes` : "";
+  // A node that has not synced recently reports 0, which is not a measurement.
+  const othersMs = others
+    .map((answer) => answer.status.Load?.SyncP50Ms ?? 0)
+    .filter((ms) => ms > 0)
+    .sort((a, b) => a - b);
+  const usualMs = othersMs[Math.floor(othersMs.length / 2)] ?? 0;
+  const syncMs = status.Load?.SyncP50Ms ?? 0;
+  if (syncMs <= Math.max(slowSyncMs, slowSyncFactor * usualMs)) return [];
+  const usual = usualMs > 0 ? `, compared with ${usualMs.toFixed(1)} ms on other nodes` : "";
   const leads = status.Role === "leader" && others.length > 0;
   return [
     {
@@ -45,7 +46,7 @@ function slow({ id, status }: NodeAnswer, answers: readonly NodeAnswer[]): Findi
       severity: "warning",
       node: id,
       what: `The disk of node ${id} is slow`,
-      why: `99 % of its syncs take up to ${SyncP99Ms.toFixed(0)} ms${usual}. ${others.length > 1 ? "The others confirm writes without it. When some of them fail, writes will wait for this disk" : "Writes wait for this disk"}`,
+      why: `its median sync latency is ${syncMs.toFixed(1)} ms${usual}. ${others.length > 1 ? "The others confirm writes without it. When some of them fail, writes will wait for this disk" : "Writes wait for this disk"}`,
       doNext: `On the machine of node ${id}, look for programs that write much (iostat -x 1, iotop), and for errors of the disk (dmesg, smartctl)${leads ? `. Node ${id} leads: restart it, and another node with a faster disk takes over` : ""}`,
     },
   ];

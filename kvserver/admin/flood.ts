@@ -54,6 +54,7 @@ export function floodFindings(answers: readonly NodeAnswer[]): Finding[] {
     }));
   const { name, user, connections, callsPerS, bytesPerS, busiest } = client;
   const rate = `${count(callsPerS)} requests and ${formatBytes(bytesPerS)} a second`;
+  const measure = shareOf(client) === callsPerS / allCalls ? "requests" : "bytes";
   const over = connections === 1 ? "" : ` over ${connections} connections`;
   const port = busiest.peer.slice(busiest.peer.lastIndexOf(":") + 1);
   const limit = user === "" ? "" : `. Or limit this user: "mprpc user set ${user} --requests N"`;
@@ -63,7 +64,7 @@ export function floodFindings(answers: readonly NodeAnswer[]): Finding[] {
       severity: "warning",
       node: first.id,
       what: `The ${name} floods the cluster`,
-      why: `it sends ${rate}${over}, ${percent(shareOf(client))} of all, and ${first.state}. So others wait`,
+      why: `it sends ${rate}${over}, ${percent(shareOf(client))} of all ${measure}, and ${first.state}. So others wait`,
       doNext: `Stop that program: on ${hostOf(busiest.peer)}, "ss -tnp sport = :${port}" names it${limit}`,
     },
   ];
@@ -78,7 +79,8 @@ function stateOf(id: number, { Busy, RefusedPerS, Stages }: LoadStatus): string 
   if (RefusedPerS >= 1) return `node ${id} refuses ${count(RefusedPerS)} requests a second`;
   const queueMs = Stages.find(({ Name }) => Name === "queue")?.P50Ms ?? 0;
   if (Busy < (queueMs > queueMsMax ? busyMaxWithQueue : busyMax)) return null;
-  return `node ${id} is busy for ${percent(Busy)} of the time`;
+  const state = `node ${id} is busy for ${percent(Busy)} of the time`;
+  return Busy < busyMax ? `${state}, with a median queue wait of ${count(queueMs)} ms` : state;
 }
 
 function clientsOf(answers: readonly NodeAnswer[]): Client[] {

@@ -70,6 +70,7 @@ export class LoadMeter {
   advance(): void {
     const { provider, watches, persister } = this.#config;
     const { syncingMs } = persister;
+    const { stalledWatchers } = watches;
     const before = this.#beforeLast;
     const now = this.#count();
     this.#beforeLast = this.#last;
@@ -90,6 +91,9 @@ export class LoadMeter {
       Connections: provider.clients,
       ConnectionsMax: provider.connectionsMax,
       Watchers: watches.watchers.length,
+      StalledWatchers: stalledWatchers.length,
+      StalledWatcherMs: stalledWatchers[0]?.stalledMs ?? 0,
+      StalledWatcherPeer: stalledWatchers[0]?.controller.peer ?? "",
       ReadsPerS: (now.reads - before.reads) / seconds,
       WritesPerS: (now.writes - before.writes) / seconds,
       WatchEventsPerS: (now.watchEvents - before.watchEvents) / seconds,

@@ -105,6 +105,9 @@ export class Metrics {
       counter("mprpc_sent_bytes_total", "Bytes to clients and other nodes.", [sentBytes]),
       counter("mprpc_watch_events_total", "Events for watchers.", [kvServer.watches.eventCount]),
       gauge("mprpc_watchers", "Watches at this node.", [kvServer.watches.watchers.length]),
+      gauge("mprpc_watchers_stalled", "Watches whose clients have stopped reading events.", [
+        kvServer.watches.stalledWatchers.length,
+      ]),
       gauge("mprpc_connections", "Connections of clients.", [provider.clients]),
       gauge("mprpc_connections_limit", "At most so many.", [provider.connectionsMax]),
     ];
@@ -152,7 +155,11 @@ export class Metrics {
       gauge("mprpc_sessions_limit", "With more, the idlest is dropped.", [replicated.sessionsMax]),
       gauge("mprpc_leases", "Leases that clients hold.", [machine.leases.sharedCount]),
       gauge("mprpc_log_bytes", "Bytes of the log on the disk.", [persister.logBytes]),
-      gauge("mprpc_disk_free_bytes", "Free space for the data directory.", [freeBytes]),
+      gauge(
+        "mprpc_disk_free_bytes",
+        "Free space for the data directory; absent if unknown.",
+        ...(Number.isFinite(freeBytes) ? [[freeBytes] as const] : []),
+      ),
       gauge("mprpc_disk_is_low", "1 if the node refuses writes for lack of space.", [
         Number(isLow),
       ]),

@@ -1,4 +1,4 @@
-import { toStatus, type NodeStatus } from "../../proto/status.js";
+import { measureClock, toStatus, type NodeStatus, type ServerStatus } from "../../proto/status.js";
 import { kvServerRpcMethods, raftKVRpcProctoc } from "../../proto/index.js";
 import type { Raft } from "../../raft/raft.js";
 import type { UnaryChannel } from "../../rpc/api/service.js";
@@ -32,20 +32,26 @@ export async function observe(config: ObserverConfig): Promise<Observation> {
     raft.members.members.map(async ({ id, addresses }): Promise<NodeStatus> => {
       const address = addresses[0] ?? "";
       const problemOf = (problem: string): NodeStatus => ({ id, address, status: null, problem });
-      if (id === raft.id) return { id, address, status: ownStatus(config), problem: null };
+      const sentMs = Date.now();
+      const toNodeStatus = (status: ServerStatus): NodeStatus => ({
+        id,
+        address,
+        status,
+        problem: null,
+        ...measureClock(status, sentMs),
+      });
+      if (id === raft.id) return toNodeStatus(ownStatus(config));
       const channel = raft.channelTo(id);
       if (channel === undefined) return problemOf("this node is not connected to it");
       const { reply, problem } = await ask(channel);
-      return reply === null
-        ? problemOf(problem)
-        : { id, address, status: toStatus(reply), problem: null };
+      return reply === null ? problemOf(problem) : toNodeStatus(toStatus(reply));
     }),
   );
   return { atMs: Date.now(), nodes };
 }
 
 /** This node's status is encoded and decoded like that of the others, which fills in the missing fields. */
-function ownStatus({ kvServer }: ObserverConfig): ReturnType<typeof toStatus> {
+function ownStatus({ kvServer }: ObserverConfig): ServerStatus {
   const { StatusReply } = raftKVRpcProctoc;
   return toStatus(StatusReply.decode(StatusReply.encode(kvServer.status).finish()));
 }

@@ -42,7 +42,9 @@ export class Trends {
     for (const { id, status } of nodes) {
       if (status === null) continue;
       forecasts.push(...certificateForecast(id, status));
-      if (!status.DiskIsLow) forecasts.push(this.#diskForecast(id, status, atMs));
+      // 0 means that the free space is unknown.
+      if (!status.DiskIsLow && status.DiskFreeBytes > 0)
+        forecasts.push(this.#diskForecast(id, status, atMs));
     }
     const leader = leaderOf(nodes)?.status;
     if (leader)
@@ -65,7 +67,7 @@ export class Trends {
 
   #dataForecast({ DataBytes, DataBytesMax }: ServerStatus, nowMs: number): Forecast {
     return {
-      what: "The cluster has as much data as it takes",
+      what: "Storage is full",
       atMs: this.#zeroAt("data", nowMs),
       why: `${formatBytes(DataBytes)} of ${formatBytes(DataBytesMax)} are used`,
       doNext: "Delete keys, or raise dataBytesMax on all nodes",

@@ -1,5 +1,6 @@
 import path from "node:path";
 import type { raftKVRpcProctoc } from "../../proto/index.js";
+import { redactedClients } from "../../proto/status.js";
 import { votersOf } from "../../raft/core/members.js";
 import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
@@ -20,7 +21,9 @@ export function statusReply(
   const { isAdmin, read } = parts.access.userOf(controller);
   if (!read.isAll) return briefStatus(parts, version);
   const status = wholeStatus(parts, version);
-  return isAdmin || !status.Load ? status : { ...status, Load: { ...status.Load, Clients: [] } };
+  return isAdmin || !status.Load
+    ? status
+    : { ...status, Load: { ...status.Load, ...redactedClients } };
 }
 
 function briefStatus({ raft }: ServiceParts, version: string): Reply {
@@ -31,6 +34,7 @@ function briefStatus({ raft }: ServiceParts, version: string): Reply {
     Term: term,
     LeaderHint: leader + 1,
     Version: version,
+    ClockMs: Date.now(),
     ProcessId: process.pid,
   };
 }

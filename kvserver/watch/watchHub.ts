@@ -93,6 +93,13 @@ export class WatchHub implements WatcherOwner {
     return this.#all();
   }
 
+  /** Watchers whose clients have stopped reading, the longest stall first. */
+  get stalledWatchers(): readonly Watcher[] {
+    return this.#all()
+      .filter(({ stalledMs }) => stalledMs >= watchLimits.stalledAfterMs)
+      .sort((a, b) => b.stalledMs - a.stalledMs);
+  }
+
   /** How many watches there are. */
   get size(): number {
     return this.#watchers.size;
@@ -378,6 +385,7 @@ export class WatchHub implements WatcherOwner {
     // The users of some watchers may have bytes left again.
     for (const group of this.#groups.values())
       for (const watcher of group.watchers) this.#serve(watcher, group);
+    for (const watcher of this.#watchers) watcher.trackStall(tickMs);
     if (this.#ticks % ticksPerProgress === 0) this.#showAllProgress();
     if (this.#groups.size > 0 || this.#waiting.size > 0) this.#tickLater();
   }

@@ -28,6 +28,8 @@ export class Watcher implements StreamSource {
   group: WatchGroup<Watcher> | null = null;
   /** All changes up to this revision were sent, or are not in the watched ranges. */
   reached = 0;
+  /** How long events have been waiting for the client to read, as of the last `trackStall`. */
+  stalledMs = 0;
   readonly #owner: WatcherOwner;
   readonly #limits: EventLimits;
   #output: StreamOutput | null = null;
@@ -63,12 +65,19 @@ export class Watcher implements StreamSource {
 
   send(reply: EncodedReply): void {
     this.reached = reply.revision;
+    this.stalledMs = 0;
     let bytes = 0;
     for (const events of reply.events) bytes += events.length;
     if (bytes > 0) this.#limits.replied(bytes, this.controller);
     if (this.#history.length === 0) return this.#output!.send(reply);
     this.#output!.send({ ...reply, history: this.#history });
     this.#history = noBytes;
+  }
+
+  /** Called periodically. A user's rate limit is not a stall: only backpressure from the client counts. */
+  trackStall(elapsedMs: number): void {
+    const isStalled = this.group?.isUpToDate(this.reached) === false && !this.#output!.ready;
+    this.stalledMs = isStalled ? this.stalledMs + elapsedMs : 0;
   }
 
   /** Tells the client how far it has got, and that this node is alive. */

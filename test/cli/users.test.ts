@@ -9,6 +9,7 @@ import { withAccess } from "../../cli/access/accessClient.js";
 import { command as doctor } from "../../cli/doctor.js";
 import { command as kv } from "../../cli/kv.js";
 import { command as role } from "../../cli/role.js";
+import { command as status } from "../../cli/status.js";
 import { command as user } from "../../cli/user.js";
 import { formatNodeList } from "../../config/mprpcConfig.js";
 import type { Command } from "../../lib/commandLine.js";
@@ -119,6 +120,14 @@ it("let the doctor examine the nodes, which say nearly nothing to others", async
   const env = { KV_USER: "root", KV_PASSWORD: "new" };
   const { code, out } = await run(doctor, `-f ${nodeList}`, "", { env });
   expect({ code, out }).toEqual({ code: 0, out: "Healthy. One more node may fail.\n" });
+});
+
+it("make status show only what the nodes report to a user with limited permissions", async () => {
+  const [, row] = (await output(status, `-f ${nodeList}`)).split("\n");
+  expect(row).toMatch(/^0 +\S+ +[a-z-]+ +\d+( +-){7} +\d+\.\d+\S+( +-){2} +details require/);
+  const [json] = (await output(status, `-f ${nodeList} --json`)).split("\n");
+  expect(JSON.parse(json!)).toHaveProperty("status.Term");
+  expect(JSON.parse(json!)).not.toHaveProperty("status.Keys");
 });
 
 it("change nothing when the second password differs from the first", async () => {

@@ -68,7 +68,7 @@ const accidents: Readonly<Record<string, (nowMs: number) => Accident>> = {
           severity: "warning",
           node: 0,
           what: "The disk of node 0 is slow",
-          why: "99 % of its syncs take up to 480 ms, and 1.9 ms on other nodes. The others confirm writes without it. When some of them fail, writes will wait for this disk",
+          why: "its median sync latency is 310.0 ms, compared with 0.9 ms on other nodes. The others confirm writes without it. When some of them fail, writes will wait for this disk",
           doNext:
             "On the machine of node 0, look for programs that write much (iostat -x 1, iotop), and for errors of the disk (dmesg, smartctl)",
         },

@@ -121,7 +121,7 @@ describe("the five accidents", () => {
       const { findings } = diagnose(clusterOf(4, { Load: flooded }, seen, seen, gone), nowMs);
       expect(findings.map(({ id }) => id)).toEqual(["client-flood", "node-down"]);
       expect(findings[0]!.why).toContain(
-        "the disk of node 0 is slow; the leader has changed 8 times",
+        "the disk of node 0 is slow; the cluster has held 8 elections",
       );
     });
 
@@ -193,7 +193,7 @@ it("finds full limits, nodes that lag, and nodes that the leader can't reach", (
   expect(findingsIn(3, { DataBytes: 850 })).toEqual(["warning data-full"]);
   expect(findingsIn(3, { DataBytes: 1000 })).toEqual(["critical data-full"]);
   expect(findingsIn(3, {}, { Load: { Connections: 90 } })).toEqual(["warning connections-full 1"]);
-  expect(findingsIn(3, {}, { KnownVersion: 3 })).toEqual(["notice old-program"]);
+  expect(findingsIn(3, {}, { KnownVersion: 3 })).toEqual(["notice mixed-versions"]);
   const peers = [
     { NodeId: 1, MatchIndex: 10 },
     { NodeId: 2, MatchIndex: 10, Answers: true },

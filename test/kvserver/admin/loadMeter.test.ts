@@ -61,7 +61,7 @@ it("counts the elections since a new node has learned the term", () => {
     persister: { syncTimes: new Histogram(), syncingMs: 0 },
     provider,
     load: () => provider.load,
-    watches: { watchers: [], eventCount: 0 } as unknown as WatchHub,
+    watches: { watchers: [], stalledWatchers: [], eventCount: 0 } as unknown as WatchHub,
     access: { userOfOrigin: () => everybody },
     busyKeys: { readCount: 0 },
   });

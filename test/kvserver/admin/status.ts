@@ -19,6 +19,7 @@ export function clusterOf(
       CommitIndex: 10,
       LastLogIndex: 10,
       KnownVersion: 4,
+      Version: "1.0.0",
       DataBytesMax: 1000,
       // Without certificates.
       Insecure: true,

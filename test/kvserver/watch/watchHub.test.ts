@@ -233,3 +233,18 @@ test("a watch goes on with the history of a snapshot, whether its client took ev
     expect(client.events).toEqual(["2 key=2", "3 key=3"]);
   }
 });
+
+test("a watcher counts as stalled only while events wait for its client", () => {
+  const node = new WatchedNode();
+  const [stalled, idle] = ["a", "b", "a"].map((key) => watching(node, { ranges: [keyRange(key)] }));
+  stalled!.open = idle!.open = false;
+  node.write({ a: "1" });
+  node.run(watchLimits.stalledAfterMs / 2);
+  expect(node.hub.stalledWatchers).toEqual([]);
+  node.run(watchLimits.stalledAfterMs);
+  expect(node.hub.stalledWatchers).toHaveLength(1);
+  expect(node.hub.stalledWatchers[0]!.controller).toBe(stalled!.controller);
+  stalled!.open = true;
+  node.run();
+  expect(node.hub.stalledWatchers).toEqual([]);
+});

@@ -1,0 +1,86 @@
+import type { ClockOffset, NodeStatus } from "../../proto/status.js";
+import type { Finding } from "./api/types.js";
+
+interface NodeClock extends ClockOffset {
+  readonly id: number;
+}
+
+/** Time synchronization keeps clocks much closer together than this. */
+const maxSkewMs = 2_000;
+/** The clock that all offsets are relative to. */
+const localClock: ClockOffset = { minMs: 0, maxMs: 0 };
+
+const impact =
+  "Raft, leases and TTLs do not depend on the wall clock, but certificate validation and the timestamps of logs and backups do";
+
+/**
+ * Reports wall clocks that disagree. A node is blamed only if a majority agrees on another time, and a slow response
+ * is never mistaken for skew.
+ */
+export function clockFindings(nodes: readonly NodeStatus[]): Finding[] {
+  const clocks = nodes.flatMap(({ id, clockOffset }) =>
+    clockOffset === undefined ? [] : [{ id, ...clockOffset }],
+  );
+  // A slow response agrees with every clock, so it must not serve as the reference.
+  clocks.sort((a, b) => a.maxMs - a.minMs - (b.maxMs - b.minMs));
+  const [mostPrecise] = clocks;
+  if (mostPrecise === undefined) return [];
+  const findSkewed = (reference: ClockOffset): NodeClock[] =>
+    clocks.filter((clock) => Math.abs(measureSkewMs(clock, reference)) > maxSkewMs);
+  if (findSkewed(localClock).length === clocks.length && findSkewed(mostPrecise).length === 0)
+    return [
+      {
+        id: "clock-skew",
+        severity: "warning",
+        what: `The cluster's clock is ${describeSkew(mostPrecise, localClock)} this machine's`,
+        why: `either this machine or the cluster has the wrong time. ${impact}`,
+        doNext: "Check time synchronization on this machine and on the nodes (timedatectl)",
+      },
+    ];
+  const majority = clocks.find(
+    (clock) =>
+      clock.maxMs - clock.minMs <= maxSkewMs && findSkewed(clock).length < clocks.length / 2,
+  );
+  if (majority !== undefined)
+    return findSkewed(majority).map((clock) => ({
+      id: "clock-skew",
+      severity: "warning",
+      node: clock.id,
+      what: `The clock of node ${clock.id} is ${describeSkew(clock, majority)} the other nodes`,
+      why: `most nodes agree to within ${formatDuration(maxSkewMs)}. ${impact}`,
+      doNext: `Check time synchronization on the machine of node ${clock.id} (timedatectl). The node needs no restart`,
+    }));
+  const [other] = findSkewed(mostPrecise);
+  if (other === undefined) return [];
+  const [a, b] = other.id > mostPrecise.id ? [other, mostPrecise] : [mostPrecise, other];
+  return [
+    {
+      id: "clock-skew",
+      severity: "warning",
+      what: `The clock of node ${a.id} is ${describeSkew(a, b)} that of node ${b.id}`,
+      why: `no majority of the nodes agrees on the time, so it is unknown which clock is right. ${impact}`,
+      doNext: "Check time synchronization on all nodes (timedatectl)",
+    },
+  ];
+}
+
+/** The smallest difference that the measurements allow: positive if `clock` is ahead of `reference`. */
+export function measureSkewMs(clock: ClockOffset, reference = localClock): number {
+  return Math.max(0, clock.minMs - reference.maxMs) + Math.min(0, clock.maxMs - reference.minMs);
+}
+
+/** Such as "3.0 h ahead of". */
+function describeSkew(clock: ClockOffset, reference: ClockOffset): string {
+  const skewMs = measureSkewMs(clock, reference);
+  return `${formatDuration(Math.abs(skewMs))} ${skewMs > 0 ? "ahead of" : "behind"}`;
+}
+
+function formatDuration(ms: number): string {
+  const units = [
+    ["days", 86_400_000],
+    ["h", 3_600_000],
+    ["min", 60_000],
+  ] as const;
+  const [unit, unitMs] = units.find(([, size]) => ms >= 1.5 * size) ?? ["s", 1_000];
+  return `${(ms / unitMs).toFixed(1)} ${unit}`;
+}
