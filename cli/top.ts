@@ -49,6 +49,8 @@ interface Top {
     readonly readsPerS: number;
     readonly writesPerS: number;
   }[];
+  /** Nodes whose clients or keys are missing from these lists. */
+  readonly missingNodes: readonly number[];
 }
 
 export const command: Command<typeof flags> = {
@@ -59,7 +61,7 @@ export const command: Command<typeof flags> = {
     const channelTo = await channelsTo(values, terminal);
     return withClerk(values, terminal, {}, async (clerk) => {
       const { members } = await clerk.members.list(timeoutOf(values));
-      const channels = members.map(channelTo);
+      const channels = new Map(members.map((member) => [member.id, channelTo(member)]));
       const { once = false, json = false } = values;
       const { timeoutMs = clerkDefaults.attemptTimeoutMs } = timeoutOf(values);
       try {
@@ -71,15 +73,19 @@ export const command: Command<typeof flags> = {
           if (!goesOn) return exitCodes.done;
         }
       } finally {
-        for (const channel of channels) channel.close();
+        for (const channel of channels.values()) channel.close();
       }
     });
   },
 };
 
-async function look(clerk: Clerk, channels: readonly MprpcChannel[], waitMs: number): Promise<Top> {
+async function look(
+  clerk: Clerk,
+  channels: ReadonlyMap<number, MprpcChannel>,
+  waitMs: number,
+): Promise<Top> {
   const timeoutMs = waitMs + countingMs;
-  const counting = channels.map((channel) =>
+  const counting = Array.from(channels.values(), (channel) =>
     new Maintenance_Stub(channel).BusyKeys({}, { timeoutMs }),
   );
   const answers = await Promise.allSettled(counting);
@@ -93,7 +99,12 @@ async function look(clerk: Clerk, channels: readonly MprpcChannel[], waitMs: num
     const sum = { readsPerS: readsPerS + reads_per_s, writesPerS: writesPerS + writes_per_s };
     keys.set(name, { key: name, ...sum });
   }
-  const clients = (await clerk.status({ timeoutMs: waitMs })).flatMap(({ id: node, status }) =>
+  const nodes = await clerk.status({ timeoutMs: waitMs });
+  const missingNodes = [...channels.keys()].filter(
+    (id, index) =>
+      answers[index]!.status === "rejected" || !nodes.find((node) => node.id === id)?.status?.Load,
+  );
+  const clients = nodes.flatMap(({ id: node, status }) =>
     (status?.Load?.Clients ?? []).map(({ Peer, User, CallsPerS, BytesPerS }) => ({
       client: Peer,
       user: User,
@@ -107,10 +118,11 @@ async function look(clerk: Clerk, channels: readonly MprpcChannel[], waitMs: num
     keys: [...keys.values()]
       .sort((a, b) => b.readsPerS + b.writesPerS - a.readsPerS - a.writesPerS)
       .slice(0, linesMax),
+    missingNodes,
   };
 }
 
-function format({ clients, keys }: Top): string {
+function format({ clients, keys, missingNodes }: Top): string {
   const clientRows = clients.map(({ client, user, node, requestsPerS, bytesPerS }) => [
     rate(requestsPerS),
     formatBytes(bytesPerS),
@@ -124,7 +136,9 @@ function format({ clients, keys }: Top): string {
     key,
   ]);
   const busyClients = formatTable(["requests/s", "bytes/s", "node", "client", "user"], clientRows);
-  return `${busyClients}\n${formatTable(["reads/s", "writes/s", "key"], keyRows)}`;
+  const busyKeys = formatTable(["reads/s", "writes/s", "key"], keyRows);
+  const gaps = missingNodes.map((id) => `\nIncomplete: node ${id} did not report its load.`);
+  return `${busyClients}\n${busyKeys}${gaps.join("")}${gaps.length > 0 ? "\n" : ""}`;
 }
 
 function rate(perS: number): string {

@@ -65,7 +65,7 @@ export function clockFindings(nodes: readonly NodeStatus[]): Finding[] {
 }
 
 /** The smallest difference that the measurements allow: positive if `clock` is ahead of `reference`. */
-export function measureSkewMs(clock: ClockOffset, reference = localClock): number {
+function measureSkewMs(clock: ClockOffset, reference: ClockOffset): number {
   return Math.max(0, clock.minMs - reference.maxMs) + Math.min(0, clock.maxMs - reference.minMs);
 }
 

@@ -92,7 +92,7 @@ export class ClusterView {
       atMs,
       put: latencyOf(load, "total"),
       stages: stagesOf(load),
-      writesPerS: load?.WritesPerS ?? 0,
+      writesPerS: load?.WritesPerS ?? -1,
       readsPerS: sumOf(nodes, "ReadsPerS"),
       syncP99Ms: load?.SyncP99Ms ?? 0,
     });

@@ -26,7 +26,7 @@ export class Timeline {
 
   compare({ nodes, atMs }: Observation, members: Members, { findings }: Verdict): void {
     for (const node of nodes) {
-      this.#compareStart(node);
+      this.#compareStart(node, atMs);
       this.#compareBackup(node);
     }
     this.#compareLeader(nodes, atMs);
@@ -53,11 +53,11 @@ export class Timeline {
     }
   }
 
-  #compareStart({ id, status }: NodeStatus): void {
+  #compareStart({ id, status }: NodeStatus, atMs: number): void {
     const startedMs = status?.Load?.StartedMs ?? 0;
     if (startedMs === 0 || startedMs === this.#startedMs.get(id)) return;
     this.#startedMs.set(id, startedMs);
-    this.add("start", `Node ${id} has started`, startedMs);
+    this.add("start", `Node ${id} has started`, atMs - status!.UptimeMs);
   }
 
   #compareBackup({ id, status }: NodeStatus): void {

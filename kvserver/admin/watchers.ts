@@ -6,7 +6,7 @@ import type { Finding } from "./api/types.js";
 export function watcherFindings({ id, status: { Load } }: NodeAnswer): Finding[] {
   if (Load === null || Load.StalledWatchers === 0) return [];
   const { StalledWatchers: count, StalledWatcherMs, StalledWatcherPeer: peer } = Load;
-  const subject = `${count === 1 ? "it" : "the oldest"}${peer && ` (client ${peer})`}`;
+  const subject = peer === "" ? "a client" : `the client ${peer}`;
   const port = peer.slice(peer.lastIndexOf(":") + 1);
   const locate =
     peer === ""

@@ -52,6 +52,7 @@ export function wholeStatus(parts: ServiceParts, version: string): Reply {
     LastApplied: lastApplied,
     LastLogIndex: state.lastLogIndex,
     SnapshotIndex: state.snapshotIndex,
+    UptimeMs: Math.ceil(performance.now()),
     LogBytes: persister.logBytes,
     LogSyncs: persister.logSyncs,
     // Infinite when the free space can't be found out.

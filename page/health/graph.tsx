@@ -3,6 +3,7 @@ interface GraphProps {
   readonly shownMs: number;
   /** Milliseconds since 1970. */
   readonly times: readonly number[];
+  /** Negative values are unknown, and leave a gap. */
   readonly line: readonly number[];
   readonly area?: readonly number[];
   readonly max: number;
@@ -20,10 +21,13 @@ export function Graph(props: GraphProps) {
   const end = times.at(-1) ?? 0;
   const start = end - shownMs;
   const x = (at: number): string => ((100 * (at - start)) / shownMs).toFixed(2);
-  const path = (values: readonly number[]): string =>
-    values
-      .map((value, at) => `${x(times[at]!)} ${(100 - (100 * value) / max).toFixed(1)}`)
-      .join("L");
+  const point = (value: number, at: number): string =>
+    `${x(times[at]!)} ${(100 - (100 * value) / max).toFixed(1)}`;
+  const linePath = line
+    .map((value, at) =>
+      value < 0 ? "" : `${(line[at - 1] ?? -1) < 0 ? "M" : "L"}${point(value, at)}`,
+    )
+    .join("");
   const vertical = (at: number): string => `M${x(at)} 0V100`;
   const grid = [1, 2].map((third) => vertical(end - (third * shownMs) / 3)).join("");
   const isShown = times.length > 1;
@@ -44,9 +48,9 @@ export function Graph(props: GraphProps) {
       >
         <path class="grid" d={`M0 50H100M0 100H100${grid}`} />
         {isShown && area !== undefined && (
-          <path class="area" d={`M${x(times[0]!)} 100L${path(area)}L100 100Z`} />
+          <path class="area" d={`M${x(times[0]!)} 100L${area.map(point).join("L")}L100 100Z`} />
         )}
-        {isShown && <path class="line" d={`M${path(line)}`} />}
+        {isShown && <path class="line" d={linePath} />}
         <path class="marks" d={marks.map(vertical).join("")} />
         {chosen !== null && <path class="chosen" d={vertical(times[chosen] ?? end)} />}
       </svg>

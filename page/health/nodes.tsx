@@ -3,7 +3,7 @@ import { bytes, count, latency, span } from "../format.js";
 import { Table } from "../table.js";
 
 export function Nodes({ overview }: { readonly overview: Overview }) {
-  const { nodes, nowMs, leader, findings } = overview;
+  const { nodes, nowMs, findings } = overview;
   return (
     <section class="nodes">
       <h2>Nodes</h2>
@@ -27,7 +27,7 @@ export function Nodes({ overview }: { readonly overview: Overview }) {
               hasTrouble={findings.some((one) => one.node === node.id && one.severity !== "notice")}
             />,
             !node.answers ? "no answer" : node.role,
-            count(leader === null ? -1 : node.behindEntries),
+            count(node.behindEntries),
             latency(node.syncP99Ms),
             bytes(node.diskFreeBytes),
             bytes(node.memoryBytes),

@@ -24,7 +24,7 @@ export function Keys({ parameters }: { readonly parameters: URLSearchParams }) {
       <section class="tree">
         <Search shown={page?.prefix ?? ""} />
         {error !== null && <p class="trouble">{error}</p>}
-        {page?.entries.length === 0 && <p class="quiet">No keys here.</p>}
+        {page?.entries.length === 0 && <p class="quiet">No keys here that you may read.</p>}
         <ul onKeyDown={moveFocus}>
           {prefix && (
             <li key="">

@@ -14,8 +14,12 @@ export function Locks() {
   const others = value.leases.filter(
     ({ isLock, id, keys }) => !isLock && keys.every((key) => lockOf(key, id) === key),
   );
+  const isComplete = value.leftOut === 0 && value.showsAllLeases;
   return (
     <>
+      {!value.showsAllLeases && (
+        <p class="quiet">Only leases on keys that you may read are shown.</p>
+      )}
       {value.leftOut > 0 && (
         <p class="trouble">
           {`Only the oldest leases are shown: ${count(value.leftOut)} are left out, and may hold locks.`}
@@ -25,9 +29,7 @@ export function Locks() {
         <h2>Locks</h2>
         <Table
           columns={["Lock", "Others that wait", "Ends unless renewed", "Lease"]}
-          ifEmpty={
-            value.leftOut === 0 ? "Nobody holds a lock." : "None of these leases holds a lock."
-          }
+          ifEmpty={isComplete ? "Nobody holds a lock." : "None of the leases shown holds a lock."}
           rows={locks
             .toSorted((a, b) => b.waiting - a.waiting)
             .map(({ id, keys, waiting, leftMs }) => ({
@@ -45,7 +47,7 @@ export function Locks() {
         <h2>Other leases</h2>
         <Table
           columns={["Keys that end with it", "Ends unless renewed", "Lease"]}
-          ifEmpty="There are none."
+          ifEmpty={isComplete ? "There are none." : "None to show."}
           rows={others.map(({ id, keys, leftMs }) => ({
             key: id,
             cells: [<Codes texts={keys} />, endOf(leftMs), <code>{id}</code>],
@@ -54,9 +56,12 @@ export function Locks() {
       </section>
       <section>
         <h2>Watchers of this node</h2>
+        {!value.showsAllWatchers && (
+          <p class="quiet">Only administrators see the watchers of other users.</p>
+        )}
         <Table
           columns={["Client", "User", "Watches", "Changes behind"]}
-          ifEmpty="Nobody watches."
+          ifEmpty={value.showsAllWatchers ? "Nobody watches." : "None to show."}
           rows={value.watchers.map(({ peer, user, ranges, behindRevisions }, at) => ({
             key: `${peer} ${at}`,
             cells: [peer, user || "–", <Codes texts={ranges} />, count(behindRevisions)],

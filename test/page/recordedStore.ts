@@ -90,6 +90,8 @@ export function leases(nowMs: number): Leases {
       },
     ],
     leftOut: 0,
+    showsAllLeases: true,
+    showsAllWatchers: true,
     watchers: [
       { peer: "10.0.7.4:40112", user: "search", ranges: ["config/*"], behindRevisions: 0 },
       {

@@ -63,6 +63,13 @@ describe.skipIf(chromiumPath === null)("in a cluster with users, the page", () =
     expect(await ada.getByRole("link", { name: "staff/" }).count()).toBe(0);
   });
 
+  test("does not claim that there are no locks or watchers to a user who can't see them", async () => {
+    const page = await keysOf("ada", "ada's password");
+    await page.getByRole("link", { name: "Locks" }).click();
+    await page.getByText("Only leases on keys that you may read are shown.").waitFor();
+    expect(await page.getByText(/Nobody (holds|watches)/).count()).toBe(0);
+  });
+
   test("says why somebody sees no keys, and still shows how the cluster is", async () => {
     const page = await keysOf("newcomer", "new password");
     await page.getByText(/you may read no keys/).waitFor();

@@ -1,10 +1,11 @@
 /** The alerts of docs/alerts.yml that no accident of `accidents.test.ts` fires. */
 import { afterEach, expect, test } from "vitest";
 import { Clerk } from "../../clerk/index.js";
+import { diagnose } from "../../kvserver/admin/diagnosis.js";
 import { knownVersion } from "../../kvserver/process/node.js";
 import { freePorts } from "../support/freePorts.js";
 import { eventually, patienceMs } from "../support/eventually.js";
-import { leaderOf, ProcessCluster } from "../support/processCluster.js";
+import { changedProgram, leaderOf, ProcessCluster } from "../support/processCluster.js";
 import { alertsFor, expectAlerts, hasPromtool } from "./alerts.js";
 import { FailingDisk } from "./failingDisk.js";
 import { wrongOnce } from "./wrongOnce.js";
@@ -68,6 +69,35 @@ test.skipIf(!hasPromtool)("nodes that have different data, and a backup that fai
   // With two nodes there is no majority that agrees, so nothing repairs itself.
   const alerts = ["MprpcBackupFailed", "MprpcDataDiffers"];
   await expectAlerts(`http://127.0.0.1:${port}/`, alerts);
+});
+
+test.skipIf(!hasPromtool)("a wrong clock, another version, and a stalled watcher", async () => {
+  const cluster = await ProcessCluster.create(3);
+  cleanups.push(() => cluster.destroy());
+  const [port] = await freePorts(1);
+  cluster.start(0, ["--set", `adminPort=${port}`]);
+  cluster.start(1);
+  cluster.nodeFlags = changedProgram(`
+    const { now } = Date;
+    Date.now = () => now() + 3 * 3600 * 1000;
+    const { parse } = JSON;
+    JSON.parse = (text, reviver) => {
+      const value = parse(text, reviver);
+      return value?.name === "mprpc-raft" ? { ...value, version: "99.0.0" } : value;
+    };`);
+  cluster.start(2);
+  const clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
+  cleanups.unshift(() => clerk.close());
+  const { revision: fromRevision } = await clerk.put("x", "1");
+  // Reads one event, and then none.
+  await clerk.watch("x", { fromRevision })[Symbol.asyncIterator]().next();
+  for (let put = 0; put < 10; put++) await clerk.put("x", "x".repeat(100_000));
+  const alerts = ["MprpcClockSkew", "MprpcMixedVersions", "MprpcWatcherStalled"];
+  await expectAlerts(`http://127.0.0.1:${port}/`, alerts);
+  const { findings } = diagnose(await clerk.status(), Date.now());
+  expect(findings.map(({ what }) => what)).toContain(
+    "The clock of node 2 is 3.0 h ahead of the other nodes",
+  );
 });
 
 test.skipIf(!hasPromtool)("a leader that changes again and again", async () => {

@@ -201,7 +201,13 @@ test("a program without a certificate does not learn what clients watch, also on
     return undefined;
   });
   const leases = (await (await fetch(`${watchedPage}/api/leases`)).json()) as Leases;
-  expect(leases).toEqual({ leases: [], leftOut: 0, watchers: [] });
+  expect(leases).toEqual({
+    leases: [],
+    leftOut: 0,
+    watchers: [],
+    showsAllLeases: false,
+    showsAllWatchers: false,
+  });
   stopped.abort();
   await watching;
 });

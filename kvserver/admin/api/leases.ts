@@ -23,7 +23,13 @@ interface Queue {
 /** Locks, other leases, and the watches at this node. */
 export function leasesOf(store: Store, user: User): Leases {
   const leftOut = Math.max(0, store.machine.leases.sharedCount - leasesMax);
-  return { leases: leaseViews(store, user), leftOut, watchers: watcherViews(store, user) };
+  return {
+    leases: leaseViews(store, user),
+    leftOut,
+    watchers: watcherViews(store, user),
+    showsAllLeases: user.read.isAll,
+    showsAllWatchers: user.isAdmin,
+  };
 }
 
 function leaseViews(store: Store, user: User): LeaseView[] {

@@ -1,7 +1,7 @@
 import type { NodeStatus } from "../../../proto/status.js";
 import type { Member } from "../../../raft/core/members.js";
 import { latencyOf, stagesOf, sumOf, type ClusterView } from "../clusterView.js";
-import { leaderOf } from "../observer.js";
+import { leaderOf, type Observation } from "../observer.js";
 import type { NodeView, Overview } from "./types.js";
 
 /** @param seesClients whether the user may learn who the clients are. */
@@ -22,49 +22,52 @@ export function overviewOf(view: ClusterView, seesClients: boolean): Overview {
     sentence,
     mayFail,
     findings: [...findings],
-    nodes: raft.members.members.map((member) => nodeView(member, nodes, leader, raft.id)),
+    nodes: raft.members.members.map((member) => nodeView(member, view.latest, leader, raft.id)),
     rates: {
       readsPerS: sumOf(nodes, "ReadsPerS"),
-      writesPerS: load?.WritesPerS ?? 0,
+      writesPerS: load?.WritesPerS ?? -1,
       watchEventsPerS: sumOf(nodes, "WatchEventsPerS"),
     },
     stages: stagesOf(load),
     put: latencyOf(load, "total"),
     store: {
-      revision: status?.Revision ?? 0,
-      keys: status?.Keys ?? 0,
-      dataBytes: status?.DataBytes ?? 0,
-      dataBytesMax: status?.DataBytesMax ?? 0,
-      historyBytes: status?.HistoryBytes ?? 0,
-      leases: status?.Leases ?? 0,
+      revision: status?.Revision ?? -1,
+      keys: status?.Keys ?? -1,
+      dataBytes: status?.DataBytes ?? -1,
+      dataBytesMax: status?.DataBytesMax ?? -1,
+      historyBytes: status?.HistoryBytes ?? -1,
+      leases: status?.Leases ?? -1,
       watchers: sumOf(nodes, "Watchers"),
-      sessions: status?.Sessions ?? 0,
-      connections: own?.Load?.Connections ?? 0,
-      connectionsMax: own?.Load?.ConnectionsMax ?? 0,
+      sessions: status?.Sessions ?? -1,
+      connections: own?.Load?.Connections ?? -1,
+      connectionsMax: own?.Load?.ConnectionsMax ?? -1,
     },
   };
 }
 
 function nodeView(
   { id, addresses, role }: Member,
-  nodes: readonly NodeStatus[],
+  { nodes, atMs }: Observation,
   leader: NodeStatus | undefined,
   me: number,
 ): NodeView {
   const status = nodes.find((node) => node.id === id)?.status ?? null;
   const load = status?.Load ?? null;
   const peer = leader?.status?.Peers.find(({ NodeId }) => NodeId === id);
+  // A new leader starts with a match index of 0 for every node.
+  const isMatchKnown = peer !== undefined && peer.MatchIndex > 0;
+  const behindEntries = isMatchKnown ? leader!.status!.LastLogIndex - peer.MatchIndex : -1;
   return {
     id,
     addresses: [...addresses],
     role: id === leader?.id ? "leader" : role === "voter" ? "follower" : role,
     isSelf: id === me,
     answers: status !== null && peer?.Answers !== false,
-    behindEntries: peer === undefined ? 0 : leader!.status!.LastLogIndex - peer.MatchIndex,
+    behindEntries: id === leader?.id ? 0 : behindEntries,
     version: status?.Version ?? "",
-    startedMs: load?.StartedMs ?? -1,
+    startedMs: status?.UptimeMs ? atMs - status.UptimeMs : -1,
     syncP99Ms: load?.SyncP99Ms ?? -1,
-    diskFreeBytes: status?.DiskFreeBytes ?? -1,
+    diskFreeBytes: status?.DiskIsLow || status?.DiskFreeBytes ? status.DiskFreeBytes : -1,
     memoryBytes: load?.MemoryBytes ?? -1,
   };
 }

@@ -1,7 +1,8 @@
 /**
  * What the admin server answers in JSON, for the page in the browser and for other programs. Keys and values are
  * text, with escapes for what can't be shown. A key that is a parameter of another request is also there in
- * base64url. Times are milliseconds since 1970.
+ * base64url. Times are milliseconds since 1970. A number is -1 if it is
+ * unknown, and a latency is 0 if nothing was measured.
  *
  * | path                              | answer                                      |
  * | --------------------------------- | ------------------------------------------- |
@@ -165,6 +166,9 @@ export interface Leases {
   leftOut: number;
   /** The watchers of the node that answers. */
   watchers: WatcherView[];
+  /** False if the user's permissions may hide some. */
+  showsAllLeases: boolean;
+  showsAllWatchers: boolean;
 }
 
 export interface TimelineEvent {

@@ -1,0 +1,35 @@
+import { expect, test } from "vitest";
+import { overviewOf } from "../../../kvserver/admin/api/overview.js";
+import type { ClusterView } from "../../../kvserver/admin/clusterView.js";
+import { diagnose } from "../../../kvserver/admin/diagnosis.js";
+import type { NodeStatus } from "../../../proto/status.js";
+import { clusterOf } from "./status.js";
+
+/** The overview of node 1. */
+function createOverview(nodes: readonly NodeStatus[]) {
+  const members = nodes.map(({ id, address }) => ({ id, addresses: [address], role: "voter" }));
+  const view = {
+    config: { raft: { id: 1, term: 1, members: { members } } },
+    latest: { atMs: 100_000, nodes },
+    verdict: () => diagnose(nodes, 0),
+  };
+  return overviewOf(view as unknown as ClusterView, true);
+}
+
+test("figures that only the leader knows are unknown without it", () => {
+  const { rates, nodes } = createOverview(clusterOf(3, "timed out"));
+  expect(rates.writesPerS).toBe(-1);
+  expect(nodes.map(({ behindEntries }) => behindEntries)).toEqual([-1, -1, -1]);
+});
+
+test("the lag of a node that the leader has never reached is unknown, as is unmeasured disk space", () => {
+  const Peers = [{ NodeId: 1, MatchIndex: 7, Answers: true }, { NodeId: 2 }];
+  const { nodes } = createOverview(clusterOf(3, { Peers, DiskFreeBytes: 5 }, {}, "timed out"));
+  expect(nodes.map(({ behindEntries }) => behindEntries)).toEqual([0, 3, -1]);
+  expect(nodes.map(({ diskFreeBytes }) => diskFreeBytes)).toEqual([5, -1, -1]);
+});
+
+test("a node's start time does not depend on its wall clock", () => {
+  const nodes = clusterOf(2, { UptimeMs: 40_000, Load: { StartedMs: 9_000_000 } });
+  expect(createOverview(nodes).nodes[0]!.startedMs).toBe(60_000);
+});
