@@ -1,3 +1,5 @@
+import { isPromise } from "node:util/types";
+
 /** How a namespace turns the values of an application into bytes, and back. */
 export interface ValueCodec<In, Out = In> {
   encode(value: In): string | Uint8Array;
@@ -22,7 +24,7 @@ export function json<T>(): ValueCodec<T> {
   return {
     encode(value) {
       // Its JSON would be {}.
-      if (value instanceof Promise) throw new TypeError("the value is a promise: await it first");
+      if (isPromise(value)) throw new TypeError("the value is a promise: await it first");
       const encoded = JSON.stringify(value) as string | undefined;
       if (encoded === undefined) throw new TypeError("JSON has no such value");
       return encoded;

@@ -1,3 +1,4 @@
+import { isUint8Array } from "node:util/types";
 import { noBytes } from "../lib/bytes.js";
 import {
   areOverlapping,
@@ -138,7 +139,7 @@ export class Transaction<
    */
   holding({ key, token }: Held): this {
     // Without a key, the comparison would always hold.
-    if (!(key instanceof Uint8Array))
+    if (!isUint8Array(key))
       throw new ClerkError("INVALID_ARGUMENT", "this is no lock or leadership: was it awaited?");
     const isThere = { target: Target.createRevision, relation: Relation.equal, number: token };
     this.#compares.push({ key, ...isThere });
@@ -291,8 +292,8 @@ export function putOperation<In>(
 
 /** @throws ClerkError INVALID_ARGUMENT for anything else, because the key would live forever. */
 function leaseId(lease: Pick<Lease, "id"> | Uint8Array): Uint8Array {
-  const id = lease instanceof Uint8Array ? lease : lease.id;
-  if (id instanceof Uint8Array && id.length > 0) return id;
+  const id = isUint8Array(lease) ? lease : lease.id;
+  if (isUint8Array(id) && id.length > 0) return id;
   throw new ClerkError("INVALID_ARGUMENT", "this is no lease, nor the id of one: was it awaited?");
 }
 

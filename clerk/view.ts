@@ -1,3 +1,4 @@
+import { isUint8Array } from "node:util/types";
 import { rpcLimits } from "../config/options.js";
 import { equalBytes, noBytes } from "../lib/bytes.js";
 import { messageOf } from "../lib/errors.js";
@@ -76,7 +77,7 @@ export class View<In, Out> {
   }
 
   range(target: Key | KeyRange): Range {
-    if (typeof target !== "object" || target instanceof Uint8Array)
+    if (typeof target !== "object" || isUint8Array(target))
       return { key: this.key(target), end: noBytes };
     const { prefix, from, to } = target;
     // Otherwise a mistake such as `{ prefix: undefined }` would delete all keys.
@@ -135,7 +136,7 @@ export class View<In, Out> {
 
 export function toBytes(data: Key, name: string): Uint8Array {
   if (typeof data === "string") return utf8Of(data);
-  if (data instanceof Uint8Array) return data;
+  if (isUint8Array(data)) return data;
   throw new ClerkError("INVALID_ARGUMENT", `${name} must be a string or a Uint8Array`);
 }
 

@@ -1,6 +1,17 @@
+/**
+ * Use this instead of `instanceof Error`. Jest runs code in a `vm` context with its own `Error` class, while the errors
+ * of Node.js come from the main context.
+ */
+export function isError(value: unknown): value is Error {
+  // oxlint-disable-next-line unicorn/no-instanceof-builtins
+  if (value instanceof Error) return true;
+  const tag = Object.prototype.toString.call(value);
+  return tag === "[object Error]" || tag === "[object DOMException]";
+}
+
 /** The text of anything that was thrown, which need not be an Error. */
 export function messageOf(thrown: unknown): string {
-  return thrown instanceof Error ? thrown.message : String(thrown);
+  return isError(thrown) ? thrown.message : String(thrown);
 }
 
 /** A value as error texts show it, so that "5" does not look like 5. */
@@ -10,12 +21,12 @@ export function shown(value: unknown): string {
 
 /** Wraps anything that was thrown and is no Error. */
 export function asError(thrown: unknown): Error {
-  return thrown instanceof Error ? thrown : new Error(String(thrown));
+  return isError(thrown) ? thrown : new Error(String(thrown));
 }
 
 /** The code of a system error, such as `ENOENT`; the text of any other error. */
 export function errnoOf(thrown: unknown): string {
-  const code = thrown instanceof Error && "code" in thrown ? thrown.code : undefined;
+  const code = isError(thrown) && "code" in thrown ? thrown.code : undefined;
   return typeof code === "string" ? code : messageOf(thrown);
 }
 

@@ -5,7 +5,7 @@ import {
   type RaftOptions,
   type RpcOptions,
 } from "../config/options.js";
-import { errnoOf } from "../lib/errors.js";
+import { errnoOf, isError } from "../lib/errors.js";
 import { silentLogger, type Logger } from "../lib/logger.js";
 import { raftRpcMethods } from "../proto/index.js";
 import type { ServerAddress } from "../rpc/client/dial.js";
@@ -221,8 +221,7 @@ export class RaftRpcUtil implements RaftPeer {
     this.connectionLost();
     const { cause } = error;
     // Only a failed handshake has a cause below its cause. A node that is down needs no line.
-    if (cause instanceof Error && cause.cause !== undefined)
-      this.#complaints.add({}, error.message);
+    if (isError(cause) && cause.cause !== undefined) this.#complaints.add({}, error.message);
     if (errnoOf(cause) === "ECONNREFUSED") this.onDown();
   }
 }

@@ -1,9 +1,9 @@
-import { messageOf } from "../../lib/errors.js";
+import { isError, messageOf } from "../../lib/errors.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 
 /** Whether the operating system reported this error, rather than our own code. */
 export function isSystemError(error: unknown): boolean {
-  return error instanceof Error && "syscall" in error;
+  return isError(error) && "syscall" in error;
 }
 
 /**
@@ -18,6 +18,7 @@ export function unavailable(doing: string, error: unknown): RpcError {
 
 function describe(error: unknown): string {
   // Node tried several addresses of one host name. The AggregateError itself has no text.
-  if (error instanceof AggregateError) return error.errors.map(describe).join("; ");
+  if (isError(error) && error.name === "AggregateError")
+    return (error as AggregateError).errors.map(describe).join("; ");
   return messageOf(error);
 }

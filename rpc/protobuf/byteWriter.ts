@@ -1,3 +1,4 @@
+import { isUint8Array } from "node:util/types";
 import { rpcLimits } from "../../config/options.js";
 import { bigHigh32, bigLow32, signed64, unsigned64 } from "./bigIntegers.js";
 import { high32, low32, varintBytes, varintBytesMax } from "../../lib/varint.js";
@@ -202,7 +203,7 @@ export class ByteWriter {
   /** Writes bytes with their length before them. */
   bytes(value: Uint8Array): this {
     // protobufjs would decode a string as base64.
-    if (!(value instanceof Uint8Array)) throw new TypeError("not a Uint8Array");
+    if (!isUint8Array(value)) throw new TypeError("not a Uint8Array");
     return this.uint32(value.length).raw(value);
   }
 

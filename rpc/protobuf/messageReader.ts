@@ -1,3 +1,4 @@
+import { isUint8Array } from "node:util/types";
 import protobuf from "protobufjs/minimal.js";
 import { joinHalves } from "../../lib/bytes.js";
 import { fromHalves } from "./bigIntegers.js";
@@ -50,7 +51,7 @@ export class MessageReader extends PlainReader {
 
   /** The `decode` of a generated class calls this when it is given bytes. */
   static create(bytes: Uint8Array): MessageReader {
-    if (!(bytes instanceof Uint8Array)) throw new TypeError("not a Uint8Array");
+    if (!isUint8Array(bytes)) throw new TypeError("not a Uint8Array");
     return new MessageReader(bytes);
   }
 

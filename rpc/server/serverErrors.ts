@@ -1,5 +1,5 @@
 /** Errors that come from the provider itself, not from a handler. */
-import { messageOf } from "../../lib/errors.js";
+import { isError, messageOf } from "../../lib/errors.js";
 import type { MprpcController } from "../mprpcController.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 
@@ -64,5 +64,5 @@ export function unsendable(cause: unknown): RpcError {
 export function isFault(controller: MprpcController): boolean {
   const { cause } = controller;
   if (cause === undefined || cause instanceof RpcError) return false;
-  return !(controller.isCanceled() && cause instanceof Error && cause.name === "AbortError");
+  return !(controller.isCanceled() && isError(cause) && cause.name === "AbortError");
 }

@@ -1,8 +1,8 @@
-import { errnoOf, messageOf } from "../../lib/errors.js";
+import { errnoOf, isError, messageOf } from "../../lib/errors.js";
 
 /** The readable part of a TLS error: OpenSSL's own messages contain places in its source code. */
 export function tlsErrorText(error: unknown): string {
-  const reason = error instanceof Error && "reason" in error ? error.reason : undefined;
+  const reason = isError(error) && "reason" in error ? error.reason : undefined;
   return typeof reason === "string" && reason !== "" ? reason : messageOf(error);
 }
 

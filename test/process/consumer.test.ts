@@ -1,10 +1,11 @@
-import { execFile, spawn } from "node:child_process";
+import { execFile, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { mkdir, mkdtemp, readFile, rm, symlink, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
+import { build } from "esbuild";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { patienceMs } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";
@@ -123,11 +124,96 @@ it("the package has what users need, and no sources, tests or examples", () => {
   const parts = new Set(names.map((name) => name.split("/").slice(0, 2).join("/")));
   const others = [...parts].filter((part) => !/^proto\/\w+\.proto$/.test(part));
   const files = ["CHANGELOG.md", "LICENSE", "README.md", "config/nodes.conf", "package.json"];
-  const folders = "adapters cli clerk config kvserver lib page proto raft rpc testing".split(" ");
+  const folders = "adapters cjs cli clerk config kvserver lib page proto raft rpc testing".split(
+    " ",
+  );
   const expected = [...files, ...folders.map((name) => `dist/${name}`)];
   expect(new Set(others)).toEqual(new Set(expected));
   expect(names.filter((name) => /(?<!\.d)\.ts$|\.test\./.test(name))).toEqual([]);
   expect(packed.unpackedSize).toBeLessThan(10_000_000);
+});
+
+/** A test file of an application. `test` comes from the test runner. */
+const applicationTest = `
+test("uses a test cluster", async () => {
+  const cluster = await startTestCluster();
+  try {
+    const clerk = cluster.clerk();
+    await clerk.put(new TextEncoder().encode("a"), Uint8Array.of(49));
+    const stopped = await cluster.leader();
+    await cluster.stop(stopped);
+    assert.equal(await clerk.add("a", 1), 2);
+    await cluster.start(stopped);
+    const lock = await clerk.lock("job");
+    assert.ok((await clerk.transaction().holding(lock).put("a", "x").commit()).ok);
+    const error = await clerk.add("a", 1).catch((thrown) => thrown);
+    assert.ok(error instanceof ClerkError);
+    assert.ok(error instanceof require("mprpc-raft/clerk").ClerkError);
+    await new KeyvClerk(clerk).set("b", "1");
+  } finally {
+    await cluster.close();
+  }
+}, ${patienceMs});
+`;
+const imports = `
+import assert from "node:assert";
+import { createRequire } from "node:module";
+import { ClerkError } from "mprpc-raft/clerk";
+import { KeyvClerk } from "mprpc-raft/keyv";
+import { startTestCluster } from "mprpc-raft/testing";
+const require = createRequire(import.meta.url);
+`;
+const requires = `
+const assert = require("node:assert");
+const { ClerkError } = require("mprpc-raft/clerk");
+const { KeyvClerk } = require("mprpc-raft/keyv");
+const { startTestCluster } = require("mprpc-raft/testing");
+`;
+
+/** Writes an application's test file, and runs `command` with its name. Rejects if the test fails. */
+async function runTestFile(file: string, header: string, command: string[], nodeOptions = "") {
+  await writeFile(path.join(dir, file), header + applicationTest);
+  const env = { PATH: process.env["PATH"], NODE_OPTIONS: nodeOptions };
+  const { stdout, stderr } = await execute(command[0]!, [...command.slice(1), file], {
+    cwd: dir,
+    env,
+  });
+  return stdout + stderr;
+}
+
+describe("the client and the test cluster", () => {
+  // Before 20.19, Node.js can't require an ES module.
+  const noRequireEsm = "--no-experimental-require-module";
+  const olderNode = process.allowedNodeEnvironmentFlags.has(noRequireEsm) ? noRequireEsm : "";
+
+  it.each([
+    ["node.test.mjs", `${imports} import { test } from "node:test";`],
+    ["node.test.cjs", `${requires} const { test } = require("node:test");`],
+  ])("work under node:test in %s", async (file, header) => {
+    const command = [process.execPath, "--test", "--test-reporter=tap"];
+    expect(await runTestFile(file, header, command, olderNode)).toContain("# pass 1");
+  });
+
+  it("work under Vitest", async () => {
+    const command = [process.execPath, installed("vitest/vitest.mjs"), "run", "--globals"];
+    expect(await runTestFile("vitest.test.mjs", imports, command)).toContain("1 passed");
+  });
+
+  it.for([
+    ["jest.test.cjs", requires, ""],
+    ["jest.test.mjs", imports, "--experimental-vm-modules"],
+  ] as const)("work under Jest in %s", async ([file, header, nodeOptions], { skip }) => {
+    skip(spawnSync("jest", ["--version"]).status !== 0, "jest is not on the PATH");
+    const command = ["jest", "--testRegex=jest.test", "--runTestsByPath"];
+    expect(await runTestFile(file, header, command, nodeOptions)).toContain("1 passed");
+  });
+
+  it("can be bundled without the optional peer dependencies", async () => {
+    const contents = 'export { Clerk } from "mprpc-raft/clerk";';
+    const stdin = { contents, resolveDir: dir };
+    const { outputFiles } = await build({ stdin, bundle: true, platform: "node", write: false });
+    expect(outputFiles[0]!.text).not.toContain("express-session");
+  });
 });
 
 it("only the generator needs protobufjs-cli", async () => {
@@ -183,4 +269,29 @@ it("the generated declarations pass tsc without --skipLibCheck", async () => {
   const options = "--noEmit --strict --target es2022 --module nodenext --types node main.ts";
   const checked = execute(process.execPath, [compiler, ...options.split(" ")], { cwd: dir });
   await expect(checked).resolves.toMatchObject({ stdout: "" });
+});
+
+it.each([
+  ["node16", "node16"],
+  ["nodenext", "nodenext"],
+  ["preserve", "bundler"],
+])("ESM and CommonJS share the types with --module %s", async (module, resolution) => {
+  const commonJs = `
+    import { Clerk } from "mprpc-raft/clerk";
+    export { KeyvClerk } from "mprpc-raft/keyv";
+    export { RpcError } from "mprpc-raft/rpc";
+    export const read = (clerk: Clerk): Promise<string | undefined> => clerk.getString("a");
+    // @ts-expect-error
+    new Clerk(5);`;
+  const esm = `
+    import { startTestCluster } from "mprpc-raft/testing";
+    import { read } from "./library.cjs";
+    await read((await startTestCluster()).clerk());`;
+  await writeFile(path.join(dir, "library.cts"), commonJs);
+  await writeFile(path.join(dir, "application.mts"), esm);
+  const options = `--noEmit --strict --target es2022 --types node --module ${module} --moduleResolution ${resolution}`;
+  const args = [compiler, ...options.split(" "), "application.mts"];
+  await expect(execute(process.execPath, args, { cwd: dir })).resolves.toMatchObject({
+    stdout: "",
+  });
 });

@@ -1,0 +1,23 @@
+import { runInNewContext } from "node:vm";
+import { expect, test } from "vitest";
+import { bytes, json } from "../../clerk/index.js";
+import { View } from "../../clerk/view.js";
+import { noBytes } from "../../lib/bytes.js";
+import { asError, errnoOf } from "../../lib/errors.js";
+
+/** Under Jest, the application and Node.js have different built-in classes. */
+
+test("an error from another realm keeps its identity and code", () => {
+  const error: unknown = runInNewContext('Object.assign(new Error("gone"), { code: "ENOENT" })');
+  expect(asError(error)).toBe(error);
+  expect(errnoOf(error)).toBe("ENOENT");
+});
+
+test("a Uint8Array from another realm is a key, not a range", () => {
+  const key = runInNewContext("Uint8Array.of(1)") as Uint8Array;
+  expect(new View(noBytes, bytes).range(key).key).toBe(key);
+});
+
+test("a promise from another realm is not stored as an empty object", () => {
+  expect(() => json().encode(runInNewContext("Promise.resolve(1)"))).toThrow("await it first");
+});
