@@ -112,7 +112,7 @@ export class KvServer {
     this.#clock = clock;
     this.#redirects = redirects;
     this.#state = state;
-    this.dataLimit = new DataLimit(options.dataBytesMax);
+    this.dataLimit = new DataLimit(options.dataBytesMax, () => raft.status().lastLogIndex);
     this.busyKeys = new BusyKeys(environment);
     this.#expiry = new LeaseExpiry({ raft, environment, clock, state });
     const everyMs = options.stateCheckMs;

@@ -10,6 +10,8 @@ import { needsRoom } from "../../proto/operations.js";
 import type { KeyRanges } from "../access/keyRanges.js";
 import type { Op } from "../op/op.js";
 import type { KvStateMachine } from "../state/stateMachine.js";
+import type { AppliedState } from "./appliedState.js";
+import { LockReserve } from "./lockReserve.js";
 
 /** The part of the memory that data may fill. The rest is for history, the log, snapshots and connections. */
 const memoryShare = 1 / 2;
@@ -25,10 +27,12 @@ export class DataLimit {
   /** This node's own limit. */
   readonly ownBytesMax: number;
   readonly #ofOthers = new Map<number, number>();
+  readonly #reserve: LockReserve;
   #bytesMax: number;
 
   /** @param setting `KvOptions.dataBytesMax`. */
-  constructor(setting: number) {
+  constructor(setting: number, lastLogIndex: () => number) {
+    this.#reserve = new LockReserve(lastLogIndex);
     this.ownBytesMax = setting > 0 ? setting : Math.floor(platform.memoryBytes() * memoryShare);
     this.#bytesMax = this.ownBytesMax;
   }
@@ -56,20 +60,25 @@ export class DataLimit {
 
   /**
    * Why the leader must refuse a write, or null. Writes that add no data are always possible, but for keys that
-   * the client may not read: it would learn how long their values are.
+   * the client may not read: it would learn how long their values are. Locks and leases have a reserve.
    */
-  refusalOf(machine: KvStateMachine, write: Op | WriteRequest, readable: KeyRanges): string | null {
-    const { data, dataBytes } = machine;
+  refusalOf(state: AppliedState, write: Op | WriteRequest, readable: KeyRanges): string | null {
+    const { data, dataBytes } = state.machine;
     const isFull = dataBytes >= this.#bytesMax;
-    if (!isFull && !data.isNearlyFull) return null;
-    const adds =
-      "operations" in write
-        ? [...write.operations, ...write.otherwise].some((operation) =>
-            addsData(data, operation, readable),
-          )
-        : !readable.includes({ key: write.key, end: noBytes }) ||
-          needsRoom(data, write.operation, write.key, write.value);
-    if (!adds) return null;
+    if (!isFull && !data.isNearlyFull) {
+      this.#reserve.reset();
+      return null;
+    }
+    if ("operations" in write) {
+      const growing = [...write.operations, ...write.otherwise].filter((operation) =>
+        addsData(data, operation, readable),
+      );
+      if (growing.length === 0 || this.#reserve.admit(write, growing, state)) return null;
+    } else if (
+      readable.includes({ key: write.key, end: noBytes }) &&
+      !needsRoom(data, write.operation, write.key, write.value)
+    )
+      return null;
     return isFull ? dataFullText(dataBytes, this.#bytesMax) : memoryFullText;
   }
 }

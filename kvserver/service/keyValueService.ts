@@ -134,7 +134,7 @@ export class KeyValueService implements RpcService {
     const { clientId, requestId, firstUnfinished } = request;
     const known = state.machine.sessions.lookup(clientId, requestId, firstUnfinished);
     if (known !== null) return write.applied(known);
-    const full = dataLimit.refusalOf(state.machine, request, access.userOf(controller).read);
+    const full = dataLimit.refusalOf(state, request, access.userOf(controller).read);
     if (full !== null) return write.failForNow(RpcStatus.RESOURCE_EXHAUSTED, full);
     proposals.propose(encodeWrite(clock.timeMs, request.encoded), write);
   }

@@ -121,7 +121,7 @@ export class KvServerRpcService implements RpcService {
     const known = machine.sessions.lookup(op.clientId, op.requestId, op.firstUnfinished);
     if (known !== null) return write.applied(known);
     const { read } = this.#parts.access.userOf(write.controller);
-    const full = this.#parts.dataLimit.refusalOf(machine, op, read);
+    const full = this.#parts.dataLimit.refusalOf(this.#parts.state, op, read);
     if (full === null) this.#propose(op, write);
     else write.failForNow(RpcStatus.RESOURCE_EXHAUSTED, full);
   }

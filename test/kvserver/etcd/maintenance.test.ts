@@ -2,8 +2,10 @@ import { expect, test } from "vitest";
 import { etcdserverpb } from "../../../kvserver/etcd/gen/messages.js";
 import {
   ClusterDescriptor,
+  ElectionDescriptor,
   KVDescriptor,
   LeaseDescriptor,
+  LockDescriptor,
   MaintenanceDescriptor,
 } from "../../../kvserver/etcd/gen/services.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
@@ -42,6 +44,25 @@ test("the alarm NOSPACE lasts as long as the store is full", async () => {
   await call(KVDescriptor, "DeleteRange", { key });
   expect(await alarms()).toEqual({ reply: {} });
   expect(await putAnother()).toHaveProperty("reply");
+});
+
+test("locks and elections work on a full store", async () => {
+  const [key, name, lock] = [Buffer.from("large"), Buffer.from("job"), Buffer.from("other")];
+  await call(KVDescriptor, "Put", { key, value: Buffer.alloc(dataBytesMax) });
+  expect(await call(LeaseDescriptor, "LeaseGrant", { ID: 7n, TTL: 1000n })).toHaveProperty("reply");
+  expect(await call(LockDescriptor, "Lock", { name, lease: 7n })).toHaveProperty("reply");
+  const candidate = { name: Buffer.from("boss"), lease: 7n, value: name };
+  expect(await call(ElectionDescriptor, "Campaign", candidate)).toHaveProperty("reply");
+  // The mutex of etcd's client libraries.
+  const { CREATE } = etcdserverpb.Compare.CompareTarget;
+  const txn = {
+    compare: [{ key: lock, target: CREATE, create_revision: 0n }],
+    success: [{ request_put: { key: lock, lease: 7n } }],
+    failure: [{ request_range: { key: lock } }],
+  };
+  expect(await call(KVDescriptor, "Txn", txn)).toHaveProperty("reply.succeeded", true);
+  expect(await call(LeaseDescriptor, "LeaseRevoke", { ID: 7n })).toHaveProperty("reply");
+  await call(KVDescriptor, "DeleteRange", { key });
 });
 
 test.each([

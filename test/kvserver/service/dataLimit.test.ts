@@ -25,24 +25,27 @@ const put = (key: string, valueBytes: number): Init<KvOperation> => ({
   value: new Uint8Array(valueBytes),
 });
 
-test("every leader keeps to the smallest limit of all nodes, and deletes always work", async () => {
+test("every leader keeps to the smallest limit of all nodes, and deletes and leases always work", async () => {
   for (let round = 0; round < 2; round++) {
     for (let i = 0; i < 10; i++) await write(put(`${i}`, 10_000));
     const { DataBytes, DataBytesMax } = await cluster.status();
     expect([DataBytesMax, DataBytes > dataBytesMax]).toEqual([dataBytesMax, true]);
-    const lease = { kind: OperationKind.grant, lease: bytes("lease"), ttlMs: 1000 };
     const adding = [
       put("new", 1),
       put("0", 10_001),
       { ...put("0", 1), kind: OperationKind.append },
     ];
-    for (const operation of [...adding, lease])
+    for (const operation of adding)
       await expect(write(operation)).rejects.toMatchObject({
         code: "RESOURCE_EXHAUSTED",
         message: expect.stringMatching(
           /98.9 KiB .* 97.7 KiB \(dataBytesMax\): delete keys, or raise/,
         ),
       });
+    const lease = bytes("lease");
+    await write({ kind: OperationKind.grant, lease, ttlMs: 3_600_000 });
+    expect((await cluster.keepAlive(lease)).ttlMs[0]).toBeGreaterThan(0);
+    await write({ kind: OperationKind.revoke, lease });
     await write(put("0", 10_000));
     await write({ kind: OperationKind.delete, key: noBytes, end: endOfKeys });
     await write(put("0", 10_001));
