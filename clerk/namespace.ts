@@ -280,6 +280,8 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
    *       await lock.release();
    *     }
    *
+   * Each namespace has its own locks: `namespace("app/").lock("x")` does not exclude `lock("app/x")`.
+   *
    * `lock.signal` does not help a process that was paused. So let each write demand the lock, too:
    * `clerk.transaction().holding(lock)`.
    */

@@ -4,6 +4,7 @@ import { UsageError, type Command } from "../lib/commandLine.js";
 import { add, append, count, del, get, list, put, txn, watch } from "./kv/data.js";
 import type { KvSubcommand } from "./kv/given.js";
 import { campaign, holdLease, holdLock } from "./kv/hold.js";
+import { bytesOf } from "./kv/notation.js";
 import { clusterFlags, clusterHelp, exitCodeOf, withClerk } from "./openClerk.js";
 import { findSubcommand } from "./subcommands.js";
 
@@ -28,6 +29,8 @@ const help = `Usage: mprpc kv COMMAND [options]
 VALUE "-" is read from standard input. Write "--" before a KEY or VALUE that
 begins with "-" and is no number: mprpc kv put x -- -y
 
+  --namespace PREFIX work in the application's clerk.namespace(PREFIX): PREFIX
+                     is prepended to keys, and removed from the output
   --prefix           get, del, watch: all keys that begin with KEY
   --keys             list: leave out the values
   --ttl MS           put: delete the key after MS milliseconds
@@ -60,10 +63,15 @@ A transaction carries out "do" if every condition in "if" holds, otherwise
 Conditions compare value, revision, createRevision, version or lease with =, !=,
 < or >. The numbers of a missing key are 0.
 
+A lock or an election belongs to a namespace: clerk.namespace("app/").lock("x")
+is "lock x --namespace app/". A NAME with "/" or ":" is ambiguous without
+--namespace; clerk.lock("app/x") is "lock app/x --namespace ''".
+
 COMMAND finds KV_LOCK and KV_TOKEN in its environment: a transaction with the
-condition [KV_LOCK, "createRevision", "=", KV_TOKEN] happens only while the lock
-is held. A lease is in KV_LEASE. When the lock is lost, COMMAND gets SIGTERM.
-Without COMMAND, these values are printed, and Ctrl-C gives the lock back.
+condition [KV_LOCK, "createRevision", "=", KV_TOKEN], in the same namespace,
+happens only while the lock is held. A lease is in KV_LEASE. When the lock is
+lost, COMMAND gets SIGTERM. Without COMMAND, these values are printed, and
+Ctrl-C gives the lock back.
 
 Exit codes: 0 done; 1 failed, and a write did not happen, or there is no such
 key, or a condition does not hold; 2 wrong usage; 3 a write failed and may have
@@ -75,6 +83,7 @@ const flags = {
   hex: { type: "boolean" },
   escaped: { type: "boolean" },
   json: { type: "boolean" },
+  namespace: { type: "string" },
   prefix: { type: "boolean" },
   keys: { type: "boolean" },
   ttl: { type: "string" },
@@ -85,7 +94,7 @@ const flags = {
   permits: { type: "string" },
   try: { type: "boolean" },
 } as const;
-const commonFlags = ["file", "certs", "login", "timeout", "hex", "escaped", "json"];
+const commonFlags = ["file", "certs", "login", "timeout", "namespace", "hex", "escaped", "json"];
 
 const subcommands: Readonly<Record<string, KvSubcommand>> = {
   put: { takes: ["KEY", "VALUE"], flags: ["ttl", "lease"], run: put },
@@ -119,8 +128,14 @@ export function kvCommand(settings: ClerkSettings): Command<typeof flags> {
       if (values.hex === true && values.escaped === true)
         throw new UsageError("--hex and --escaped exclude each other");
       const subcommand = findSubcommand("kv", subcommands, operands, values, commonFlags);
+      const prefix = bytesOf(values.namespace ?? "", values);
       return withClerk(values, terminal, settings, (clerk) =>
-        subcommand.run({ clerk, operands: operands.slice(1), values, terminal }),
+        subcommand.run({
+          clerk: clerk.namespace(prefix),
+          operands: operands.slice(1),
+          values,
+          terminal,
+        }),
       );
     },
   };

@@ -1,5 +1,5 @@
 /** What the functions behind `mprpc kv` are given. */
-import type { Clerk } from "../../clerk/index.js";
+import type { Namespace } from "../../clerk/index.js";
 import type { Terminal } from "../../lib/commandLine.js";
 import type { Subcommand } from "../subcommands.js";
 import type { Notation } from "./notation.js";
@@ -7,6 +7,7 @@ import type { Notation } from "./notation.js";
 /** The flags. */
 export interface KvValues extends Notation {
   readonly timeout?: string | undefined;
+  readonly namespace?: string | undefined;
   readonly json?: boolean | undefined;
   readonly prefix?: boolean | undefined;
   readonly keys?: boolean | undefined;
@@ -20,7 +21,8 @@ export interface KvValues extends Notation {
 }
 
 export interface Given {
-  readonly clerk: Clerk;
+  /** The keys of `--namespace`. */
+  readonly clerk: Namespace;
   readonly operands: readonly string[];
   readonly values: KvValues;
   readonly terminal: Terminal;

@@ -3,12 +3,18 @@ import { spawn, type ChildProcess } from "node:child_process";
 import { constants } from "node:os";
 import type { Held, LeaseOptions } from "../../clerk/index.js";
 import { hexOf } from "../../lib/bytes.js";
-import { complain, exitCodes, parseInteger, stopSignals } from "../../lib/commandLine.js";
+import {
+  complain,
+  exitCodes,
+  parseInteger,
+  stopSignals,
+  UsageError,
+} from "../../lib/commandLine.js";
 import { clerkLimits, timerMsMax } from "../../config/options.js";
 import { messageOf } from "../../lib/errors.js";
 import { timeoutOf } from "../openClerk.js";
-import type { Given } from "./given.js";
-import { shown } from "./notation.js";
+import type { Given, KvValues } from "./given.js";
+import { bytesOf, quoted, shown } from "./notation.js";
 import { Printer } from "./printer.js";
 
 /** What the command finds in its environment. */
@@ -28,20 +34,22 @@ const patienceExtraMs = 100;
 export function holdLock(given: Given): Promise<number> {
   const { clerk, values } = given;
   const [name = "", ...command] = given.operands;
+  checkName(name, values);
   const permits =
     values.permits === undefined ? 1 : parseInteger("--permits", values.permits, 1, 1_000_000);
   return holdWhile(given, command, async (options) => {
     const how = { ...options, permits };
     const held = await (values.try === true ? clerk.tryLock(name, how) : clerk.lock(name, how));
-    return held === undefined ? null : holdingOf(held);
+    return held === undefined ? null : holdingOf(held, values);
   });
 }
 
 export function campaign(given: Given): Promise<number> {
   const [name = "", value = "", ...command] = given.operands;
+  checkName(name, given.values);
   const election = given.clerk.election(name);
   return holdWhile(given, command, async (options) =>
-    holdingOf(await election.campaign(value, options)),
+    holdingOf(await election.campaign(value, options), given.values),
   );
 }
 
@@ -52,8 +60,23 @@ export function holdLease(given: Given): Promise<number> {
   });
 }
 
-function holdingOf({ key, token, signal }: Held): Holding {
-  return { signal, facts: { KV_LOCK: shown(Buffer.from(key), {}), KV_TOKEN: String(token) } };
+/**
+ * Unlike keys, `namespace("app/").lock("x")` and `lock("app/x")` are not the same. Guessing the wrong one would run the
+ * command while the application holds its lock.
+ */
+function checkName(name: string, { namespace }: KvValues): void {
+  const split = Math.max(name.lastIndexOf("/"), name.lastIndexOf(":")) + 1;
+  if (namespace !== undefined || split === 0) return;
+  const [whole, prefix, rest] = [name, name.slice(0, split), name.slice(split)].map(quoted);
+  throw new UsageError(
+    `the name ${whole} is ambiguous without --namespace: write ${rest} --namespace ${prefix} if the ` +
+      `application uses clerk.namespace(${prefix}), or ${whole} --namespace "" if it uses no namespace`,
+  );
+}
+
+function holdingOf({ key, token, signal }: Held, values: KvValues): Holding {
+  const relativeKey = Buffer.from(key).subarray(bytesOf(values.namespace ?? "", values).length);
+  return { signal, facts: { KV_LOCK: shown(relativeKey, {}), KV_TOKEN: String(token) } };
 }
 
 /**

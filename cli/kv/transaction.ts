@@ -1,5 +1,5 @@
 /** `mprpc kv txn`: a transaction that is written as JSON. */
-import type { Clerk, Entry, Key, KeyRange, Transaction } from "../../clerk/index.js";
+import type { Entry, Key, KeyRange, Namespace, Transaction } from "../../clerk/index.js";
 import { UsageError } from "../../lib/commandLine.js";
 import { messageOf } from "../../lib/errors.js";
 import { bytesOf, leaseOf, shorten, type Notation } from "./notation.js";
@@ -17,7 +17,7 @@ type Steps<OtherwiseReads extends Reads = []> = Transaction<
  * Builds the transaction `{"if": [...], "do": [...], "else": [...]}`, see the help of `mprpc kv`.
  * @throws UsageError that quotes what is wrong.
  */
-export function transactionOf(clerk: Clerk, json: string, notation: Notation): Steps<Reads> {
+export function transactionOf(clerk: Namespace, json: string, notation: Notation): Steps<Reads> {
   const transaction: Steps = clerk.transaction();
   const reader = new Reader(notation);
   const lists = objectOf(parse(json), { if: "object", do: "object", else: "object" });

@@ -282,6 +282,44 @@ describe("lock, elect and lease", () => {
     },
   );
 
+  it("--namespace selects the keys, locks and elections of an application's namespace", async () => {
+    const app = clerk.namespace("app/");
+    const inApp = ["--namespace", "app/"];
+    await kv(["put", "a", "1", ...inApp]);
+    expect(await app.getString("a")).toBe("1");
+    expect(await jsonOf(["list", ...inApp])).toMatchObject([{ key: "a", value: "1" }]);
+
+    const lock = await app.lock("mig");
+    const busy = await kv(["lock", "mig", ...inApp, "--try", "--", "true"]);
+    expect(busy).toMatchObject({ code: 1, err: "mprpc: somebody else holds the lock\n" });
+    await lock.release();
+
+    const running = new Running(["elect", "boss", "me", ...inApp, "--json"]);
+    await running.prints("\n");
+    expect(await app.election("boss").leader()).toBe("me");
+    const { KV_LOCK, KV_TOKEN } = JSON.parse(running.out) as Record<string, string>;
+    const fenced = JSON.stringify({ if: [[KV_LOCK, "createRevision", "=", Number(KV_TOKEN)]] });
+    expect(await jsonOf(["txn", ...inApp], fenced)).toMatchObject([{ ok: true }]);
+    running.child.kill("SIGINT");
+    await running.exitCode();
+  });
+
+  it.each([["lock app/mig"], ["lock app:mig"], ["elect app/mig me"]])(
+    "%s is rejected, because the name may include a namespace",
+    async (line) => {
+      const ran = await kv([...line.split(" "), "--", "true"]);
+      expect(ran.code).toBe(2);
+      expect(ran.err).toMatch(/write "mig" --namespace "app[/:]" if the application/);
+    },
+  );
+
+  it("an empty --namespace selects a lock with a slash in its name", async () => {
+    const lock = await clerk.lock("jobs/nightly");
+    const ran = await kv(["lock", "jobs/nightly", "--namespace", "", "--try", "--", "true"]);
+    expect(ran).toMatchObject({ code: 1, err: "mprpc: somebody else holds the lock\n" });
+    await lock.release();
+  });
+
   it("ends the command when the lock is lost", async () => {
     const running = new Running(["lock", "lost", "--", ...untilSignal]);
     await running.prints("runs with");
