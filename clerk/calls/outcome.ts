@@ -52,7 +52,8 @@ const limits: readonly (readonly [RegExp, ClerkErrorCode])[] = [
 
 export function mayHaveExecuted({ sent, status, text }: AttemptFailure): boolean {
   // There is a reply only after the request was executed.
-  return sent && (!notExecuted.has(status) || text.includes("replyBytesMax"));
+  const isReplyTooLarge = status === RpcStatus.RESOURCE_EXHAUSTED && text.includes("replyBytesMax");
+  return sent && (!notExecuted.has(status) || isReplyTooLarge);
 }
 
 /**

@@ -15,7 +15,15 @@ import { decodeDocument } from "./accessDocument.js";
 import type { Audit } from "./audit.js";
 import { clientOf, UserPrincipal } from "./clients.js";
 import type { Passwords } from "./passwords.js";
-import { deniedInLeases, deniedInReads, deniedInWrite } from "./requestRights.js";
+import {
+  deniedAsWriter,
+  deniedInLeases,
+  deniedInRange,
+  deniedInReads,
+  deniedInWrite,
+  formatDenial,
+  type Denial,
+} from "./requestRights.js";
 import { UserLimits } from "./userLimits.js";
 import { everybody, refusedClient, Users, type Refusal, type User } from "./users.js";
 
@@ -90,13 +98,13 @@ export class AccessControl {
     // The user may have lost its rights long ago.
     if (!hasLeader(this.#config.raft))
       return { status: RpcStatus.UNAVAILABLE, text: "the node has lost the cluster's leader" };
-    return this.#judge(user, controller, "Read", 0, () => deniedInReads("reads", reads, user));
+    return this.#judge(user, controller, "Read", 0, () => deniedInReads(reads, user));
   }
 
   refusalOfWatch({ ranges }: WatchRequest, controller: MprpcController): Refusal | null {
     const user = this.userOf(controller);
     if (user === everybody) return null;
-    return this.#judge(user, controller, "Watch", 0, () => deniedInReads("ranges", ranges, user));
+    return this.#judge(user, controller, "Watch", 0, () => deniedInReads(ranges, user));
   }
 
   refusalOfLeases(ids: readonly Uint8Array[], controller: MprpcController): Refusal | null {
@@ -117,13 +125,12 @@ export class AccessControl {
     const user = this.userOf(controller);
     if (user === everybody) return null;
     const range = { key, end: noBytes };
-    const deniedPart = (): string | null => {
-      const mayWrite = method === "Get" || user.write.includes(range);
-      return mayWrite && (method === "Put" || user.read.includes(range)) ? null : "the key";
-    };
+    const findDenial = (): Denial | null =>
+      (method === "Get" ? null : deniedInRange("write", range, user)) ??
+      (method === "Put" ? null : deniedInRange("read", range, user));
     // Every Clerk begins with a Get of the empty key, to find out who leads.
     const isAudited = key.length > 0 || user.refusal !== null;
-    return this.#judge(user, controller, method, bytes, deniedPart, isAudited);
+    return this.#judge(user, controller, method, bytes, findDenial, isAudited);
   }
 
   /** For calls that concern no key. A writer has at least one right to write. */
@@ -135,8 +142,8 @@ export class AccessControl {
     const user = this.userOf(controller);
     if (user === everybody) return null;
     return this.#judge(user, controller, method, 0, () => {
-      if (needs === "admin") return user.isAdmin ? null : "this method";
-      return user.write.isEmpty ? "write" : null;
+      if (needs === "writer") return deniedAsWriter(user);
+      return user.isAdmin ? null : { permission: "admin", target: method };
     });
   }
 
@@ -183,7 +190,7 @@ export class AccessControl {
     const { watches, state } = this.#config;
     watches.recheck(state.machine.access, ({ ranges }, controller) => {
       const user = this.userOf(controller);
-      return refusalFor(user, deniedInReads("ranges", ranges, user));
+      return refusalFor(user, deniedInReads(ranges, user));
     });
   }
 
@@ -199,24 +206,26 @@ export class AccessControl {
     controller: MprpcController,
     method: string,
     bytes: number,
-    deniedPart: () => string | null,
+    findDenial: () => Denial | null,
     isAudited = true,
   ): Refusal | null {
     const excess = this.#limits.refusalOf(user, bytes);
     if (excess !== null) return { status: RpcStatus.RESOURCE_EXHAUSTED, text: excess };
-    const refusal = refusalFor(user, user.isAdmin ? null : deniedPart());
+    const denial = user.isAdmin ? null : findDenial();
+    const refusal = refusalFor(user, denial);
     if (refusal !== null && isAudited) {
       const fields = { user: user.name, peer: controller.peer, method };
-      this.#config.audit.refused("refused", fields, refusal.text);
+      // Keys can contain secrets, so only the client gets them.
+      const text = user.refusal?.text ?? formatDenial(user, { ...denial!, target: method });
+      this.#config.audit.refused("refused", fields, text);
     }
     return refusal;
   }
 }
 
-function refusalFor(user: User, deniedPart: string | null): Refusal | null {
-  if (user.refusal !== null || deniedPart === null) return user.refusal;
-  const text = `the user "${user.name}" has no right to ${deniedPart}`;
-  return { status: RpcStatus.PERMISSION_DENIED, text };
+function refusalFor(user: User, denial: Denial | null): Refusal | null {
+  if (user.refusal !== null || denial === null) return user.refusal;
+  return { status: RpcStatus.PERMISSION_DENIED, text: formatDenial(user, denial) };
 }
 
 /** The error for a request that may succeed later, or at another node. */

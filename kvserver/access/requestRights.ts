@@ -1,85 +1,115 @@
 /**
- * What a request needs. Each check returns what the user has no right to, by its position in the request, or
- * null. A range must be allowed as a whole: results are never filtered.
+ * The permissions that a request needs. Each check returns the first one that the user lacks, or null. A range must be
+ * allowed as a whole: results are never filtered.
  */
-import { noBytes } from "../../lib/bytes.js";
+import { equalBytes, hexOf, noBytes } from "../../lib/bytes.js";
+import { escapeBytes } from "../../lib/escape.js";
 import {
+  endOfKeys,
   OperationKind,
+  prefixRange,
   type KvOperation,
   type Range,
   type WriteRequest,
 } from "../../proto/keyValue.js";
 import type { KvStateMachine } from "../state/stateMachine.js";
-import type { KeyRanges } from "./keyRanges.js";
 import type { User } from "./users.js";
 
 export type LeasedState = Pick<KvStateMachine, "leases" | "data">;
+
+type KeyPermission = "read" | "write";
+
+export interface Denial {
+  readonly permission: KeyPermission | "admin";
+  /** What it is needed for, such as `key "a"`. Names only what the request names. */
+  readonly target: string;
+}
+
+/** Longer keys are truncated in error messages. */
+const maxQuotedKeyBytes = 200;
 
 export function deniedInWrite(
   { compares, operations, otherwise }: WriteRequest,
   user: User,
   state: LeasedState,
-): string | null {
+): Denial | null {
   return (
-    deniedInReads("compares", compares, user) ??
-    deniedInOperations("operations", operations, user, state) ??
-    deniedInOperations("otherwise", otherwise, user, state)
+    deniedInReads(compares, user) ??
+    deniedInOperations(operations, user, state) ??
+    deniedInOperations(otherwise, user, state)
   );
 }
 
-export function deniedInReads(name: string, ranges: readonly Range[], user: User): string | null {
-  const at = ranges.findIndex((range) => !user.read.includes(range));
-  return at < 0 ? null : `${name}[${at}]`;
+export function deniedInReads(ranges: readonly Range[], user: User): Denial | null {
+  return findDenial(ranges, (range) => deniedInRange("read", range, user));
 }
 
 export function deniedInLeases(
   ids: readonly Uint8Array[],
   user: User,
   state: LeasedState,
-): string | null {
-  const at = ids.findIndex((id) => !mayUseLease(id, user, state));
-  return at < 0 ? null : `leases[${at}]`;
+): Denial | null {
+  return findDenial(ids, (id) => deniedInLease("write", id, user, state));
+}
+
+export function deniedInRange(permission: KeyPermission, range: Range, user: User): Denial | null {
+  return user[permission].includes(range) ? null : { permission, target: describeRange(range) };
+}
+
+/** Leases and sessions are for users that may write at least one key. */
+export function deniedAsWriter(user: User): Denial | null {
+  return user.write.isEmpty ? { permission: "write", target: "any key" } : null;
+}
+
+export function formatDenial(user: User, { permission, target }: Denial): string {
+  return `user "${user.name}" has no ${permission} permission for ${target}`;
 }
 
 function deniedInOperations(
-  name: string,
   operations: readonly KvOperation[],
   user: User,
   state: LeasedState,
-): string | null {
+): Denial | null {
   const usable = new Set<number>();
-  const at = operations.findIndex((operation) => !mayDo(operation, user, state, usable));
-  return at < 0 ? null : `${name}[${at}]`;
+  const check = (operation: KvOperation): Denial | null =>
+    deniedInOperation(operation, user, state, usable);
+  // A lock's grant precedes its put, whose denial is the more useful one because it names the key.
+  const hasGrant = operations.some(({ kind }) => kind === OperationKind.grant);
+  return findDenial(operations, check) ?? (hasGrant ? deniedAsWriter(user) : null);
 }
 
 /** @param usable leases into which the user may put keys, as found for earlier operations. */
-function mayDo(
+function deniedInOperation(
   operation: KvOperation,
   user: User,
   state: LeasedState,
   usable: Set<number>,
-): boolean {
+): Denial | null {
   const { kind, read, lease } = operation;
   switch (kind) {
     case OperationKind.read:
-      return user.read.includes(read!);
+      return deniedInRange("read", read!, user);
     case OperationKind.forget:
-      return user.isAdmin;
+      return user.isAdmin ? null : { permission: "admin", target: "compaction" };
     case OperationKind.grant:
-      return !user.write.isEmpty;
+      return null;
     case OperationKind.revoke:
       // This deletes the keys of the lease, and the revision tells whether others have replaced them before.
-      return mayUseLease(lease, user, state, [user.write, user.read]);
-    case OperationKind.put:
-      if (!user.write.includes(operation)) return false;
-      if (lease.length > 0 && !usable.has(state.leases.find(lease))) {
-        if (!mayUseLease(lease, user, state)) return false;
-        usable.add(state.leases.find(lease));
-      }
-      return !showsEntry(operation) || user.read.includes(operation);
+      return (
+        deniedInLease("write", lease, user, state) ?? deniedInLease("read", lease, user, state)
+      );
+    case OperationKind.put: {
+      const denial =
+        deniedInRange("write", operation, user) ??
+        (showsEntry(operation) ? deniedInRange("read", operation, user) : null);
+      if (denial !== null || lease.length === 0 || usable.has(state.leases.find(lease)))
+        return denial;
+      usable.add(state.leases.find(lease));
+      return deniedInLease("write", lease, user, state);
+    }
     default:
       // The outcome, or a revision that stays the same, tells what was there.
-      return user.write.includes(operation) && user.read.includes(operation);
+      return deniedInRange("write", operation, user) ?? deniedInRange("read", operation, user);
   }
 }
 
@@ -93,16 +123,37 @@ function showsEntry({ previous, keepValue, keepLease, lease }: KvOperation): boo
  * lease can keep others from renewing it. So both need rights for all its keys. A lease that does not exist may be
  * named by any client that may write.
  */
-function mayUseLease(
+function deniedInLease(
+  permission: KeyPermission,
   id: Uint8Array,
   user: User,
   { leases, data }: LeasedState,
-  needed: readonly KeyRanges[] = [user.write],
-): boolean {
-  if (needed.every(({ isAll }) => isAll)) return true;
+): Denial | null {
   const lease = leases.find(id);
-  if (lease === 0) return !user.write.isEmpty;
-  for (const key of leases.keysOf(lease, data))
-    if (!needed.every((ranges) => ranges.includes({ key, end: noBytes }))) return false;
-  return !user.write.isEmpty;
+  if (lease !== 0 && !user[permission].isAll)
+    for (const key of leases.keysOf(lease, data))
+      // The key isn't named, because the user may not be allowed to know that it exists.
+      if (!user[permission].includes({ key, end: noBytes }))
+        return { permission, target: `a key attached to lease ${hexOf(id)}` };
+  return deniedAsWriter(user);
+}
+
+function findDenial<T>(items: readonly T[], check: (item: T) => Denial | null): Denial | null {
+  for (const item of items) {
+    const denial = check(item);
+    if (denial !== null) return denial;
+  }
+  return null;
+}
+
+function describeRange({ key, end }: Range): string {
+  if (end.length === 0) return `key ${quoteKey(key)}`;
+  if (equalBytes(end, prefixRange(key).end)) return `all keys with prefix ${quoteKey(key)}`;
+  const to = equalBytes(end, endOfKeys) ? "" : ` to ${quoteKey(end)}`;
+  return `all keys from ${quoteKey(key)}${to}`;
+}
+
+function quoteKey(key: Uint8Array): string {
+  const ellipsis = key.length > maxQuotedKeyBytes ? "..." : "";
+  return `"${escapeBytes(key.subarray(0, maxQuotedKeyBytes))}${ellipsis}"`;
 }

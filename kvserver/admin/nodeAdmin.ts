@@ -1,5 +1,6 @@
 import { lookup } from "node:dns/promises";
 import { hostname } from "node:os";
+import { deniedInRange, formatDenial } from "../access/requestRights.js";
 import { nodeDefaults, type NodeOptions } from "../../config/options.js";
 import { formatAddress, parseAddress } from "../../config/nodeAddress.js";
 import { noBytes } from "../../lib/bytes.js";
@@ -120,13 +121,17 @@ export class NodeAdmin {
       "/api/leases": (_, { user }) => leasesOf(kvServer, user),
       "/api/keys": (query, { user }) => {
         if (user.read.isEmpty)
-          throw new HttpProblem(403, user.refusal?.text ?? "you may read no keys");
+          throw new HttpProblem(
+            403,
+            user.refusal?.text ?? "you have no read permission for any key",
+          );
         return keyPage(kvServer, user, bytesOf(query, "prefix"), bytesOf(query, "after"));
       },
       "/api/key": async (query, { user }) => {
         const key = bytesOf(query, "key");
-        if (!user.read.includes({ key, end: noBytes }))
-          throw new HttpProblem(403, user.refusal?.text ?? "you may not read this key");
+        const denial = deniedInRange("read", { key, end: noBytes }, user);
+        if (denial !== null)
+          throw new HttpProblem(403, user.refusal?.text ?? formatDenial(user, denial));
         const found = await keyView(kvServer, key);
         if (found === null) throw new HttpProblem(404, "there is no such key");
         return found;

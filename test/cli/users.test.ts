@@ -74,7 +74,7 @@ it("make users, give them rights and take them away", async () => {
     stdin: Readable.from([Buffer.from("pass word\n")]),
   });
   writeFileSync(root, "user=root\npassword=pass word\n", { mode: 0o600 });
-  expect((await run(user, "list")).err).toMatch(/no right|log in/);
+  expect((await run(user, "list")).err).toMatch(/no read permission|log in/);
 
   await output(kv, "put a/x 1", ada);
   expect((await run(kv, "put b/x 1", ada)).err).toContain("permission denied");

@@ -37,7 +37,7 @@ export const accessMutants: readonly Mutant[] = [
     edits: [
       {
         file: rights,
-        from: 'deniedInOperations("otherwise", otherwise, user, state)',
+        from: "deniedInOperations(otherwise, user, state)",
         to: "null",
       },
     ],
@@ -46,7 +46,7 @@ export const accessMutants: readonly Mutant[] = [
     name: "compare without the right to read",
     breaks: "a client learns the value of any key by comparing it",
     layer,
-    edits: [{ file: rights, from: 'deniedInReads("compares", compares, user) ??', to: "" }],
+    edits: [{ file: rights, from: "deniedInReads(compares, user) ??", to: "" }],
   },
   {
     name: "deletion without the right to read",
@@ -55,8 +55,8 @@ export const accessMutants: readonly Mutant[] = [
     edits: [
       {
         file: rights,
-        from: "return user.write.includes(operation) && user.read.includes(operation);",
-        to: "return user.write.includes(operation);",
+        from: 'return deniedInRange("write", operation, user) ?? deniedInRange("read", operation, user);',
+        to: 'return deniedInRange("write", operation, user);',
       },
     ],
   },
@@ -67,8 +67,8 @@ export const accessMutants: readonly Mutant[] = [
     edits: [
       {
         file: rights,
-        from: "if (!needed.every((ranges) => ranges.includes({ key, end: noBytes }))) return false;",
-        to: "void key;",
+        from: "if (!user[permission].includes({ key, end: noBytes }))",
+        to: "if (key.length < 0)",
       },
     ],
   },

@@ -51,7 +51,7 @@ describe.skipIf(chromiumPath === null)("to other machines, the page", () => {
     const page = await keysFor({ httpCredentials });
     expect(await page.getByRole("link", { name: "staff/" }).count()).toBe(0);
     await page.goto(`${address}#keys?key=${Buffer.from("staff/salary").toString("base64url")}`);
-    await page.getByText("you may not read this key").waitFor();
+    await page.getByText("has no read permission for key").waitFor();
   });
 
   test("shows the keys of the user whom a certificate names", async () => {

@@ -72,7 +72,7 @@ describe.skipIf(chromiumPath === null)("in a cluster with users, the page", () =
 
   test("says why somebody sees no keys, and still shows how the cluster is", async () => {
     const page = await keysOf("newcomer", "new password");
-    await page.getByText(/you may read no keys/).waitFor();
+    await page.getByText(/no read permission for any key/).waitFor();
     await page.getByRole("link", { name: "Health" }).click();
     await page.getByRole("heading", { name: "Healthy" }).waitFor();
     expect(await page.getByRole("row", { name: "this node" }).count()).toBe(1);

@@ -108,51 +108,50 @@ describe("with users", () => {
   const inLog = { key: bytes("log/1") };
   const inSee = { key: bytes("see/1") };
   const allOfSee = prefixRange(bytes("see/"));
+  const readLog = 'read permission for key "log/1"';
+  const writeSee = 'write permission for key "see/1"';
 
   test.each<[string, Init<WriteRequest>, string]>([
     ["a put into a prefix to write", step(inLog), ""],
-    ["a put that shows the old value", step({ ...inLog, previous: true }), "operations[0]"],
-    ["a put that keeps the old value", step({ ...inLog, keepValue: true }), "operations[0]"],
-    ["a put that keeps the old lease", step({ ...inLog, keepLease: true }), "operations[0]"],
-    ["a put with a lease", step({ ...inLog, lease: bytes("none") }), "operations[0]"],
-    ["a put into a prefix to read", step(inSee), "operations[0]"],
+    ["a put that shows the old value", step({ ...inLog, previous: true }), readLog],
+    ["a put that keeps the old value", step({ ...inLog, keepValue: true }), readLog],
+    ["a put that keeps the old lease", step({ ...inLog, keepLease: true }), readLog],
+    ["a put with a lease", step({ ...inLog, lease: bytes("none") }), readLog],
+    ["a put into a prefix to read", step(inSee), writeSee],
     ["an append", step({ ...inA, kind: append }), ""],
-    ["an append without the right to read", step({ ...inLog, kind: append }), "operations[0]"],
+    ["an append without the right to read", step({ ...inLog, kind: append }), readLog],
     ["an addition", step({ ...inA, kind: add, number: 1 }), ""],
-    ["an addition without the right to read", step({ ...inLog, kind: add }), "operations[0]"],
+    ["an addition without the right to read", step({ ...inLog, kind: add }), readLog],
     ["a deletion", step({ ...inA, kind: remove }), ""],
-    ["a deletion without the right to read", step({ ...inLog, kind: remove }), "operations[0]"],
+    ["a deletion without the right to read", step({ ...inLog, kind: remove }), readLog],
     [
       "a deletion of all keys",
       step({ key: bytes(""), end: endOfKeys, kind: remove }),
-      "operations[0]",
+      'write permission for all keys with prefix ""',
     ],
     ["a read", step({ kind: read, read: allOfSee }), ""],
     [
       "a read of more than the prefix",
       step({ kind: read, read: { ...allOfSee, end: bytes("see1") } }),
-      "operations[0]",
+      'read permission for all keys from "see/" to "see1"',
     ],
-    ["a read without the right", step({ kind: read, read: inLog }), "operations[0]"],
+    ["a read without the right", step({ kind: read, read: inLog }), readLog],
     ["a new lease", step({ kind: lease, lease: bytes("new"), ttlMs: 1000 }), ""],
     ["the end of a lease without keys", step({ kind: revoke, lease: bytes("none") }), ""],
     ["a compare", { compares: [{ ...inSee, target: Target.version }] }, ""],
-    ["a compare without the right to read", { compares: [inSee, inLog] }, "compares[1]"],
-    [
-      "the branch that is not taken",
-      { operations: [inA], otherwise: [inA, inSee] },
-      "otherwise[1]",
-    ],
+    ["a compare without the right to read", { compares: [inSee, inLog] }, readLog],
+    ["the branch that is not taken", { operations: [inA], otherwise: [inA, inSee] }, writeSee],
   ])("%s", async (_name, request, denied) => {
     const { text } = await store.write(request, app);
-    expect(text).toBe(denied === "" ? "" : `the user "app" has no right to ${denied}`);
+    expect(text).toBe(denied === "" ? "" : `user "app" has no ${denied}`);
   });
 
   test("a user can not use a lease that has a key of others", async () => {
     const id = bytes("lease");
     const grantIt = { kind: lease, lease: id, ttlMs: 60_000 };
     await store.write({ operations: [grantIt, { key: bytes("b/2"), lease: id }] }, root);
-    const denied = { status: "PERMISSION_DENIED" };
+    const text = 'user "app" has no write permission for a key attached to lease 6c65617365';
+    const denied = { status: "PERMISSION_DENIED", text };
     expect(await store.write(step({ ...inA, lease: id }), app)).toMatchObject(denied);
     expect(await store.write(step({ kind: revoke, lease: id }), app)).toMatchObject(denied);
     expect(await store.call(keepAliveMethod, { leases: [id] }, app)).toMatchObject(denied);
