@@ -1,5 +1,6 @@
 import { afterAll, afterEach, describe, expect, it } from "vitest";
 import { Clerk } from "../../clerk/index.js";
+import { runClerkProgram } from "../support/clerkProgram.js";
 import { ProcessCluster } from "../support/processCluster.js";
 import { eventually, patienceMs } from "../support/eventually.js";
 import { cppHost, cppLeaderOf, CppNode, readySoon } from "./cppProcesses.js";
@@ -62,6 +63,15 @@ describe("a Clerk on a C++ cluster", () => {
     expect(await clerk.getString("0.0")).toBe("tail");
     expect(tap.violations).toEqual([]);
     expect(unwantedEnds(cppNodes)).toEqual([]);
+  });
+
+  it("runs the Clerk test program, twice", async () => {
+    await startCppNodes();
+    for (const count of ["20", "10"]) {
+      const { code, out } = await runClerkProgram("-f", cluster.nodesFile, "-n", count);
+      expect(out).toContain(`OK: ${count} of ${count} values matched`);
+      expect(code).toBe(0);
+    }
   });
 
   it("sends any bytes, and values as large as C++ nodes can take", async () => {
