@@ -93,11 +93,17 @@ export class ClusterMembers {
     by: number | string | readonly string[],
     options?: CallOptions,
   ): Promise<Member> {
-    const addresses = typeof by === "number" ? await this.#addressesOf(by) : by;
+    const addresses = typeof by === "number" ? await this.#learnerAddresses(by, id) : by;
     return this.#add(addresses, { replaces: id + 1 }, options);
   }
 
-  async #addressesOf(id: number): Promise<readonly string[]> {
+  async #learnerAddresses(id: number, replaced: number): Promise<readonly string[]> {
+    // The cluster would take the addresses for those of a new node, and add a member that never starts.
+    if (id === replaced)
+      throw new ClerkError(
+        "INVALID_ARGUMENT",
+        `node ${id} can't replace itself: name a learner, or the address of a new node`,
+      );
     const { members } = await this.list();
     const member = members.find((each) => each.id === id);
     if (member !== undefined) return member.addresses;

@@ -544,6 +544,9 @@ export const clerkDefaults = {
 
 export type ClerkOptions = Readonly<typeof clerkDefaults>;
 
+/** The port of a node that joins a cluster without `--listen`. It is also that of node 0 in `config/nodes.conf`. */
+export const defaultNodePort = 29_016;
+
 /** A larger file is not a node list. */
 export const nodeListBytesMax = 1 * MiB;
 

@@ -19,11 +19,6 @@ export async function freePorts(count: number): Promise<number[]> {
   return [...found.keys()];
 }
 
-/** Returns a port of the address `host` that was free a moment ago: `wanted` if possible. */
-export async function freePort(host: string, wanted = 0): Promise<number> {
-  return wanted !== 0 && (await isFree(wanted, host)) ? wanted : (await freePorts(1))[0]!;
-}
-
 export async function isFree(port: number, host?: string): Promise<boolean> {
   const server = await listenOn(port, host);
   if (server !== null) await new Promise((done) => server.close(done));

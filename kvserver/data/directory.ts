@@ -1,10 +1,13 @@
 /** Reads a node's data directory, while no node can run on it, and changes nothing. */
 import { join } from "node:path";
+import { EntryType } from "../../raft/core/clusterVersions.js";
+import { decodeMembers, type Members } from "../../raft/core/members.js";
 import {
   inspectDirectory,
   type Inspection,
   type InspectionOptions,
   type SnapshotReport,
+  type StartingPoint,
 } from "../../raft/persister/inspection.js";
 import { segmentSequence } from "../../raft/persister/log/segment.js";
 import { snapshotOfName } from "../../raft/persister/snapshot/snapshotFormat.js";
@@ -66,6 +69,12 @@ export function newestSnapshot({ snapshots }: Inspection): SnapshotReport | null
   const whole = snapshots.filter(({ isWhole }) => isWhole);
   whole.sort((a, b) => b.meta.index - a.meta.index || b.meta.term - a.meta.term);
   return whole[0] ?? null;
+}
+
+/** The newest record in the log, which counts even if it is not committed (Raft §6). */
+export function membersAfter({ snapshot, entries }: StartingPoint): Members | undefined {
+  const entry = entries.findLast(({ type }) => type === EntryType.members);
+  return entry === undefined ? snapshot?.members : decodeMembers(entry.command);
 }
 
 async function bytesToRead(directory: string, { fs }: DataWorld): Promise<number> {

@@ -4,8 +4,8 @@
  */
 import { randomBytes } from "node:crypto";
 import path from "node:path";
-import { clusterIdBytes, EntryType } from "../../raft/core/clusterVersions.js";
-import { decodeMembers, votersOf, type Member, type Members } from "../../raft/core/members.js";
+import { clusterIdBytes } from "../../raft/core/clusterVersions.js";
+import { votersOf, type Member, type Members } from "../../raft/core/members.js";
 import type { ClusterVersion, SnapshotMeta } from "../../raft/core/types.js";
 import { storageIdBytes, type Identity } from "../../raft/persister/identity.js";
 import type { Inspection, StartingPoint } from "../../raft/persister/inspection.js";
@@ -21,7 +21,7 @@ import {
   historyHeaderBytes,
 } from "../state/snapshotRecords.js";
 import { captureState } from "../state/stateSnapshot.js";
-import { inspectAll, whileLocked } from "./directory.js";
+import { inspectAll, membersAfter, whileLocked } from "./directory.js";
 import { endOf, machineAfter } from "./exportState.js";
 import {
   beginningOf,
@@ -180,12 +180,6 @@ async function keepPlace({ start }: Source, member: Member, dataDir: string): Pr
     isUsed: true,
   });
   return true;
-}
-
-/** The newest record in the log, which counts even if it is not committed (Raft §6). */
-function membersAfter({ snapshot, entries }: StartingPoint): Members | undefined {
-  const entry = entries.findLast(({ type }) => type === EntryType.members);
-  return entry === undefined ? snapshot?.members : decodeMembers(entry.command);
 }
 
 function aloneIn(old: Members | undefined, id: number, index: number): Members {

@@ -109,13 +109,7 @@ export class EtcdPort {
    */
   static async open(config: EtcdPortConfig): Promise<EtcdPort> {
     const { options, address, security, log, raft } = config;
-    const port = etcdPortOf(options, address.port);
-    const { etcdHost } = { ...nodeDefaults, ...options };
-    const { address: host } = await lookup(etcdHost);
-    if (security.exposesDataAt(host)) {
-      const problem = "everybody on that network could read and change the data";
-      throw new ConfigError("etcdHost", 0, `${problem}: the node needs a certificate`);
-    }
+    const { host, port } = await resolveEtcdAddress(options, address.port, security);
     const etcdPort = new EtcdPort(config);
     await etcdPort.#server.listen(host, port);
     const url = etcdPort.#clientUrl(host, port);
@@ -138,6 +132,24 @@ export class EtcdPort {
     const scheme = this.#config.security.serverTls === undefined ? "http" : "https";
     return `${scheme}://${formatAddress(host, port)}`;
   }
+}
+
+/**
+ * The IP address and port on which a node whose own port is `nodePort` serves etcd's API.
+ * @throws ConfigError when everybody on the network could read the data there.
+ */
+export async function resolveEtcdAddress(
+  options: Partial<NodeOptions>,
+  nodePort: number,
+  security: EtcdPortConfig["security"],
+): Promise<{ host: string; port: number }> {
+  const { etcdHost } = { ...nodeDefaults, ...options };
+  const { address: host } = await lookup(etcdHost);
+  if (security.exposesDataAt(host)) {
+    const problem = "everybody on that network could read and change the data";
+    throw new ConfigError("etcdHost", 0, `${problem}: the node needs a certificate`);
+  }
+  return { host, port: etcdPortOf(options, nodePort) };
 }
 
 /** The port for etcd's clients of a node whose own port is `port`. */

@@ -1,3 +1,4 @@
+import { everywhere, parseAddress } from "../../config/nodeAddress.js";
 import type { Member, Members } from "../../raft/core/members.js";
 import { impossible } from "../access/accessChange.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
@@ -30,6 +31,7 @@ export function addMember(now: Members, wanted: NewMember): { id: number; next: 
   const repeated = now.members.find((member) => member.storageId === storageId);
   if (storageId !== undefined && repeated !== undefined) return { id: repeated.id, next: now };
   if (addresses.length === 0) throw impossible("a member needs at least one address");
+  for (const address of addresses) checkAddress(address);
   checkCertificate(now, certificateId);
   const old = replaces === undefined ? undefined : mustHave(now, replaces);
   const place = now.members.find(
@@ -138,6 +140,14 @@ function withFormer(now: Members, old: Member | undefined): Members {
   if (old?.certificateId === undefined) return now;
   const formerCertificates = [...(now.formerCertificates ?? []), old.certificateId];
   return { ...now, formerCertificates: formerCertificates.slice(-formerCertificatesMax) };
+}
+
+function checkAddress(address: string): void {
+  const host = parseAddress(address)?.host;
+  if (host === undefined)
+    throw impossible(`${JSON.stringify(address)} is not of the form HOST:PORT`);
+  if (everywhere.includes(host))
+    throw impossible(`other nodes can't connect to ${address}: name the machine's address`);
 }
 
 function checkCertificate(now: Members, certificateId: string | undefined): void {

@@ -4,13 +4,16 @@ import { createSocket } from "node:dgram";
 import { lookup } from "node:dns/promises";
 import { once } from "node:events";
 import { mkdir } from "node:fs/promises";
+import { networkInterfaces } from "node:os";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ConfigError } from "../../config/configError.js";
 import { everywhere, formatAddress, parseAddress } from "../../config/nodeAddress.js";
+import { defaultNodePort } from "../../config/options.js";
+import type { Settings } from "../../config/settings.js";
 import { messageOf } from "../../lib/errors.js";
-import { freePort } from "../../lib/freePorts.js";
 import type { Logger } from "../../lib/logger.js";
+import { isLoopback, isLoopbackHost } from "../../lib/loopback.js";
 import { Cluster_Stub } from "../../proto/index.js";
 import { decodeMembers, type Members } from "../../raft/core/members.js";
 import { storageIdBytes } from "../../raft/persister/identity.js";
@@ -20,16 +23,17 @@ import { NodeHandshake } from "../../raft/transport/nodeHandshake.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
-import type { ClientTlsOptions } from "../../rpc/tls/tlsOptions.js";
+import { clientTlsOf } from "../../rpc/tls/tlsFolder.js";
 import { readJoined, writeJoined, type Joined } from "./joinedFile.js";
 import { knownVersion, type NewNode } from "./node.js";
 import type { Place } from "./place.js";
+import { checkCanServe } from "./preflight.js";
 import { mustBeUnused } from "./setAside.js";
 
 export interface JoinOptions {
   /** Addresses of any members. */
   readonly seeds: readonly ServerAddress[];
-  /** Where the node listens. Default: a free port, at the address that this machine has in the seeds' network. */
+  /** Where the node listens. Default: this machine's address in the seeds' network, with the last port or `defaultNodePort`. */
   readonly listen: ServerAddress | undefined;
   /** Where others reach this node, as `host:port`; empty: where it listens. */
   readonly advertise: readonly string[];
@@ -41,7 +45,9 @@ export interface JoinOptions {
 export interface JoinContext {
   readonly dataDir: string;
   readonly key: ClusterKey;
-  readonly tls: ClientTlsOptions | undefined;
+  /** The folder with the certificate of this node. */
+  readonly certs: string | undefined;
+  readonly settings: Settings;
   readonly version: string;
   readonly log: Logger;
 }
@@ -59,17 +65,25 @@ const temporary: ReadonlySet<RpcStatus> = new Set([
 
 /**
  * Adds this node to the cluster, or finds out that it has joined before.
- * @throws RpcError if the cluster refuses the node, ConfigError if `joined.json` can't be read.
+ * @throws RpcError if the cluster rejects the node. ConfigError, before anything has changed, if the node could not
+ *   serve or `joined.json` can't be read.
  */
 export async function joinCluster(
   options: JoinOptions,
   context: JoinContext,
 ): Promise<{ place: Place; storageId: Uint8Array; newNode: NewNode }> {
-  const { dataDir } = context;
+  const { dataDir, certs, settings } = context;
+  if (settings.kv.commandCodec === "boost") {
+    const problem = "the members of a cluster with C++ nodes (commandCodec=boost) can't change";
+    throw new ConfigError("--join", 0, `${problem}: finish the migration first`);
+  }
   const before = await readJoined(dataDir);
-  // If the node runs already, its port is in use, and the next start would take another one.
+  // If the node is already running, report that rather than the busy port.
   if (before?.id !== undefined) await mustBeUnused(path.join(dataDir, `node${before.id}`));
   const own = await ownAddress(options, before);
+  const site = { ...own.listen, source: { name: "--listen", line: 0 }, nodes: [] };
+  const address = await checkCanServe({ place: site, certs, settings }, site.port);
+  if (before?.id === undefined) await checkReachable(address, options);
   const storageId = before?.storageId ?? randomBytes(storageIdBytes).toString("hex");
   let joined: Joined = { ...before, storageId, port: own.listen.port };
   await mkdir(dataDir, { recursive: true });
@@ -85,12 +99,10 @@ export async function joinCluster(
   await writeJoined(dataDir, { ...joined, isUsed: true });
   const place: Place = {
     id: joined.id!,
-    ...own.listen,
+    ...site,
     addresses: own.addresses,
     members: joined.members!,
     seeds: options.seeds,
-    source: { name: "--listen", line: 0 },
-    nodes: [],
   };
   return { place, storageId: Buffer.from(storageId, "hex"), newNode };
 }
@@ -100,7 +112,7 @@ interface OwnAddress {
   readonly addresses: readonly string[];
 }
 
-/** The machine may have another address than last time. The port stays the same if it is free. */
+/** The machine may have another address than last time. A member keeps its port. */
 async function ownAddress(
   { seeds, listen, advertise }: JoinOptions,
   before: Joined | null,
@@ -110,9 +122,30 @@ async function ownAddress(
   const members = before?.members?.members.flatMap(({ addresses }) => addresses) ?? [];
   const others = [...seeds, ...members.flatMap((address) => parseAddress(address) ?? [])];
   const host = isKnown ? listen.host : await hostTowards(others);
-  const port = listen?.port ?? (await freePort(host, before?.port));
+  const port = listen?.port ?? ((before?.id !== undefined && before.port) || defaultNodePort);
   const addresses = advertise.length > 0 ? advertise : [formatAddress(host, port)];
   return { listen: listen ?? { host, port }, addresses };
+}
+
+/**
+ * A node that can be reached only over loopback would be a dead member of a cluster on other machines.
+ * @param address the IP address on which the node will listen.
+ */
+async function checkReachable(address: string, { seeds, advertise }: JoinOptions): Promise<void> {
+  const isAdvertised = advertise.length > 0;
+  const isLocalOnly = isAdvertised
+    ? advertise.every((text) => isLoopbackHost(parseAddress(text)!.host))
+    : isLoopback(address);
+  if (!isLocalOnly) return;
+  const interfaces = Object.values(networkInterfaces()).flatMap((list) => list ?? []);
+  for (const { host } of seeds) {
+    const seed = (await lookup(host).catch(() => null))?.address;
+    if (seed === undefined || isLoopback(seed)) continue;
+    if (interfaces.some((own) => own.address === seed)) continue;
+    const loopback = isAdvertised ? advertise.join(",") : address;
+    const problem = `${loopback} is a loopback address, which the member on ${host} can't reach: use this machine's network address`;
+    throw new ConfigError(isAdvertised ? "--advertise" : "--listen", 0, problem);
+  }
 }
 
 /**
@@ -145,8 +178,10 @@ async function addToCluster(
   { seeds, staysLearner, replaces }: JoinOptions,
   storageId: string,
   addresses: readonly string[],
-  { key, tls, version, log }: JoinContext,
+  { key, certs, settings, version, log }: JoinContext,
 ): Promise<{ id: number; members: Members }> {
+  const allowPlain = settings.node.insecure === true;
+  const tls = certs === undefined ? undefined : { ...clientTlsOf(certs), allowPlain };
   const complaints = new Complaints((fields, text) => log.warn(fields, text));
   const nodeId = Buffer.from(storageId, "hex");
   const raft = { clusterVersion: 1, knownVersion, memberKnows: ignore, nodeConnected: ignore };

@@ -1,5 +1,5 @@
 /** The options of `mprpc server` for a node that joins a cluster. */
-import { formatAddress, parseAddress } from "../../config/nodeAddress.js";
+import { everywhere, formatAddress, parseAddress } from "../../config/nodeAddress.js";
 import { parseInteger, UsageError, type Values } from "../../lib/commandLine.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
 import type { JoinOptions } from "./join.js";
@@ -25,12 +25,23 @@ export function joinOptionsOf(
       "--listen, --advertise, --learner and --replace are for a new node: --join, without -i";
     throw new UsageError(text);
   }
+  if (learner === true && replace !== undefined)
+    throw new UsageError(
+      "--learner and --replace exclude each other: a replacement inherits its role",
+    );
+  const [own, second] = addressesOf("--listen", listen);
+  if (second !== undefined)
+    throw new UsageError("--listen takes one address; 0.0.0.0:PORT listens on all interfaces");
+  const advertised = addressesOf("--advertise", advertise);
+  const wildcard = advertised.find(({ host }) => everywhere.includes(host));
+  if (wildcard !== undefined)
+    throw new UsageError(
+      `--advertise: other nodes can't connect to ${wildcard.host}: name this machine's address`,
+    );
   return {
     seeds,
-    listen: addressesOf("--listen", listen)[0],
-    advertise: addressesOf("--advertise", advertise).map(({ host, port }) =>
-      formatAddress(host, port),
-    ),
+    listen: own,
+    advertise: advertised.map(({ host, port }) => formatAddress(host, port)),
     staysLearner: learner === true,
     replaces: replace === undefined ? undefined : parseInteger("--replace", replace, 0, 1_000_000),
   };

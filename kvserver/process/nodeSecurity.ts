@@ -19,7 +19,8 @@ import type { ClientTlsOptions, ServerTlsOptions } from "../../rpc/tls/tlsOption
 import type { Place } from "./place.js";
 
 export interface NodeSecurityOptions {
-  readonly place: Place;
+  /** A node that has yet to join has no id. */
+  readonly place: Pick<Place, "host" | "source" | "nodes"> & { readonly id?: number };
   /** The folder with this node's certificate, its key, and the authority of the cluster. */
   readonly certs?: string | undefined;
   readonly settings: Settings;
@@ -50,15 +51,16 @@ export class NodeSecurity {
   async address(): Promise<string> {
     const { place, log } = this.#options;
     const { id, host, source } = place;
+    const node = id === undefined ? "the new node" : `node ${id}`;
     const { address } = await lookup(host).catch((error: unknown) => {
       throw new ConfigError(source.name, source.line, `${host}: ${messageOf(error)}`);
     });
     if (!isLoopback(address) && this.#insecure) {
-      const text = `insecure=true: node ${id} accepts connections on ${address} that are not encrypted`;
+      const text = `insecure=true: ${node} accepts connections on ${address} that are not encrypted`;
       log.warn({ address }, text);
     }
     if (this.exposesDataAt(address)) {
-      const problem = `node ${id} would listen on ${address} without encryption: everybody on that network could read and change all data`;
+      const problem = `${node} would listen on ${address} without encryption: everybody on that network could read and change all data`;
       const advice = `Create certificates with "npx mprpc cert init" (docs/guides/cluster.md) and name them with --certs, or accept the risk with insecure=true`;
       throw new ConfigError(source.name, source.line, `${problem}. ${advice}`);
     }
@@ -127,10 +129,13 @@ export class NodeSecurity {
     const { cert } = loadFiles(this.#files!, certs);
     if (cert === undefined)
       throw new ConfigError(certs, 0, `there is no tls.crt: "npx mprpc cert node" creates it`);
-    const own = nodes[id]?.nodeId;
+    const own = nodes.find((node) => node.id === id)?.nodeId;
     const name = own === undefined ? anyNodeName : nodeNameOf(own);
     if (new X509Certificate(cert).checkHost(name) !== undefined) return;
-    const problem = `this is not the certificate of node ${id}: its name and node${id}id differ`;
+    const problem =
+      own === undefined
+        ? `this is not a node certificate: "npx mprpc cert node --new" creates one`
+        : `this is not the certificate of node ${id}: its name and node${id}id differ`;
     throw new ConfigError(certs, 0, problem);
   }
 }

@@ -1,3 +1,4 @@
+import path from "node:path";
 import pino from "pino";
 import {
   ConfigError,
@@ -11,9 +12,10 @@ import { FollowedFile } from "./followedFile.js";
 import { ClusterKey, isMissing } from "../../raft/transport/clusterKey.js";
 import { exitCodes } from "../../lib/commandLine.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
-import { clientTlsOf } from "../../rpc/tls/tlsFolder.js";
 import { joinCluster, type JoinOptions } from "./join.js";
 import { placeIn, type Place } from "./place.js";
+import { checkCanServe, checkHasOtherVoters } from "./preflight.js";
+import { mustBeUnused } from "./setAside.js";
 import { StateDiffersError } from "../service/stateChecks.js";
 import { storageExitCode } from "./storageExitCode.js";
 import { describeNode, KvNode, type NewNode, type NodeConfig } from "./node.js";
@@ -21,6 +23,9 @@ import { packageVersion } from "../../lib/version.js";
 
 export const logLevels = ["trace", "debug", "info", "warn", "error", "fatal", "silent"] as const;
 export type LogLevel = (typeof logLevels)[number];
+
+/** For `readSettings`, when all settings come from flags and the environment. */
+export const noConfigFile = { fileName: "", options: new Map() };
 
 /** What the flags and the environment say about the nodes to run. */
 export interface RunArguments {
@@ -59,9 +64,9 @@ export async function runNode(args: RunArguments, id: number): Promise<RunningNo
   const nodeList = MprpcConfig.loadFile(args.nodeListFile);
   nodeList.mustHave(id);
   const { clusterKeyFile, seeds } = args;
+  const settings = readSettings(nodeList, process.env, args.settings);
   // Other nodes can join a cluster of one node later.
   if (nodeList.nodes.length === 1) await ClusterKey.loadOrCreate(clusterKeyFile);
-  const settings = readSettings(nodeList, process.env, args.settings);
   const log = makeLogger(args.logLevel);
   for (const warning of nodeList.warnings) log.warn({}, warning);
   const place = placeIn(nodeList, id);
@@ -75,14 +80,18 @@ export async function runJoiningNode(
   options: JoinOptions,
 ): Promise<RunningNode> {
   const { nodeListFile, certs, dataDir } = args;
-  const noFile = { fileName: "", options: new Map() };
-  const config = nodeListFile === "" ? noFile : MprpcConfig.loadFile(nodeListFile);
+  const config = nodeListFile === "" ? noConfigFile : MprpcConfig.loadFile(nodeListFile);
   const settings = readSettings(config, process.env, args.settings);
   const log = makeLogger(args.logLevel);
   const keyFile = await FollowedFile.open(args.clusterKeyFile, loadClusterKey);
-  const allowPlain = settings.node.insecure === true;
-  const tls = certs === undefined ? undefined : { ...clientTlsOf(certs), allowPlain };
-  const context = { dataDir, key: keyFile.content, tls, version: packageVersion(), log };
+  const context = {
+    dataDir,
+    key: keyFile.content,
+    certs,
+    settings,
+    version: packageVersion(),
+    log,
+  };
   const { place, storageId, newNode } = await joinCluster(options, context);
   // A node that has yet to join has nothing to rebuild.
   const isRebuilt = args.newNode === "rebuild" && newNode === "join";
@@ -111,6 +120,12 @@ async function start(
     audit: makeLogger("info"),
     version: packageVersion(),
   };
+  if (newNode === "rebuild") {
+    const directory = path.join(dataDir, `node${place.id}`);
+    await mustBeUnused(directory);
+    await checkCanServe(config, place.port);
+    await checkHasOtherVoters(directory, place);
+  }
   const running = new RunningNode(await KvNode.start(config), config);
   log.info({ pid: process.pid }, `${describeNode(place)} serves`);
   running.follow(keyFile, (key, before) => {

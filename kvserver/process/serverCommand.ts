@@ -4,7 +4,8 @@ import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { ConfigError } from "../../config/configError.js";
 import { MprpcConfig, type NodeAddress } from "../../config/mprpcConfig.js";
-import { describeSettings } from "../../config/settings.js";
+import { defaultNodePort } from "../../config/options.js";
+import { describeSettings, readSettings } from "../../config/settings.js";
 import {
   checkOperands,
   exitCodes,
@@ -28,6 +29,7 @@ import { ScriptSignals, stopWhenParentDies } from "./parentWatch.js";
 import { addressesOf, joinFlags, joinOptionsOf } from "./joinFlags.js";
 import {
   logLevels,
+  noConfigFile,
   runJoiningNode,
   runNode,
   type LogLevel,
@@ -55,8 +57,9 @@ With --join it adds a new node to a cluster that runs.
                      address, or start this node again; several with commas. The
                      node gets all data, and then votes. With -i: where to look
                      for the others, beside the node list
-  --listen HOST:PORT where a node that joins listens (default: a free port, at
-                     the address by which it reaches the others)
+  --listen HOST:PORT where a node that joins listens (default: port ${defaultNodePort}, at
+                     the address by which it reaches the others; later starts
+                     keep the last port). Its admin port is 1000 higher
   --advertise HOST:PORT
                      where others reach it, if not there; several with commas
   --learner          it never votes: it only has all data
@@ -136,7 +139,11 @@ export const command: Command<typeof flags> = {
     const args = runArguments(values, terminal.env);
     const { join, nodeId } = args;
     if (join !== undefined) return runOne(args, () => runJoiningNode(args, join));
-    if (args.newNodes !== null) await writeFreeNodeList(args.nodeListFile, args.newNodes);
+    if (args.newNodes !== null) {
+      // Validate first: the corrected command would fail because the file exists.
+      readSettings(noConfigFile, terminal.env, args.settings);
+      await writeFreeNodeList(args.nodeListFile, args.newNodes);
+    }
     return nodeId === null ? runAll(args, terminal) : runOne(args, () => runNode(args, nodeId));
   },
 };
@@ -158,6 +165,7 @@ function endNow(): void {
 
 async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
   const nodeList = MprpcConfig.loadFile(args.nodeListFile);
+  readSettings(nodeList, terminal.env, args.settings);
   if (args.certs !== undefined) checkFolderOfAll(args.certs, nodeList.nodes);
   await ClusterKey.loadOrCreate(args.clusterKeyFile);
   for (const warning of nodeList.warnings) terminal.writeErr(`${warning}\n`);
@@ -230,6 +238,11 @@ export function runArguments(values: ServerFlags, env: Terminal["env"]): RunArgu
     throw new UsageError(
       "--join adds a node to a cluster that runs: -n and --new-cluster make a new one",
     );
+  const certs = values.certs || env["KV_CERTS"] || undefined;
+  if (newNodes !== null && certs !== undefined)
+    throw new UsageError(
+      "-n and --certs exclude each other: certificates are issued for an existing config file. Unset KV_CERTS and leave out --certs",
+    );
   const dataDir = dataDirOf(values["data-dir"], env);
   return {
     nodeListFile: values.file ?? "",
@@ -241,7 +254,7 @@ export function runArguments(values: ServerFlags, env: Terminal["env"]): RunArgu
     dataDir,
     clusterKeyFile:
       values["cluster-key"] || env["KV_CLUSTER_KEY"] || path.join(dataDir, "cluster.key"),
-    certs: values.certs || env["KV_CERTS"] || undefined,
+    certs,
     stopWithParent: values["stop-with-parent"] === true,
     logLevel: logLevelOf(values["log-level"], env["KV_LOG_LEVEL"]),
     settings: settingsOf(values.set),

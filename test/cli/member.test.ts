@@ -70,6 +70,12 @@ Node 3 has its place in the cluster. Start it on its machine:
 `);
   });
 
+  it("is rejected if a node is to replace itself", async () => {
+    const { code, err } = await run(threeNodes(), ["replace", "1", "1"]);
+    expect(code).toBe(1);
+    expect(err).toContain("node 1 can't replace itself");
+  });
+
   it("asks first if the cluster survives fewer failures afterwards", async () => {
     const cluster = threeNodes();
     const no = await run(cluster, ["remove", "2"], { answers: ["n"] });

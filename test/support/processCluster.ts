@@ -116,7 +116,10 @@ export class ProcessCluster {
     const dataDir = path.join(this.dir, `joined${id}`);
     await cp(path.join(this.dataDir, "cluster.key"), path.join(dataDir, "cluster.key"));
     const join = seeds.map(({ host, port }) => `${host}:${port}`).join(",");
-    return this.#run(id, ["--join", join, "--data-dir", dataDir, ...extra]);
+    // The default port can't serve several nodes on one machine. A restart remembers its port.
+    const isRestart = existsSync(path.join(dataDir, `node${id}`)) || extra.includes("--data-dir");
+    const listen = isRestart ? [] : ["--listen", `127.0.0.1:${(await freePorts(1))[0]}`];
+    return this.#run(id, ["--join", join, "--data-dir", dataDir, ...listen, ...extra]);
   }
 
   #run(

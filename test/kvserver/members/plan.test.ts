@@ -46,6 +46,14 @@ describe("a node that joins", () => {
     expect(addMember(next, joining("a")).next).toBe(next);
   });
 
+  test.each([
+    ["0.0.0.0:1", "other nodes can't connect to 0.0.0.0:1"],
+    ["[::]:1", "other nodes can't connect to [::]:1"],
+    ["host", "is not of the form HOST:PORT"],
+  ])("is rejected with the address %s", (address, message) => {
+    expect(() => addMember(three, reserved("a", { addresses: ["a:1", address] }))).toThrow(message);
+  });
+
   test("takes the place that an administrator has made for its address", () => {
     const { next } = addMember(three, reserved("a", { replaces: 1 }));
     expect(addMember(next, reserved("a")).next).toBe(next);

@@ -1,0 +1,72 @@
+/**
+ * Checks that run before a step that a failed start would not undo: joining a cluster, or moving the data directory
+ * away for `--rebuild`. They change nothing.
+ */
+import { once } from "node:events";
+import { createServer, type Server } from "node:net";
+import { ConfigError } from "../../config/configError.js";
+import { formatAddress } from "../../config/nodeAddress.js";
+import { errnoOf, messageOf } from "../../lib/errors.js";
+import { silentLogger } from "../../lib/logger.js";
+import { votersOf } from "../../raft/core/members.js";
+import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
+import { inspect, membersAfter } from "../data/directory.js";
+import { NodeSecurity, type NodeSecurityOptions } from "./nodeSecurity.js";
+import type { Place } from "./place.js";
+
+/**
+ * Checks the certificate, and that the node may and can listen on its ports. The admin port is not checked, because
+ * a node runs without it.
+ * @returns the IP address on which the node will listen.
+ * @throws ConfigError
+ */
+export async function checkCanServe(
+  options: Omit<NodeSecurityOptions, "log">,
+  port: number,
+): Promise<string> {
+  const { place, settings } = options;
+  // The start itself logs the warnings.
+  const security = new NodeSecurity({ ...options, log: silentLogger });
+  const address = await security.address();
+  const probes: Server[] = [];
+  const probe = async (host: string, wanted: number, source: Place["source"]): Promise<void> => {
+    try {
+      probes.push(createServer((socket) => socket.destroy()).listen(wanted, host));
+      await once(probes.at(-1)!, "listening");
+    } catch (error) {
+      const reason = errnoOf(error) === "EADDRINUSE" ? "the port is in use" : messageOf(error);
+      const advice =
+        source.name === "--listen" ? "with --listen HOST:PORT" : "in the configuration";
+      const problem = `can't listen on ${formatAddress(host, wanted)}: ${reason}. Choose another address ${advice}`;
+      throw new ConfigError(source.name, source.line, problem, { cause: error });
+    }
+  };
+  try {
+    await probe(address, port, place.source);
+    if (settings.node.etcdPort) {
+      const { resolveEtcdAddress } = await import("../etcd/etcdPort.js");
+      const etcd = await resolveEtcdAddress(settings.node, port, security);
+      await probe(etcd.host, etcd.port, { name: "etcdPort", line: 0 });
+    }
+    return address;
+  } finally {
+    await Promise.all(probes.map((server) => new Promise((done) => server.close(done))));
+  }
+}
+
+/**
+ * Rejects the rebuild of a cluster's only voter, which no leader could ever send the data to. A directory that is
+ * missing or corrupt can't tell who the voters are, and passes.
+ * @throws ConfigError
+ */
+export async function checkHasOtherVoters(directory: string, place: Place): Promise<void> {
+  const inspection = await inspect(nodeFs, directory, { readsSnapshots: false }).catch(() => null);
+  const start = inspection?.start ?? null;
+  if (start === null || start.hardState.joining === true) return;
+  const members = membersAfter(start) ?? place.members;
+  if ([...votersOf(members), ...members.oldVoters].some((id) => id !== place.id)) return;
+  const problem = `node ${place.id} is the only voter according to ${directory}, so no other node can send it the data`;
+  const advice =
+    'Start it without --rebuild, or use "mprpc restore". If other voters do exist, move the directory away first';
+  throw new ConfigError("--rebuild", 0, `${problem}. ${advice}`);
+}
