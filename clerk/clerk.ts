@@ -2,6 +2,7 @@ import { MprpcConfig } from "../config/mprpcConfig.js";
 import { formatAddress, parseAddress } from "../config/nodeAddress.js";
 import {
   clerkDefaults,
+  probeTimeoutMs,
   rpcOptionsOf,
   type ClerkOptions,
   type RpcOptions,
@@ -10,11 +11,11 @@ import { setAsyncDispose } from "../lib/asyncDispose.js";
 import { noBytes } from "../lib/bytes.js";
 import { messageOf, shown } from "../lib/errors.js";
 import { realEnvironment, type ClerkEnvironment } from "../lib/environment.js";
-import { measureClock, type NodeStatus } from "../proto/status.js";
+import type { NodeStatus } from "../proto/status.js";
 import { MprpcChannel, type ChannelOptions } from "../rpc/mprpcChannel.js";
 import { Calls, checkTimeout } from "./calls/calls.js";
 import { NodeTable, type ClerkNode, type KnownNode } from "./calls/nodeTable.js";
-import type { ServerNode, ServerStatus } from "./calls/serverNode.js";
+import type { ServerNode } from "./calls/serverNode.js";
 import { bytes } from "./codecs.js";
 import { ClerkError } from "./errors.js";
 import { channelSecurity, mayConnect, type Security } from "./login.js";
@@ -23,6 +24,7 @@ import { ClusterMembers } from "./members.js";
 import { Namespace } from "./namespace.js";
 import { NodeChannels } from "./nodeChannels.js";
 import { RaftServerRpcUtil } from "./raftServerRpcUtil.js";
+import { fetchStatus } from "./status.js";
 import { Updates } from "./updates.js";
 import { View } from "./view.js";
 
@@ -53,6 +55,11 @@ export interface ClerkSettings extends Given<ClerkOptions>, Security {
 export interface StatusOptions {
   /** Ask only the node with this id. */
   readonly node?: number | undefined;
+  /**
+   * Let each node probe its peers and report the results in `status.Links`, and detect C++ nodes (`cppRole`). If a node
+   * is unresponsive, this takes up to 2 seconds longer than `timeoutMs`. Default: false.
+   */
+  readonly probe?: boolean | undefined;
   /** How long to wait for each node. Default: the Clerk's `attemptTimeoutMs`. */
   readonly timeoutMs?: number | undefined;
 }
@@ -126,21 +133,22 @@ export class Clerk extends Namespace {
 
   /** Asks each node for its status. The results are in the order of the ids. */
   async status(options: StatusOptions = {}): Promise<NodeStatus[]> {
-    const timeoutMs = checkTimeout(options.timeoutMs ?? this.#calls.options.attemptTimeoutMs);
+    const { node: id, probe = false } = options;
+    const waitMs = checkTimeout(options.timeoutMs ?? this.#calls.options.attemptTimeoutMs);
+    const timeoutMs = waitMs + (probe ? probeTimeoutMs : 0);
     const { table } = this.#calls;
     // Nodes that the Clerk was not given are asked, too. Old clusters can't name their members.
     const learnMembers = (): Promise<unknown> => this.members.list({ timeoutMs }).catch(() => {});
-    const { node: id } = options;
     if (id !== undefined) {
       if (table.find(id) === undefined) await learnMembers();
       const node = table.find(id);
-      if (node !== undefined) return [await this.#nodeStatus(node, timeoutMs)];
+      if (node !== undefined) return [await this.#nodeStatus(node, timeoutMs, probe)];
       throw new ClerkError("INVALID_ARGUMENT", `there is no node ${id}`);
     }
     const statuses = new Map<KnownNode, Promise<NodeStatus>>();
     const askAll = (): Promise<NodeStatus>[] =>
       table.all.map((node) => {
-        const status = statuses.get(node) ?? this.#nodeStatus(node, timeoutMs);
+        const status = statuses.get(node) ?? this.#nodeStatus(node, timeoutMs, probe);
         statuses.set(node, status);
         return status;
       });
@@ -158,16 +166,13 @@ export class Clerk extends Namespace {
     this.#calls.close();
   }
 
-  #nodeStatus({ id, stub: node }: KnownNode, timeoutMs: number): Promise<NodeStatus> {
-    return new Promise((resolve) => {
-      const sentMs = Date.now();
-      const end = (status: ServerStatus | null, problem: string | null): void =>
-        resolve({ id, address: node.address, status, problem, ...measureClock(status, sentMs) });
-      if (this.#calls.closing.aborted) end(null, "the Clerk is closed");
-      else if (node.revision === 1)
-        end(null, "the node answers, but speaks revision 1, which has no status");
-      else node.status(timeoutMs, (status, failure) => end(status, failure?.text ?? null));
-    });
+  async #nodeStatus(
+    { id, stub }: KnownNode,
+    timeoutMs: number,
+    probe: boolean,
+  ): Promise<NodeStatus> {
+    if (!this.#calls.closing.aborted) return { id, ...(await fetchStatus(stub, timeoutMs, probe)) };
+    return { id, address: stub.address, status: null, problem: "the Clerk is closed" };
   }
 }
 

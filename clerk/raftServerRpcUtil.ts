@@ -105,8 +105,8 @@ export class RaftServerRpcUtil implements ServerNode {
     });
   }
 
-  status(timeoutMs: number, done: AttemptDone<ServerStatus>): Attempt {
-    return this.call(kvServerRpcMethods.Status, {}, timeoutMs, (reply, failure) =>
+  status(timeoutMs: number, done: AttemptDone<ServerStatus>, ProbePeers = false): Attempt {
+    return this.call(kvServerRpcMethods.Status, { ProbePeers }, timeoutMs, (reply, failure) =>
       done(reply === null ? null : toStatus(reply), failure),
     );
   }

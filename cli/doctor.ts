@@ -9,7 +9,8 @@ import { clusterFlags, clusterHelp, timeoutOf, withClerk } from "./openClerk.js"
 const help = `Usage: mprpc doctor [options]
 
 Asks all nodes of a cluster how they are, and says what is wrong, why, and what
-to do: the worst first.
+to do: the worst first. Each node probes all others, and the fault tolerance is
+computed from the links that work.
 
   critical   clients notice it now
   warning    the next failure may stop the cluster, or something soon will
@@ -17,7 +18,8 @@ to do: the worst first.
 
 ${clusterHelp}
   --json             print the same as one JSON object
-  --timeout MS       wait for a node's answer for MS milliseconds (2000)
+  --timeout MS       wait MS milliseconds for each node, plus the time for
+                     its probes (2000)
   -h, --help
 
 Exit codes: 0 all is well, apart from notices; 1 something is wrong; 2 wrong
@@ -36,7 +38,10 @@ export function doctorCommand(settings: ClerkSettings): Command<typeof flags> {
     run(values, operands, terminal) {
       checkOperands("doctor", [], operands);
       return withClerk(values, terminal, settings, async (clerk) => {
-        const verdict = diagnose(await clerk.status(timeoutOf(values)), Date.now());
+        const verdict = diagnose(
+          await clerk.status({ ...timeoutOf(values), probe: true }),
+          Date.now(),
+        );
         const text = values.json === true ? `${printableJson(verdict)}\n` : report(verdict);
         await terminal.writeOut(escapeControls(text, "\n"));
         const isWell = verdict.severity === "ok" || verdict.severity === "notice";

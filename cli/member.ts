@@ -13,7 +13,7 @@ import {
 } from "../lib/commandLine.js";
 import { ClerkError } from "../clerk/errors.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
-import { forecast, summaryOf, type Change } from "./member/forecast.js";
+import { fetchClusterState, forecast, summaryOf, type Change } from "./member/forecast.js";
 import { certsOf, clusterFlags, clusterHelp, timeoutOf, withClerk } from "./openClerk.js";
 import { findSubcommand } from "./subcommands.js";
 import { formatTable } from "../lib/table.js";
@@ -96,8 +96,9 @@ export function memberCommand(settings: ClerkSettings): Command<typeof flags> {
 }
 
 async function list({ clerk, values, terminal }: Given): Promise<number> {
-  const members = await clerk.members.list(timeoutOf(values));
-  const text = `${summaryOf(members)}\n${formatMembers(members)}`;
+  const state = await fetchClusterState(clerk, timeoutOf(values));
+  const members = state.list;
+  const text = `${summaryOf(state)}\n${formatMembers(members)}`;
   await terminal.writeOut(
     values.json === true ? `${printableJson(members)}\n` : escapeControls(text, "\n"),
   );
@@ -125,7 +126,7 @@ async function add(given: Given): Promise<number> {
   const { clerk, operands, values } = given;
   const [address = ""] = operands;
   const { learner = false } = values;
-  return change(given, { adds: !learner }, async () => {
+  return change(given, learner ? {} : { adds: "new" }, async () => {
     const { id } = await clerk.members.add(address, { learner });
     return id;
   });
@@ -133,7 +134,7 @@ async function add(given: Given): Promise<number> {
 
 async function promote(given: Given): Promise<number> {
   const id = idOf(given.operands[0]);
-  return change(given, { adds: true }, async () => {
+  return change(given, { adds: id }, async () => {
     await given.clerk.members.promote(id);
     return id;
   });
@@ -151,9 +152,9 @@ async function remove(given: Given): Promise<number> {
 async function replace(given: Given): Promise<number> {
   const [old, by = ""] = given.operands;
   const id = idOf(old);
-  return change(given, { adds: true, removes: id }, async () => {
-    const { members } = given.clerk;
-    const member = await members.replace(id, /^[0-9]+$/.test(by) ? idOf(by) : by);
+  const learner = /^[0-9]+$/.test(by) ? idOf(by) : undefined;
+  return change(given, { adds: learner ?? "new", removes: id }, async () => {
+    const member = await given.clerk.members.replace(id, learner ?? by);
     return member.id;
   });
 }
@@ -172,9 +173,9 @@ async function change(
   make: () => Promise<number | null>,
 ): Promise<number> {
   const { clerk, values, terminal } = given;
-  const now = await clerk.members.list(timeoutOf(values));
+  const now = await fetchClusterState(clerk, timeoutOf(values));
   const { removes: id } = planned;
-  if (id !== undefined && now.members.every((member) => member.id !== id))
+  if (id !== undefined && now.list.members.every((member) => member.id !== id))
     throw new ClerkError("REFUSED", `there is no node ${id}: see "mprpc member list"`);
   const { text, isWorse } = forecast(now, planned);
   await terminal.writeOut(`${text}\n`);
@@ -207,7 +208,8 @@ async function completion(given: Given, id: number | null): Promise<string> {
     const member = now?.members.find((each) => each.id === id);
     const isChanging = now === null || now.leader === undefined || now.oldVoters.length > 0;
     if (!isChanging && member?.answers === false) return startText(given, member, now);
-    if (!isChanging && member?.becomesVoter !== true) return `${summaryOf(now)}\n`;
+    if (!isChanging && member?.becomesVoter !== true)
+      return `${summaryOf(await fetchClusterState(clerk, {}, now))}\n`;
     if (terminal.stderrIsTty && member !== undefined)
       terminal.writeErr(`${clearLine}node ${member.id} lacks ${member.behind ?? "some"} entries`);
     await sleep(pollMs);

@@ -23,7 +23,8 @@ ${clusterHelp}
   --json             print all that each node says as one JSON object: also the
                      limit of the data, the oldest revision that can be read,
                      and the number of leases
-  --timeout MS       wait for a node's answer for MS milliseconds (2000)
+  --timeout MS       wait MS milliseconds for each node, plus the time for
+                     its probes (2000)
   -h, --help
 
 Exit codes: 0 done; 1 a node did not answer; 2 wrong usage.
@@ -41,12 +42,15 @@ export function statusCommand(settings: ClerkSettings): Command<typeof flags> {
     run(values, operands, terminal) {
       checkOperands("status", [], operands);
       return withClerk(values, terminal, settings, async (clerk) => {
-        const nodes = await clerk.status(timeoutOf(values));
+        const nodes = await clerk.status({ ...timeoutOf(values), probe: true });
         const isJson = values.json === true;
         await terminal.writeOut(
           isJson ? jsonLines(nodes) : escapeControls(formatStatus(nodes), "\n"),
         );
-        return nodes.every((node) => node.status !== null) ? exitCodes.done : exitCodes.failed;
+        const allRespond = nodes.every(
+          (node) => node.status !== null || node.cppRole !== undefined,
+        );
+        return allRespond ? exitCodes.done : exitCodes.failed;
       });
     },
   };
@@ -91,8 +95,8 @@ export function formatStatus(nodes: readonly NodeStatus[]): string {
   return `${formatTable(columns, nodes.map(row), notes)}\n${sentence}\n${more}`;
 }
 
-function row({ id, address, status }: NodeStatus): readonly string[] {
-  if (status === null) return [String(id), address];
+function row({ id, address, status, cppRole }: NodeStatus): readonly string[] {
+  if (status === null) return [String(id), address, cppRole ?? ""];
   const { Role, Term, CommitIndex, LastApplied, LastLogIndex, Revision, Keys, Sessions } = status;
   const software = status.Version || "-";
   if (isBrief(status)) {

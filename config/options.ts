@@ -729,3 +729,6 @@ export const rpcLimits = {
   /** The JSON that `mprpc call` reads from standard input as one request. */
   requestJsonBytesMax: 16 * MiB,
 } as const;
+
+/** A node reports a peer as unreachable if a probe gets no response within this time. */
+export const probeTimeoutMs = 1_000;

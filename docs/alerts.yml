@@ -37,11 +37,18 @@ groups:
           summary: The cluster stops when one more node fails.
 
       - alert: MprpcNodeBehind
-        expr: max by (job, member) (mprpc_finding{finding=~"node-behind|node-cut-off"}) > 0
+        expr: max by (job, member) (mprpc_finding{finding=~"node-behind|node-cut-off|node-joining"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: Node {{ $labels.member }} does not keep up with the leader, or can't reach it.
+
+      - alert: MprpcLinksBroken
+        expr: max by (job) (mprpc_finding{finding="links-broken"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: Some nodes are running but can't reach each other.
 
       - alert: MprpcDiskFull
         expr: max by (job, member) (mprpc_finding{finding="disk-full"}) > 0

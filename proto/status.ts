@@ -19,8 +19,12 @@ export type LoadStatus = Omit<AllLoad, "Stages" | "Clients"> & {
 type AllStatus = Fields<raftKVRpcProctoc.StatusReply.$Properties>;
 
 /** What a node says about itself: the fields of `StatusReply` in kvServerRPC.proto. Check `isBrief` first. */
-export type ServerStatus = Omit<AllStatus, "Peers" | "Load" | "Voters" | "DifferingNodes"> & {
+export type ServerStatus = Omit<
+  AllStatus,
+  "Peers" | "Links" | "Load" | "Voters" | "DifferingNodes"
+> & {
   readonly Peers: readonly PeerStatus[];
+  readonly Links: readonly Fields<raftKVRpcProctoc.LinkStatus.$Properties>[];
   /** Null when the node's program is older, or this client may not read everything. */
   readonly Load: LoadStatus | null;
   readonly Voters: readonly number[];
@@ -35,6 +39,8 @@ export interface NodeStatus {
   readonly status: ServerStatus | null;
   /** Why `status` is null. */
   readonly problem: string | null;
+  /** Set if a probe has found a C++ node, which has no status. "follower" includes candidates. */
+  readonly cppRole?: "leader" | "follower";
   /** Absent if the node has not reported its time. */
   readonly clockOffset?: ClockOffset;
 }

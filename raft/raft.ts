@@ -316,6 +316,11 @@ export class Raft {
     return this.#peers.get(member)?.channel;
   }
 
+  /** See `RaftPeer.probe`. Undefined for this node, and for a peer that can't be probed. */
+  probe(member: number): Promise<string> | undefined {
+    return this.#peers.get(member)?.probe?.(this.#me);
+  }
+
   /** The members as the newest record in the log names them. It may not be committed yet. */
   get members(): Members {
     return this.#core.log.configurations.newest.value.record;

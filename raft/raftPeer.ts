@@ -38,6 +38,11 @@ export interface RaftPeer {
    * @param from the node that asks.
    */
   ReadIndex?(from: number, done: (index: number) => void): void;
+  /**
+   * Checks that the node responds now. Resolves to the reason why it does not, or to "". Never rejects.
+   * @param from the node that asks.
+   */
+  probe?(from: number): Promise<string>;
   /** Makes missing connections at once, without waiting for the time of the next attempt. */
   connectNow?(): void;
   /** Closes all connections and makes new ones, so that the node must authenticate again. */

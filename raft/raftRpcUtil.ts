@@ -1,11 +1,12 @@
 import {
+  probeTimeoutMs,
   raftDefaults,
   rpcDefaults,
   transferMsMax,
   type RaftOptions,
   type RpcOptions,
 } from "../config/options.js";
-import { errnoOf, isError } from "../lib/errors.js";
+import { errnoOf, isError, messageOf } from "../lib/errors.js";
 import { silentLogger, type Logger } from "../lib/logger.js";
 import { raftRpcMethods } from "../proto/index.js";
 import type { ServerAddress } from "../rpc/client/dial.js";
@@ -13,6 +14,8 @@ import { MprpcChannel, type SeveralAddresses } from "../rpc/mprpcChannel.js";
 import { MprpcController } from "../rpc/mprpcController.js";
 import type { ChannelCredentials } from "../rpc/api/authentication.js";
 import type { UnaryChannel } from "../rpc/api/service.js";
+import { callUnary } from "../rpc/api/stub.js";
+import { HealthMethods } from "../rpc/services/index.js";
 import type { ClientTlsOptions } from "../rpc/tls/tlsOptions.js";
 import { RpcStatus, type RpcError } from "../rpc/api/status.js";
 import type {
@@ -81,6 +84,7 @@ export class RaftRpcUtil implements RaftPeer {
   readonly #complaints: Complaints;
   readonly #reconnectMs: number;
   readonly #reconnects = new Map<PeerChannel, NodeJS.Timeout>();
+  #probe: Promise<string> | null = null;
 
   /** @param open makes a channel to the node. It is called twice, and may return the same channel. */
   constructor(options: RaftRpcUtilOptions, open = () => openChannel(options)) {
@@ -156,6 +160,14 @@ export class RaftRpcUtil implements RaftPeer {
       { NodeId: from },
       (reply) => done(reply === null || reply.Index === 0 ? -1 : reply.Index),
     );
+  }
+
+  /** Concurrent callers share one request, so that clients can't flood the connection that carries heartbeats. */
+  probe(): Promise<string> {
+    this.#probe ??= callUnary(this.#channel, HealthMethods.Check, {}, { timeoutMs: probeTimeoutMs })
+      .then(() => "", messageOf)
+      .finally(() => (this.#probe = null));
+    return this.#probe;
   }
 
   get channel(): UnaryChannel {

@@ -88,7 +88,7 @@ export interface ServerNode {
   openSession(clientId: Uint8Array, timeoutMs: number, done: AttemptDone<ServerReply>): Attempt;
   putAppend(request: PutAppendRequest, timeoutMs: number, done: AttemptDone<ServerReply>): Attempt;
   get(request: GetRequest, timeoutMs: number, done: AttemptDone<ServerReply>): Attempt;
-  status(timeoutMs: number, done: AttemptDone<ServerStatus>): Attempt;
+  status(timeoutMs: number, done: AttemptDone<ServerStatus>, probePeers?: boolean): Attempt;
   /** Calls a method of any other service. Without this, the Clerk does not notice when the members change. */
   readonly call?: CallMethod | undefined;
   close(): void;

@@ -14,7 +14,8 @@ export function renewal(node: number): string {
 /** The other nodes only know that they can't connect to this one. */
 export function expired(node: number): Finding {
   const what = `The certificate of node ${node} has expired`;
-  return certificateFinding(node, "critical", what, renewal(node));
+  const doNext = `Check the clocks first ("date -u"): a clock that is ahead makes a valid certificate look expired. ${renewal(node)}`;
+  return certificateFinding(node, "critical", what, doNext);
 }
 
 export function certificateFindings({ id, status }: NodeAnswer, nowMs: number): Finding[] {

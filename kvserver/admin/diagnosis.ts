@@ -6,10 +6,12 @@ import {
 } from "../../proto/status.js";
 import { formatBytes } from "../../lib/bytes.js";
 import type { Finding, Severity } from "./api/types.js";
-import { certificateFindings, expired } from "./certificates.js";
+import { availabilityFindings, formatNodes } from "./availability.js";
+import { certificateFindings } from "./certificates.js";
 import { clockFindings } from "./clocks.js";
-import { diskFindings, directoryOf, logOf } from "./disks.js";
+import { diskFindings } from "./disks.js";
 import { floodFindings } from "./flood.js";
+import { Reachability, type FaultTolerance } from "./reachability.js";
 import { versionFindings } from "./versions.js";
 import { watcherFindings } from "./watchers.js";
 
@@ -17,7 +19,7 @@ export interface Verdict {
   readonly severity: Severity;
   /** Such as "Healthy. One more node may fail." */
   readonly sentence: string;
-  /** How many more voters may fail before the cluster stops. */
+  /** How many more voters are known to be dispensable, whichever fail: see `Reachability.getFaultTolerance`. */
   readonly mayFail: number;
   /** The worst first. */
   readonly findings: readonly Finding[];
@@ -33,7 +35,7 @@ const severities: readonly Severity[] = ["critical", "warning", "notice", "ok"];
 
 /**
  * Says what is wrong with a cluster, why, and what to do: for the page, `mprpc doctor`, and the alerts. What the
- * nodes say of themselves is all that this needs.
+ * nodes say of themselves is all that this needs, provided that they were asked to probe their peers.
  *
  * - critical: clients notice it now.
  * - warning: the next failure may stop the cluster, or something will soon.
@@ -49,15 +51,11 @@ export function diagnose(nodes: readonly NodeStatus[], nowMs: number): Verdict {
   );
   // Older versions don't report the voters.
   const voters = newest?.Voters.length ? newest.Voters : nodes.map(({ id }) => id);
-  const up = voters.filter((id) => answers.some((answer) => answer.id === id));
-  const majority = Math.floor(voters.length / 2) + 1;
-  const mayFail = Math.max(0, up.length - majority);
+  const reachability = new Reachability(nodes);
+  const tolerance = reachability.getFaultTolerance(voters);
   const findings = [
-    ...leaderFindings(answers, up.length, voters.length, majority),
+    ...availabilityFindings(reachability, answers, voters),
     ...secrecyFindings(answers),
-    ...nodes.flatMap(({ id, status, problem }) =>
-      status === null ? [silent(id, problem, answers)] : [],
-    ),
     ...loadFindings(answers),
     ...answers.flatMap((answer) => [
       ...certificateFindings(answer, nowMs),
@@ -71,8 +69,8 @@ export function diagnose(nodes: readonly NodeStatus[], nowMs: number): Verdict {
     ...versionFindings(answers),
   ].sort((a, b) => rankOf(a) - rankOf(b));
   const severity = findings[0]?.severity ?? "ok";
-  const sentence = sentenceOf(findings, voters.length, mayFail);
-  return { severity, sentence, mayFail, findings };
+  const sentence = sentenceOf(findings, voters.length, tolerance);
+  return { severity, sentence, mayFail: Math.max(0, tolerance.min), findings };
 }
 
 /** The worst first. A flood comes before other findings of the same severity, because it may be their cause. */
@@ -80,8 +78,13 @@ function rankOf({ id, severity }: Finding): number {
   return 2 * severities.indexOf(severity) - (id === "client-flood" ? 1 : 0);
 }
 
-function sentenceOf(findings: readonly Finding[], voters: number, mayFail: number): string {
+function sentenceOf(
+  findings: readonly Finding[],
+  voters: number,
+  { min, max }: FaultTolerance,
+): string {
   const [worst] = findings;
+  if (worst?.id === "cannot-connect") return `${worst.what}.`;
   // The other nodes work on without a node whose certificate has expired.
   const felt = findings.find(
     ({ id, severity }) => severity === "critical" && id !== "certificate-expired",
@@ -94,48 +97,23 @@ function sentenceOf(findings: readonly Finding[], voters: number, mayFail: numbe
         : "Healthy.";
   if (felt?.id === "no-leader") return state;
   if (voters === 1) return `${state} This is the only node: if it fails, the cluster stops.`;
-  if (mayFail === 0) return `${state} If one more node fails, the cluster stops.`;
-  return `${state} ${mayFail === 1 ? "One more node" : `${mayFail} more nodes`} may fail.`;
+  const isPartitioned = findings.some(({ id }) => id === "links-broken" || id === "node-cut-off");
+  if (max <= 0)
+    return `${state} If one more node fails, the cluster ${isPartitioned ? "may stop" : "stops"}.`;
+  if (min < max)
+    return `${state} Fault tolerance can't be verified: it is at most ${max} of ${voters} nodes.`;
+  return `${state} ${min === 1 ? "One more node" : `${min} more nodes`} may fail.`;
 }
 
 /** Reports several nodes that don't answer as one finding. */
 function inSentence({ id, what }: Finding, findings: readonly Finding[]): string {
-  const down = findings.filter((finding) => finding.id === "node-down").map(({ node }) => node);
-  if (id === "node-down" && down.length > 1) return `nodes ${down.join(" and ")} do not answer`;
+  const down = findings.filter((finding) => finding.id === "node-down").map(({ node }) => node!);
+  if (id === "node-down" && down.length > 1) return `${formatNodes(down)} do not answer`;
   return lowered({ what });
 }
 
 function lowered({ what }: Pick<Finding, "what">): string {
   return `${what.charAt(0).toLowerCase()}${what.slice(1)}`;
-}
-
-/** Whether the node hears a leader that has not answered here, perhaps because of the network in between. */
-function followsSilent({ LeaderHint }: ServerStatus, answers: readonly NodeAnswer[]): boolean {
-  return LeaderHint > 0 && !answers.some(({ id }) => id === LeaderHint - 1);
-}
-
-function leaderFindings(
-  answers: readonly NodeAnswer[],
-  up: number,
-  voters: number,
-  majority: number,
-): Finding[] {
-  if (answers.some(({ status }) => status.Role === "leader" || followsSilent(status, answers)))
-    return [];
-  const hasMajority = up >= majority;
-  return [
-    {
-      id: "no-leader",
-      severity: "critical",
-      what: "The cluster has no leader, and answers no requests",
-      why: hasMajority
-        ? `${up} of ${voters} voters answer, which is enough: an election is under way, or the nodes don't reach each other`
-        : `only ${up} of ${voters} voters answer, and ${majority} are needed`,
-      doNext: hasMajority
-        ? "Wait a few seconds. If this goes on, check the network between the nodes, and their logs"
-        : 'Start the nodes that don\'t answer. If their disks are lost for good, "mprpc data recover" makes a cluster of what is left (docs/guides/backup.md)',
-    },
-  ];
 }
 
 /** A client that is not allowed to see the status must not conclude that the cluster is healthy. */
@@ -183,23 +161,6 @@ function electionFindings(answers: readonly NodeAnswer[]): Finding[] {
   ];
 }
 
-function silent(node: number, problem: string | null, answers: readonly NodeAnswer[]): Finding {
-  if (/certificate has expired|CERT_HAS_EXPIRED/i.test(problem ?? "")) return expired(node);
-  const directory = directoryOf(node, answers);
-  const places =
-    directory === null
-      ? ""
-      : `. If its machine is set up like the others, its data is in ${directory}, and its log in ${logOf(directory)}`;
-  return {
-    id: "node-down",
-    severity: "warning",
-    node,
-    what: `Node ${node} does not answer`,
-    why: problem ?? "it has not answered in time",
-    doNext: `Start it again. If its process has ended, the last line of its log and its exit code say why (docs/guides/cluster.md, "When a node stops")${places}. If its machine is lost: "mprpc member replace ${node} HOST:PORT"`,
-  };
-}
-
 function connectionFindings({ id, status: { Load } }: NodeAnswer): Finding[] {
   if (Load === null || Load.Connections < nearlyFull * Load.ConnectionsMax) return [];
   return [
@@ -236,17 +197,7 @@ function followerFindings(answers: readonly NodeAnswer[]): Finding[] {
   for (const { NodeId, MatchIndex, State, Answers } of leader.status.Peers) {
     if (!answers.some(({ id }) => id === NodeId)) continue;
     const behind = leader.status.LastLogIndex - MatchIndex;
-    // A leader that reports no `Load` runs an older version, which does not fill in `Answers` either.
-    if (leader.status.Load !== null && !Answers)
-      findings.push({
-        id: "node-cut-off",
-        severity: "warning",
-        node: NodeId,
-        what: `Node ${NodeId} runs, but does not answer the leader`,
-        why: `the leader, node ${leader.id}, has heard nothing from it for an election timeout`,
-        doNext: `Check the network between the nodes ${leader.id} and ${NodeId}, in both directions, and the logs of both`,
-      });
-    else if (behind > behindEntriesMax)
+    if (Answers && behind > behindEntriesMax)
       findings.push({
         id: "node-behind",
         severity: "warning",

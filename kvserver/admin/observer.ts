@@ -1,9 +1,10 @@
-import { measureClock, toStatus, type NodeStatus, type ServerStatus } from "../../proto/status.js";
-import { kvServerRpcMethods, raftKVRpcProctoc } from "../../proto/index.js";
+import { messageOf } from "../../lib/errors.js";
+import { measureClock, toStatus, type NodeStatus } from "../../proto/status.js";
+import { raftKVRpcProctoc } from "../../proto/index.js";
 import type { Raft } from "../../raft/raft.js";
-import type { UnaryChannel } from "../../rpc/api/service.js";
-import { MprpcController } from "../../rpc/mprpcController.js";
 import type { KvServer } from "../kvServer.js";
+import { probeLinks, requestStatus } from "../service/links.js";
+import { Reachability } from "./reachability.js";
 
 export interface ObserverConfig {
   readonly raft: Raft;
@@ -16,8 +17,6 @@ export interface Observation {
   readonly nodes: readonly NodeStatus[];
 }
 
-const answerMsMax = 1_000;
-
 /** The node that leads in the newest term. */
 export function leaderOf(nodes: readonly NodeStatus[]): NodeStatus | undefined {
   return nodes
@@ -25,44 +24,49 @@ export function leaderOf(nodes: readonly NodeStatus[]): NodeStatus | undefined {
     .sort((a, b) => b.status!.Term - a.status!.Term)[0];
 }
 
-/** Asks this node and all others for their status. */
+/**
+ * Asks this node and all others for their status. A node that only others can reach is asked through one of them, so
+ * that all nodes come to the same verdict during a partial partition.
+ */
 export async function observe(config: ObserverConfig): Promise<Observation> {
-  const { raft } = config;
-  const nodes = await Promise.all(
-    raft.members.members.map(async ({ id, addresses }): Promise<NodeStatus> => {
-      const address = addresses[0] ?? "";
-      const problemOf = (problem: string): NodeStatus => ({ id, address, status: null, problem });
-      const sentMs = Date.now();
-      const toNodeStatus = (status: ServerStatus): NodeStatus => ({
-        id,
-        address,
-        status,
-        problem: null,
-        ...measureClock(status, sentMs),
-      });
-      if (id === raft.id) return toNodeStatus(ownStatus(config));
-      const channel = raft.channelTo(id);
-      if (channel === undefined) return problemOf("this node is not connected to it");
-      const { reply, problem } = await ask(channel);
-      return reply === null ? problemOf(problem) : toNodeStatus(toStatus(reply));
-    }),
+  const direct = await Promise.all(
+    config.raft.members.members.map(({ id, addresses }) =>
+      fetchStatus(config, id, addresses[0] ?? ""),
+    ),
   );
-  return { atMs: Date.now(), nodes };
+  const reachability = new Reachability(direct);
+  const nodes = direct.map(async (node) => {
+    if (node.status !== null) return node;
+    const via = direct.find(({ id }) => reachability.reaches(id, node.id) === true);
+    return via === undefined ? node : fetchStatus(config, node.id, node.address, via.id);
+  });
+  return { nodes: await Promise.all(nodes), atMs: Date.now() };
+}
+
+async function fetchStatus(
+  config: ObserverConfig,
+  id: number,
+  address: string,
+  via = id,
+): Promise<NodeStatus> {
+  const { raft } = config;
+  const sentMs = Date.now();
+  try {
+    const status = toStatus(
+      await (id === raft.id ? getOwnStatus(config) : requestStatus(raft, id, via)),
+    );
+    return { id, address, status, problem: null, ...measureClock(status, sentMs) };
+  } catch (error) {
+    return { id, address, status: null, problem: messageOf(error) };
+  }
 }
 
 /** This node's status is encoded and decoded like that of the others, which fills in the missing fields. */
-function ownStatus({ kvServer }: ObserverConfig): ServerStatus {
+async function getOwnStatus({
+  raft,
+  kvServer,
+}: ObserverConfig): Promise<raftKVRpcProctoc.StatusReply> {
   const { StatusReply } = raftKVRpcProctoc;
-  return toStatus(StatusReply.decode(StatusReply.encode(kvServer.status).finish()));
-}
-
-function ask(
-  channel: UnaryChannel,
-): Promise<{ reply: raftKVRpcProctoc.StatusReply | null; problem: string }> {
-  const controller = new MprpcController({ timeoutMs: answerMsMax });
-  return new Promise((resolve) =>
-    channel.callMethod(kvServerRpcMethods.Status, controller, {}, (reply) =>
-      resolve({ reply, problem: controller.errorText() }),
-    ),
-  );
+  const Links = await probeLinks(raft);
+  return StatusReply.decode(StatusReply.encode({ ...kvServer.status, Links }).finish());
 }

@@ -62,7 +62,7 @@ export class KvServerRpcService implements RpcService {
       case "OpenSession":
         return this.#OpenSession(request as OpenSessionArgs, controller, done);
       case "Status":
-        return done(statusReply(this.#parts, this.#version, controller));
+        return this.#Status(request as raftKVRpcProctoc.StatusArgs, controller, done);
       case "RaiseVersion":
         return this.#RaiseVersion(controller, done);
       default:
@@ -162,6 +162,13 @@ export class KvServerRpcService implements RpcService {
       access.replied(value?.length ?? 0, controller);
       const err = value === undefined ? Err.noKey : Err.ok;
       answer({ Err: errBytes(err), Value: value ?? noBytes, LeaderHint: 0 });
+    });
+  }
+
+  #Status(request: raftKVRpcProctoc.StatusArgs, controller: MprpcController, done: Done): void {
+    statusReply(this.#parts, this.#version, controller, request).then(done, (error: unknown) => {
+      controller.setThrown(error);
+      done(null);
     });
   }
 

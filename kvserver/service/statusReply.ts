@@ -3,7 +3,10 @@ import type { raftKVRpcProctoc } from "../../proto/index.js";
 import { redactedClients } from "../../proto/status.js";
 import { votersOf } from "../../raft/core/members.js";
 import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
+import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
+import { everybody } from "../access/users.js";
+import { probeLinks, requestStatus } from "./links.js";
 import type { ServiceParts } from "./serviceParts.js";
 
 type Reply = raftKVRpcProctoc.StatusReply.$Properties;
@@ -12,15 +15,22 @@ type Reply = raftKVRpcProctoc.StatusReply.$Properties;
  * What a node says about itself: the reply to `Status`. Every client learns which node it is, and whether it leads.
  * Sizes and counts tell something of all keys, so only clients that may read all keys get them, and other nodes.
  */
-export function statusReply(
+export async function statusReply(
   parts: ServiceParts,
   version: string,
   controller: MprpcController,
-): Reply {
-  if (controller.origin.principal instanceof NodeIdentity) return wholeStatus(parts, version);
-  const { isAdmin, read } = parts.access.userOf(controller);
+  { ProbePeers, ForwardTo }: raftKVRpcProctoc.StatusArgs,
+): Promise<Reply> {
+  const { principal } = controller.origin;
+  if (ForwardTo > 0) {
+    if (principal?.privileged === true) return requestStatus(parts.raft, ForwardTo - 1);
+    throw new RpcError(RpcStatus.PERMISSION_DENIED, "only members may set ForwardTo");
+  }
+  const isNode = principal instanceof NodeIdentity;
+  const { isAdmin, read } = isNode ? everybody : parts.access.userOf(controller);
   if (!read.isAll) return briefStatus(parts, version);
-  const status = wholeStatus(parts, version);
+  const Links = ProbePeers ? await probeLinks(parts.raft) : [];
+  const status = { ...wholeStatus(parts, version), Links };
   return isAdmin || !status.Load
     ? status
     : { ...status, Load: { ...status.Load, ...redactedClients } };
@@ -78,6 +88,8 @@ export function wholeStatus(parts: ServiceParts, version: string): Reply {
     Directory: path.resolve(directory),
     Load: load(),
     Voters: votersOf(raft.members),
+    Joining: raft.isJoining,
+    AllowsCppNodes: parts.options.commandCodec === "boost",
     Peers: state.followers.map((follower) => ({
       NodeId: follower.id,
       MatchIndex: follower.matchIndex,

@@ -27,11 +27,13 @@ export interface MaybeCppPeerOptions {
 
 /** A request that can't succeed fails only after this time, so that the next one does not follow at once. */
 const hopelessMs = 5_000;
+const maxProbeAttempts = 3;
 
 /** A peer that tells when its connection was lost or refused, and not closed by this side. */
 export interface LosablePeer extends RaftPeer {
   onLost: () => void;
   connectNow(): void;
+  probe(from: number): Promise<string>;
 }
 
 /**
@@ -54,6 +56,7 @@ export class MaybeCppPeer implements RaftPeer {
   readonly #kind: PeerKind;
   readonly #complaints: Complaints;
   readonly #timers = new Set<NodeJS.Timeout>();
+  #probe: Promise<string> | null = null;
 
   /** @param kind the credentials of the channel that `peer` calls through. */
   constructor(peer: LosablePeer, kind: PeerKind, options: MaybeCppPeerOptions) {
@@ -123,6 +126,25 @@ export class MaybeCppPeer implements RaftPeer {
   TimeoutNow(request: TimeoutNow, done: (reply: TimeoutNowReply | null) => void): void {
     if (this.#kind.name === "typescript") this.#peer.TimeoutNow(request, done);
     else this.#failLater(0, done);
+  }
+
+  async probe(from: number): Promise<string> {
+    if (this.#kind.name === "typescript") return this.#peer.probe(from);
+    this.#probe ??= this.#probeCppNode(from).finally(() => (this.#probe = null));
+    return this.#probe;
+  }
+
+  /** A C++ node has no health service, and drops some requests. Asking for its term changes nothing. */
+  async #probeCppNode(from: number): Promise<string> {
+    for (let attempt = 0; attempt < maxProbeAttempts; attempt++) {
+      if (this.#kind.name !== "cpp")
+        return "not connected: the node is down, unreachable or starting";
+      const reply = await new Promise((resolve) =>
+        this.#peer.RequestVote(askForTerm(from), resolve),
+      );
+      if (reply !== null) return "";
+    }
+    return "the C++ node does not respond";
   }
 
   /** A Raft request of revision 1 came from this node. */

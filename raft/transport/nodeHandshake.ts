@@ -197,6 +197,11 @@ export class NodeHandshake extends nodeHandshake {
     if (book !== undefined && book.find(member) === undefined)
       this.#refuse(controller, unknownMember(member));
     if (this.#membershipOf(hello, controller.origin)()) return;
+    const untrusted = controller.origin.identity?.authorizationError;
+    if (untrusted !== undefined) {
+      const clock = `the clock of node ${me} shows ${new Date().toISOString()}`;
+      this.#refuse(controller, `the client's certificate is not trusted: ${untrusted} (${clock})`);
+    }
     const text = `the client's certificate is not that of node ${member}: see "mprpc member list"`;
     this.#refuse(controller, text);
   }

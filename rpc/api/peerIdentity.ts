@@ -14,6 +14,8 @@ export interface Principal {
 export interface PeerIdentity {
   /** The provider's `ca` has signed the certificate. Always true unless `rejectUnauthorized` is false. */
   readonly authorized: boolean;
+  /** Why `authorized` is false, as an OpenSSL code such as `CERT_HAS_EXPIRED`. */
+  readonly authorizationError?: string;
   /** One line for each part, such as `CN=alice`. Empty when the certificate has no subject. */
   readonly subject: string;
   /** `DNS:alice.example`, `URI:spiffe://example/alice`, `IP Address:192.0.2.1` ... */
@@ -31,6 +33,7 @@ export function peerIdentity(socket: TLSSocket): PeerIdentity | undefined {
   const subject: string | undefined = certificate.subject;
   return {
     authorized: socket.authorized,
+    ...(!socket.authorized && { authorizationError: String(socket.authorizationError) }),
     subject: subject ?? "",
     subjectAltNames: splitAltNames(certificate.subjectAltName ?? ""),
     fingerprint256: certificate.fingerprint256,

@@ -170,7 +170,7 @@ it("status names the nodes that did not answer, and fails then", async () => {
   const lines = ran.out.split("\n");
   expect(lines[0]).toMatch(/^node +address +role +term +commit +applied +log +revision +keys/);
   expect(lines[1]).toMatch(/^0 +10\.0\.0\.1:1 +connection refused$/);
-  expect(lines[5]).toBe("The cluster has no leader, and answers no requests.");
+  expect(lines[5]).toBe("Can't connect to any node, so the state of the cluster is unknown.");
 });
 
 it("doctor says what is wrong, why, and what to do", async () => {
@@ -178,14 +178,13 @@ it("doctor says what is wrong, why, and what to do", async () => {
   cluster.answer = (request) => request.fail(RpcStatus.UNAVAILABLE, "connection refused", false);
   const ran = await cluster.run(doctorCommand, []);
   expect(ran).toMatchObject({ code: 1, err: "" });
-  const [first, ...others] = ran.out.split("\n\n");
-  expect(first).toBe("The cluster has no leader, and answers no requests.");
-  expect(others[0]).toBe(`critical: The cluster has no leader, and answers no requests
-  Why: only 0 of 3 voters answer, and 2 are needed
-  Do:  Start the nodes that don't answer. If their disks are lost for good,
-       "mprpc data recover" makes a cluster of what is left
-       (docs/guides/backup.md)`);
-  expect(others.map((text) => text.split("\n")[0])).toContain("warning: Node 2 does not answer");
+  expect(ran.out).toBe(`Can't connect to any node, so the state of the cluster is unknown.
+
+critical: Can't connect to any node, so the state of the cluster is unknown
+  Why: connection refused
+  Do:  Nothing accepts connections at this address. Check the host and the port,
+       that the node is running, and that no firewall rejects the connection
+`);
   const json = JSON.parse((await cluster.run(doctorCommand, ["--json"])).out) as Verdict;
   expect(json).toMatchObject({ severity: "critical", mayFail: 0 });
 });

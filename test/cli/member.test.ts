@@ -47,6 +47,17 @@ id  role     address     answers  behind
 `);
   });
 
+  it("computes fault tolerance from the links between all nodes", async () => {
+    const cluster = threeNodes();
+    cluster.brokenLinks = [[1, 2]];
+    expect((await run(cluster, ["list"])).out).toContain(
+      '3 of 3 voters answer, but some do not reach each other (see "mprpc doctor"): the cluster survives no failure.\n',
+    );
+    expect((await run(cluster, ["remove", "0"], { answers: ["n"] })).out).toContain(
+      "The cluster survives no failure now, and has no connected quorum afterwards.",
+    );
+  });
+
   it("prints JSON", async () => {
     const { out } = await run(threeNodes(), ["list", "--json"]);
     expect(JSON.parse(out)).toMatchObject({

@@ -1,6 +1,7 @@
 import { Clerk, type ClerkSettings } from "../../clerk/index.js";
 import type { AttemptFailure } from "../../clerk/calls/serverNode.js";
-import type { mprpc } from "../../proto/index.js";
+import { raftKVRpcProctoc, type mprpc } from "../../proto/index.js";
+import { toStatus, type ServerStatus } from "../../proto/status.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { VirtualEnvironment } from "./virtualClock.js";
 import { FakeNode, type FakeRequest } from "./fakeNode.js";
@@ -21,6 +22,8 @@ export class ChangingCluster {
   readonly changes: string[] = [];
   /** What the leader says of members beside their addresses. */
   details: Readonly<Record<number, mprpc.cluster.v1.Member.$Properties>> = {};
+  /** Pairs of members: the first reports that it can't reach the second. */
+  brokenLinks: readonly (readonly [number, number])[] = [];
   /** The id that a node gets when it is added. */
   nextId = 9;
   /** Why the leader refuses changes. */
@@ -71,6 +74,15 @@ export class ChangingCluster {
       });
       return { sent: true, startCancel: () => {} };
     };
+    node.status = (_timeoutMs, done) => {
+      const id = this.#idAt(port);
+      this.clock.setTimer(0, () =>
+        id === undefined
+          ? done(null, unavailable("connection refused", false))
+          : done(this.#statusOf(id), null),
+      );
+      return { sent: true, startCancel: () => {} };
+    };
     this.nodes.set(port, node);
     return node;
   }
@@ -102,6 +114,15 @@ export class ChangingCluster {
     return method === "AddMember"
       ? { id: this.nextId, members: this.#listOf(id) }
       : this.#listOf(id);
+  }
+
+  #statusOf(id: number): ServerStatus {
+    const Links = Object.entries(this.#ports).map(([member, port]) => {
+      const NodeId = Number(member);
+      const isCut = this.brokenLinks.some(([from, to]) => from === id && to === NodeId);
+      return { NodeId, Problem: isCut || this.#down.has(port) ? "timed out" : "" };
+    });
+    return toStatus(raftKVRpcProctoc.StatusReply.fromObject({ NodeId: id, Links }));
   }
 
   #listOf(id: number): MemberList {

@@ -15,6 +15,7 @@ import {
   type WriteRequest,
 } from "../../proto/keyValue.js";
 import { keepAliveMethod, readMethod, writeMethod, type Init } from "../../proto/keyValueCodecs.js";
+import { RaftRpcUtil } from "../../raft/raftRpcUtil.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { callUnary } from "../../rpc/api/stub.js";
@@ -29,6 +30,8 @@ const lostLeader = (error: unknown): KvReply => {
   throw error;
 };
 
+const deadAddress = { host: "127.0.0.1", port: 1 };
+
 export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 export const text = (value: Uint8Array): string => new TextDecoder().decode(value);
 
@@ -39,10 +42,19 @@ export class KvCluster {
   readonly channels: MprpcChannel[];
   readonly dataDir: string;
   readonly #configs: readonly NodeConfig[];
+  /** Such as "1>2". */
+  readonly #cutLinks = new Set<string>();
 
   private constructor(dataDir: string, configs: readonly NodeConfig[]) {
     this.dataDir = dataDir;
-    this.#configs = configs;
+    this.#configs = configs.map((config, from) => ({
+      ...config,
+      connect: (to, options) => {
+        const addresses = (): Address[] =>
+          this.#cutLinks.has(`${from}>${to}`) ? [deadAddress] : [this.addresses[to]!];
+        return new RaftRpcUtil(to < configs.length ? { ...options, addresses } : options);
+      },
+    }));
     this.addresses = configs[0]!.place.nodes;
     this.channels = this.addresses.map((address) => new MprpcChannel(address));
   }
@@ -84,6 +96,12 @@ export class KvCluster {
 
   async stopAll(): Promise<void> {
     await Promise.all(this.nodes.map((node) => node.stop()));
+  }
+
+  /** From now on node `from` can't connect to node `to`. The opposite direction still works. */
+  cutLink(from: number, to: number): void {
+    this.#cutLinks.add(`${from}>${to}`);
+    this.nodes[from]!.reconnect();
   }
 
   async restart(id: number): Promise<void> {

@@ -170,25 +170,6 @@ it("says where the data and the logs are, and the whole command for a certificat
   );
 });
 
-it("says why there is no leader", () => {
-  const gone = "connect ECONNREFUSED";
-  const follower = { Role: "follower" };
-  const lost = diagnose(clusterOf(5, follower, {}, gone, gone, gone), nowMs);
-  expect(lost.findings[0]!.why).toBe("only 2 of 5 voters answer, and 3 are needed");
-  const election = diagnose(clusterOf(3, follower), nowMs);
-  expect(election.findings[0]!.why).toContain("an election is under way");
-});
-
-it("believes the other nodes that there is a leader, if only the leader does not answer here", () => {
-  const follows = { LeaderHint: 1 };
-  expect(findingsIn(3, "timed out", follows, {})).toEqual(["warning node-down 0"]);
-  expect(sentenceOf(3, "timed out", follows, {})).toBe(
-    "The cluster works, but node 0 does not answer. If one more node fails, the cluster stops.",
-  );
-  // A leader that has just given up knows better.
-  expect(findingsIn(3, { Role: "follower" }, follows, {})).toEqual(["critical no-leader"]);
-});
-
 it("finds full limits, nodes that lag, and nodes that the leader can't reach", () => {
   expect(findingsIn(3, { DataBytes: 850 })).toEqual(["warning data-full"]);
   expect(findingsIn(3, { DataBytes: 1000 })).toEqual(["critical data-full"]);
@@ -199,7 +180,7 @@ it("finds full limits, nodes that lag, and nodes that the leader can't reach", (
     { NodeId: 2, MatchIndex: 10, Answers: true },
   ];
   expect(findingsIn(3, { LastLogIndex: 50_000, Peers: peers })).toEqual([
-    "warning node-cut-off 1",
+    "warning links-broken",
     "warning node-behind 2",
   ]);
 });

@@ -26,6 +26,12 @@ export function clusterOf(
       Voters: ids,
       Peers:
         id === 0 ? ids.slice(1).map((NodeId) => ({ NodeId, MatchIndex: 10, Answers: true })) : [],
+      Links: ids
+        .filter((peer) => peer !== id)
+        .map((NodeId) => {
+          const peer = differences[NodeId];
+          return { NodeId, Problem: typeof peer === "string" ? peer : "" };
+        }),
       ...difference,
       Load: { ConnectionsMax: 100, SyncP50Ms: 1, ...difference.Load },
     };

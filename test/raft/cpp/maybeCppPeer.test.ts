@@ -42,6 +42,10 @@ class SilentPeer implements LosablePeer {
   TimeoutNow(): void {
     this.sent.push("TimeoutNow");
   }
+  async probe(): Promise<string> {
+    return "";
+  }
+
   connectNow(): void {
     this.sent.push("connect");
   }

@@ -94,7 +94,9 @@ test("a node is accepted with its own certificate alone", async () => {
   expect(await connect(certificates[0])()).toBe("answered");
   expect(await connect(certificates[2])()).toMatch(refusal);
   expect(await connect(await authority.issueClient("node 0"))()).toMatch(refusal);
-  expect(await connect(await foreign.issueNode(idOfNode(0)))()).toMatch(refusal);
+  expect(await connect(await foreign.issueNode(idOfNode(0)))()).toMatch(
+    /^UNAUTHENTICATED.*the client's certificate is not trusted/,
+  );
   expect(await connect()()).toMatch(refusal);
 });
 

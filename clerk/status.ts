@@ -1,0 +1,41 @@
+import { probeTimeoutMs } from "../config/options.js";
+import { Err, readErr } from "../proto/err.js";
+import { measureClock, type NodeStatus } from "../proto/status.js";
+import { RpcStatus } from "../rpc/api/status.js";
+import type { AttemptFailure, ServerNode, ServerStatus } from "./calls/serverNode.js";
+import { Revision1Reads } from "./cpp/revision1.js";
+
+/** Asks one node for its status; see `StatusOptions`. Never rejects. */
+export async function fetchStatus(
+  node: ServerNode,
+  timeoutMs: number,
+  probe: boolean,
+): Promise<Omit<NodeStatus, "id">> {
+  const sentMs = Date.now();
+  const [status, failure] =
+    node.revision === 1
+      ? [null, null]
+      : await new Promise<[ServerStatus | null, AttemptFailure | null]>((resolve) => {
+          node.status(timeoutMs, (...result) => resolve(result), probe);
+        });
+  const { address } = node;
+  if (status !== null) return { address, status, problem: null, ...measureClock(status, sentMs) };
+  // A C++ node ignores methods that it does not know, so it looks like a paused process.
+  const isIgnored = failure?.status === RpcStatus.DEADLINE_EXCEEDED && node.revision !== 2;
+  const cppRole = probe && (failure === null || isIgnored) ? await probeCppRole(node) : undefined;
+  if (cppRole !== undefined)
+    return { address, status, problem: "C++ node: responds, but reports no status", cppRole };
+  const problem = failure?.text ?? "the node answers, but speaks revision 1, which has no status";
+  return { address, status, problem };
+}
+
+/** Reads a key. Only a leader with a quorum can serve that. Undefined: no C++ node has responded. */
+function probeCppRole(node: ServerNode): Promise<NodeStatus["cppRole"]> {
+  const request = new Revision1Reads().next(Buffer.from("mprpc-probe"));
+  return new Promise((resolve) => {
+    node.get(request, probeTimeoutMs, (reply) => {
+      if (reply === null || node.revision !== 1) resolve(undefined);
+      else resolve(readErr(reply.Err) === Err.wrongLeader ? "follower" : "leader");
+    });
+  });
+}

@@ -1,0 +1,232 @@
+/** Findings about who can reach whom, and whether there is a leader. None claims more than the nodes have reported. */
+import type { NodeAnswer, NodeStatus } from "../../proto/status.js";
+import type { Finding } from "./api/types.js";
+import { expired } from "./certificates.js";
+import { findCause } from "./connectionErrors.js";
+import { directoryOf, logOf } from "./disks.js";
+import { getQuorum, type BrokenLink, type Reachability } from "./reachability.js";
+
+const maxListedLinks = 4;
+const cppWarning = "a restart erases the data of a C++ node (docs/guides/migrating-from-cpp.md)";
+
+export function availabilityFindings(
+  reachability: Reachability,
+  answers: readonly NodeAnswer[],
+  voters: readonly number[],
+): Finding[] {
+  const { nodes } = reachability;
+  const silent = nodes.filter(({ id }) => !reachability.responds(id));
+  if (silent.length === nodes.length) return [describeNoConnection(nodes)];
+  const hasLeader = isLeaderKnown(reachability, voters);
+  return [
+    ...(hasLeader ? [] : [describeNoLeader(reachability, answers, voters)]),
+    ...silent.map((node) => describeSilentNode(node, reachability, answers, hasLeader)),
+    ...linkFindings(reachability),
+    ...(hasLeader ? voters.filter((id) => reachability.isJoining(id)).map(describeJoining) : []),
+    ...cppFindings(nodes),
+  ];
+}
+
+function describeNoConnection(nodes: readonly NodeStatus[]): Finding {
+  const { problem, advice, isRejection } = findCause(nodes.flatMap((node) => node.problem ?? []));
+  return {
+    id: "cannot-connect",
+    // A server that rejects this client may well serve all others.
+    severity: isRejection ? "warning" : "critical",
+    what: "Can't connect to any node, so the state of the cluster is unknown",
+    why: problem,
+    doNext: advice,
+  };
+}
+
+function isLeaderKnown(reachability: Reachability, voters: readonly number[]): boolean {
+  return reachability.nodes.some(({ id, status, cppRole }) => {
+    if (status === null) return cppRole === "leader";
+    // A leader needs an election timeout to notice that it has lost its quorum.
+    if (status.Role === "leader") {
+      const reached = voters.filter((voter) => reachability.reaches(id, voter) !== false);
+      return reached.length >= getQuorum(voters.length);
+    }
+    // Only the caller may be cut off from the leader.
+    const leader = status.LeaderHint - 1;
+    if (leader < 0 || reachability.responds(leader)) return false;
+    return reachability.reaches(id, leader) !== false;
+  });
+}
+
+function describeNoLeader(
+  reachability: Reachability,
+  answers: readonly NodeAnswer[],
+  voters: readonly number[],
+): Finding {
+  const quorum = getQuorum(voters.length);
+  const missing = voters.filter((id) => !reachability.isRunning(id));
+  const joining = voters.filter((id) => reachability.isJoining(id));
+  const running = voters.length - missing.length;
+  const finding = {
+    id: "no-leader",
+    severity: "critical",
+    what: "The cluster has no leader, and serves no requests",
+    doNext: "Resolve the other findings. The nodes then elect a leader by themselves",
+  } as const;
+  const awaited = voters.filter((id) =>
+    joining.some((from) => reachability.reaches(from, id) === false),
+  );
+  const isNew = answers.every(({ status }) => status.Joining && status.Term === 0);
+  if (isNew && awaited.length > 0)
+    return {
+      ...finding,
+      what: `The cluster is new, and is waiting for ${formatNodes(awaited)}`,
+      why: "nodes without data elect their first leader only after they have heard from every voter. A majority is not enough, because a missing node might hold the data of an existing cluster",
+      doNext: awaited.every((id) => missing.includes(id))
+        ? `Start ${formatNodes(awaited)}. If that is done already, see the other findings`
+        : finding.doNext,
+    };
+  const unseen = voters.filter((id) => !reachability.responds(id));
+  if (running < quorum)
+    return {
+      ...finding,
+      ...(unseen.length >= quorum && {
+        what: `No leader and no quorum can be reached from here: ${formatNodes(missing)} can't be contacted`,
+      }),
+      why: `only ${running} of ${voters.length} voters can be reached, and a quorum is ${quorum}${unseen.length >= quorum ? ". The others are either down, or work on the other side of a partition" : ""}`,
+      doNext: `Bring back ${formatNodes(missing)}: see the other findings`,
+    };
+  if (joining.length > 0 && running - joining.length < quorum && !isNew)
+    return {
+      ...finding,
+      why: `there is no data on ${formatNodes(joining)}. A node without data does not vote until a leader has brought it up to date, and the other running voters are fewer than the quorum of ${quorum}`,
+      doNext:
+        "Start the voters that have data, and check that each node uses its own data directory (--data-dir). Do not delete any data directory",
+    };
+  if (reachability.getFaultTolerance(voters).max < 0)
+    return {
+      ...finding,
+      why: `${running} of ${voters.length} voters are running, but no ${quorum} of them all reach each other`,
+    };
+  return {
+    ...finding,
+    why: `${running} of ${voters.length} voters are running, which is a quorum: an election may be in progress`,
+    doNext: "Check again in a few seconds. If there is still no leader, read the logs of the nodes",
+  };
+}
+
+function describeSilentNode(
+  { id: node, problem }: NodeStatus,
+  reachability: Reachability,
+  answers: readonly NodeAnswer[],
+  hasLeader: boolean,
+): Finding {
+  const ownProblems = problem === null ? [] : [problem];
+  const finding = { severity: "warning", node } as const;
+  const peerProblems = reachability.brokenLinks.flatMap((link) =>
+    link.to === node ? link.problem : [],
+  );
+  const isRunning = reachability.isRunning(node);
+  const cause = findCause(isRunning ? ownProblems : [...peerProblems, ...ownProblems]);
+  if (isRunning)
+    return {
+      ...finding,
+      id: "node-unreachable",
+      what: `Node ${node} can be reached only by other nodes, not from here`,
+      why: `it is running. The error here: ${cause.problem}`,
+      doNext: cause.advice,
+    };
+  if (/certificate has expired/.test(cause.problem)) return expired(node);
+  const isConfirmed = peerProblems.length > 0;
+  const down = {
+    ...finding,
+    id: "node-down",
+    what: `Node ${node} does not answer`,
+    why: cause.problem,
+  };
+  const advice = (isConfirmed ? cause.peerAdvice : undefined) ?? cause.advice;
+  if (cause.isRejection)
+    return { ...down, what: `Connections to node ${node} are rejected`, doNext: advice };
+  const isMixed = reachability.nodes.some(
+    (each) => each.cppRole !== undefined || each.status?.AllowsCppNodes,
+  );
+  if (isMixed) return { ...down, doNext: `${advice}. Do not restart it on a guess: ${cppWarning}` };
+  const steps = [
+    advice,
+    'If its process has exited, the last line of its log and its exit code say why (docs/guides/cluster.md, "When a node stops"); then start it again',
+  ];
+  const directory = directoryOf(node, answers);
+  if (directory !== null)
+    steps.push(
+      `If its machine is set up like the others, its data is in ${directory}, and its log in ${logOf(directory)}`,
+    );
+  if (isConfirmed && hasLeader)
+    steps.push("If you know that its machine is lost, replace the node (docs/guides/members.md)");
+  return { ...down, doNext: steps.join(". ") };
+}
+
+/** Links to a node that is down are covered by the finding about that node. */
+function linkFindings(reachability: Reachability): Finding[] {
+  const running = reachability.nodes.map(({ id }) => id).filter((id) => reachability.isRunning(id));
+  const broken = reachability.brokenLinks.filter(({ to }) => running.includes(to));
+  const isBroken = (a: number, b: number): boolean =>
+    reachability.reaches(a, b) === false || reachability.reaches(b, a) === false;
+  const isolated = running.filter((id) =>
+    running.every((other) => other === id || isBroken(id, other)),
+  );
+  // If all nodes are isolated, no single one is to blame.
+  const cutOff = isolated.length < running.length ? isolated : [];
+  const findings = cutOff.map((node): Finding => ({
+    id: "node-cut-off",
+    node,
+    what: `Node ${node} is cut off from the other nodes`,
+    ...explainLinks(broken.filter(({ from, to }) => from === node || to === node)),
+  }));
+  const others = broken.filter(({ from, to }) => !cutOff.includes(from) && !cutOff.includes(to));
+  if (others.length === 0) return findings;
+  const names = others.flatMap(({ from, to }) => {
+    if (reachability.reaches(to, from) !== false) return `node ${from} can't reach node ${to}`;
+    return from < to ? `nodes ${from} and ${to} can't reach each other` : [];
+  });
+  const more = names.length > maxListedLinks ? `; and ${names.length - maxListedLinks} more` : "";
+  const what = `Links between nodes are broken: ${names.slice(0, maxListedLinks).join("; ")}${more}`;
+  return [...findings, { id: "links-broken", what, ...explainLinks(others) }];
+}
+
+function explainLinks(links: readonly BrokenLink[]): Pick<Finding, "severity" | "why" | "doNext"> {
+  const { problem, advice, peerAdvice } = findCause(links.map((link) => link.problem));
+  const { from, to } = links.find((link) => link.problem === problem)!;
+  return {
+    severity: "warning",
+    why: `node ${from} reports about node ${to}: ${problem}`,
+    doNext: peerAdvice ?? advice,
+  };
+}
+
+function describeJoining(node: number): Finding {
+  return {
+    id: "node-joining",
+    severity: "warning",
+    node,
+    what: `Node ${node} does not vote yet`,
+    why: "it started without data, and counts toward a quorum only after the leader has brought it up to date",
+    doNext: "Wait, and do not stop another node in the meantime",
+  };
+}
+
+function cppFindings(nodes: readonly NodeStatus[]): Finding[] {
+  const ids = nodes.filter(({ cppRole }) => cppRole !== undefined).map(({ id }) => id);
+  if (ids.length === 0) return [];
+  return [
+    {
+      id: "cpp-nodes",
+      severity: "notice",
+      what: `The C++ implementation runs on ${formatNodes(ids)}`,
+      why: "C++ nodes respond to requests, but report neither their status nor which peers they reach",
+      doNext: `Nothing. Keep these nodes running: ${cppWarning}`,
+    },
+  ];
+}
+
+/** Such as "node 2" or "nodes 1, 2 and 4". */
+export function formatNodes(ids: readonly number[]): string {
+  return ids.length === 1
+    ? `node ${ids[0]}`
+    : `nodes ${ids.slice(0, -1).join(", ")} and ${ids.at(-1)}`;
+}

@@ -1,0 +1,103 @@
+/** What the error of a failed connection says about its cause. Errors of peers arrive as text, so text is matched. */
+
+export interface ConnectionCause {
+  readonly id: string;
+  readonly pattern: RegExp;
+  /** Whether a server has accepted the connection. If so, neither the network nor a restart is the remedy. */
+  readonly isRejection: boolean;
+  /** What to do if a client gets the error. */
+  readonly advice: string;
+  /** What to do if a node gets the error from a peer. Default: `advice`. */
+  readonly peerAdvice?: string;
+}
+
+/** The most specific first. */
+const causes: readonly ConnectionCause[] = [
+  {
+    id: "certificate-validity",
+    pattern: /certificate has expired|CERT_HAS_EXPIRED|not yet valid|CERT_NOT_YET_VALID/i,
+    isRejection: true,
+    advice:
+      'Compare the clocks of the machines ("date -u"): a wrong clock makes a valid certificate look expired or not yet valid. If they are right, renew the certificate ("mprpc cert --help")',
+  },
+  {
+    id: "untrusted-certificate",
+    pattern:
+      /self.signed|unable.to.(verify|get)|signature.failure|unknown ca|altnames|certificate is not (that|trusted)/i,
+    isRejection: true,
+    advice: "Check that --certs (or KV_CERTS) names a directory with the ca.crt of this cluster",
+    peerAdvice:
+      'Check that each node has its own certificate, and that all are issued by the same CA ("mprpc cert --help")',
+  },
+  {
+    id: "tls-required",
+    pattern: /may accept only TLS|speaks TLS, but/,
+    isRejection: true,
+    advice:
+      "If the cluster uses TLS, pass --certs DIR or set KV_CERTS. Otherwise check the port in the address",
+    peerAdvice: "Start either all nodes with --certs, or none",
+  },
+  {
+    id: "tls-unsupported",
+    pattern: /does the server speak TLS/,
+    isRejection: true,
+    advice:
+      "If the cluster does not use TLS, omit --certs and unset KV_CERTS. Otherwise check the port in the address",
+    peerAdvice: "Start either all nodes with --certs, or none",
+  },
+  {
+    id: "cluster-key",
+    pattern: /cluster key|different keys|the proof is wrong/,
+    isRejection: true,
+    advice: "Give all nodes the same cluster key: compare their cluster.key files (--cluster-key)",
+  },
+  {
+    id: "config-mismatch",
+    pattern: /node list|config file|are both node|is not known here/,
+    isRejection: true,
+    advice: "Give all nodes the same config file, and each node its own id (-i)",
+  },
+  {
+    id: "login",
+    pattern: /wrong user or password|login/i,
+    isRejection: true,
+    advice: "Check the user name and the password (--login, or KV_USER and KV_PASSWORD)",
+  },
+  {
+    id: "wrong-protocol",
+    pattern: /speaks HTTP|broke the protocol|can't be decoded|no service|no method/,
+    isRejection: true,
+    advice:
+      "Check the port in the address: it must be the node's RPC port, not its admin port or etcd port",
+  },
+  {
+    id: "name-resolution",
+    pattern: /ENOTFOUND|EAI_AGAIN/,
+    isRejection: false,
+    advice: "Check the host name in the address, and DNS",
+  },
+  {
+    id: "not-listening",
+    pattern: /ECONNREFUSED|connection refused/,
+    isRejection: false,
+    advice:
+      "Nothing accepts connections at this address. Check the host and the port, that the node is running, and that no firewall rejects the connection",
+  },
+];
+
+const unknownCause: ConnectionCause = {
+  id: "unknown",
+  pattern: /^/,
+  isRejection: false,
+  advice:
+    "Check the host and the port, the network and firewalls in both directions, and that the process is not paused or overloaded",
+};
+
+/** Returns the error that says the most, with its cause. */
+export function findCause(problems: readonly string[]): ConnectionCause & { problem: string } {
+  for (const cause of causes) {
+    const problem = problems.find((text) => cause.pattern.test(text));
+    if (problem !== undefined) return { ...cause, problem };
+  }
+  return { ...unknownCause, problem: problems[0] ?? "no response" };
+}

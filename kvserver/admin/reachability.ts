@@ -1,0 +1,101 @@
+import type { NodeStatus } from "../../proto/status.js";
+
+/** A connection that node `from` can't open or use to node `to`. */
+export interface BrokenLink {
+  readonly from: number;
+  readonly to: number;
+  readonly problem: string;
+}
+
+/**
+ * How many more voters may fail, whichever they are, with a leader still certain to be elected. Negative: it is not
+ * certain now. The bounds differ when some links are unreported: `min` assumes that they are broken, `max` that they work.
+ */
+export interface FaultTolerance {
+  readonly min: number;
+  readonly max: number;
+}
+
+export function getQuorum(voterCount: number): number {
+  return Math.floor(voterCount / 2) + 1;
+}
+
+/** Which node reaches which, according to the nodes themselves. A link is directed, and may be unreported. */
+export class Reachability {
+  readonly nodes: readonly NodeStatus[];
+  readonly brokenLinks: readonly BrokenLink[];
+  /** By sender, then by receiver. An empty string: the link works. */
+  readonly #problems = new Map<number, Map<number, string>>();
+
+  constructor(nodes: readonly NodeStatus[]) {
+    this.nodes = nodes;
+    for (const { id, status } of nodes) {
+      if (status === null) continue;
+      const row = new Map(status.Links.map(({ NodeId, Problem }) => [NodeId, Problem]));
+      // A follower that responds to probes but not to Raft requests is of no use either.
+      for (const { NodeId, Answers } of status.Peers)
+        if (!Answers && row.get(NodeId) === "")
+          row.set(NodeId, "it has not responded to the leader for an election timeout");
+      this.#problems.set(id, row);
+    }
+    this.brokenLinks = [...this.#problems].flatMap(([from, row]) =>
+      [...row].flatMap(([to, problem]) => (problem === "" ? [] : [{ from, to, problem }])),
+    );
+  }
+
+  /** Undefined if `from` has not reported the link. */
+  reaches(from: number, to: number): boolean | undefined {
+    const problem = this.#problems.get(from)?.get(to);
+    return problem === undefined ? undefined : problem === "";
+  }
+
+  /** Whether the node has responded to the caller. */
+  responds(id: number): boolean {
+    const node = this.#find(id);
+    return node !== undefined && (node.status !== null || node.cppRole !== undefined);
+  }
+
+  /** Whether the node has responded to the caller or to another node. */
+  isRunning(id: number): boolean {
+    return this.responds(id) || this.nodes.some((node) => this.reaches(node.id, id) === true);
+  }
+
+  /** Whether the node has no data yet, and therefore does not vote. */
+  isJoining(id: number): boolean {
+    return this.#find(id)?.status?.Joining === true;
+  }
+
+  /**
+   * Only a node with an up-to-date log wins an election, and that may be any node. So an election is certain to succeed
+   * only if a quorum is fully connected in both directions. If the largest such set is a majority, some node belongs to
+   * every set of that size (Hajnal's lemma), so each failure can shrink it by one.
+   *
+   * @param newVoterCount future voters, which are assumed to be connected to all others.
+   */
+  getFaultTolerance(voters: readonly number[], newVoterCount = 0): FaultTolerance {
+    const spare = newVoterCount - getQuorum(voters.length + newVoterCount);
+    const voting = voters.filter((id) => !this.isJoining(id));
+    const running = voting.filter((id) => this.isRunning(id));
+    return {
+      min: spare + getLargestCliqueSize(running, (a, b) => this.reaches(a, b) === true),
+      max: spare + getLargestCliqueSize(voting, (a, b) => this.reaches(a, b) !== false),
+    };
+  }
+
+  #find(id: number): NodeStatus | undefined {
+    return this.nodes.find((node) => node.id === id);
+  }
+}
+
+/** Branches only at missing links, so a healthy cluster of any size is cheap. */
+function getLargestCliqueSize(
+  ids: readonly number[],
+  reaches: (from: number, to: number) => boolean,
+): number {
+  const [first, ...rest] = ids;
+  if (first === undefined) return 0;
+  const neighbors = rest.filter((id) => reaches(first, id) && reaches(id, first));
+  const withFirst = 1 + getLargestCliqueSize(neighbors, reaches);
+  if (withFirst >= rest.length) return withFirst;
+  return Math.max(withFirst, getLargestCliqueSize(rest, reaches));
+}

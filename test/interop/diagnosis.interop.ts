@@ -1,0 +1,61 @@
+/** What `doctor`, `status` and `member list` say about clusters with C++ nodes. */
+import { afterEach, expect, it, vi } from "vitest";
+import { command as doctor } from "../../cli/doctor.js";
+import { command as member } from "../../cli/member.js";
+import { command as status } from "../../cli/status.js";
+import type { Command } from "../../lib/commandLine.js";
+import { patienceMs } from "../support/eventually.js";
+import { runInTerminal, type Ran } from "../support/terminal.js";
+import { MixedProcessCluster, type Kind } from "./mixedProcessCluster.js";
+
+let cluster: MixedProcessCluster;
+
+afterEach(() => cluster.destroy());
+
+async function start(kinds: readonly Kind[]): Promise<void> {
+  cluster = await MixedProcessCluster.of(kinds);
+  // The C++ nodes are a quorum, so one of them becomes the leader.
+  for (const id of cluster.idsOf("cpp")) cluster.boot(id);
+  await cluster.leader();
+  for (const id of cluster.idsOf("js")) cluster.boot(id);
+}
+
+function expectOutput(command: Command, args: string[], code: number, text: string): Promise<Ran> {
+  return vi.waitFor(async () => {
+    const ran = await runInTerminal(command, [
+      ...args,
+      "-f",
+      cluster.nodesFile,
+      "--timeout",
+      "300",
+    ]);
+    expect(ran).toMatchObject({ code, out: expect.stringContaining(text) as string });
+    expect(ran.out).not.toMatch(/start it again|no majority|data recover/i);
+    return ran;
+  }, patienceMs);
+}
+
+it("a mixed cluster under a C++ leader is healthy, and a paused C++ node is not to be restarted", async () => {
+  await start(["cpp", "cpp", "js"]);
+  await expectOutput(doctor, [], 0, "Healthy. Fault tolerance can't be verified");
+  const { out } = await expectOutput(status, [], 0, "C++ node: responds");
+  expect(out).toMatch(/^[01] +\S+ +leader /m);
+  await expectOutput(
+    member,
+    ["list"],
+    0,
+    "3 of 3 voters answer: the cluster survives at most 1 failure.",
+  );
+
+  const leader = await cluster.leader();
+  const paused = cluster.idsOf("cpp").find((id) => id !== leader)!;
+  cluster.freeze(paused);
+  await expectOutput(doctor, [], 1, `but node ${paused} does not answer. If one more node fails`);
+  expect(cluster.unwantedEnds).toEqual([]);
+});
+
+it("a cluster of only C++ nodes is healthy", async () => {
+  await start(["cpp", "cpp", "cpp"]);
+  await expectOutput(doctor, [], 0, "The C++ implementation runs on nodes 0, 1 and 2");
+  expect(cluster.unwantedEnds).toEqual([]);
+});

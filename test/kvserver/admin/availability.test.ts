@@ -1,0 +1,148 @@
+import { describe, expect, it } from "vitest";
+import { diagnose, type Verdict } from "../../../kvserver/admin/diagnosis.js";
+import type { NodeStatus } from "../../../proto/status.js";
+import { Prng } from "../../support/prng.js";
+import { clusterOf } from "./status.js";
+
+const refused = "connect ECONNREFUSED";
+const follower = { Role: "follower", Peers: [] };
+
+/** @param links such as "1>2": node 1 can't reach node 2. */
+function breakLinks(
+  nodes: NodeStatus[],
+  links: readonly string[],
+  problem = "timed out",
+): NodeStatus[] {
+  return nodes.map((node) => {
+    if (node.status === null) return node;
+    const Links = node.status.Links.map((link) =>
+      links.includes(`${node.id}>${link.NodeId}`) ? { ...link, Problem: problem } : link,
+    );
+    return { ...node, status: { ...node.status, Links } };
+  });
+}
+
+/** The other nodes still reach these nodes, but the caller does not. */
+function hide(
+  nodes: NodeStatus[],
+  ids: readonly number[],
+  fields: Partial<NodeStatus> = {},
+): NodeStatus[] {
+  return nodes.map((node) =>
+    ids.includes(node.id) ? { ...node, status: null, problem: "timed out", ...fields } : node,
+  );
+}
+
+function judge(nodes: NodeStatus[]): Verdict & { ids: string[] } {
+  const verdict = diagnose(nodes, 0);
+  expect(JSON.stringify(verdict)).not.toMatch(/data recover|--new-cluster|--rebuild/);
+  return { ...verdict, ids: verdict.findings.map(({ id }) => id) };
+}
+
+describe("fault tolerance", () => {
+  it("is zero if two of three nodes can't reach each other", () => {
+    expect(judge(breakLinks(clusterOf(3), ["1>2", "2>1"]))).toMatchObject({
+      severity: "warning",
+      mayFail: 0,
+      sentence:
+        "The cluster works, but links between nodes are broken: nodes 1 and 2 can't reach each other. If one more node fails, the cluster may stop.",
+    });
+  });
+
+  it("counts a link only if it works in both directions", () => {
+    const { mayFail, sentence } = judge(breakLinks(clusterOf(3), ["2>1"]));
+    expect(mayFail).toBe(0);
+    expect(sentence).toContain("node 2 can't reach node 1");
+  });
+
+  it("equals what trying every combination of failures yields", () => {
+    const random = new Prng(1);
+    for (let round = 0; round < 60; round++) {
+      const size = 3 + (round % 5);
+      const ids = Array.from({ length: size }, (_, id) => id);
+      const pairs = ids.flatMap((a) => ids.flatMap((b) => (a === b ? [] : `${a}>${b}`)));
+      const links = pairs.filter(() => random.chance(0.08));
+      const subsets = Array.from({ length: 2 ** size }, (_, bits) =>
+        ids.filter((id) => (bits >> id) & 1),
+      );
+      const quorums = subsets.filter(
+        (set) =>
+          set.length > size / 2 && set.every((a) => set.every((b) => !links.includes(`${a}>${b}`))),
+      );
+      const fatal = subsets.filter((failed) =>
+        quorums.every((set) => set.some((id) => failed.includes(id))),
+      );
+      const expected = Math.max(0, Math.min(...fatal.map(({ length }) => length)) - 1);
+      expect({ links, mayFail: judge(breakLinks(clusterOf(size), links)).mayFail }).toEqual({
+        links,
+        mayFail: expected,
+      });
+    }
+  });
+
+  it("does not count a voter that is still being rebuilt", () => {
+    expect(judge(clusterOf(3, {}, { Joining: true }))).toMatchObject({
+      mayFail: 0,
+      ids: ["node-joining"],
+    });
+  });
+
+  it("is not reduced by the broken links of a learner", () => {
+    const nodes = clusterOf(4, { Voters: [0, 1, 2], CommitIndex: 11 });
+    expect(judge(breakLinks(nodes, ["3>1"]))).toMatchObject({ mayFail: 1, ids: ["links-broken"] });
+  });
+});
+
+describe("a node that the caller can't reach", () => {
+  it("is not reported as down while other nodes reach it", () => {
+    expect(judge(hide(clusterOf(3, {}, { LeaderHint: 1 }), [0]))).toMatchObject({
+      ids: ["node-unreachable"],
+      sentence:
+        "The cluster works, but node 0 can be reached only by other nodes, not from here. Fault tolerance can't be verified: it is at most 1 of 3 nodes.",
+    });
+  });
+
+  it("is described by the error of its peers if that says more", () => {
+    const nodes = clusterOf(3, {}, {}, "their cluster keys have different ids");
+    const [finding] = judge(hide(nodes, [2])).findings;
+    expect(finding!.doNext).toContain("same cluster key");
+  });
+});
+
+describe("without a leader, the diagnosis", () => {
+  it("does not claim that an unreachable majority is down", () => {
+    const [finding] = judge(clusterOf(5, follower, {}, refused, refused, refused)).findings;
+    expect(finding!.what).toContain("No leader and no quorum can be reached from here");
+    expect(finding!.why).toContain("only 2 of 5 voters can be reached, and a quorum is 3");
+  });
+
+  it("does not believe a leader that has lost its quorum, or followers of a dead one", () => {
+    expect(judge(clusterOf(3, {}, refused, refused)).ids).toContain("no-leader");
+    expect(judge(clusterOf(3, refused, { LeaderHint: 1 })).ids).toContain("no-leader");
+  });
+
+  it("blames the network only if links are broken", () => {
+    const nodes = clusterOf(3, follower);
+    expect(JSON.stringify(judge(nodes))).not.toContain("network");
+    const { findings } = judge(breakLinks(nodes, ["0>1", "1>2", "2>0"]));
+    expect(findings[0]!.why).toContain("no 2 of them all reach each other");
+  });
+
+  it("says that nodes without data do not vote", () => {
+    const { findings } = judge(clusterOf(3, { ...follower, Term: 4 }, { Joining: true }, refused));
+    expect(findings[0]!.why).toContain("there is no data on node 1");
+  });
+});
+
+it("names a wrong clock as a cause of certificate errors between nodes", () => {
+  const problem = "TLS handshake with 10.0.0.1:1: certificate has expired";
+  const { ids, findings } = judge(breakLinks(clusterOf(3), ["2>0", "2>1"], problem));
+  expect(ids).toEqual(["node-cut-off"]);
+  expect(findings[0]!.doNext).toContain("a wrong clock");
+});
+
+it("never advises restarting a node that may be a C++ node", () => {
+  const { findings } = judge(clusterOf(3, { AllowsCppNodes: true }, {}, "timed out"));
+  expect(findings[0]!.doNext).toContain("a restart erases the data of a C++ node");
+  expect(findings[0]!.doNext).not.toMatch(/start it again/i);
+});
