@@ -252,7 +252,7 @@ export const raftTable = {
    * kernel's slewing (500 ppm) may do to two clocks.
    */
   leaseClockDriftPpmMax: 20_000,
-  /** Deadline of one AppendEntries or RequestVote, beside the time that its bytes may need. */
+  /** Deadline of a request to a peer, plus the time for its bytes or for saving a vote. At least an election timeout. */
   peerCallTimeoutMs: 1_000,
   snapshotChunkBytes: 256 * KiB,
   /** Chunks that may be unanswered at one follower: 80 MB/s with a round trip of 50 ms. */
@@ -526,7 +526,8 @@ export const clerkDefaults = {
   timeoutMs: 30_000,
   /**
    * Deadline of one attempt at one node, within the call's own. The time that the request may
-   * need on the network is added, and an attempt goes on while a reply is arriving.
+   * need on the network is added, and an attempt goes on while a reply is arriving. At a node whose
+   * writes are slow, a write gets twice the time of the previous one.
    */
   attemptTimeoutMs: 2_000,
   /**

@@ -280,6 +280,11 @@ export class Raft {
     return begun;
   }
 
+  /** How long the target of a leadership transfer has to catch up, in ms. It grows while commits are slow. */
+  get transferTimeoutMs(): number {
+    return this.#core.transferTimeoutMs;
+  }
+
   /**
    * The version of the cluster, which tells what its log may hold. It is 1 at first, and rises when an
    * entry that says so is committed: see `CommandMsg.clusterVersion`.

@@ -18,6 +18,7 @@ import { callUnary } from "../rpc/api/stub.js";
 import { HealthMethods } from "../rpc/services/index.js";
 import type { ClientTlsOptions } from "../rpc/tls/tlsOptions.js";
 import { RpcStatus, type RpcError } from "../rpc/api/status.js";
+import { maxSyncMs } from "./core/coreOptions.js";
 import type {
   AppendEntries,
   AppendEntriesReply,
@@ -39,6 +40,9 @@ import {
 } from "./transport/raftMethods.js";
 import { Complaints } from "./transport/complaints.js";
 import type { RaftPeer } from "./raftPeer.js";
+
+/** A voter may have to finish a sync, save the new term, and save its vote before it responds. */
+const voteSyncsMs = 3 * maxSyncMs;
 
 /** Where the other node can be reached, and how. */
 export type RaftRpcUtilOptions = PeerOptions & (ServerAddress | SeveralAddresses);
@@ -116,14 +120,14 @@ export class RaftRpcUtil implements RaftPeer {
     inflightBytes = 0,
   ): void {
     const channel = request.entries.length === 0 ? this.#channel : this.#bulk;
-    const controller = this.newController(this.callTimeoutMs(inflightBytes));
+    const controller = this.newController(this.callTimeoutMs(transferMsMax(inflightBytes)));
     channel.callMethod(this.#appendEntries, controller, request, done);
   }
 
   RequestVote(request: RequestVote, done: (reply: RequestVoteReply | null) => void): void {
     this.#channel.callMethod(
       raftRpcMethods.RequestVote,
-      this.newController(this.callTimeoutMs(0)),
+      this.newController(this.callTimeoutMs(request.preVote ? 0 : voteSyncsMs)),
       toVoteArgs(request),
       (reply) => done(reply === null ? null : fromVoteReply(reply)),
     );
@@ -191,9 +195,13 @@ export class RaftRpcUtil implements RaftPeer {
     this.#bulk.close();
   }
 
-  /** The node may be waiting for its disk, and for the bytes that were sent before this request. */
-  protected callTimeoutMs(inflightBytes: number): number {
-    return this.#options.peerCallTimeoutMs + transferMsMax(inflightBytes);
+  /**
+   * Operators raise the election timeout for links with a long round trip, so no deadline is shorter than that.
+   * @param extraMs the time that this request may wait for the link or the disk.
+   */
+  protected callTimeoutMs(extraMs: number): number {
+    const { peerCallTimeoutMs, electionTimeoutMsMax } = this.#options;
+    return Math.max(peerCallTimeoutMs, electionTimeoutMsMax) + extraMs;
   }
 
   protected newController(timeoutMs: number): MprpcController {

@@ -30,6 +30,9 @@ interface AttemptOwner {
   sessionExpired(call: Call): void;
 }
 
+/** An attempt at a slow node may take at most this many times `attemptTimeoutMs`. */
+const maxAttemptTimeouts = 16;
+
 const doesNotLead: AttemptFailure = {
   status: RpcStatus.FAILED_PRECONDITION,
   text: "does not lead",
@@ -192,12 +195,25 @@ export class Attempts {
     // The request arrives after all earlier ones. How much of them has arrived is unknown: the
     // kernel may hold megabytes that the node has not received.
     const bytes = (node.bytesOut += call.bytes);
-    const attemptMs = this.#options.attemptTimeoutMs + Math.floor(transferMsMax(bytes));
+    const attemptMs = this.#attemptTimeoutMs(node, call) + Math.floor(transferMsMax(bytes));
     const timeoutMs = Math.min(attemptMs, call.deadline - now);
     const { stub } = node;
     call.attempt = PlainCalls.areNeeded(stub, call)
       ? this.#plainCalls.send(stub, call, timeoutMs)
       : call.send(stub, timeoutMs);
+  }
+
+  /** A retry can't speed up a slow disk, so writes get twice the time that the last one took at this node. */
+  #attemptTimeoutMs({ slowWriteMs }: KnownNode, call: Call): number {
+    const { attemptTimeoutMs } = this.#options;
+    if (slowWriteMs === 0 || !waitsForDisk(call)) return attemptTimeoutMs;
+    return Math.min(2 * slowWriteMs, maxAttemptTimeouts * attemptTimeoutMs);
+  }
+
+  #measureWrite(node: KnownNode, call: Call): void {
+    if (!waitsForDisk(call)) return;
+    const ms = Math.ceil(this.#environment.now() - call.sentAt);
+    node.slowWriteMs = 2 * ms > this.#options.attemptTimeoutMs ? ms : 0;
   }
 
   /** The node has shown its revision and whether it leads, or has failed. */
@@ -224,6 +240,7 @@ export class Attempts {
     this.release(call);
     const { stub } = call.node!;
     if (call instanceof OpenSessionCall && stub.refusesSessions) return this.#owner.startOver(call);
+    if (failure?.status === RpcStatus.DEADLINE_EXCEEDED) this.#measureWrite(call.node!, call);
     if (reply === null) return this.#failed(call, failure!);
     // Answers of other nodes must not hide that the leader is silent.
     if (!call.isForAnyNode) this.#watch.answered();
@@ -309,6 +326,7 @@ export class Attempts {
 
   #succeeded(call: Call, reply: NodeReply): void {
     if (!call.isForAnyNode) this.#leader.led(call.node!);
+    if (call.node!.slowWriteMs > 0) this.#measureWrite(call.node!, call);
     this.#owner.succeed(call, reply);
     this.#wakeSleepers();
     if (this.#members.areWanted) this.#members.ask();
@@ -356,7 +374,7 @@ export class Attempts {
     // With a new id the next attempt opens another session. Otherwise a late copy of this request
     // could reopen the session after it has expired, and late writes would be applied again.
     if (call instanceof OpenSessionCall)
-      call.startAnew(this.#environment.randomBytes(sessionIdBytes));
+      call.clientId = this.#environment.randomBytes(sessionIdBytes);
   }
 
   #remember(call: Call, failure: AttemptFailure): void {
@@ -379,6 +397,10 @@ export class Attempts {
     call.failuresInRound = 0;
     this.#schedule.wakeAt(call, this.#environment.now() + ms);
   }
+}
+
+function waitsForDisk(call: Call): boolean {
+  return call.isWrite || call instanceof OpenSessionCall;
 }
 
 function unknownOutcome(outcome: Outcome): AttemptFailure {

@@ -24,6 +24,8 @@ export class KnownNode {
   readonly stub: ServerNode;
   /** The size of all requests that the node has not answered. */
   bytesOut = 0;
+  /** How long the last write waited here for its response or its timeout, in ms; 0 while writes are fast. */
+  slowWriteMs = 0;
 
   constructor(id: number, addresses: readonly ClerkNode[], connect: Connect) {
     this.id = id;

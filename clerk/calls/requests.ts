@@ -13,8 +13,6 @@ import type { Attempt, ServerNode } from "./serverNode.js";
 import { convertReplies, type PlainReply } from "./serverReplies.js";
 
 const none: readonly never[] = [];
-/** With the default `attemptTimeoutMs`, the last attempts to open a session take up to 32 s. */
-const sessionPatienceMax = 16;
 
 /** What a Write does. */
 export interface Steps {
@@ -131,21 +129,10 @@ export class KeepAliveCall extends Call<readonly number[]> {
 
 export class OpenSessionCall extends Call<void> {
   clientId: Uint8Array;
-  /** Each attempt may take this many times the usual time. */
-  #patience = 1;
 
   constructor(clientId: Uint8Array) {
     super("OpenSession", clientId.length, () => {}, undefined);
     this.clientId = clientId;
-  }
-
-  /**
-   * Opens another session in the next attempt, because the last one has an unknown outcome. If it only took too long,
-   * the next one would, too: so that gets more time.
-   */
-  startAnew(clientId: Uint8Array): void {
-    this.clientId = clientId;
-    this.#patience = Math.min(this.#patience * 2, sessionPatienceMax);
   }
 
   override get isWrite(): boolean {
@@ -153,8 +140,7 @@ export class OpenSessionCall extends Call<void> {
   }
 
   override send(node: ServerNode, timeoutMs: number): Attempt {
-    const patientMs = timeoutMs * this.#patience;
-    return node.openSession(this.clientId, patientMs, convertReplies(this.done!));
+    return node.openSession(this.clientId, timeoutMs, convertReplies(this.done!));
   }
 }
 

@@ -113,8 +113,8 @@ export class MaintenanceService extends Maintenance {
     // For Raft, the target -1 would mean any follower.
     if (targetID === 0n || !raft.transferLeadership(Number(targetID) - 1))
       throw etcdError("badTransferee");
-    // The target has one election timeout to catch up, and one to be elected.
-    const untilMs = performance.now() + 2 * raft.options.electionTimeoutMsMax;
+    // The target has to catch up and to be elected. Each step may take an election timeout, and wait for slow disks.
+    const untilMs = performance.now() + 2 * raft.transferTimeoutMs;
     while (!targetLeads()) {
       if (!raft.isRunning) throw etcdError("stopped");
       if (performance.now() > untilMs) throw etcdError("transferTimeout");

@@ -5,16 +5,14 @@ export class Campaign {
   readonly preVote: boolean;
   /** The term to be elected for. In a pre-vote the node has not entered this term yet. */
   readonly term: number;
-  readonly begunAt: number;
   readonly #configuration: Configuration;
   readonly #granted = new Set<number>();
   readonly #refused = new Set<number>();
 
-  constructor(preVote: boolean, term: number, configuration: Configuration, now: number) {
+  constructor(preVote: boolean, term: number, configuration: Configuration) {
     this.preVote = preVote;
     this.term = term;
     this.#configuration = configuration;
-    this.begunAt = now;
   }
 
   record(voter: number, granted: boolean): void {

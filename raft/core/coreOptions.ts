@@ -3,6 +3,9 @@ import type { PeerPolicy } from "./peerPolicy.js";
 import type { ReplicationLimits } from "./progress.js";
 import type { Entry, HardState, SnapshotMeta } from "./types.js";
 
+/** The slowest disk sync with which a cluster must still elect a leader, keep it, and commit. */
+export const maxSyncMs = 5_000;
+
 export interface CoreOptions extends ReplicationLimits {
   readonly heartbeatMs: number;
   readonly electionTimeoutMsMin: number;

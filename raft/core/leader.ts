@@ -1,6 +1,6 @@
 import { EntryType, firstVersion, versionEntry } from "./clusterVersions.js";
 import { Configuration } from "./configuration.js";
-import type { CoreOptions, ProposeRefusal } from "./coreOptions.js";
+import { maxSyncMs, type CoreOptions, type ProposeRefusal } from "./coreOptions.js";
 import {
   beginChange,
   completeChange,
@@ -104,12 +104,18 @@ export class Leader {
   readonly #knownVersions: ReadonlyMap<number, number>;
   /** A learner that has this entry has caught up (thesis §4.2.1): it was the last committed one a moment ago. */
   #caughtUpIndex: number;
-  /** When a newer entry takes its place. */
-  #catchUpUntil: number;
+  /** When `#caughtUpIndex` was set. */
+  #catchUpSince: number;
   readonly #reads = new ReadRounds();
   #heartbeatAt: number;
   #quorumCheckAt: number;
   #uncommittedBytes = 0;
+  /** The entry whose commit latency is being measured, or 0, and when it was first sent. */
+  #timedIndex = 0;
+  #timedSince = 0;
+  #lastCommitMs = 0;
+  /** The highest index that was sent to any follower. */
+  #lastSentIndex = 0;
   #transfer: Transfer | null = null;
   /** From the first TimeoutNow on: a successor may win an election at any time in this term. */
   #leaseIsForfeit = false;
@@ -139,7 +145,7 @@ export class Leader {
     this.#quorumCheckAt = now + options.electionTimeoutMsMax;
     this.termStartIndex = log.lastIndex + 1;
     this.#caughtUpIndex = this.termStartIndex;
-    this.#catchUpUntil = now + catchUpTimeouts * options.electionTimeoutMsMax;
+    this.#catchUpSince = now;
     log.append([{ index: this.termStartIndex, term, command: options.noop }]);
   }
 
@@ -151,14 +157,24 @@ export class Leader {
   }
 
   /**
+   * The recent time from sending an entry to committing it, in ms, at most `maxSyncMs`. It is about one sync of the
+   * followers' disks, so deadlines that wait for a disk grow and shrink with it.
+   */
+  commitMs(now: number): number {
+    const pendingMs = this.#timedIndex === 0 ? 0 : now - this.#timedSince;
+    return Math.min(Math.max(this.#lastCommitMs, pendingMs), maxSyncMs);
+  }
+
+  /**
    * CheckQuorum (thesis §6.2): returns false when no majority has answered for an election timeout,
    * so that a leader that was cut off does not go on believing that it leads.
    */
   tick(now: number): boolean {
     if (this.#transfer !== null && now >= this.#transfer.until) this.#transfer = null;
     if (this.#log.versions.newest.version < this.#versionMax) this.#raiseVersion(now);
-    if (now >= this.#catchUpUntil) {
-      this.#catchUpUntil = now + catchUpTimeouts * this.#options.electionTimeoutMsMax;
+    const catchUpMs = catchUpTimeouts * this.#options.electionTimeoutMsMax + this.#diskWaitMs(now);
+    if (now >= this.#catchUpSince + catchUpMs) {
+      this.#catchUpSince = now;
       this.#caughtUpIndex = Math.max(this.termStartIndex, this.#log.commitIndex);
     }
     this.continueChange(now);
@@ -168,6 +184,11 @@ export class Leader {
       if (now - since >= this.#options.electionTimeoutMsMax) return false;
     }
     return true;
+  }
+
+  /** The time that a follower may need to finish its current sync, save new entries, and save a vote. */
+  #diskWaitMs(now: number): number {
+    return 3 * this.commitMs(now);
   }
 
   // --- commands and commitment
@@ -359,7 +380,11 @@ export class Leader {
   }
 
   /** The entries from `from` to `to` are committed. */
-  committed(from: number, to: number): void {
+  committed(from: number, to: number, now: number): void {
+    if (this.#timedIndex !== 0 && to >= this.#timedIndex) {
+      this.#lastCommitMs = now - this.#timedSince;
+      this.#timedIndex = 0;
+    }
     for (let index = Math.max(from, this.termStartIndex + 1); index <= to; index++)
       this.#uncommittedBytes -= this.#log.bytesAt(index);
   }
@@ -458,9 +483,12 @@ export class Leader {
    */
   beginTransfer(to: number, now: number, diskIsLow = false): boolean {
     if (this.#byId.get(to)?.joining !== 0 || !this.#configuration.hasVoter(to)) return false;
-    const until = now + this.#options.electionTimeoutMsMax;
-    this.#transfer = { to, until, diskIsLow, isTold: false };
+    this.#transfer = { to, until: now + this.transferTimeoutMs(now), diskIsLow, isTold: false };
     return true;
+  }
+
+  transferTimeoutMs(now: number): number {
+    return this.#options.electionTimeoutMsMax + this.#diskWaitMs(now);
   }
 
   /** The follower that TimeoutNow must be sent to now, or -1. */
@@ -606,7 +634,17 @@ export class Leader {
     );
     const entries = this.#log.slice(follower.nextIndex, countMax, follower.batchBytesMax);
     this.#send(follower, prevLogIndex, prevLogTerm, entries, outbox, now);
+    this.#startTiming(prevLogIndex + entries.length, now);
     return true;
+  }
+
+  /** Times one entry at a time, and never a retransmission, which the follower may have saved already. */
+  #startTiming(index: number, now: number): void {
+    if (index <= this.#lastSentIndex) return;
+    this.#lastSentIndex = index;
+    if (this.#timedIndex !== 0 || index <= this.#log.commitIndex) return;
+    this.#timedIndex = index;
+    this.#timedSince = now;
   }
 
   #send(

@@ -1,7 +1,7 @@
 import { Campaign } from "./campaign.js";
 import { firstVersion } from "./clusterVersions.js";
 import type { Configuration } from "./configuration.js";
-import type { CoreOptions, CoreStart, ProposeResult } from "./coreOptions.js";
+import { maxSyncMs, type CoreOptions, type CoreStart, type ProposeResult } from "./coreOptions.js";
 import { appendToLog } from "./follower.js";
 import { invariant } from "./invariant.js";
 import { askForTerm, Joining, lostEntries } from "./joining.js";
@@ -29,8 +29,12 @@ import type {
 const voteState = { refused: 1, expired: 2, granted: 3 } as const;
 /** How often a node repeats a pre-vote because others may not have noticed yet that the leader is gone. */
 const quickPreVotesMax = 8;
-/** A disk that has done nothing for so many times `electionTimeoutMsMax` hangs, and is not just slow. */
-const timeoutsUntilHung = 10;
+/** A disk that has made no progress for this long is hung, not just slow. */
+const hungDiskMs = 2 * maxSyncMs;
+/** A leader's disk must lag by this many commit latencies before another node is worth an election. */
+const maxLagInCommits = 10;
+/** The election back-off doubles at most this many times. */
+const maxBackoffDoublings = 3;
 /** `UpdateNextIndex` in a reply that refuses a stale term, as C++ nodes send it. */
 const staleTermHint = -100;
 
@@ -56,7 +60,13 @@ export class RaftCore {
   #currentRole: Role = "follower";
   #leaderId = -1;
   #leader: Leader | null = null;
-  #campaign: Campaign | null = null;
+  /** Not null while this node is a pre-candidate. */
+  #preVote: Campaign | null = null;
+  /**
+   * This node's candidacy in the current term. It outlives the election timeout, because a voter with a slow disk
+   * responds late: votes count until the term changes or has a leader.
+   */
+  #election: Campaign | null = null;
   /** Not null while this node does not vote. */
   #joining: Joining | null = null;
   #electionAt = 0;
@@ -72,8 +82,9 @@ export class RaftCore {
   #reportedCommit: number;
   #lastSaveId = 0;
   #durableSaveId = 0;
-  /** The last save that holds a changed hard state. */
+  /** The last save that holds a changed hard state, and when it began. */
   #hardStateSaveId = 0;
+  #hardStateSaveAt = 0;
   #steppedDown: SoftState["steppedDown"];
   /** When the disk last completed a step, or got something to do again. */
   #diskMovedAt: number;
@@ -210,6 +221,11 @@ export class RaftCore {
     const begun = this.#leader.beginTransfer(successor, this.#now);
     this.#advanceLeader(this.#leader);
     return begun;
+  }
+
+  /** See `Raft.transferTimeoutMs`. */
+  get transferTimeoutMs(): number {
+    return this.#leader?.transferTimeoutMs(this.#now) ?? this.#options.electionTimeoutMsMax;
   }
 
   /**
@@ -354,9 +370,8 @@ export class RaftCore {
       return;
     }
     if (isNewer) return;
-    const campaign = this.#campaign;
-    if (campaign === null || campaign.preVote !== request.preVote) return;
-    if (campaign.term !== request.term) return;
+    const campaign = request.preVote ? this.#preVote : this.#election;
+    if (campaign === null || campaign.term !== request.term) return;
     campaign.record(from, reply.voteGranted);
     this.#decideCampaign(campaign);
   }
@@ -446,7 +461,10 @@ export class RaftCore {
       hardState !== null || this.log.hasUnsaved || outbox.snapshot !== null
         ? this.#nextSaveId()
         : 0;
-    if (hardState !== null) this.#hardStateSaveId = saveId;
+    if (hardState !== null) {
+      this.#hardStateSaveId = saveId;
+      this.#hardStateSaveAt = this.#now;
+    }
     const entries = saveId === 0 ? [] : this.log.takeUnsaved(saveId);
     const softState = this.#softStateChanged() ? this.#softState() : null;
     if (softState !== null) this.#reported = softState;
@@ -490,24 +508,25 @@ export class RaftCore {
   // --- roles
 
   #tickLeader(leader: Leader): void {
-    if (this.#diskStalls()) this.#stepDown("its disk stalls");
+    if (this.#diskStalls(leader)) this.#stepDown("its disk stalls");
     else if (!leader.tick(this.#now)) this.#stepDown("no quorum answers");
     else if (leader.handOverIfDiskIsLow(this.#now)) this.#advanceLeader(leader);
   }
 
   /**
    * Whether another node should lead, because this one's disk does nothing. That is clear when the others commit
-   * entries without it. Otherwise all disks may be slow, or this node be alone. But a disk that hangs for good gives no
-   * snapshot to a follower that needs one, and another leader may have it.
+   * entries without it, and much faster. Otherwise all disks may be slow, or this node be alone. But a disk that hangs
+   * for good gives no snapshot to a follower that needs one, and another leader may have it.
    */
-  #diskStalls(): boolean {
+  #diskStalls(leader: Leader): boolean {
     if (this.log.commitIndex <= this.log.durableIndex) this.#diskKeptPaceAt = this.#now;
     if (this.#durableSaveId === this.#lastSaveId) return false;
     const stalledMs = this.#now - this.#diskMovedAt;
     const behindMs = Math.min(stalledMs, this.#now - this.#diskKeptPaceAt);
     const { electionTimeoutMsMax } = this.#options;
-    if (behindMs >= electionTimeoutMsMax) return true;
-    return stalledMs >= timeoutsUntilHung * electionTimeoutMsMax && this.#otherVoters.length > 0;
+    if (stalledMs < electionTimeoutMsMax || this.#otherVoters.length === 0) return false;
+    const maxLagMs = Math.max(electionTimeoutMsMax, maxLagInCommits * leader.commitMs(this.#now));
+    return behindMs >= maxLagMs || stalledMs >= hungDiskMs;
   }
 
   #stepDown(reason: SoftState["steppedDown"]): void {
@@ -517,6 +536,7 @@ export class RaftCore {
 
   #becomeFollower(term: number, leaderId: number): void {
     invariant(term >= this.#currentTerm, () => `term ${this.#currentTerm} -> ${term}`);
+    if (term > this.#currentTerm || leaderId !== -1) this.#election = null;
     if (term > this.#currentTerm) {
       this.#currentTerm = term;
       this.#votedFor = -1;
@@ -527,7 +547,7 @@ export class RaftCore {
     this.#currentRole = "follower";
     this.#leader = null;
     this.#steppedDown = undefined;
-    this.#campaign = null;
+    this.#preVote = null;
     this.#leaderId = leaderId;
     if (!wasFollower) this.#resetElectionTimer();
   }
@@ -536,12 +556,12 @@ export class RaftCore {
   #startPreVote(): void {
     this.#becomeFollower(this.#currentTerm, -1);
     this.#currentRole = "pre-candidate";
-    this.#campaign = new Campaign(true, this.#currentTerm + 1, this.#configuration, this.#now);
+    this.#preVote = new Campaign(true, this.#currentTerm + 1, this.#configuration);
     this.#resetElectionTimer();
     if (this.#quickPreVotesLeft > 0) this.#hurry(this.#options.heartbeatMs);
-    this.#campaign.record(this.id, true);
-    this.#askForVotes(this.#campaign, false);
-    this.#decideCampaign(this.#campaign);
+    this.#preVote.record(this.id, true);
+    this.#askForVotes(this.#preVote, false);
+    this.#decideCampaign(this.#preVote);
   }
 
   #startElection(leadershipTransfer: boolean): void {
@@ -550,9 +570,10 @@ export class RaftCore {
     this.#currentTerm++;
     this.#votedFor = this.id;
     this.#hardStateDirty = true;
-    this.#campaign = new Campaign(false, this.#currentTerm, this.#configuration, this.#now);
+    this.#preVote = null;
+    this.#election = new Campaign(false, this.#currentTerm, this.#configuration);
     this.#resetElectionTimer();
-    this.#askForVotes(this.#campaign, leadershipTransfer);
+    this.#askForVotes(this.#election, leadershipTransfer);
   }
 
   #askForVotes(campaign: Campaign, leadershipTransfer: boolean): void {
@@ -576,16 +597,25 @@ export class RaftCore {
 
   /**
    * A candidate's own vote counts once it is on disk, like any other vote. Only now can it ask the others, or a voter
-   * answer the candidate, so the timeout begins now. The disks of the others may be as slow as this one.
+   * answer the candidate, so the timeout begins now.
    */
   #voteSaved(): void {
     this.#resetElectionTimer();
-    const campaign = this.#campaign;
-    if (campaign === null || campaign.preVote) return;
-    const { electionTimeoutMsMax } = this.#options;
-    this.#electionAt += Math.min(this.#now - campaign.begunAt, 2 * electionTimeoutMsMax);
+    if (this.#leaderId === -1) this.#electionAt += this.#backoffMs();
+    const campaign = this.#election;
+    if (campaign === null) return;
     campaign.record(this.id, true);
     this.#decideCampaign(campaign);
+  }
+
+  /**
+   * The extra time that the other voters get to save their votes. It is a multiple of what this node's vote took, so it
+   * is negligible on healthy disks. It doubles with each term that adds nothing to the log, so a leader resets it.
+   */
+  #backoffMs(): number {
+    const doublings = Math.min(this.#currentTerm - this.log.lastTerm, maxBackoffDoublings);
+    const saveMs = this.#now - this.#hardStateSaveAt;
+    return Math.min(2 * saveMs * 2 ** doublings, 2 * maxSyncMs);
   }
 
   #decideCampaign(campaign: Campaign): void {
@@ -593,13 +623,15 @@ export class RaftCore {
       if (campaign.preVote) this.#startElection(false);
       else this.#becomeLeader();
     } else if (campaign.isLost) {
+      if (campaign === this.#election) this.#election = null;
       this.#becomeFollower(this.#currentTerm, -1);
     }
   }
 
   #becomeLeader(): void {
     this.#currentRole = "leader";
-    this.#campaign = null;
+    this.#preVote = null;
+    this.#election = null;
     this.#leaderId = this.id;
     this.#leader = new Leader(
       this.id,
@@ -618,7 +650,7 @@ export class RaftCore {
     const index = leader.commitCandidate();
     if (index !== 0) {
       this.log.commitTo(index);
-      leader.committed(before + 1, index);
+      leader.committed(before + 1, index, this.#now);
       leader.continueChange(this.#now);
     }
     const read = leader.confirmReads();
@@ -716,8 +748,10 @@ export class RaftCore {
 
   #decidePreVote(request: RequestVote): boolean {
     if (this.#hasLiveLeader || request.term <= this.#currentTerm) return false;
+    // The vote that is being saved may decide the current election, which a new term would void.
+    if (this.#isSavingVote) return false;
     if (!this.log.isUpToDate(request.lastLogIndex, request.lastLogTerm)) return false;
-    if (this.#campaign?.preVote === true) this.#giveWayTo(request);
+    if (this.#preVote !== null) this.#giveWayTo(request);
     return true;
   }
 

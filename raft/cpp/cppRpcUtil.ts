@@ -27,11 +27,11 @@ export class CppRpcUtil extends RaftRpcUtil implements LosablePeer {
   }
 
   /** A C++ node may have dropped the request, and campaigns if it does not get another one soon. */
-  protected override callTimeoutMs(inflightBytes: number): number {
+  protected override callTimeoutMs(extraMs: number): number {
     // The revision of a connection is unknown until the first reply.
     this.#lastRevision = this.#channel.revision ?? this.#lastRevision;
     return this.#lastRevision === 2
-      ? super.callTimeoutMs(inflightBytes)
+      ? super.callTimeoutMs(extraMs)
       : Math.min(super.callTimeoutMs(0), cppNodes.callTimeoutMs);
   }
 

@@ -11,7 +11,7 @@ export const clerkMutants: readonly Mutant[] = [
     edits: [
       {
         file: "clerk/calls/attempts.ts",
-        from: "if (call instanceof OpenSessionCall)\n      call.startAnew(this.#environment.randomBytes(sessionIdBytes));",
+        from: "if (call instanceof OpenSessionCall)\n      call.clientId = this.#environment.randomBytes(sessionIdBytes);",
         to: "",
       },
     ],

@@ -29,8 +29,8 @@ export const electionMutants: readonly Mutant[] = [
       },
       {
         file,
-        from: "if (!this.log.isUpToDate(request.lastLogIndex, request.lastLogTerm)) return false;\n    if (this.#campaign?.preVote === true)",
-        to: "if (this.#campaign?.preVote === true)",
+        from: "if (!this.log.isUpToDate(request.lastLogIndex, request.lastLogTerm)) return false;\n    if (this.#preVote !== null)",
+        to: "if (this.#preVote !== null)",
       },
     ],
   },
@@ -89,8 +89,8 @@ export const electionMutants: readonly Mutant[] = [
     edits: [
       {
         file,
-        from: "this.#campaign = new Campaign(false, this.#currentTerm, this.#configuration, this.#now);",
-        to: "this.#campaign = new Campaign(false, this.#currentTerm, this.#configuration, this.#now);\n    this.#campaign.record(this.id, true);",
+        from: "this.#election = new Campaign(false, this.#currentTerm, this.#configuration);",
+        to: "this.#election = new Campaign(false, this.#currentTerm, this.#configuration);\n    this.#election.record(this.id, true);",
       },
     ],
   },
@@ -125,8 +125,8 @@ export const electionMutants: readonly Mutant[] = [
     edits: [
       {
         file,
-        from: "if (campaign === null || campaign.preVote !== request.preVote) return;",
-        to: "if (campaign === null) return;",
+        from: "request.preVote ? this.#preVote : this.#election;",
+        to: "this.#preVote ?? this.#election;",
       },
     ],
   },
@@ -134,7 +134,7 @@ export const electionMutants: readonly Mutant[] = [
     name: "vote of an older election",
     breaks: "a late answer to an earlier candidacy counts in this one",
     layer,
-    edits: [{ file, from: "if (campaign.term !== request.term) return;", to: "" }],
+    edits: [{ file, from: " || campaign.term !== request.term", to: "" }],
   },
   {
     name: "stale heartbeat resets the timer",
@@ -180,7 +180,7 @@ export const electionMutants: readonly Mutant[] = [
     edits: [
       {
         file,
-        from: "if (this.#campaign?.preVote === true) this.#giveWayTo(request);",
+        from: "if (this.#preVote !== null) this.#giveWayTo(request);",
         to: "",
       },
     ],
@@ -228,7 +228,7 @@ export const electionMutants: readonly Mutant[] = [
     edits: [
       {
         file,
-        from: "if (this.#diskStalls()) this.#stepDown",
+        from: "if (this.#diskStalls(leader)) this.#stepDown",
         to: "if (this.#diskMovedAt === Infinity) this.#stepDown",
       },
     ],
@@ -242,6 +242,62 @@ export const electionMutants: readonly Mutant[] = [
         file,
         from: "this.#electionAt = this.#now + electionTimeoutMsMin + random() * spread;",
         to: "this.#electionAt = this.#now + electionTimeoutMsMin + 0 * random() * spread;",
+      },
+    ],
+  },
+  {
+    name: "late votes ignored",
+    breaks: "a candidate drops its election at the timeout, before a slow disk has saved a vote",
+    layer,
+    edits: [
+      {
+        file,
+        from: "if (term > this.#currentTerm || leaderId !== -1) this.#election = null;",
+        to: "this.#election = null;",
+      },
+    ],
+  },
+  {
+    name: "late votes outlive their term",
+    breaks: "a candidate that has learned of a newer term or a leader still counts its votes",
+    layer,
+    edits: [
+      {
+        file,
+        from: "if (term > this.#currentTerm || leaderId !== -1) this.#election = null;",
+        to: "",
+      },
+    ],
+  },
+  {
+    name: "no election back-off",
+    breaks: "voters with slow disks start the next election before the current one is decided",
+    layer,
+    edits: [
+      { file, from: "if (this.#leaderId === -1) this.#electionAt += this.#backoffMs();", to: "" },
+    ],
+  },
+  {
+    name: "pre-vote while saving a vote",
+    breaks: "a voter helps to void the election that its own vote is about to decide",
+    layer,
+    edits: [{ file, from: "if (this.#isSavingVote) return false;", to: "" }],
+  },
+  {
+    name: "vote deadline ignores the disk",
+    breaks: "RequestVote times out before a slow disk has saved the vote",
+    layer: "peer",
+    edits: [{ file: "raft/raftRpcUtil.ts", from: "request.preVote ? 0 : voteSyncsMs", to: "0" }],
+  },
+  {
+    name: "commit latency not measured",
+    breaks: "on slow disks the leader steps down, and leadership transfers time out",
+    layer,
+    edits: [
+      {
+        file: "raft/core/leader.ts",
+        from: "return Math.min(Math.max(this.#lastCommitMs, pendingMs), maxSyncMs);",
+        to: "return 0;",
       },
     ],
   },

@@ -27,6 +27,8 @@ export interface SyncPolicyOptions {
 const NEWEST = 1 / 8;
 /** A single stall counts as this many times the limit at most, so that it takes several to switch. */
 const STALL_MAX = 4;
+/** A sync that takes this long on the event loop can cause an election, so a single one is enough to switch. */
+const SLOW_SYNC_MS = 250;
 
 export class AdaptiveSync implements SyncPolicy {
   readonly #options: SyncPolicyOptions;
@@ -55,6 +57,8 @@ export class AdaptiveSync implements SyncPolicy {
 
   observe(entries: number, ms: number): void {
     this.#entries += (entries - this.#entries) * NEWEST;
+    // This includes syncs in the pool, so that the event loop does not try again while the disk is slow.
+    if (ms >= SLOW_SYNC_MS) this.#pause = this.#options.syncRetryBatches;
     if (!this.#waiting) return;
     const { syncInlineMsMax } = this.#options;
     this.#ms += (Math.min(ms, STALL_MAX * syncInlineMsMax) - this.#ms) * NEWEST;

@@ -1,4 +1,5 @@
 import { describe, expect, test } from "vitest";
+import { maxSyncMs } from "../../../raft/core/coreOptions.js";
 import {
   TestNode,
   appendEntries,
@@ -241,10 +242,10 @@ describe("CheckQuorum (thesis §6.2, original bug 10)", () => {
           if (request.entries.length === 0) node.acknowledge({ to, request, context });
       }
     };
-    wait(5);
+    wait(maxSyncMs / electionTimeoutMsMax + 1);
     expect(node.core.role).toBe("leader");
     // Another leader may have the snapshot that a follower needs, and that this disk does not give.
-    wait(6);
+    wait(maxSyncMs / electionTimeoutMsMax);
     expect(node.core.role).not.toBe("leader");
   });
 

@@ -52,6 +52,13 @@ test("tries to wait for a slow disk now and then", () => {
   expect(feed(policy, 100, 1, 0.2)).toBe(100);
 });
 
+test("blocks the event loop only once on a disk whose syncs take seconds", () => {
+  const policy = new AdaptiveSync(storageTuningDefaults);
+  expect(feed(policy, 3 * syncRetryBatches, 1, 1_000)).toBe(1);
+  feed(policy, syncRetryBatches, 1, 0.2);
+  expect(feed(policy, 100, 1, 0.2)).toBe(100);
+});
+
 test("still waits after a single stall", () => {
   const policy = new AdaptiveSync(storageTuningDefaults);
   feed(policy, 100, 1, 0.3);

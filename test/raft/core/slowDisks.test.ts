@@ -1,0 +1,78 @@
+import { expect, test } from "vitest";
+import { maxSyncMs } from "../../../raft/core/coreOptions.js";
+import {
+  TestNode,
+  appendEntries,
+  appendsOf,
+  electionTimeoutMsMin,
+  granted,
+  heartbeatMs,
+  requestVote,
+  voteRequestsOf,
+} from "./harness.js";
+
+/** Grants a vote in `term`, saves it in `saveMs`, and returns the extra time until the node campaigns. */
+function measureBackoff(node: TestNode, term: number, saveMs: number): number {
+  const { lastIndex, lastTerm } = node.core.log;
+  node.core.requestVote(requestVote(term, 1, [lastIndex, lastTerm]), 1);
+  node.ready();
+  node.elapse(saveMs);
+  node.persist();
+  return node.core.nextDeadline - node.now - electionTimeoutMsMin;
+}
+
+test("a vote that arrives after the election timeout still counts", () => {
+  const node = new TestNode();
+  node.campaign();
+  const { to, request } = voteRequestsOf(node.settle())[0]!;
+  node.elapse(maxSyncMs);
+  expect(node.core.role).toBe("pre-candidate");
+  node.core.requestVoteReplied(to, request, granted(request));
+  expect([node.core.role, node.core.term]).toEqual(["leader", request.term]);
+});
+
+test.each([0, 1])("a late vote is ignored once a leader %i terms ahead is known", (ahead) => {
+  const node = new TestNode();
+  node.campaign();
+  const { to, request } = voteRequestsOf(node.settle())[0]!;
+  node.append(appendEntries({ term: request.term + ahead, from: 2 }));
+  node.core.requestVoteReplied(to, request, granted(request));
+  expect(node.core.role).toBe("follower");
+});
+
+test("a node rejects pre-votes while it saves its vote", () => {
+  const node = new TestNode();
+  const preVote = requestVote(2, 2, [0, 0], { preVote: true });
+  node.core.requestVote(requestVote(1, 1), 100);
+  expect(node.vote(preVote).voteGranted).toBe(false);
+  expect(node.vote(preVote).voteGranted).toBe(true);
+});
+
+test("the back-off grows with the sync time and with failed elections, and a leader resets it", () => {
+  const node = new TestNode();
+  expect([1, 2, 3, 4].map((term) => measureBackoff(node, term, 100))).toEqual([
+    400, 800, 1_600, 1_600,
+  ]);
+  expect(measureBackoff(node, 5, 60_000)).toBe(2 * maxSyncMs);
+  node.append(appendEntries({ term: 5, terms: [5] }));
+  expect(node.core.nextDeadline).toBe(node.now + electionTimeoutMsMin);
+  node.elapse(electionTimeoutMsMin);
+  expect(measureBackoff(node, 6, 1)).toBe(4);
+});
+
+test("a leader stays when its disk is slower than the followers', but theirs are slow too", () => {
+  const node = new TestNode().electAndSync();
+  const wait = (ms: number): void => {
+    for (const end = node.now + ms; node.now < end;) {
+      node.elapse(heartbeatMs);
+      for (const heartbeat of appendsOf(node.ready())) node.acknowledge(heartbeat);
+    }
+  };
+  node.propose("a");
+  const appends = appendsOf(node.ready());
+  wait(1_000);
+  for (const append of appends) node.acknowledge(append);
+  expect(node.core.log.commitIndex).toBeGreaterThan(node.core.log.durableIndex);
+  wait(maxSyncMs - 1_000);
+  expect(node.core.role).toBe("leader");
+});
