@@ -1,5 +1,9 @@
-import { afterAll, beforeAll, describe, expect, it } from "vitest";
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
+import type { Attempt, ServerNode } from "../../clerk/calls/serverNode.js";
 import { json, type Clerk, type Namespace } from "../../clerk/index.js";
+import { RaftServerRpcUtil } from "../../clerk/raftServerRpcUtil.js";
+import { Outcome } from "../../proto/keyValue.js";
+import { MprpcChannel } from "../../rpc/index.js";
 import { startTestCluster, type TestCluster } from "../../testing/index.js";
 import { eventually } from "../support/eventually.js";
 import { failureOf } from "./harness.js";
@@ -128,13 +132,35 @@ it("deletes keys when their time to live has passed, or their lease has ended", 
   expect(await store.get("missing")).toBeUndefined();
 });
 
-it("writes once, whatever happens to the leader", async () => {
-  const store = clerk.namespace("faults/");
-  const adds = Array.from({ length: 200 }, () => store.add("n", 1));
-  cluster.cutOff(await cluster.leader());
-  adds.push(...Array.from({ length: 200 }, () => store.add("n", 1)));
+it("applies each write once when the leader fails between the commit and the response", async () => {
+  const count = 200;
+  let isDropping = true;
+  /** The ids of the writes whose successful response was dropped, or delivered. */
+  const [dropped, delivered] = [new Set<unknown>(), new Set<unknown>()];
+  class LossyNode extends RaftServerRpcUtil {
+    override write(...[request, timeoutMs, done]: Parameters<ServerNode["write"]>): Attempt {
+      return super.write(request, timeoutMs, (reply, failure) => {
+        if (reply?.outcome !== Outcome.ok) return done(reply, failure);
+        (isDropping ? dropped : delivered).add(request.requestId);
+        if (!isDropping) done(reply, failure);
+      });
+    }
+  }
+  const store = cluster
+    .clerk({
+      connect: (node) => new LossyNode(`${node.host}:${node.port}`, new MprpcChannel(node)),
+    })
+    .namespace("faults/");
+  const adds = Array.from({ length: count }, () => store.add("n", 1));
+  await eventually("all writes to be committed", async () => dropped.size === count);
+  const oldLeader = await cluster.leader();
+  cluster.cutOff(oldLeader);
+  onTestFinished(() => cluster.reconnect());
+  isDropping = false;
+  adds.push(...Array.from({ length: count }, () => store.add("n", 1)));
   const sums = await Promise.all(adds);
-  cluster.reconnect();
+  expect(await cluster.leader()).not.toBe(oldLeader);
+  expect([...dropped].filter((id) => delivered.has(id))).toHaveLength(count);
   expect(sums.toSorted((a, b) => a - b)).toEqual(sums.map((_, index) => index + 1));
 });
 

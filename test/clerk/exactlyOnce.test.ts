@@ -42,7 +42,11 @@ async function run(seed: number, faults: Faults, inFlight: number, revisions: Re
   }
   // Longer than every deadline, and than the delay of every late copy.
   await clock.advance(30_000);
-  return { outcomes: await Promise.all(outcomes), model: cluster.model };
+  return {
+    outcomes: await Promise.all(outcomes),
+    model: cluster.model,
+    duplicates: cluster.duplicates,
+  };
 }
 
 /** The appends whose tokens occur in the data more or less often than allowed. */
@@ -63,6 +67,7 @@ const faultsArbitrary = fc.record({
 const clustersArbitrary = fc.constantFrom<Revision[]>([2], [2, 2, 2], [1, 1, 1], [1, 2, 2]);
 
 it("an acknowledged append is applied once, one that did not happen never, others at most once", async () => {
+  let allDuplicates = 0;
   await fc.assert(
     fc.asyncProperty(
       fc.integer(),
@@ -70,13 +75,15 @@ it("an acknowledged append is applied once, one that did not happen never, other
       fc.constantFrom(1, 8, 64),
       clustersArbitrary,
       async (seed, faults, inFlight, revisions) => {
-        const { outcomes, model } = await run(seed, faults, inFlight, revisions);
+        const { outcomes, model, duplicates } = await run(seed, faults, inFlight, revisions);
+        allDuplicates += duplicates;
         expect(model.violations).toEqual([]);
         expect(wrongOutcomes(outcomes, model.data)).toEqual([]);
       },
     ),
     { numRuns: sampleOf(150) },
   );
+  expect(allDuplicates).toBeGreaterThan(0);
 });
 
 it("without faults everything is acknowledged", async () => {

@@ -16,6 +16,9 @@ export interface Faults {
 /** Nodes that share one exactly-once state and answer late, wrongly, twice or not at all. */
 export class FaultyCluster {
   readonly model = new ExactlyOnceModel();
+  /** How often a write arrived that had been executed before. */
+  duplicates = 0;
+  readonly #executed = new Set<string>();
   readonly #clock: VirtualEnvironment;
   readonly #nodes: readonly FakeNode[];
   readonly #faults: Faults;
@@ -67,7 +70,12 @@ export class FaultyCluster {
   }
 
   #execute(request: FakeRequest): string {
-    if (request.put !== null) return this.model.apply(request.put);
+    if (request.put !== null) {
+      const id = `${request.clientId.toString()} ${request.put.RequestId}`;
+      if (this.#executed.has(id)) this.duplicates++;
+      this.#executed.add(id);
+      return this.model.apply(request.put);
+    }
     if (request.method === "OpenSession") this.model.open(request.clientId);
     if (request.read !== null && !this.model.data.has(request.key)) return "ErrNoKey";
     return "OK";

@@ -49,12 +49,17 @@ describe("over TCP", () => {
   });
 
   it("continues when the leader stops under load and another node leads", async () => {
-    const first = Array.from({ length: 500 }, (_, n) => clerk.append("x", `<a${n}>`));
-    await first[100];
-    cluster.leadership.leader = 1;
-    await cluster.stopNode(0);
-    const second = Array.from({ length: 500 }, (_, n) => clerk.append("x", `<b${n}>`));
-    await Promise.all([...first, ...second]);
+    const apply = model.apply.bind(model);
+    let executions = 0;
+    model.apply = (write) => {
+      const result = apply(write);
+      if (++executions !== 100) return result;
+      cluster.leadership.leader = 1;
+      void cluster.stopNode(0);
+      throw new Error("injected: the node stops after it has executed this write");
+    };
+    await Promise.all(Array.from({ length: 1_000 }, (_, n) => clerk.append("x", `<${n}>`)));
+    expect(executions, "some writes were executed again").toBeGreaterThan(1_000);
     const tokens = model.data.get("x")!.split("<").slice(1);
     expect(tokens).toHaveLength(1_000);
     expect(new Set(tokens).size).toBe(1_000);

@@ -33,10 +33,12 @@ async function expectNoStaleRead(): Promise<void> {
   const recorder = new HistoryRecorder();
   const workload = new Workload(cluster, { clients: 4, keys: 2, recorder });
   for (let round = 0; round < 2; round++) {
-    const { child } = cluster.processes.get(await leaderOf(clerk))!;
+    const paused = await leaderOf(clerk);
+    const { child } = cluster.processes.get(paused)!;
     child.kill("SIGSTOP");
     const before = workload.completed;
     await eventually("operations without it", async () => workload.completed > before + 50);
+    expect(await leaderOf(clerk)).not.toBe(paused);
     child.kill("SIGCONT");
     const after = workload.completed;
     await eventually("operations with all nodes", async () => workload.completed > after + 50);
@@ -71,6 +73,7 @@ describe("a cluster of processes", () => {
     const first = await leaderOf(clerk);
     await cluster.stop(first, "SIGKILL");
     await append(50, 100);
+    expect(await leaderOf(clerk)).not.toBe(first);
     cluster.start(first);
     await append(100, 120);
     for (const id of [0, 1, 2]) await cluster.stop(id, "SIGKILL");

@@ -97,15 +97,12 @@ describe("a node that may write no larger file", () => {
   });
 });
 
-it("ends when there is no space for the next segment", async () => {
+it("ends when there is no space for the next segment", async ({ skip }) => {
   await prepare();
   const folder = path.join(cluster.dataDir, "node0");
   await mkdir(folder, { recursive: true });
   const mounted = await Tmpfs.mount(folder, 512);
-  if (typeof mounted === "string") {
-    console.log(`not tried: ${mounted}`);
-    return;
-  }
+  if (typeof mounted === "string") return skip(mounted);
   disk = mounted;
   const node = cluster.start(0);
   const value = Buffer.alloc(5_000, "v");

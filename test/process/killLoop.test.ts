@@ -86,7 +86,9 @@ test(
       await new Promise((resolve) => setTimeout(resolve, prng.between(0, pauseMsMax)));
       const ids = await victims(prng, clerk);
       expect(endedByThemselves()).toEqual([]);
+      const exits = ids.map((id) => cluster.processes.get(id)!.exited);
       await Promise.all(ids.map((id) => cluster.stop(id, "SIGKILL")));
+      for (const exit of await Promise.all(exits)) expect(exit.signal).toBe("SIGKILL");
       killed += ids.length;
       if (ids.length === 1 && prng.chance(0.5)) {
         const goal = workload.completed + prng.int(1, operationsWithoutMax);
@@ -103,6 +105,7 @@ test(
     assertLinearizable(recorder.operations(), { drawTo: `${cluster.dir}-history.html` });
     expect(endedByThemselves()).toEqual([]);
     const appends = marks.join("").split(";").length - 1;
+    expect(appends).toBeGreaterThan(0);
     console.log(`${killed} kills, ${workload.completed} operations in order, ${appends} appends`);
   },
   60_000 + kills * 10_000,

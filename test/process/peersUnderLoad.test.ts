@@ -66,7 +66,11 @@ it("the cluster works while clients keep opening more streams than allowed", asy
   const callsMax = 20;
   await start([`callsInFlightTotalMax=${callsMax}`]);
   const { leader } = await observe();
-  await Promise.all(cluster.nodes.map(({ port }) => keepWatching(port, 2 * callsMax)));
+  const rejecting = new Set<number>();
+  await Promise.all(
+    cluster.nodes.map(({ port }) => keepWatching(port, 2 * callsMax, () => rejecting.add(port))),
+  );
+  await eventually("all nodes to reject streams", async () => rejecting.size === 3);
   for (let i = 0; i < 20; i++) await clerk.put("x", `${i}`);
   // A restarted node can connect as well.
   const follower = (leader + 1) % 3;
@@ -80,7 +84,7 @@ it("the cluster works while clients keep opening more streams than allowed", asy
 });
 
 /** Opens a stream of Health.Watch on each of `count` connections, and again after each refusal. */
-async function keepWatching(port: number, count: number): Promise<void> {
+async function keepWatching(port: number, count: number, onRejected: () => void): Promise<void> {
   const header = { service_name: bytes("Health"), method_name: bytes("Watch"), call_id: 1 };
   const watch = frame(header);
   /** A node disconnects clients that do not answer its pings. */
@@ -93,7 +97,9 @@ async function keepWatching(port: number, count: number): Promise<void> {
     socket.on("error", () => {});
     socket.on("data", (reply) => {
       socket.write(pong);
-      if (reply.includes("callsInFlightTotalMax")) setTimeout(() => socket.write(watch), 20);
+      if (!reply.includes("callsInFlightTotalMax")) return;
+      onRejected();
+      setTimeout(() => socket.write(watch), 20);
     });
     socket.write(watch);
     return new Promise((resolve) => socket.once("data", resolve));

@@ -57,6 +57,7 @@ it("a follower whose disk stalls delays nobody, and catches up later", async () 
   const [slow] = others(leader);
   diskOf(slow!).stall();
   for (let i = 0; i < 20; i++) await cluster.commit(`b${i}`);
+  await eventually("the disk to be waited for", async () => diskOf(slow!).stalledSyncs > 0);
   expect(slow!.failure).toBeNull();
   diskOf(slow!).resume();
   await allHave("b19");

@@ -65,6 +65,7 @@ describe("Raft", () => {
     const first = await leaderOf();
     cluster.cut.add(first.raft.id);
     for (const name of names(20, 40)) await commit(name);
+    expect(first.applied).not.toContain("c20");
     cluster.cut.clear();
     for (const name of names(40, 50)) await commit(name);
     await allHave(names(0, 50));

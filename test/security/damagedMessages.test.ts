@@ -106,13 +106,17 @@ test("nobody becomes a node or an administrator by damaged messages, and the nod
   const { port } = cluster.addresses[0]!;
   const statuses = new Set<number>();
   let next = 0;
+  let corrupted = 0;
   const attack = async (): Promise<void> => {
     while (next < inputs) {
       const prng = new Prng(next++);
       const client = await rawClient(port);
       const messages = prng.pick(sequences);
-      for (const [index, message] of messages.entries())
-        client.send(frameOf(message, index, index + 1 < messages.length ? 0.5 : 0, prng));
+      for (const [index, message] of messages.entries()) {
+        const sent = frameOf(message, index, index + 1 < messages.length ? 0.5 : 0, prng);
+        if (!sent.subarray(-message.request.length).equals(message.request)) corrupted++;
+        client.send(sent);
+      }
       await until(() => lastStatus(client, messages.length) !== undefined, "the last answer");
       statuses.add(lastStatus(client, messages.length)!);
       client.socket.destroy();
@@ -120,6 +124,7 @@ test("nobody becomes a node or an administrator by damaged messages, and the nod
   };
   await Promise.all(Array.from({ length: inParallel }, attack));
 
+  expect(corrupted).toBeGreaterThan(inputs / 4);
   expect(statuses).toEqual(new Set([RpcStatus.UNAUTHENTICATED]));
   expect(await access.List({})).toEqual(before);
   expect(node!.raft.status()).toMatchObject({ term, role: "leader" });

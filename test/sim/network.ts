@@ -43,6 +43,8 @@ export const lateNetwork: NetworkTuning = {
 /** Carries messages between numbered places. A message is a closure that delivers it. */
 export class SimNetwork {
   tuning: NetworkTuning;
+  /** How many messages were lost by chance. */
+  lostCount = 0;
   readonly #clock: VirtualClock;
   readonly #prng: Prng;
   readonly #size: number;
@@ -61,7 +63,10 @@ export class SimNetwork {
 
   /** Calls `deliver` later: never, once or twice. Returns how often. */
   send(from: number, to: number, deliver: () => void): number {
-    if (this.#prng.chance(this.tuning.lossChance)) return 0;
+    if (this.#prng.chance(this.tuning.lossChance)) {
+      this.lostCount++;
+      return 0;
+    }
     this.#carry(from, to, deliver);
     if (!this.#prng.chance(this.tuning.duplicateChance)) return 1;
     this.#carry(from, to, deliver);

@@ -1,6 +1,7 @@
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
 import { startTestCluster, type TestCluster } from "../../../testing/index.js";
+import { eventually } from "../../support/eventually.js";
 
 let cluster: TestCluster;
 beforeEach(async () => {
@@ -9,41 +10,42 @@ beforeEach(async () => {
 });
 afterEach(() => cluster.close());
 
-/** Adds 1 to "count" in two steps, which only the lock holds together. Returns how often it succeeded. */
-async function count(clerk: Clerk, times: number): Promise<number> {
-  let done = 0;
-  for (let time = 0; time < times; time++) {
+/** Adds 1 to "count" in two steps, which only the lock holds together, until the work is over. */
+async function count(clerk: Clerk, work: { done: number; isOver: boolean }): Promise<void> {
+  while (!work.isOver) {
     const lock = await clerk.lock("count");
     const before = Number((await clerk.getString("count")) ?? 0);
     const put = clerk
       .transaction()
       .holding(lock)
       .put("count", `${before + 1}`);
-    if ((await put.commit()).ok) done++;
+    if ((await put.commit()).ok) work.done++;
     await lock.release();
   }
-  return done;
 }
 
 describe("locks of a real cluster", () => {
   it("exclude each other while leaders stop and are cut off", async () => {
     const clerks = Array.from({ length: 6 }, () => cluster.clerk());
-    const counting = Promise.all(clerks.map((clerk) => count(clerk, 10)));
+    const work = { done: 0, isOver: false };
+    const counting = Promise.all(clerks.map((clerk) => count(clerk, work)));
+    const progress = async (): Promise<void> => {
+      const goal = work.done + clerks.length;
+      await eventually("more increments", async () => work.done >= goal);
+    };
     for (const fault of ["stop", "cut off", "stop"]) {
+      await progress();
       const leader = await cluster.leader();
-      if (fault === "stop") {
-        await cluster.stop(leader);
-        await cluster.leader();
-        await cluster.start(leader);
-      } else {
-        cluster.cutOff(leader);
-        await cluster.leader();
-        cluster.reconnect();
-      }
+      if (fault === "stop") await cluster.stop(leader);
+      else cluster.cutOff(leader);
+      await eventually("another leader", async () => (await cluster.leader()) !== leader);
+      if (fault === "stop") await cluster.start(leader);
+      else cluster.reconnect();
     }
-    const done = (await counting).reduce((sum, each) => sum + each, 0);
-    expect(done).toBeGreaterThan(0);
-    expect(await clerks[0]!.getString("count")).toBe(`${done}`);
+    await progress();
+    work.isOver = true;
+    await counting;
+    expect(await clerks[0]!.getString("count")).toBe(`${work.done}`);
     expect(await clerks[0]!.count({ prefix: "locks/" })).toBe(0);
   });
 
@@ -51,6 +53,7 @@ describe("locks of a real cluster", () => {
     const [holder, waiting] = [cluster.clerk(), cluster.clerk()];
     const lock = await holder.lock("x");
     const next = waiting.lock("x");
+    await eventually("a waiter", async () => (await holder.count({ prefix: "locks/" })) === 2);
     const leader = await cluster.leader();
     await cluster.stop(leader);
     expect(await holder.transaction().holding(lock).put("y", "1").commit()).toMatchObject({

@@ -42,7 +42,11 @@ const faults: Readonly<Record<string, () => Promise<unknown>>> = {
     await cluster.startAll();
   },
   "a snapshot, and a restart of all nodes": async () => {
-    await fillLog();
+    const { CommitIndex } = await cluster.status();
+    await eventually("a snapshot of the earlier writes", async () => {
+      await fillLog();
+      return (await cluster.status()).SnapshotIndex >= CommitIndex;
+    });
     await cluster.stopAll();
     await cluster.startAll();
   },
@@ -122,13 +126,13 @@ test("a node that gets a snapshot answers stale reads with a state that there wa
   };
   await writeBoth();
   const behind = ((await cluster.leader()) + 1) % 3;
-  const { LastLogIndex } = await cluster.status(behind);
   await cluster.nodes[behind]!.stop();
+  const { LastLogIndex } = await cluster.status();
   await fillLog();
   await writeBoth();
   await eventually("a log that begins after the last entry of the node", async () => {
     await fillLog();
-    return (await cluster.status()).SnapshotIndex > LastLogIndex;
+    return cluster.nodes[await cluster.leader()]!.raft.status().firstLogIndex > LastLogIndex + 1;
   });
   await cluster.restart(behind);
   await eventually("the snapshot", async () => {
@@ -141,5 +145,5 @@ test("a node that gets a snapshot answers stale reads with a state that there wa
       expect(entries.map(({ value }) => text(value))).toEqual(expected);
     return last === 1;
   });
-  expect((await cluster.status(behind)).SnapshotIndex).toBeGreaterThan(0);
+  expect((await cluster.status(behind)).SnapshotIndex).toBeGreaterThan(LastLogIndex);
 });

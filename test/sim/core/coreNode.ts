@@ -92,6 +92,8 @@ export class CoreNode implements NodeView {
   #replies = new Map<number, PendingReply>();
   #replyTokens = 0;
   #snapshots: CoreSnapshots;
+  /** How many snapshots of a leader have replaced this node's log. */
+  installedSnapshots = 0;
 
   constructor(id: number, world: World, prng: Prng, configuration: Configuration) {
     const { tuning, clock, invariants } = world;
@@ -354,7 +356,9 @@ export class CoreNode implements NodeView {
       { ...reset, hardState, entries },
       this.inThisLife(() => this.#saved(saveId)),
     );
-    if (snapshot !== null) this.#restore(this.#snapshots.take(snapshot));
+    if (snapshot === null) return;
+    this.installedSnapshots++;
+    this.#restore(this.#snapshots.take(snapshot));
   }
 
   /** Messages may depend on a save that is still under way, so they wait for the last one. */

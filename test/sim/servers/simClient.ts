@@ -79,6 +79,7 @@ export class SimClient {
   #starts = 0;
   /** How many operations are under way: a probe may come beside another one. */
   #running = 0;
+  #pendingOperations = 0;
   /**
    * Bytes of the last operation. The client pauses for as long as its share of the links needs for
    * them.
@@ -309,6 +310,11 @@ export class SimClient {
     return this.#running > 0;
   }
 
+  /** Whether a get, put or append has been started and has not finished. */
+  get hasPendingOperation(): boolean {
+    return this.#pendingOperations > 0;
+  }
+
   #draw(): OperationCall {
     const { readChance, appendChance, largeChance } = this.#world.tuning.client;
     const client = this.#name;
@@ -364,6 +370,7 @@ export class SimClient {
     const isLarge = isLargeKey(call.key);
     const value = "value" in call ? call.value : undefined;
     const handle = this.#recorder.begin(isLarge ? summarized(call) : call);
+    this.#pendingOperations++;
     try {
       this.#world.sockets?.enter(this.#process);
       const output = await this.#ask(call);
@@ -378,6 +385,8 @@ export class SimClient {
       if (error.mayHaveHappened) handle.unknown();
       else handle.failed();
       throw error;
+    } finally {
+      this.#pendingOperations--;
     }
   }
 

@@ -17,8 +17,8 @@ export interface AppendsOptions {
 
 const rounds = isThorough ? 2 : 1;
 const roundMs = 3_000;
-/** The most writes of a client in a round, so that the check of the history stays fast. */
-const writesMax = 40;
+/** The longest pause between two operations of a client. Pauses keep the check of the history fast. */
+const maxPauseMs = 150;
 /** The fewest writes of a client in a round. */
 const writesMin = 3;
 const randomKeyCount = 10;
@@ -33,12 +33,13 @@ export async function checkAppends(options: AppendsOptions): Promise<number> {
   let writes = 0;
   await lab.play(async () => {
     for (let round = 0; round < rounds; round++) {
-      const deadline = lab.cluster.clock.now + roundMs;
-      const work = lab.clients.map((_, client) => write(lab, client, round, deadline, options));
-      if (options.partitions === true) await splitUntil(lab, deadline);
+      let isOver = false;
+      const work = lab.clients.map((_, client) => write(lab, client, round, () => isOver, options));
+      if (options.partitions === true) await partition(lab);
       else await lab.sleep(roundMs);
       lab.heal();
       if (options.crashes === true) await restart(lab);
+      isOver = true;
       const counts = await Promise.all(work);
       writes += counts.reduce((sum, count) => sum + count, 0);
       if (snapshotLogBytes !== undefined) await checkLogs(lab, snapshotLogBytes);
@@ -49,7 +50,14 @@ export async function checkAppends(options: AppendsOptions): Promise<number> {
   return writes;
 }
 
-async function splitUntil(lab: KvLab, deadline: number): Promise<void> {
+/** Splits the servers again and again for a round. The first split deposes the leader; the others are random. */
+async function partition(lab: KvLab): Promise<void> {
+  const deadline = lab.cluster.clock.now + roundMs;
+  const leader = await lab.leader();
+  const { term } = leader.core!;
+  await lab.sleep(2 * maxPauseMs);
+  lab.split([leader]);
+  while ((await lab.leader()).core!.term === term) await lab.sleep(maxPauseMs);
   while (lab.cluster.clock.now < deadline) {
     lab.split(lab.servers.filter(() => lab.prng.chance(0.5)));
     await lab.sleep(electionMs + lab.prng.between(0, 200));
@@ -58,6 +66,7 @@ async function splitUntil(lab: KvLab, deadline: number): Promise<void> {
 
 /** Restarts all servers while requests are under way. */
 async function restart(lab: KvLab): Promise<void> {
+  while (!lab.clients.some((client) => client.hasPendingOperation)) await lab.sleep(0.5);
   lab.crashAll();
   await lab.sleep(electionMs / 2);
   lab.startAll();
@@ -68,7 +77,7 @@ async function write(
   lab: KvLab,
   client: number,
   round: number,
-  deadline: number,
+  isOver: () => boolean,
   { randomKeys = false }: AppendsOptions,
 ): Promise<number> {
   const clerk = lab.clients[client]!;
@@ -76,7 +85,7 @@ async function write(
   let expected = "";
   let done = 0;
   await clerk.put(own, "");
-  while (done < writesMin || (lab.cluster.clock.now < deadline && done < writesMax)) {
+  while (done < writesMin || !isOver()) {
     const value = `x ${client} ${round} ${done} y`;
     if (randomKeys) {
       const key = `shared ${lab.prng.int(1, randomKeyCount)}`;
@@ -90,7 +99,7 @@ async function write(
       mustEqual(await clerk.get(own), expected);
     }
     done++;
-    await lab.sleep(lab.prng.between(0, 50));
+    await lab.sleep(lab.prng.between(0, maxPauseMs));
   }
   mustEqual(await clerk.get(own), expected);
   return done;
@@ -102,6 +111,8 @@ function mustEqual(found: string | undefined, expected: string): void {
 
 async function checkLogs(lab: KvLab, snapshotLogBytes: number): Promise<void> {
   await lab.sleep(electionMs / 2);
+  if (lab.servers.every(({ snapshotBytes }) => snapshotBytes === 0))
+    throw new Error("no server has taken a snapshot");
   const { logBytes } = lab;
   if (logBytes > logBytesFactor * snapshotLogBytes)
     throw new Error(`a log of ${logBytes} bytes, though snapshots come every ${snapshotLogBytes}`);

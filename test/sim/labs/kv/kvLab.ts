@@ -96,6 +96,7 @@ export class KvLab {
   async play(story: () => Promise<void>): Promise<void> {
     const { cluster } = this;
     const storyMsMax = this.#storyMsMax;
+    const isUnreliable = cluster.network.tuning.lossChance > 0;
     let end: { readonly error?: unknown } | undefined;
     cluster.begin();
     story().then(
@@ -106,6 +107,7 @@ export class KvLab {
       if (!(await cluster.runFor(storyMsMax, () => end !== undefined)))
         throw new Error(`the story does not end within ${storyMsMax} ms`);
       if (end !== undefined && "error" in end) throw end.error;
+      if (isUnreliable && cluster.network.lostCount === 0) throw new Error("no message was lost");
       cluster.invariants.checkAll();
       cluster.checkClients();
     } finally {

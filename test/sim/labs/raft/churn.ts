@@ -25,6 +25,10 @@ export function churn(lab: RaftLab): number {
     disturb(lab);
     lab.sleep(0.7 * electionMs);
   }
+  // Random faults may spare the leader.
+  lab.start(...lab.nodes);
+  lab.connect(...lab.nodes);
+  lab.crash(lab.oneLeader());
   lab.sleep(electionMs);
   state.isOver = true;
   lab.setNetwork("reliable");

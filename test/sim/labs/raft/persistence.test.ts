@@ -82,6 +82,7 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
     }
     lab.start(...lab.nodes);
     lab.one(5);
+    expect(lab.oneTerm(), "leaders were replaced").toBeGreaterThan(5);
   });
 
   test("TestUnreliableAgree3C: many commands at a time, though a tenth of all is lost", () => {
@@ -91,6 +92,7 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
       const indexes = lab.all(commands, 1);
       expect(new Set(indexes).size).toBe(5);
     }
+    expect(lab.cluster.network.lostCount).toBeGreaterThan(0);
     lab.setNetwork("reliable");
     lab.one(5);
   });
@@ -109,6 +111,8 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
     lab.connect(...lab.nodes);
     lab.setNetwork("reliable");
     lab.one(5);
+    expect(lab.oneTerm(), "leaders were replaced").toBeGreaterThan(1);
+    expect(lab.cluster.network.lostCount).toBeGreaterThan(0);
   });
 
   test("TestReliableChurn3C: servers come and go under clients, who lose nothing", () => {
@@ -116,7 +120,9 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
   });
 
   test("TestUnreliableChurn3C: the same, though a tenth of all is lost", () => {
-    expect(churn(new RaftLab(5, seed, { unreliable: true }))).toBeGreaterThan(20);
+    const lab = new RaftLab(5, seed, { unreliable: true });
+    expect(churn(lab)).toBeGreaterThan(20);
+    expect(lab.cluster.network.lostCount).toBeGreaterThan(0);
   });
 });
 
