@@ -81,14 +81,11 @@ export class Updates {
     before: Seen | null,
     options: CallOptions,
   ): Promise<Seen | null> {
-    let valid = updates;
     try {
       const sharing = this.#calls.sharedTime(options);
       let seen = before ?? seenIn((await this.#transaction().read(key).commit(sharing)).reads[0]);
       for (;;) {
-        const { value, done } = changed(seen.value, valid);
-        valid = done;
-        if (valid.length === 0) return seen;
+        const { value, errors } = applyChanges(seen.value, updates);
         const transaction = this.#transaction().check(key, seen.revision);
         if (value !== seen.value) transaction.put(key, value!, { keepTtl: true });
         const { ok, revision, reads } = await transaction
@@ -97,14 +94,21 @@ export class Updates {
         if (ok) {
           // The application may use its bytes again once the update has ended.
           if (value !== seen.value) seen = { revision, value: Uint8Array.from(value!) };
-          for (const { resolve } of valid) resolve();
+          for (const update of updates) {
+            if (errors.has(update)) update.reject(errors.get(update));
+            else update.resolve();
+          }
           return seen;
         }
         seen = seenIn(reads[0]);
       }
     } catch (error) {
-      if (valid.length > 1 && isAboutValue(error)) return this.#carryOutHalves(key, valid, options);
-      for (const { reject } of valid) reject(error);
+      if (isAboutValue(error)) {
+        if (updates.length > 1) return this.#carryOutHalves(key, updates, options);
+        // The rejected value may have been computed from a stale one.
+        if (before !== null) return this.#carryOut(key, updates, null, options);
+      }
+      for (const { reject } of updates) reject(error);
       return null;
     }
   }
@@ -134,20 +138,19 @@ function seenIn(entry: Entry<Buffer> | undefined): Seen {
   return { revision: entry?.revision ?? null, value: entry?.value };
 }
 
-/** Makes the changes one after the other. An update whose change throws is rejected, and not among those `done`. */
-function changed(
+/** Applies the changes in order. All results, errors included, are speculative until the revision check has passed. */
+function applyChanges(
   present: Uint8Array | undefined,
   updates: readonly Update[],
-): { value: Uint8Array | undefined; done: Update[] } {
+): { value: Uint8Array | undefined; errors: ReadonlyMap<Update, unknown> } {
   let value = present;
-  const done: Update[] = [];
+  const errors = new Map<Update, unknown>();
   for (const update of updates) {
     try {
       value = update.change(value) ?? value;
-      done.push(update);
     } catch (error) {
-      update.reject(error);
+      errors.set(update, error);
     }
   }
-  return { value, done };
+  return { value, errors };
 }

@@ -110,3 +110,52 @@ it("an update fails as any other call", () =>
     await clerk.close();
     expect((await failureOf(clerk.update("a", () => "1"))).code).toBe("CLOSED");
   }));
+
+it.each<[string, () => string | undefined]>([
+  [
+    "throws",
+    () => {
+      throw new Error("sold out");
+    },
+  ],
+  ["changes nothing", () => undefined],
+  ["returns too large a value", () => "x".repeat(5_000_000)],
+])("an update whose callback %s for a stale value is retried", (_what, whenSoldOut) =>
+  withStore(async ({ clerk, model }) => {
+    await clerk.update("stock", () => "0");
+    model.store.put(Buffer.from("stock"), Buffer.from("100"));
+    model.store.commit();
+    const seen: string[] = [];
+    const result = await clerk.update("stock", (value) => {
+      seen.push(String(value));
+      return String(value) === "0" ? whenSoldOut() : String(Number(value) - 1);
+    });
+    expect({ seen, result }).toEqual({ seen: ["0", "100"], result: "99" });
+    expect(model.data).toEqual({ stock: "99" });
+  }),
+);
+
+it("an update that throws on the speculative result of another update is retried with it", () =>
+  withStore(async ({ clerk, model }) => {
+    const stock = clerk.withCodec(json<number>());
+    await stock.update("stock", () => 1);
+    model.store.put(Buffer.from("stock"), Buffer.from("2"));
+    model.store.commit();
+    const take = (): Promise<unknown> =>
+      stock
+        .update("stock", (count = 0) => {
+          if (count === 0) throw new Error("sold out");
+          return count - 1;
+        })
+        .catch((error: Error) => error.message);
+    expect(await Promise.all([take(), take(), take()])).toEqual([1, 0, "sold out"]);
+  }));
+
+it("an update does not write a key back that was deleted since the previous update", () =>
+  withStore(async ({ clerk, model }) => {
+    await clerk.update("a", () => "1");
+    model.store.delete(Buffer.from("a"));
+    model.store.commit();
+    expect(await clerk.update("a", (value) => value && "2")).toBeUndefined();
+    expect(model.data).toEqual({});
+  }));
