@@ -572,6 +572,9 @@ export const cppNodes = {
   heartbeatMsMax: 100,
 } as const;
 
+/** How long a removed node keeps serving the member list to connected clients before it exits. */
+export const removedNodeDrainMs = 8_000;
+
 export const clerkLimits = {
   /** Everything in a request except the key and the value: tags, lengths, ids, the RpcHeader. */
   requestOverheadBytes: 256,
@@ -584,8 +587,8 @@ export const clerkLimits = {
    * every few seconds.
    */
   watchSilenceMs: 10_000,
-  /** How often an idle Clerk asks the cluster for its members. */
-  membersAskedMs: minuteMs,
+  /** How often a Clerk polls the member list. A removed node outlives one interval: see `removedNodeDrainMs`. */
+  membersAskedMs: 5_000,
   /** The shortest pause between two such questions, unless the members are changing. */
   membersAskedMsMin: 1_000,
   /** How often the Clerk finds out which node answers fastest, if reads or watches want to know it. */

@@ -19,6 +19,7 @@ import type { Schedule } from "./schedule.js";
 import type { AttemptDone, AttemptFailure } from "./serverNode.js";
 import { sessionIdBytes } from "./session.js";
 import { SilenceWatch, type WatchedAttempts } from "./silenceWatch.js";
+import { WatchCall } from "./watchCall.js";
 
 /** What `Attempts` reports to the dispatcher. */
 interface AttemptOwner {
@@ -111,12 +112,19 @@ export class Attempts {
     return this.#nearest.find();
   }
 
+  /** Starts the first attempt of `call`, or handles the failure that has interrupted a watch. */
+  start(call: Call): void {
+    if (!(call instanceof WatchCall) || call.interruption === null) return this.next(call);
+    call.node = call.preferredNode;
+    this.#failed(call, call.interruption);
+  }
+
   /** Starts the next attempt of `call`. */
   next(call: Call): void {
     const now = this.#environment.now();
     if (now >= call.deadline) return this.#owner.expire(call);
     call.done ??= this.#doneOf(call);
-    const node = call.isForAnyNode ? this.#nearest.node : this.#leader.current;
+    const node = call.isForAnyNode ? this.#pickAnyNode(call) : this.#leader.current;
     const { stub } = node;
     call.node = node;
     if (stub.revision === 0 && this.#needsRevision(call)) this.#probe(node, call);
@@ -157,6 +165,11 @@ export class Attempts {
   }
 
   // --- sending
+
+  #pickAnyNode({ preferredNode }: Call): KnownNode {
+    if (preferredNode === null) return this.#nearest.node;
+    return this.#table.all.includes(preferredNode) ? preferredNode : this.#table.all[0]!;
+  }
 
   #doneOf(call: Call): AttemptDone<NodeReply> {
     const done: AttemptDone<NodeReply> = (reply, failure) => {
@@ -345,7 +358,7 @@ export class Attempts {
     const node = call.node!;
     const leader = this.#table.find(hint - 1);
     this.#remember(call, call.isForAnyNode ? hearsNoLeader : doesNotLead);
-    if (call.isForAnyNode) this.#nearest.failed(node);
+    if (call.isForAnyNode) this.#nodeFailed(call, node);
     else this.#leader.doesNotLead(node, hint);
     // A node that does not lead knows no leader that is unknown here, nor itself.
     if (hint > 0 && (leader === undefined || leader === node)) this.#members.ask(node);
@@ -356,6 +369,8 @@ export class Attempts {
     this.#remember(call, failure);
     if (mayHaveExecuted(failure)) this.#becomeAmbiguous(call);
     const remedy = remedyFor(failure, call.rounds);
+    // Another node may have capacity for a watch.
+    if (remedy === "wait" && call.preferredNode !== null) this.#nodeFailed(call, call.node!);
     if (remedy === "wait") return this.#sleep(call);
     if (remedy !== "nextNode") return this.#owner.fail(call, remedy);
     this.#nodeFailed(call, call.node!);
@@ -364,8 +379,9 @@ export class Attempts {
   }
 
   /** `node` gave `call` no answer, so later calls go to another node. */
-  #nodeFailed({ isForAnyNode }: Call, node: KnownNode): void {
-    if (isForAnyNode) this.#nearest.failed(node);
+  #nodeFailed(call: Call, node: KnownNode): void {
+    if (call.preferredNode !== null) call.preferredNode = this.#table.after(node);
+    else if (call.isForAnyNode) this.#nearest.failed(node);
     else this.#leader.failed(node);
   }
 

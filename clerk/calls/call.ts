@@ -61,6 +61,8 @@ export abstract class Call<Result = never> implements AbortListener {
 
   /** Whether any node may answer, and the nearest one is asked; otherwise the leader must. */
   readonly isForAnyNode: boolean;
+  /** With `isForAnyNode`: the node to try instead of the nearest one. Moves on after each failure. */
+  preferredNode: KnownNode | null = null;
   /** The node of the last attempt. */
   node: KnownNode | null = null;
   /** When the request was sent that has led to the reply, or at the latest then. */
@@ -104,7 +106,7 @@ export abstract class Call<Result = never> implements AbortListener {
   /** Whether the call needs a session, so that it takes effect only once. */
   abstract get isWrite(): boolean;
 
-  /** Whether the call is started at once, however many others are waiting. */
+  /** Whether the call bypasses the queue and `callsInFlightMax`. */
   get isUrgent(): boolean {
     return false;
   }

@@ -131,13 +131,13 @@ export class Dispatcher {
   }
 
   #start(call: Call): void {
-    this.#inFlight++;
-    call.inFlight = true;
+    call.inFlight = !call.isUrgent;
+    if (call.inFlight) this.#inFlight++;
     if (call.isWrite && call.session === null) {
       call.session = this.#sessions.withRoom()!;
       call.requestId = call.session.begin();
     }
-    this.#attempts.next(call);
+    this.#attempts.start(call);
   }
 
   #openSession(call: Call, expiries: number): void {

@@ -25,6 +25,7 @@ export class Membership {
   #mayAskAt = -Infinity;
   #isAsking = false;
   #isStopped = false;
+  #hasAnyAnswered = false;
   #timer: Timer | null = null;
 
   constructor(
@@ -67,6 +68,7 @@ export class Membership {
     const { index } = this.#table;
     this.#askOne(node, (hasAnswered) => {
       if (!hasAnswered) return this.#askNext(others);
+      this.#hasAnyAnswered = true;
       // While the members change, the Clerk follows without a pause.
       if (this.#table.index !== index) this.#mayAskAt = -Infinity;
       // The cluster may know these nodes by other addresses, which the Clerk can't reach.
@@ -89,7 +91,7 @@ export class Membership {
     this.#timer?.();
     this.#timer = null;
     // Without an answer, the nodes may be too old to know the service.
-    if (this.#table.index === 0) return;
+    if (!this.#hasAnyAnswered && this.#table.index === 0) return;
     this.#timer = this.#environment.setTimer(clerkLimits.membersAskedMs, () => this.ask());
     this.#timer.setRef?.(false);
   }

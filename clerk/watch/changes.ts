@@ -4,15 +4,14 @@ import {
   stopListeningToAbort,
   type AbortListener,
 } from "../../lib/abortListeners.js";
-import { backoffMs } from "../../lib/backoff.js";
 import { noBytes } from "../../lib/bytes.js";
-import type { Timer } from "../../lib/environment.js";
+import type { ClerkEnvironment, Timer } from "../../lib/environment.js";
 import { Outcome, type Range, type WatchReply } from "../../proto/keyValue.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { Calls } from "../calls/calls.js";
-import { remedyFor } from "../calls/outcome.js";
 import type { KnownNode } from "../calls/nodeTable.js";
-import type { WatchStream } from "../calls/serverNode.js";
+import type { ServerNode, WatchStream } from "../calls/serverNode.js";
+import { WatchCall, type ReplyStream } from "../calls/watchCall.js";
 import { ClerkError } from "../errors.js";
 
 /** The longest silence that a node is granted, as a multiple of `watchSilenceMs`. */
@@ -33,19 +32,15 @@ export class Changes implements AbortListener {
   #history: Uint8Array = noBytes;
   /** The node that is watched. Most watches begin at a random one, to spread the work. */
   #node: KnownNode;
-  #stream: WatchStream | null = null;
-  /** Since when the application has been waiting for the node; `Infinity` while it does not wait. */
-  #waitsSince = Infinity;
+  #stream: ReplyStream | null = null;
+  /** Why the last stream has ended; null if the watch closed it. */
+  #interruption: RpcError | null = null;
+  /** Cancels the running `WatchCall`. */
+  #opening: AbortController | null = null;
   /** Grows with each silence, because a large reply may take long on a slow link. */
   #patience = 1;
-  /** Nodes that have failed since the last reply. */
-  #failures = 0;
-  /** How many of them don't know the service `KeyValue`. */
-  #tooOld = 0;
   /** How many times since the last reply a node had not reached `from`. */
   #ahead = 0;
-  #cancelTimer: Timer | null = null;
-  #wake: (() => void) | null = null;
   #stopped = false;
 
   /** @param node where the watch begins. */
@@ -80,10 +75,12 @@ export class Changes implements AbortListener {
     for (;;) {
       this.#checkAborted();
       try {
-        return this.#read(await this.#receive());
+        return this.#read(await (this.#stream?.next() ?? this.#connect()));
       } catch (error) {
+        this.#leave();
+        this.#checkAborted();
         if (!(error instanceof RpcError)) throw error;
-        await this.#recover(error);
+        this.#interruption = error;
       }
     }
   }
@@ -110,32 +107,37 @@ export class Changes implements AbortListener {
   }
 
   onAbort(): void {
+    this.#opening?.abort();
     this.#leave();
-    this.#wake?.();
   }
 
   // --- one stream
 
-  async #receive(): Promise<WatchReply> {
-    this.#stream ??= this.#open();
-    this.#waitsSince = this.#calls.environment.now();
+  /** Opens a stream at any node that can serve it, and returns its first reply. */
+  async #connect(): Promise<WatchReply> {
+    const { signal } = (this.#opening = new AbortController());
+    const call = new WatchCall((node) => this.#open(node), this.#node, this.#interruption, signal);
     try {
-      const { value } = await this.#stream.next();
-      if (value !== undefined) return value;
-      throw new RpcError(RpcStatus.UNAVAILABLE, "the node has ended the watch");
+      const reply = await this.#calls.run(() => call);
+      this.#node = call.node!;
+      return reply;
     } finally {
-      this.#waitsSince = Infinity;
+      this.#opening = null;
     }
   }
 
-  #open(): WatchStream {
-    this.#watchSilence();
-    return this.#node.stub.watch({
+  #open(node: ServerNode): ReplyStream {
+    this.#leave();
+    const stream = node.watch({
       ranges: this.#ranges,
       from: this.from,
       previous: this.#previous,
       history: this.#history,
     });
+    return (this.#stream = new TimedStream(stream, this.#calls.environment, {
+      limitMs: () => clerkLimits.watchSilenceMs * this.#patience,
+      onTimeout: () => (this.#patience = Math.min(patienceMax, this.#patience * 2)),
+    }));
   }
 
   #read(reply: WatchReply): WatchReply | null {
@@ -145,6 +147,7 @@ export class Changes implements AbortListener {
     if (outcome === Outcome.revisionGone || this.#ahead >= this.#calls.table.all.length) {
       this.#leave();
       this.#ahead = 0;
+      this.#interruption = null;
       return null;
     }
     if (outcome !== Outcome.ok)
@@ -152,59 +155,14 @@ export class Changes implements AbortListener {
     if (history.length > 0) this.#history = Uint8Array.from(history);
     this.from = revision + 1;
     this.#patience = 1;
-    this.#failures = 0;
-    this.#tooOld = 0;
+    this.#interruption = null;
     this.#ahead = 0;
     return reply;
   }
 
   #leave(): void {
-    this.#cancelTimer?.();
-    this.#cancelTimer = null;
     this.#stream?.cancel();
     this.#stream = null;
-  }
-
-  /** A node sends something every few seconds, even if nothing has changed. */
-  #watchSilence(): void {
-    const { environment } = this.#calls;
-    const silenceMs = clerkLimits.watchSilenceMs * this.#patience;
-    const waitedMs = Math.max(0, environment.now() - this.#waitsSince);
-    if (waitedMs >= silenceMs) {
-      this.#patience = Math.min(patienceMax, this.#patience * 2);
-      this.#stream?.cancel();
-      return;
-    }
-    this.#cancelTimer = environment.setTimer(Math.ceil(silenceMs - waitedMs), () =>
-      this.#watchSilence(),
-    );
-    this.#cancelTimer.setRef?.(false);
-  }
-
-  // --- after a failure
-
-  async #recover(error: RpcError): Promise<void> {
-    this.#leave();
-    this.#checkAborted();
-    this.#checkHopeless(error);
-    const { table, options, environment } = this.#calls;
-    const nodeCount = table.all.length;
-    this.#node = table.after(this.#node);
-    this.#failures++;
-    if (this.#failures % nodeCount > 0) return;
-    const rounds = this.#failures / nodeCount - 1;
-    const { backoffMsMin, backoffMsMax } = options;
-    await this.#sleep(backoffMs(rounds, backoffMsMin, backoffMsMax, environment.random()));
-  }
-
-  #sleep(ms: number): Promise<void> {
-    return new Promise((resolve) => {
-      const cancelTimer = this.#calls.environment.setTimer(ms, resolve);
-      this.#wake = () => {
-        cancelTimer();
-        resolve();
-      };
-    });
   }
 
   #checkAborted(): void {
@@ -213,19 +171,55 @@ export class Changes implements AbortListener {
     if (this.#stopped || this.#signal?.aborted === true)
       throw new ClerkError("CANCELLED", explanation, { cause: this.#signal?.reason });
   }
+}
 
-  /** @throws ClerkError when every node would answer the same. */
-  #checkHopeless(cause: RpcError): void {
-    const { status, message } = cause;
-    const nodeCount = this.#calls.table.all.length;
-    if (status === RpcStatus.UNIMPLEMENTED) this.#tooOld++;
-    const pauses = Math.floor(this.#failures / nodeCount);
-    const remedy =
-      this.#tooOld === nodeCount
-        ? "NOT_SUPPORTED"
-        : remedyFor({ status, text: message, sent: true }, pauses);
-    if (remedy !== "nextNode" && remedy !== "wait")
-      throw new ClerkError(remedy, message, { cause });
+interface SilencePolicy {
+  limitMs(): number;
+  onTimeout(): void;
+}
+
+/** Cancels a stream whose node is silent for too long. A healthy node reports progress every few seconds. */
+class TimedStream implements ReplyStream {
+  readonly #stream: WatchStream;
+  readonly #environment: ClerkEnvironment;
+  readonly #silence: SilencePolicy;
+  /** Since when the application has been waiting for the node; `Infinity` while it does not wait. */
+  #waitsSince = Infinity;
+  #cancelTimer: Timer | null = null;
+
+  constructor(stream: WatchStream, environment: ClerkEnvironment, silence: SilencePolicy) {
+    this.#stream = stream;
+    this.#environment = environment;
+    this.#silence = silence;
+    this.#checkSilence();
+  }
+
+  async next(): Promise<WatchReply> {
+    this.#waitsSince = this.#environment.now();
+    try {
+      const { value } = await this.#stream.next();
+      if (value !== undefined) return value;
+      throw new RpcError(RpcStatus.UNAVAILABLE, "the node has ended the watch");
+    } finally {
+      this.#waitsSince = Infinity;
+    }
+  }
+
+  cancel(): void {
+    this.#cancelTimer?.();
+    this.#cancelTimer = null;
+    this.#stream.cancel();
+  }
+
+  #checkSilence(): void {
+    const waitedMs = Math.max(0, this.#environment.now() - this.#waitsSince);
+    const leftMs = this.#silence.limitMs() - waitedMs;
+    if (leftMs <= 0) {
+      this.#silence.onTimeout();
+      return this.cancel();
+    }
+    this.#cancelTimer = this.#environment.setTimer(Math.ceil(leftMs), () => this.#checkSilence());
+    this.#cancelTimer.setRef?.(false);
   }
 }
 

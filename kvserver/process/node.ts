@@ -1,7 +1,7 @@
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ConfigError, formatAddress, type Logger, type Settings } from "../../config/index.js";
-import { cppNodes, rpcDefaults } from "../../config/options.js";
+import { cppNodes, removedNodeDrainMs, rpcDefaults } from "../../config/options.js";
 import { versionWithAllKinds } from "../../proto/keyValue.js";
 import { WalPersister } from "../../raft/persister/walPersister.js";
 import type { ClusterKey } from "../../raft/transport/clusterKey.js";
@@ -76,6 +76,7 @@ const cppConnections = {
 };
 /** The time between two checks of what the members have reported about themselves. */
 const newsMs = 1_000;
+const drainPollMs = 50;
 /** Calls in flight have this much time to end when a node stops. */
 const closeGraceMs = 1_000;
 
@@ -184,6 +185,16 @@ export class KvNode {
     else this.#onFailure(error);
   }
 
+  /** A Clerk that knows only this node must get the chance to learn the members that replace it. */
+  async #drainAndFail(error: RemovedError): Promise<void> {
+    this.#health.shutdown();
+    this.kvServer.watches.stop();
+    const deadline = performance.now() + removedNodeDrainMs;
+    while (this.#provider.clients > 0 && this.#stopping === null && performance.now() < deadline)
+      await sleep(drainPollMs);
+    this.#fail(error);
+  }
+
   /** The port of the admin page; null without one. */
   get adminPort(): number | null {
     return this.#admin?.port ?? null;
@@ -232,7 +243,7 @@ export class KvNode {
       if (id === me || handshake === null || book.find(id) === undefined) return null;
       return cppCluster?.peer(id, handshake, options, isBoostOp, log) ?? peers!.connect(id);
     };
-    book.onRemoved = () => this.#fail(new RemovedError(me, config.dataDir));
+    book.onRemoved = () => void this.#drainAndFail(new RemovedError(me, config.dataDir));
     book.hasNoData = () => raft.isJoining;
     book.onOldCluster = () => raft.clusterIsOld();
     book.onForgotten = (members) => {

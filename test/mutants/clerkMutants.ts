@@ -122,7 +122,7 @@ export const clerkMutants: readonly Mutant[] = [
       {
         file: "clerk/watch/changes.ts",
         from: "from: this.from,",
-        to: "from: this.#failures > 0 ? this.from + 1 : this.from,",
+        to: "from: this.#interruption !== null ? this.from + 1 : this.from,",
       },
     ],
   },

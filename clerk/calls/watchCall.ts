@@ -1,0 +1,68 @@
+import { Outcome, type WatchReply } from "../../proto/keyValue.js";
+import { RpcStatus, type RpcError } from "../../rpc/api/status.js";
+import { Call, type NodeReply } from "./call.js";
+import type { KnownNode } from "./nodeTable.js";
+import type { Attempt, AttemptFailure, ServerNode } from "./serverNode.js";
+
+/** One stream of a watch, at one node. */
+export interface ReplyStream {
+  /** Rejects with an RpcError when the stream has ended for any reason. */
+  next(): Promise<WatchReply>;
+  cancel(): void;
+}
+
+interface FirstReply extends NodeReply {
+  readonly reply: WatchReply;
+}
+
+/**
+ * Opens or resumes a watch. The result is the first reply of the stream that was opened last. As a call it shares
+ * failover, backoff and member discovery with all other requests. It has no deadline.
+ */
+export class WatchCall extends Call<WatchReply> {
+  /** Why the previous stream, at `preferredNode`, has ended. It counts as the first failed attempt. */
+  readonly interruption: AttemptFailure | null;
+  readonly #open: (node: ServerNode) => ReplyStream;
+
+  constructor(
+    open: (node: ServerNode) => ReplyStream,
+    node: KnownNode,
+    interruption: RpcError | null,
+    signal: AbortSignal,
+  ) {
+    super("watch", 0, ({ reply }: FirstReply) => reply, { timeoutMs: Infinity, signal }, true);
+    this.preferredNode = node;
+    this.interruption = interruption && toFailure(interruption);
+    this.#open = open;
+  }
+
+  override get isWrite(): boolean {
+    return false;
+  }
+
+  override get isUrgent(): boolean {
+    return true;
+  }
+
+  override send(node: ServerNode): Attempt {
+    const done = this.done!;
+    const stream = this.#open(node);
+    stream.next().then(
+      (reply) => {
+        // The watch itself handles a revision that the node can't serve.
+        const { revisionGone, revisionAhead, ok } = Outcome;
+        const isHandled = reply.outcome === revisionGone || reply.outcome === revisionAhead;
+        const first: FirstReply = { outcome: isHandled ? ok : reply.outcome, leader: 0, reply };
+        return done(first, null);
+      },
+      (error: RpcError) => done(null, toFailure(error)),
+    );
+    return { sent: true, startCancel: () => stream.cancel() };
+  }
+}
+
+function toFailure({ status, message }: RpcError): AttemptFailure {
+  // A node without the method and a cluster whose version is too low both mean NOT_SUPPORTED.
+  const isTooOld = status === RpcStatus.UNIMPLEMENTED;
+  return { status: isTooOld ? RpcStatus.FAILED_PRECONDITION : status, text: message, sent: true };
+}

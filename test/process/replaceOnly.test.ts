@@ -1,0 +1,30 @@
+import { expect, onTestFinished, test } from "vitest";
+import { Clerk } from "../../clerk/index.js";
+import { patienceMs } from "../support/eventually.js";
+import { ProcessCluster } from "../support/processCluster.js";
+
+test("watching, locking and idle Clerks follow when their only node is replaced", async () => {
+  const cluster = await ProcessCluster.create(1);
+  onTestFinished(() => cluster.destroy());
+  cluster.startAll();
+  const connect = (): Clerk => new Clerk(cluster.nodes.slice(0, 1), { timeoutMs: patienceMs });
+  await using idle = connect();
+  await using watcher = connect();
+  await using holder = connect();
+  await using waiter = connect();
+  await idle.touch("flag", 1);
+  const events = watcher.watch("flag", { initial: true });
+  await events.next();
+  const event = events.next();
+  const held = await holder.lock("l", { ttlMs: 600_000 });
+  const awaited = waiter.lock("l", { ttlMs: 600_000 });
+
+  const old = cluster.processes.get(0)!;
+  await cluster.join(1, ["--replace", "0"]);
+  expect(await old.exited).toEqual({ code: 78, signal: null });
+
+  await idle.put("flag", "on");
+  expect((await event).value).toMatchObject({ type: "put", key: "flag" });
+  await held.release();
+  expect((await awaited).token).toBeGreaterThan(held.token);
+});
