@@ -1,8 +1,10 @@
+import { existsSync } from "node:fs";
 import { MprpcConfig } from "../config/mprpcConfig.js";
 import { formatAddress, parseAddress } from "../config/nodeAddress.js";
 import {
   clerkDefaults,
   probeTimeoutMs,
+  rpcDefaults,
   rpcOptionsOf,
   type ClerkOptions,
   type RpcOptions,
@@ -11,13 +13,14 @@ import { setAsyncDispose } from "../lib/asyncDispose.js";
 import { noBytes } from "../lib/bytes.js";
 import { messageOf, shown } from "../lib/errors.js";
 import { realEnvironment, type ClerkEnvironment } from "../lib/environment.js";
+import { toOptionNames, type OptionNames } from "../lib/optionNames.js";
 import type { NodeStatus } from "../proto/status.js";
 import { MprpcChannel, type ChannelOptions } from "../rpc/mprpcChannel.js";
 import { Calls, checkTimeout } from "./calls/calls.js";
 import { NodeTable, type ClerkNode, type KnownNode } from "./calls/nodeTable.js";
 import type { ServerNode } from "./calls/serverNode.js";
 import { bytes } from "./codecs.js";
-import { ClerkError } from "./errors.js";
+import { checkOptions, invalidArgument, ClerkError } from "./errors.js";
 import { channelSecurity, mayConnect, type Security } from "./login.js";
 import { Leases } from "./locks/leases.js";
 import { ClusterMembers } from "./members.js";
@@ -31,10 +34,13 @@ import { View } from "./view.js";
 export type { NodeStatus };
 
 /**
- * Some or all nodes of the cluster, an object that has them, the path of a node list, or addresses as in
- * "10.0.0.1:29016,10.0.0.2:29016". The Clerk learns of the other nodes from the cluster.
+ * Some or all nodes of the cluster: an array of "host:port" or `{ host, port }`, an object with such an array in
+ * `nodes`, a string such as "10.0.0.1:29016,10.0.0.2:29016", or the path of a config file.
+ * The Clerk learns of the other nodes from the cluster.
  */
-export type ClerkNodes = readonly ClerkNode[] | { readonly nodes: readonly ClerkNode[] } | string;
+export type ClerkNodes = Addresses | { readonly nodes: Addresses } | string;
+
+type Addresses = readonly (ClerkNode | string)[];
 
 /** Options that are left out or undefined have their defaults. */
 type Given<Options> = { readonly [Name in keyof Options]?: Options[Name] | undefined };
@@ -52,6 +58,16 @@ export interface ClerkSettings extends Given<ClerkOptions>, Security {
   readonly environment?: ClerkEnvironment | undefined;
 }
 
+const rpcOptionNames = toOptionNames(rpcDefaults);
+const settingNames: OptionNames<ClerkSettings> = {
+  ...toOptionNames(clerkDefaults),
+  tls: true,
+  login: true,
+  rpc: true,
+  connect: true,
+  environment: true,
+};
+
 export interface StatusOptions {
   /** Ask only the node with this id. */
   readonly node?: number | undefined;
@@ -63,6 +79,12 @@ export interface StatusOptions {
   /** How long to wait for each node. Default: the Clerk's `attemptTimeoutMs`. */
   readonly timeoutMs?: number | undefined;
 }
+
+const statusOptionNames: OptionNames<StatusOptions> = {
+  node: true,
+  timeoutMs: true,
+  probe: "boolean",
+};
 
 /**
  * The client of the key-value store. Up to `callsQueuedMax` calls may wait at once. Each write takes effect
@@ -107,9 +129,11 @@ export class Clerk extends Namespace {
   /**
    * Makes no connection; the first call does.
    * @throws ConfigError for a node list that can't be read.
-   * @throws ClerkError INVALID_ARGUMENT for an empty list or an option out of range.
+   * @throws ClerkError INVALID_ARGUMENT for an empty list, an invalid address, or an option that is unknown or out of range.
    */
   constructor(nodes: ClerkNodes, settings: ClerkSettings = {}) {
+    checkOptions("Clerk", settings, settingNames);
+    checkOptions("rpc", settings.rpc, rpcOptionNames);
     const { rpc: given, environment = realEnvironment } = settings;
     const options = clerkOptionsOf(settings);
     const { backoffMsMin, backoffMsMax } = options;
@@ -133,6 +157,7 @@ export class Clerk extends Namespace {
 
   /** Asks each node for its status. The results are in the order of the ids. */
   async status(options: StatusOptions = {}): Promise<NodeStatus[]> {
+    checkOptions("status", options, statusOptionNames);
     const { node: id, probe = false } = options;
     const waitMs = checkTimeout(options.timeoutMs ?? this.#calls.options.attemptTimeoutMs);
     const timeoutMs = waitMs + (probe ? probeTimeoutMs : 0);
@@ -193,18 +218,37 @@ function connectOverTcp(
 export function listNodes(nodes: ClerkNodes): readonly ClerkNode[] {
   if (!nodes) throw new ClerkError("INVALID_ARGUMENT", "the node list is missing");
   if (typeof nodes === "string") {
-    const addresses = nodes.split(",").map((address) => parseAddress(address.trim()));
-    return addresses.every((address) => address !== null)
-      ? addresses
+    const addresses = nodes.split(",");
+    const hasPort = addresses.some((address) => /:\d+\s*$/.test(address));
+    return hasPort && !existsSync(nodes)
+      ? addresses.map(toClerkNode)
       : MprpcConfig.loadFile(nodes).nodes;
   }
-  const list = "nodes" in nodes ? nodes.nodes : nodes;
-  if (list.length === 0) throw new ClerkError("INVALID_ARGUMENT", "the node list is empty");
-  for (const { host, port } of list) {
-    if (host !== "" && Number.isInteger(port) && port > 0 && port < 65_536) continue;
-    throw new ClerkError("INVALID_ARGUMENT", `${host}:${shown(port)} is not a valid address`);
+  const list = Array.isArray(nodes) ? nodes : unwrapNodes(nodes as { readonly nodes: Addresses });
+  if (list.length === 0) throw invalidArgument("the node list is empty");
+  return list.map(toClerkNode);
+}
+
+function unwrapNodes(owner: { readonly nodes: Addresses }): Addresses {
+  if (!Array.isArray(owner.nodes))
+    throw invalidArgument(`the first argument must list the nodes, such as ["10.0.0.1:29016"]`);
+  // An instance of a class, such as a test cluster, may have any other fields.
+  const names = owner.constructor.name === "Object" ? Object.keys(owner) : [];
+  const setting = names.find((name) => Object.hasOwn(settingNames, name));
+  if (setting === undefined) return owner.nodes as Addresses;
+  throw invalidArgument(`"${setting}" belongs in the second argument of the Clerk`);
+}
+
+function toClerkNode(address: ClerkNode | string): ClerkNode {
+  if (typeof address !== "object" || address === null) {
+    const parsed = typeof address === "string" ? parseAddress(address.trim()) : null;
+    if (parsed !== null) return parsed;
+    throw invalidArgument(`${shown(address)} is not a valid address: use HOST:PORT`);
   }
-  return list;
+  const { host, port } = address;
+  const hasHost = typeof host === "string" && host !== "";
+  if (hasHost && Number.isInteger(port) && port > 0 && port < 65_536) return address;
+  throw invalidArgument(`${host}:${shown(port)} is not a valid address`);
 }
 
 function clerkOptionsOf(given: Given<ClerkOptions>): ClerkOptions {

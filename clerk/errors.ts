@@ -1,4 +1,5 @@
 import { shown } from "../lib/errors.js";
+import { checkOptionNames } from "../lib/optionNames.js";
 
 /** Why a call of the Clerk can fail. Codes are stable. */
 export const clerkErrorCodes = {
@@ -53,6 +54,7 @@ export type ClerkErrorCode = keyof typeof clerkErrorCodes;
 interface ClerkErrorDetails {
   readonly mayHaveHappened?: boolean;
   readonly cause?: unknown;
+  readonly key?: string | undefined;
 }
 
 export class ClerkError extends Error {
@@ -63,11 +65,14 @@ export class ClerkError extends Error {
    * happen, but not twice. Always false for a read.
    */
   readonly mayHaveHappened: boolean;
+  /** For UNDECODABLE: the key of the value, relative to its namespace and decoded as UTF-8. */
+  declare readonly key?: string;
 
   constructor(code: ClerkErrorCode, explanation: string, details: ClerkErrorDetails = {}) {
     super(`${clerkErrorCodes[code]}: ${explanation}`, { cause: details.cause });
     this.code = code;
     this.mayHaveHappened = details.mayHaveHappened ?? false;
+    if (details.key !== undefined) this.key = details.key;
   }
 }
 
@@ -85,4 +90,17 @@ export function checkWhole(value: number, min: number, name: string): void {
   if (Number.isSafeInteger(value) && value >= min) return;
   const problem = `${name} must be a whole number from ${min} on, not ${shown(value)}`;
   throw new ClerkError("INVALID_ARGUMENT", problem);
+}
+
+export function invalidArgument(explanation: string): ClerkError {
+  return new ClerkError("INVALID_ARGUMENT", explanation);
+}
+
+/** @throws ClerkError INVALID_ARGUMENT for an option that is not in `names`. */
+export function checkOptions(
+  owner: string,
+  options: object | undefined,
+  names: Parameters<typeof checkOptionNames>[2],
+): void {
+  checkOptionNames(owner, options, names, invalidArgument);
 }

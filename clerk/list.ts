@@ -1,4 +1,5 @@
 import { equalBytes, noBytes } from "../lib/bytes.js";
+import type { OptionNames } from "../lib/optionNames.js";
 import {
   endOfKeys,
   type Entry,
@@ -42,6 +43,8 @@ export interface ReadSettings {
   /** From the last key to the first. */
   readonly reverse?: boolean | undefined;
 }
+
+export const readSettingNames: OptionNames<ReadSettings> = { limit: true, reverse: "boolean" };
 
 /** What to read of the store. */
 export type RangeToRead = Range & Init<Omit<RangeRead, keyof Range>>;

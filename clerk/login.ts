@@ -1,13 +1,14 @@
 /** How the connections of a Clerk are encrypted, and how they show which user it is. */
 import { isLoopbackHost } from "../lib/loopback.js";
 import { messageOf } from "../lib/errors.js";
+import type { OptionNames } from "../lib/optionNames.js";
 import { AccessMethods } from "../proto/index.js";
 import type { ChannelCredentials } from "../rpc/api/authentication.js";
 import { callUnary } from "../rpc/api/stub.js";
 import type { MprpcChannelOptions } from "../rpc/mprpcChannel.js";
 import { clientTlsOf, tlsFolder } from "../rpc/tls/tlsFolder.js";
-import type { ClientTlsOptions } from "../rpc/tls/tlsOptions.js";
-import { ClerkError } from "./errors.js";
+import { clientTlsOptionNames, type ClientTlsOptions } from "../rpc/tls/tlsOptions.js";
+import { checkOptions, ClerkError } from "./errors.js";
 
 /** A node checks one password at a time, and others may be waiting. */
 export const loginTimeoutMs = 10_000;
@@ -17,6 +18,8 @@ export interface Login {
   /** A password, or a token that `mprpc user` has made. */
   readonly password: string;
 }
+
+const loginNames: OptionNames<Login> = { user: true, password: true };
 
 export interface Security {
   /**
@@ -37,6 +40,8 @@ export function channelSecurity(
   { tls, login }: Security,
   nodes: readonly { readonly host: string }[],
 ): Pick<MprpcChannelOptions, "tls" | "credentials"> {
+  checkOptions("login", login, loginNames);
+  if (typeof tls !== "string") checkOptions("tls", tls, clientTlsOptionNames);
   if (login !== undefined && tls === undefined) mustBeLoopback(nodes);
   return {
     ...(tls !== undefined && { tls: typeof tls === "string" ? ofFolder(tls) : tls }),

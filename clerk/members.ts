@@ -1,16 +1,17 @@
 /** `clerk.members`: which nodes the cluster has, and how they change. */
 import { parseAddress } from "../config/nodeAddress.js";
+import type { OptionNames } from "../lib/optionNames.js";
 import { ClusterMethods, type mprpc } from "../proto/index.js";
 import { Outcome } from "../proto/keyValue.js";
 import type { MethodDescriptor } from "../rpc/api/service.js";
 import { RpcStatus } from "../rpc/api/status.js";
-import { Call, type CallOptions, type NodeReply } from "./calls/call.js";
+import { callOptionNames, Call, type CallOptions, type NodeReply } from "./calls/call.js";
 import { checkTimeout, type Calls } from "./calls/calls.js";
 import { readMembers, type Member, type Members } from "./calls/members.js";
 import type { KnownNode } from "./calls/nodeTable.js";
 import { remedyFor } from "./calls/outcome.js";
 import type { Attempt, AttemptFailure, ServerNode } from "./calls/serverNode.js";
-import { ClerkError, type ClerkErrorCode } from "./errors.js";
+import { checkOptions, checkWhole, ClerkError, type ClerkErrorCode } from "./errors.js";
 
 /** Longer than the leader waits for an earlier change to complete. */
 const changeMsMax = 10_000;
@@ -28,10 +29,16 @@ export interface AddOptions extends CallOptions {
   readonly learner?: boolean | undefined;
 }
 
+const addOptionNames: OptionNames<AddOptions> = { learner: "boolean", ...callOptionNames };
+
 export interface RemoveOptions extends CallOptions {
   /** Remove the member even if the cluster stops then, because too few of the others answer. */
   readonly force?: boolean | undefined;
 }
+
+const removeOptionNames: OptionNames<RemoveOptions> = { force: "boolean", ...callOptionNames };
+
+const listOptionNames: OptionNames<Pick<CallOptions, "timeoutMs">> = { timeoutMs: true };
 
 /**
  * The members of the cluster. Only administrators may change them. Each change may be repeated safely, and fails
@@ -48,6 +55,7 @@ export class ClusterMembers {
 
   /** As the leader sees them. If no node leads, as the nodes that answer see them. */
   async list(options: Pick<CallOptions, "timeoutMs"> = {}): Promise<Members> {
+    checkOptions("members.list", options, listOptionNames);
     const { table, options: defaults } = this.#calls;
     const timeoutMs = checkTimeout(options.timeoutMs ?? defaults.attemptTimeoutMs);
     const asked = new Set<KnownNode>();
@@ -69,17 +77,23 @@ export class ClusterMembers {
    * Adds a new node, or keeps a place for one that will join from one of these addresses. The node counts for no
    * majority until it has caught up, so this is safe even if it never starts.
    */
-  add(addresses: string | readonly string[], options: AddOptions = {}): Promise<Member> {
+  async add(addresses: string | readonly string[], options: AddOptions = {}): Promise<Member> {
+    checkOptions("members.add", options, addOptionNames);
     const { learner = false } = options;
     return this.#add(addresses, { stays_learner: learner }, options);
   }
 
   /** Makes a voter of a learner, as soon as it has caught up. */
-  promote(id: number, options?: CallOptions): Promise<Members> {
+  async promote(id: number, options?: CallOptions): Promise<Members> {
+    checkOptions("members.promote", options, callOptionNames);
+    checkWhole(id, 0, "the node id");
     return this.#change(ClusterMethods.PromoteMember, () => ({ id }), readMembers, options);
   }
 
-  remove(id: number, options: RemoveOptions = {}): Promise<Members> {
+  async remove(id: number, options: RemoveOptions = {}): Promise<Members> {
+    checkOptions("members.remove", options, removeOptionNames);
+    // On the wire, a missing id would mean node 0.
+    checkWhole(id, 0, "the node id");
     const { force = false } = options;
     return this.#change(ClusterMethods.RemoveMember, () => ({ id, force }), readMembers, options);
   }
@@ -93,6 +107,8 @@ export class ClusterMembers {
     by: number | string | readonly string[],
     options?: CallOptions,
   ): Promise<Member> {
+    checkOptions("members.replace", options, callOptionNames);
+    checkWhole(id, 0, "the node id");
     const addresses = typeof by === "number" ? await this.#learnerAddresses(by, id) : by;
     return this.#add(addresses, { replaces: id + 1 }, options);
   }

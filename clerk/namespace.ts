@@ -1,23 +1,32 @@
 import { latin1Of } from "../lib/bytes.js";
+import type { OptionNames } from "../lib/optionNames.js";
 import {
   OperationKind,
   Outcome,
   type Entry as StoredEntry,
   type KvReply,
 } from "../proto/keyValue.js";
-import type { CallOptions } from "./calls/call.js";
+import { callOptionNames, type CallOptions } from "./calls/call.js";
 import type { Calls } from "./calls/calls.js";
 import { ItemStream, type ItemSource } from "./calls/itemStream.js";
 import { GetCall, ReadCall, WriteCall } from "./calls/requests.js";
 import type { ValueCodec } from "./codecs.js";
-import { checkWhole, ClerkError } from "./errors.js";
-import { Pages, rangeRead, sourceOf, type ReadSettings, type ReadSource } from "./list.js";
+import { checkOptions, checkWhole, ClerkError } from "./errors.js";
+import {
+  readSettingNames,
+  Pages,
+  rangeRead,
+  sourceOf,
+  type ReadSettings,
+  type ReadSource,
+} from "./list.js";
 import { Election } from "./locks/election.js";
 import type { Lease, LeaseOptions } from "./locks/lease.js";
 import type { Leases } from "./locks/leases.js";
 import { lock, tryLock, type Lock, type LockOptions } from "./locks/lock.js";
 import { Queue } from "./locks/queue.js";
 import {
+  putSettingNames,
   addOperation,
   appendOperation,
   deleteOperation,
@@ -28,7 +37,12 @@ import {
 } from "./transaction.js";
 import type { Updates } from "./updates.js";
 import type { Entry, Key, KeyRange, View } from "./view.js";
-import { WatchEvents, type WatchEvent, type WatchOptions } from "./watch/watchEvents.js";
+import {
+  watchOptionNames,
+  WatchEvents,
+  type WatchEvent,
+  type WatchOptions,
+} from "./watch/watchEvents.js";
 
 /** The result of a write. */
 export interface Written {
@@ -43,6 +57,8 @@ export interface Deleted extends Written {
 
 export interface PutOptions extends PutSettings, CallOptions {}
 
+const putOptionNames: OptionNames<PutOptions> = { ...putSettingNames, ...callOptionNames };
+
 export interface ReadOptions extends CallOptions, ReadSource {
   /**
    * Read the store as it was at this revision. It remembers the latest changes only; an older revision
@@ -51,10 +67,23 @@ export interface ReadOptions extends CallOptions, ReadSource {
   readonly revision?: number | undefined;
 }
 
+const readOptionNames: OptionNames<ReadOptions> = {
+  revision: true,
+  nearest: "boolean",
+  maxAgeMs: true,
+  ...callOptionNames,
+};
+
 export interface ListOptions extends ReadOptions, ReadSettings {
   /** Entries come without values. */
   readonly keysOnly?: boolean | undefined;
 }
+
+const listOptionNames: OptionNames<ListOptions> = {
+  keysOnly: "boolean",
+  ...readSettingNames,
+  ...readOptionNames,
+};
 
 /**
  * The keys that begin with a prefix, which the application does not see, and values by a codec. A
@@ -64,7 +93,7 @@ export interface ListOptions extends ReadOptions, ReadSettings {
  *     await users.put("1", { name: "Ada" }, { ttlMs: 60_000 });
  *     for await (const { key, value } of users.list({ prefix: "" })) console.log(key, value.name);
  *
- * Every call rejects with a `ClerkError` when it fails.
+ * Every call rejects with a `ClerkError` when it fails. An unknown option is an INVALID_ARGUMENT.
  */
 export class Namespace<In = string | Uint8Array, Out = Buffer> {
   readonly #calls: Calls;
@@ -95,6 +124,7 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   /** Sets `key` to `value`. Without `ttlMs`, `lease` or `keepTtl` the key lives until it is deleted. */
   put(key: Key, value: In, options?: PutOptions): Promise<Written> {
     return this.#calls.run(() => {
+      checkOptions("put", options, putOptionNames);
       const operations = [putOperation(this.#view, key, value, options)];
       return new WriteCall("put", { operations }, writtenOf, options);
     });
@@ -105,14 +135,16 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
    * such key.
    */
   touch(key: Key, ttlMs: number, options?: CallOptions): Promise<boolean> {
-    return this.#calls.run(
-      () => new WriteCall("touch", touchSteps(this.#view, key, ttlMs), isOk, options),
-    );
+    return this.#calls.run(() => {
+      checkOptions("touch", options, callOptionNames);
+      return new WriteCall("touch", touchSteps(this.#view, key, ttlMs), isOk, options);
+    });
   }
 
   /** Appends bytes to the value of `key`; a missing key counts as empty. */
   append(key: Key, tail: Key, options?: CallOptions): Promise<Written> {
     return this.#calls.run(() => {
+      checkOptions("append", options, callOptionNames);
       const operations = [appendOperation(this.#view, key, tail)];
       return new WriteCall("append", { operations }, writtenOf, options);
     });
@@ -125,6 +157,7 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
    */
   add(key: Key, amount: number, options?: CallOptions): Promise<number> {
     return this.#calls.run(() => {
+      checkOptions("add", options, callOptionNames);
       const addition = addOperation(this.#view, key, amount);
       const read = { kind: OperationKind.read, read: { key: addition.key } };
       return new WriteCall("add", { operations: [addition, read] }, sumOf, options);
@@ -134,7 +167,8 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   /**
    * Replaces the value of `key` by the result of `change`, and returns it. Nobody else's write comes in between:
    * when somebody was faster, `change` is called again with the newer value. It gets undefined when there is no
-   * such key. If it returns undefined, the key stays as it is. The key keeps its time to live.
+   * such key. If it returns undefined, the key stays as it is. The key keeps its time to live. If it throws, the
+   * update rejects with that error. Each of these outcomes counts only if `change` saw the current value.
    *
    *     await clerk.withCodec(json<number>()).update("stock", (stock = 0) => stock + 12);
    *
@@ -147,10 +181,11 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
     change: (value: Out | undefined) => In | undefined,
     options?: CallOptions,
   ): Promise<In | undefined> {
+    checkOptions("update", options, callOptionNames);
     let result: In | undefined;
     const changeBytes = (value: Uint8Array | undefined): Uint8Array | undefined => {
       // `change` may write to its bytes, and other updates begin with the same value.
-      result = change(value && this.#view.decode(Uint8Array.from(value)));
+      result = change(value && this.#view.decode(key, Uint8Array.from(value)));
       return result === undefined ? undefined : this.#view.encode(result);
     };
     await this.#updates.update(this.#view.key(key), changeBytes, options);
@@ -160,6 +195,7 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   /** Deletes a key, or all keys in a range. */
   delete(target: Key | KeyRange, options?: CallOptions): Promise<Deleted> {
     return this.#calls.run(() => {
+      checkOptions("delete", options, callOptionNames);
       const operations = [deleteOperation(this.#view, target)];
       return new WriteCall("delete", { operations }, deletedOf, options);
     });
@@ -174,32 +210,34 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
 
   /** Reads the value of `key`, linearizably; `undefined` when there is no such key. */
   get(key: Key, options?: ReadOptions): Promise<Out | undefined> {
-    return this.#getValue(key, this.#valueOf, options);
+    return this.#getValue("get", key, (found) => this.#valueOf(key, found), options);
   }
 
   /** As `get`, but decodes the value as UTF-8, whatever the codec is. */
   getString(key: Key, options?: ReadOptions): Promise<string | undefined> {
-    return this.#getValue(key, textOf, options);
+    return this.#getValue("getString", key, textOf, options);
   }
 
   /** Reads `key` with its revisions and its time to live; `undefined` when there is no such key. */
   getEntry(key: Key, options: ReadOptions = {}): Promise<Entry<Out> | undefined> {
-    return this.#calls.run(() =>
-      this.#read(
+    return this.#calls.run(() => {
+      checkOptions("getEntry", options, readOptionNames);
+      return this.#read(
         key,
         (entry, ageMs) =>
           entry && this.#view.entry(entry, options.maxAgeMs === undefined ? undefined : ageMs),
         options,
-      ),
-    );
+      );
+    });
   }
 
   /** How many keys are in a range. */
   count(target: Key | KeyRange, options: ReadOptions = {}): Promise<number> {
     return this.#calls.run(() => {
+      checkOptions("count", options, readOptionNames);
       const { key, end } = this.#view.range(target);
       const reads = [{ key, end, countOnly: true }];
-      const request = { reads, revision: options.revision, ...sourceOf(options) };
+      const request = { reads, revision: checkRevision(options), ...sourceOf(options) };
       return new ReadCall("count", request, countOf, options);
     });
   }
@@ -211,7 +249,8 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
    *     for await (const { key, value } of clerk.list({ prefix: "user/" })) console.log(key, value);
    *     const newest = await clerk.list({ prefix: "log/" }, { reverse: true, limit: 10 }).toArray();
    *
-   * A loop that takes very long, while much is written, may fail with REVISION_GONE.
+   * A loop that takes very long, while much is written, may fail with REVISION_GONE. A value that the codec
+   * rejects does not end the loop: see `Entry.error`.
    */
   list(target: Key | KeyRange, options: ListOptions & KeysOnly): ItemStream<Entry<undefined>>;
   list(target: Key | KeyRange, options?: ListOptions & WithValues): ItemStream<Entry<Out>>;
@@ -220,14 +259,15 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
     target: Key | KeyRange,
     options: ListOptions = {},
   ): ItemStream<Entry<Out>> | ItemStream<Entry<undefined>> {
-    const { revision = 0, keysOnly = false } = options;
-    checkWhole(revision, 0, "revision");
+    checkOptions("list", options, listOptionNames);
+    const { keysOnly = false } = options;
+    const revision = checkRevision(options) ?? 0;
     const read = { ...rangeRead(this.#view, target, options), keysOnly };
     const pages = new Pages(this.#calls, read, revision, options);
     const view = this.#view;
     return keysOnly
       ? new ItemStream(mapped(pages, (entry) => view.entryOf(entry, undefined, pages.ageMs)))
-      : new ItemStream(mapped(pages, (entry) => view.entry(entry, pages.ageMs)));
+      : new ItemStream(mapped(pages, (entry) => view.streamedEntry(entry, pages.ageMs)));
   }
 
   /**
@@ -245,12 +285,14 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
    * back the node and needs no memory.
    *
    * `timeoutMs` is for the beginning: a watch that has begun waits for as long as no node can be reached.
-   * The loop ends when it is left, and throws when `signal` is aborted or the Clerk is closed.
+   * The loop ends when it is left, and throws when `signal` is aborted or the Clerk is closed. A value that the codec
+   * rejects does not end it: see `Entry.error`.
    */
   watch(
     target: Key | KeyRange | readonly (Key | KeyRange)[],
     options: WatchOptions = {},
   ): ItemStream<WatchEvent<Out>> {
+    checkOptions("watch", options, watchOptionNames);
     const targets = Array.isArray(target) ? target : [target];
     const ranges = targets.map((one: Key | KeyRange) => this.#view.range(one));
     return new ItemStream(new WatchEvents(this.#calls, this.#view, ranges, options));
@@ -306,15 +348,17 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   }
 
   #getValue<Result>(
+    name: "get" | "getString",
     key: Key,
     resultOf: (found: Found) => Result,
     options: ReadOptions | undefined,
   ): Promise<Result> {
-    return this.#calls.run(() =>
-      options === undefined || isPlain(options)
+    return this.#calls.run(() => {
+      checkOptions(name, options, readOptionNames);
+      return options === undefined || isPlain(options)
         ? new GetCall(this.#view.key(key), resultOf, options)
-        : this.#read(key, (entry) => resultOf(entry ?? {}), options),
-    );
+        : this.#read(key, (entry) => resultOf(entry ?? {}), options);
+    });
   }
 
   #read<Result>(
@@ -323,14 +367,14 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
     options: ReadOptions,
   ): ReadCall<Result> {
     const reads = [{ key: this.#view.key(key) }];
-    const request = { reads, revision: options.revision, ...sourceOf(options) };
+    const request = { reads, revision: checkRevision(options), ...sourceOf(options) };
     const read = ({ results, ageMs }: KvReply): Result => resultOf(results[0]?.entries[0], ageMs);
     return new ReadCall("get", request, read, options);
   }
 
-  /** Made once, because `get` is called often. */
-  readonly #valueOf = ({ value }: Found): Out | undefined =>
-    value === undefined ? undefined : this.#view.decode(value);
+  #valueOf(key: Key, { value }: Found): Out | undefined {
+    return value === undefined ? undefined : this.#view.decode(key, value);
+  }
 }
 
 /** Escapes slashes, because otherwise the lock "a" would have the keys of the lock "a/b", too. */
@@ -341,6 +385,11 @@ function queuePrefix(kind: string, name: string): string {
 interface Found {
   /** Undefined when there is no such key. */
   readonly value?: Uint8Array | undefined;
+}
+
+function checkRevision({ revision }: ReadOptions): number | undefined {
+  if (revision !== undefined) checkWhole(revision, 0, "revision");
+  return revision;
 }
 
 /** Whether the leader is asked for the newest value. */

@@ -1,5 +1,6 @@
 import { isUint8Array } from "node:util/types";
 import { noBytes } from "../lib/bytes.js";
+import type { OptionNames } from "../lib/optionNames.js";
 import {
   areOverlapping,
   existence,
@@ -12,11 +13,17 @@ import {
   type KvReply,
 } from "../proto/keyValue.js";
 import type { Init } from "../proto/keyValueCodecs.js";
-import type { Call, CallOptions } from "./calls/call.js";
+import { callOptionNames, type Call, type CallOptions } from "./calls/call.js";
 import type { Calls } from "./calls/calls.js";
 import { ReadCall, WriteCall, wholeReply } from "./calls/requests.js";
-import { checkWhole, ClerkError } from "./errors.js";
-import { rangeRead, readRest, type RangeToRead, type ReadSettings } from "./list.js";
+import { checkOptions, checkWhole, ClerkError } from "./errors.js";
+import {
+  readSettingNames,
+  rangeRead,
+  readRest,
+  type RangeToRead,
+  type ReadSettings,
+} from "./list.js";
 import type { Lease } from "./locks/lease.js";
 import type { Held } from "./locks/lock.js";
 import { toBytes, type Entry, type Key, type KeyRange, type View } from "./view.js";
@@ -55,6 +62,12 @@ export interface PutSettings {
   /** The key keeps the lease or the time to live that it has. */
   readonly keepTtl?: boolean | undefined;
 }
+
+export const putSettingNames: OptionNames<PutSettings> = {
+  ttlMs: true,
+  lease: true,
+  keepTtl: "boolean",
+};
 
 /** `reads` has one result for each `read`, in their order. */
 export type TransactionResult<Reads, OtherwiseReads> =
@@ -148,6 +161,7 @@ export class Transaction<
 
   /** Sets `key` to `value`. */
   put(key: Key, value: In, settings?: PutSettings): this {
+    checkOptions("transaction.put", settings, putSettingNames);
     return this.#add(putOperation(this.#view, key, value, settings));
   }
 
@@ -173,6 +187,7 @@ export class Transaction<
     settings?: ReadSettings,
   ): Transaction<In, Out, [...Reads, Entry<Out>[]], OtherwiseReads>;
   read(target: Key | KeyRange, settings?: ReadSettings): unknown {
+    checkOptions("transaction.read", settings, readSettingNames);
     return this.#add(readOperation(this.#view, target, settings));
   }
 
@@ -193,6 +208,7 @@ export class Transaction<
    * happened, but its reads fail. Then `mayHaveHappened` is true.
    */
   async commit(options?: CallOptions): Promise<TransactionResult<Reads, OtherwiseReads>> {
+    checkOptions("transaction.commit", options, callOptionNames);
     let call: Call<KvReply>;
     const reply = await this.#calls.run(() => (call = this.#call(options)));
     const ok = reply.outcome === Outcome.ok;
@@ -349,8 +365,9 @@ function hasChanged(operations: readonly Operation[], { results }: KvReply): boo
 /** With `mayHaveHappened: false`, an application could repeat the transaction, and write twice. */
 function afterWriting(error: unknown): unknown {
   if (!(error instanceof ClerkError) || error.mayHaveHappened) return error;
-  const explanation = "the transaction has happened, but not all of its reads";
-  return new ClerkError(error.code, explanation, { mayHaveHappened: true, cause: error });
+  const explanation = `the transaction has happened, but not all of its reads: ${error.message}`;
+  const details = { mayHaveHappened: true, cause: error, key: error.key };
+  return new ClerkError(error.code, explanation, details);
 }
 
 /** Only if the reply was lost, and the history has lost the revision before the transaction was sent again. */

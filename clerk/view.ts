@@ -1,7 +1,7 @@
 import { isUint8Array } from "node:util/types";
 import { rpcLimits } from "../config/options.js";
 import { equalBytes, noBytes } from "../lib/bytes.js";
-import { messageOf } from "../lib/errors.js";
+import { messageOf, shown } from "../lib/errors.js";
 import {
   endOfKeys,
   prefixRange,
@@ -10,7 +10,7 @@ import {
 } from "../proto/keyValue.js";
 import { keepBytes } from "../rpc/api/handCodec.js";
 import type { ValueCodec } from "./codecs.js";
-import { ClerkError, type ClerkErrorCode } from "./errors.js";
+import { checkOptions, ClerkError } from "./errors.js";
 
 /** Strings are encoded as UTF-8. Keys are ordered by their bytes. */
 export type Key = string | Uint8Array;
@@ -24,13 +24,21 @@ export type KeyRange =
   | { readonly from: Key; readonly to?: Key | undefined; readonly prefix?: never }
   | { readonly to: Key; readonly from?: Key | undefined; readonly prefix?: never };
 
+const rangeNames: Record<keyof KeyRange, true> = { prefix: true, from: true, to: true };
+
 /** A key with everything that the store knows of it. */
 export interface Entry<Value> {
   /** Decoded as UTF-8. */
   readonly key: string;
   /** For keys that are no text. */
   readonly keyBytes: Buffer;
+  /** Reading it throws `error`, if there is one. */
   readonly value: Value;
+  /**
+   * UNDECODABLE, if the codec rejected the value. Only `list` and `watch` yield such entries, so that one malformed
+   * value does not hide all others. Other reads reject with this error.
+   */
+  readonly error?: ClerkError;
   /** The revision that last changed the key. */
   readonly revision: number;
   /** The revision that created the key. */
@@ -79,6 +87,7 @@ export class View<In, Out> {
   range(target: Key | KeyRange): Range {
     if (typeof target !== "object" || isUint8Array(target))
       return { key: this.key(target), end: noBytes };
+    checkOptions("a key range", target, rangeNames);
     const { prefix, from, to } = target;
     // Otherwise a mistake such as `{ prefix: undefined }` would delete all keys.
     if ((prefix === undefined) === (from === undefined && to === undefined))
@@ -99,22 +108,44 @@ export class View<In, Out> {
     try {
       return toBytes(this.#codec.encode(value), "value");
     } catch (error) {
-      throw asClerkError("INVALID_ARGUMENT", error);
+      if (error instanceof ClerkError) throw error;
+      throw new ClerkError("INVALID_ARGUMENT", `the codec failed: ${messageOf(error)}`, {
+        cause: error,
+      });
     }
   }
 
   // --- from the store
 
-  decode(value: Uint8Array): Out {
+  /** @param key relative to the prefix. */
+  decode(key: Key, value: Uint8Array): Out {
     try {
       return this.#codec.decode(ownBytes(value));
-    } catch (error) {
-      throw asClerkError("UNDECODABLE", error);
+    } catch (cause) {
+      throw this.#undecodable(key, cause);
     }
   }
 
+  /** @throws ClerkError UNDECODABLE */
   entry(stored: StoredEntry, ageMs?: number): Entry<Out> {
-    return this.entryOf(stored, this.decode(stored.value), ageMs);
+    const entry = this.streamedEntry(stored, ageMs);
+    if (entry.error !== undefined) throw entry.error;
+    return entry;
+  }
+
+  /** As `entry`, but a decoding error is thrown only when the value is read. */
+  streamedEntry(stored: StoredEntry, ageMs?: number): Entry<Out> {
+    try {
+      return this.entryOf(stored, this.#codec.decode(ownBytes(stored.value)), ageMs);
+    } catch (cause) {
+      const entry = this.entryOf(stored, undefined, ageMs);
+      return withError(entry, this.#undecodable(entry.keyBytes, cause));
+    }
+  }
+
+  #undecodable(key: Key, cause: unknown): ClerkError {
+    const explanation = `key ${shown(Buffer.from(this.key(key)).toString())}: ${messageOf(cause)}`;
+    return new ClerkError("UNDECODABLE", explanation, { cause, key: Buffer.from(key).toString() });
   }
 
   entryOf<Value>(stored: StoredEntry, value: Value, ageMs?: number): Entry<Value> {
@@ -132,6 +163,20 @@ export class View<In, Out> {
     };
     return ageMs === undefined ? entry : { ...entry, ageMs };
   }
+}
+
+/** A copy of `fields` with `error`, and with a `value` that throws it. */
+export function withError<Fields extends object>(
+  fields: Fields,
+  error: ClerkError,
+): Omit<Fields, "value"> & { readonly value: never; readonly error: ClerkError } {
+  return {
+    ...fields,
+    error,
+    get value(): never {
+      throw error;
+    },
+  };
 }
 
 export function toBytes(data: Key, name: string): Uint8Array {
@@ -169,10 +214,4 @@ function ownBytes(value: Uint8Array): Buffer {
   if (value.length < rpcLimits.lentBytesMin) return pooledCopy(value);
   const { buffer, byteOffset, length } = keepBytes(value);
   return Buffer.from(buffer, byteOffset, length);
-}
-
-/** The error for what a codec has thrown. */
-function asClerkError(code: ClerkErrorCode, cause: unknown): ClerkError {
-  if (cause instanceof ClerkError) return cause;
-  return new ClerkError(code, `the codec failed: ${messageOf(cause)}`, { cause });
 }

@@ -1,4 +1,5 @@
 import { rpcDefaults, rpcLimits } from "../config/options.js";
+import { checkOptionNames, type OptionNames } from "../lib/optionNames.js";
 import {
   callRepeatedly,
   replyTimeoutMs,
@@ -7,7 +8,7 @@ import {
 } from "./client/attempts.js";
 import type { ServerAddress } from "./client/dial.js";
 import { holdRequests, isRepeatable, releaseRequests } from "./client/requestSource.js";
-import { MprpcChannel, type ChannelOptions } from "./mprpcChannel.js";
+import { channelOptionNames, MprpcChannel, type ChannelOptions } from "./mprpcChannel.js";
 import type { CallOptions, MprpcController } from "./mprpcController.js";
 import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "./api/service.js";
 import { RpcStatus } from "./api/status.js";
@@ -24,6 +25,12 @@ export interface BalancedChannelOptions extends ChannelOptions {
   /** Default: `pick_first`. */
   readonly policy?: BalancePolicy;
 }
+
+const optionNames: OptionNames<BalancedChannelOptions> = {
+  addresses: true,
+  policy: true,
+  ...channelOptionNames,
+};
 
 interface Attempts<Req = unknown> {
   readonly controller: MprpcController;
@@ -50,6 +57,7 @@ export class BalancedChannel implements RpcChannel {
 
   /** @throws RangeError for an empty list, an invalid port, or an option that is out of range. */
   constructor(options: BalancedChannelOptions) {
+    checkOptionNames("BalancedChannel", options, optionNames);
     const { addresses, policy = "pick_first", ...rest } = options;
     if (addresses.length === 0) throw new RangeError("a channel needs at least one address");
     this.channels = addresses.map(({ host, port }) => new MprpcChannel({ ...rest, host, port }));

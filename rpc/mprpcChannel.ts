@@ -1,6 +1,8 @@
 import type { Socket } from "node:net";
 import { messageOf, shown } from "../lib/errors.js";
-import { rpcLimits, rpcOptionsOf, type RpcOptions } from "../config/options.js";
+import type { NodeAddress } from "../config/mprpcConfig.js";
+import { rpcDefaults, rpcLimits, rpcOptionsOf, type RpcOptions } from "../config/options.js";
+import { checkOptionNames, toOptionNames, type OptionNames } from "../lib/optionNames.js";
 import type { ChannelCredentials } from "./api/authentication.js";
 import { backoffMs } from "../lib/backoff.js";
 import {
@@ -26,7 +28,7 @@ import type {
   UnaryChannel,
 } from "./api/service.js";
 import { RpcError, RpcStatus } from "./api/status.js";
-import type { ClientTlsOptions } from "./tls/tlsOptions.js";
+import { clientTlsOptionNames, type ClientTlsOptions } from "./tls/tlsOptions.js";
 
 export type MprpcChannelOptions = ChannelOptions & (ServerAddress | SeveralAddresses);
 
@@ -47,6 +49,22 @@ export interface ChannelOptions extends Partial<RpcOptions> {
    */
   readonly credentials?: ChannelCredentials | undefined;
 }
+
+export const channelOptionNames: OptionNames<ChannelOptions> = {
+  tls: true,
+  credentials: true,
+  ...toOptionNames(rpcDefaults),
+};
+/** A node of `MprpcConfig` can be passed as it is; its other fields are ignored. */
+const optionNames: OptionNames<ChannelOptions & ServerAddress & SeveralAddresses & NodeAddress> = {
+  host: true,
+  port: true,
+  addresses: true,
+  ...channelOptionNames,
+  id: true,
+  nodeId: true,
+  line: true,
+};
 
 /**
  * `idle`: no connection; the next call makes one. `connecting`: TCP, TLS or authentication is under
@@ -110,8 +128,10 @@ export class MprpcChannel implements RpcChannel {
   #silentInRow = 0;
   #closed = false;
 
-  /** @throws RangeError for an invalid port, or an option that is out of range. */
+  /** @throws RangeError for an invalid port, or an option that is out of range; TypeError for an unknown option. */
   constructor(options: MprpcChannelOptions) {
+    checkOptionNames("MprpcChannel", options, optionNames);
+    checkOptionNames("tls", options.tls, clientTlsOptionNames);
     const { tls, credentials, ...rest } = options;
     const [addresses, limits] = takeAddresses(rest);
     this.#credentials = credentials;

@@ -1,5 +1,6 @@
 import { anyAborted } from "../lib/abortListeners.js";
 import { asError } from "../lib/errors.js";
+import { checkOptionNames, type OptionNames } from "../lib/optionNames.js";
 import type { PeerIdentity, Principal } from "./api/peerIdentity.js";
 import {
   noDetails,
@@ -69,6 +70,21 @@ export interface RetryPolicy {
   /** The failures after which the call is repeated. Default: UNAVAILABLE. */
   readonly retryableStatusCodes?: readonly RpcStatus[];
 }
+
+const callOptionNames: OptionNames<CallOptions> = {
+  timeoutMs: true,
+  metadata: true,
+  signal: true,
+  parent: true,
+  waitForReady: "boolean",
+  retry: true,
+};
+const retryOptionNames: OptionNames<RetryPolicy> = {
+  maxAttempts: true,
+  initialBackoffMs: true,
+  maxBackoffMs: true,
+  retryableStatusCodes: true,
+};
 
 /** The options that may take several attempts at a call. */
 export type RepeatOptions = Pick<CallOptions, "waitForReady" | "retry">;
@@ -148,6 +164,7 @@ export class MprpcController {
   #listeners: (() => void)[] | null = null;
   #running: Cancellable | null = null;
 
+  /** @throws TypeError for an unknown option. */
   constructor(options: CallOptions = noOptions) {
     this.timeoutMs = options.timeoutMs;
     this.#metadata = options.metadata ?? noMetadata;
@@ -156,7 +173,9 @@ export class MprpcController {
   }
 
   #setRareOptions(options: CallOptions): void {
+    checkOptionNames("an RPC call", options, callOptionNames);
     const { parent, waitForReady, retry } = options;
+    checkOptionNames("retry", retry, retryOptionNames);
     if (waitForReady === true || retry !== undefined) this.repeat = { waitForReady, retry };
     if (parent === undefined) return;
     const { abortSignal } = parent;

@@ -1,4 +1,5 @@
-import { rpcLimits, rpcOptionsOf, type RpcOptions } from "../config/options.js";
+import { rpcDefaults, rpcLimits, rpcOptionsOf, type RpcOptions } from "../config/options.js";
+import { checkOptionNames, toOptionNames, type OptionNames } from "../lib/optionNames.js";
 import type { Interceptor } from "./api/interceptor.js";
 import type { ProviderContext } from "./server/callRunner.js";
 import { interceptService } from "./server/interceptService.js";
@@ -15,7 +16,7 @@ import { ServerConnection, type ServerConnectionOwner } from "./server/serverCon
 import { TurnBudget } from "./server/turnBudget.js";
 import type { ServerErrorContext } from "./server/serverErrors.js";
 import type { MethodDescriptor, RpcService, ServiceDescriptor } from "./api/service.js";
-import type { ServerTlsOptions } from "./tls/tlsOptions.js";
+import { serverTlsOptionNames, type ServerTlsOptions } from "./tls/tlsOptions.js";
 
 export type { Address } from "./server/listener.js";
 
@@ -27,6 +28,13 @@ export interface RpcProviderOptions extends Partial<RpcOptions> {
   /** They run around every call of every service. The first in the list sees each call first. */
   readonly interceptors?: readonly Interceptor[];
 }
+
+const optionNames: OptionNames<RpcProviderOptions> = {
+  onError: true,
+  tls: true,
+  interceptors: true,
+  ...toOptionNames(rpcDefaults),
+};
 
 export interface ProviderLoad extends ListenerTraffic {
   /** Calls that a limit of the provider has refused. */
@@ -51,8 +59,10 @@ export class RpcProvider {
   readonly shared: SharedProvider;
   readonly #listener: Listener<ServerConnection>;
 
-  /** @throws RangeError for an option that is out of range; Error for invalid TLS credentials. */
+  /** @throws RangeError for an option that is out of range; TypeError for an unknown one; Error for invalid TLS credentials. */
   constructor(given: RpcProviderOptions = {}) {
+    checkOptionNames("RpcProvider", given, optionNames);
+    checkOptionNames("tls", given.tls ?? undefined, serverTlsOptionNames);
     const { onError = () => {}, tls = null, interceptors = [], ...limits } = given;
     const options = rpcOptionsOf(limits);
     this.shared = {

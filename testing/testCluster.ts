@@ -9,6 +9,7 @@ import { placeIn } from "../kvserver/process/place.js";
 import { setAsyncDispose } from "../lib/asyncDispose.js";
 import { freePorts } from "../lib/freePorts.js";
 import { silentLogger, type Logger } from "../lib/logger.js";
+import { checkOptionNames, type OptionNames } from "../lib/optionNames.js";
 import { packageVersion } from "../lib/version.js";
 import type { Raft } from "../raft/raft.js";
 import { ClusterKey } from "../raft/transport/clusterKey.js";
@@ -25,6 +26,8 @@ export interface TestClusterOptions {
   /** Gets what the nodes log. Default: nothing is logged. */
   readonly log?: Logger;
 }
+
+const optionNames: OptionNames<TestClusterOptions> = { nodes: true, settings: true, log: true };
 
 /**
  * Small files, because each node fills two with zeros when it starts. A developer's disk that is nearly
@@ -43,7 +46,7 @@ const pollMs = 2;
  *     await cluster.clerk().put("x", "1");
  *     await cluster.close();
  *
- * @throws ConfigError for a setting that does not exist or is out of range.
+ * @throws ConfigError for a setting that does not exist or is out of range; TypeError for an unknown option.
  */
 export function startTestCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
   return TestCluster.create(options);
@@ -84,6 +87,7 @@ export class TestCluster {
   }
 
   static async create(options: TestClusterOptions): Promise<TestCluster> {
+    checkOptionNames("startTestCluster", options, optionNames);
     const { nodes = 3, log = silentLogger } = options;
     if (!Number.isInteger(nodes) || nodes < 1)
       throw new RangeError(`nodes is ${nodes}; it must be a whole number from 1`);

@@ -1,4 +1,5 @@
 import type { AbortListener } from "../../lib/abortListeners.js";
+import type { OptionNames } from "../../lib/optionNames.js";
 import type { Outcome } from "../../proto/keyValue.js";
 import type { KnownNode } from "./nodeTable.js";
 import type { Attempt, AttemptDone, AttemptFailure, ServerNode } from "./serverNode.js";
@@ -21,6 +22,8 @@ export interface CallOptions {
   readonly timeoutMs?: number | undefined;
   readonly signal?: AbortSignal | undefined;
 }
+
+export const callOptionNames: OptionNames<CallOptions> = { timeoutMs: true, signal: true };
 
 /**
  * One call of the Clerk, from its submission to its end. requests.ts has one subclass for each method

@@ -1,13 +1,14 @@
 import { setAsyncDispose } from "../../lib/asyncDispose.js";
 import type { Range } from "../../proto/keyValue.js";
-import type { CallOptions } from "../calls/call.js";
+import { callOptionNames, type CallOptions } from "../calls/call.js";
 import type { Calls } from "../calls/calls.js";
 import { ItemStream, type ItemSource } from "../calls/itemStream.js";
 import { text } from "../codecs.js";
+import { checkOptions } from "../errors.js";
 import { readState } from "../list.js";
 import type { Entry, View } from "../view.js";
 import { WatchEvents, type WatchEvent } from "../watch/watchEvents.js";
-import type { LeaseOptions } from "./lease.js";
+import { leaseOptionNames, type LeaseOptions } from "./lease.js";
 import { Held } from "./lock.js";
 import type { Queue } from "./queue.js";
 
@@ -48,17 +49,20 @@ export class Election {
 
   /** Resolves when this process is elected. The others get `value` from `leader` and `observe`. */
   async campaign(value: string, options: LeaseOptions = {}): Promise<Leadership> {
+    checkOptions("election.campaign", options, leaseOptionNames);
     return new Leadership(await this.#queue.enter(this.#candidates.encode(value), options));
   }
 
   /** The value of the process that leads; undefined when none does. */
   async leader(options: CallOptions = {}): Promise<string | undefined> {
+    checkOptions("election.leader", options, callOptionNames);
     const { entries } = await readState(this.#calls, [this.#range], options);
     return oldest(entries.map((entry) => this.#candidates.entry(entry)))?.value;
   }
 
   /** The value of the process that leads, now and after each election; undefined while none does. */
   observe(options: CallOptions = {}): ItemStream<string | undefined> {
+    checkOptions("election.observe", options, callOptionNames);
     const watched = { ...options, initial: true };
     const events = new WatchEvents(this.#calls, this.#candidates, [this.#range], watched);
     return new ItemStream(new Leaders(events));

@@ -5,6 +5,7 @@ import {
 } from "../../lib/abortListeners.js";
 import { setAsyncDispose } from "../../lib/asyncDispose.js";
 import { noBytes } from "../../lib/bytes.js";
+import type { OptionNames } from "../../lib/optionNames.js";
 import { withoutStack } from "../../rpc/api/status.js";
 import { ClerkError } from "../errors.js";
 
@@ -17,6 +18,8 @@ export interface LeaseOptions {
   /** Cancels the call. Has no effect any more once the promise has resolved. */
   readonly signal?: AbortSignal | undefined;
 }
+
+export const leaseOptionNames: OptionNames<LeaseOptions> = { ttlMs: true, signal: true };
 
 /** The keys that were put with its id are deleted when the lease ends. Until then the Clerk renews it. */
 export interface Lease {

@@ -4,8 +4,9 @@ import type { Timer } from "../../lib/environment.js";
 import { OperationKind, Outcome, promisedMs, type KvReply } from "../../proto/keyValue.js";
 import type { Calls } from "../calls/calls.js";
 import { KeepAliveCall, ReadCall, WriteCall, wholeReply, type Steps } from "../calls/requests.js";
-import { checkWhole, ClerkError } from "../errors.js";
+import { checkOptions, checkWhole, ClerkError } from "../errors.js";
 import {
+  leaseOptionNames,
   canTryAgain,
   KeptLease,
   leaseEnded,
@@ -42,6 +43,7 @@ export class Leases implements LeaseKeeper {
   }
 
   async lease(options: LeaseOptions = {}): Promise<Lease> {
+    checkOptions("lease", options, leaseOptionNames);
     const { lease } = await this.grant("lease", options, () => ({ operations: [] }));
     lease.acquired();
     return lease;

@@ -1,6 +1,8 @@
 import { hostname } from "node:os";
 import { setAsyncDispose } from "../../lib/asyncDispose.js";
-import type { KeptLease, LeaseOptions } from "./lease.js";
+import type { OptionNames } from "../../lib/optionNames.js";
+import { checkOptions } from "../errors.js";
+import { leaseOptionNames, type KeptLease, type LeaseOptions } from "./lease.js";
 import type { Member, Queue } from "./queue.js";
 
 export interface LockOptions extends LeaseOptions {
@@ -10,6 +12,8 @@ export interface LockOptions extends LeaseOptions {
    */
   readonly permits?: number | undefined;
 }
+
+const lockOptionNames: OptionNames<LockOptions> = { ...leaseOptionNames, permits: true };
 
 /** A lock or a leadership that this process has won. */
 export class Held {
@@ -61,10 +65,12 @@ export class Lock extends Held {
 const owner = Buffer.from(`${hostname()} ${process.pid}`);
 
 export async function lock(queue: Queue, options: LockOptions = {}): Promise<Lock> {
+  checkOptions("lock", options, lockOptionNames);
   return new Lock(await queue.enter(owner, options));
 }
 
 export async function tryLock(queue: Queue, options: LockOptions = {}): Promise<Lock | undefined> {
+  checkOptions("tryLock", options, lockOptionNames);
   const member = await queue.tryEnter(owner, options);
   return member === undefined ? undefined : new Lock(member);
 }

@@ -1,15 +1,16 @@
 import { latin1Of } from "../../lib/bytes.js";
+import type { OptionNames } from "../../lib/optionNames.js";
 import type {
   Entry as StoredEntry,
   Range,
   WatchEvent as StoredEvent,
 } from "../../proto/keyValue.js";
-import type { CallOptions } from "../calls/call.js";
+import { callOptionNames, type CallOptions } from "../calls/call.js";
 import type { Calls } from "../calls/calls.js";
 import type { ItemSource } from "../calls/itemStream.js";
 import { checkWhole, ClerkError, isTemporary } from "../errors.js";
 import { newestRevision, readState, type ReadSource } from "../list.js";
-import type { Entry, View } from "../view.js";
+import { withError, type Entry, type View } from "../view.js";
 import { Changes } from "./changes.js";
 
 /** A key was put, appended to or added to. */
@@ -25,6 +26,7 @@ export interface DeleteEvent<Value> {
   readonly key: string;
   readonly keyBytes: Buffer;
   readonly value: undefined;
+  readonly error?: undefined;
   /** The revision that deleted the key. */
   readonly revision: number;
   /** The key as it was before, if the watch asked for it. */
@@ -54,6 +56,14 @@ export interface WatchOptions extends CallOptions, Pick<ReadSource, "nearest"> {
   /** Events have the entry as it was before. */
   readonly previous?: boolean | undefined;
 }
+
+export const watchOptionNames: OptionNames<WatchOptions> = {
+  fromRevision: true,
+  initial: "boolean",
+  previous: "boolean",
+  nearest: "boolean",
+  ...callOptionNames,
+};
 
 export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
   readonly #calls: Calls;
@@ -135,7 +145,11 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
       this.#needsReset = false;
       this.#hasBegun = true;
       const found = this.#ranges.length === 1 ? entries : withoutRepetitions(entries);
-      return { type: "reset", revision, entries: found.map((entry) => this.#view.entry(entry)) };
+      return {
+        type: "reset",
+        revision,
+        entries: found.map((entry) => this.#view.streamedEntry(entry)),
+      };
     } catch (error) {
       if (!(error instanceof ClerkError)) throw error;
       // So much has changed during the read that the history no longer reaches back to its beginning.
@@ -156,8 +170,8 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
   }
 
   #eventOf({ entry, previous }: StoredEvent): WatchEvent<Out> {
-    const before = previous === null ? undefined : this.#view.entry(previous);
-    if (entry.version > 0) return putEventOf(this.#view.entry(entry), before);
+    const before = previous === null ? undefined : this.#view.streamedEntry(previous);
+    if (entry.version > 0) return putEventOf(this.#view.streamedEntry(entry), before);
     const { key, keyBytes, revision } = this.#view.entryOf(entry, undefined);
     return { type: "delete", key, keyBytes, value: undefined, revision, previous: before };
   }
@@ -168,12 +182,12 @@ function putEventOf<Value>(
   entry: Entry<Value>,
   previous: Entry<Value> | undefined,
 ): PutEvent<Value> {
-  const { key, keyBytes, value, revision, createRevision, version, ttlMs, lease } = entry;
-  return {
-    type: "put",
+  const { key, keyBytes, error, revision, createRevision, version, ttlMs, lease } = entry;
+  const event = {
+    type: "put" as const,
     key,
     keyBytes,
-    value,
+    value: error === undefined ? entry.value : (undefined as never),
     revision,
     createRevision,
     version,
@@ -181,6 +195,7 @@ function putEventOf<Value>(
     lease,
     previous,
   };
+  return error === undefined ? event : withError(event, error);
 }
 
 /** Several ranges may have the same key. */

@@ -1,7 +1,8 @@
+import { checkOptionNames, type OptionNames } from "../../lib/optionNames.js";
 import { rpcLimits } from "../../config/options.js";
 import type { RpcProvider } from "../rpcProvider.js";
 import { Listener, type Address } from "../server/listener.js";
-import type { ServerTlsOptions } from "../tls/tlsOptions.js";
+import { serverTlsOptionNames, type ServerTlsOptions } from "../tls/tlsOptions.js";
 import { GrpcConnection, type GrpcConnectionOwner } from "./grpcConnection.js";
 
 export interface GrpcServerOptions {
@@ -14,6 +15,8 @@ export interface GrpcServerOptions {
   readonly countsWith?: RpcProvider;
 }
 
+const optionNames: OptionNames<GrpcServerOptions> = { tls: true, countsWith: true };
+
 /**
  * Offers the services of an `RpcProvider` to gRPC clients, on a port of its own. The provider's
  * interceptors, limits and `onError` apply; it need not listen itself.
@@ -22,7 +25,10 @@ export class GrpcServer {
   readonly #listener: Listener<GrpcConnection>;
 
   /** @throws Error for invalid TLS credentials. */
-  constructor(provider: RpcProvider, { tls, countsWith = provider }: GrpcServerOptions = {}) {
+  constructor(provider: RpcProvider, options: GrpcServerOptions = {}) {
+    checkOptionNames("GrpcServer", options, optionNames);
+    const { tls, countsWith = provider } = options;
+    checkOptionNames("tls", tls ?? undefined, serverTlsOptionNames);
     const { shared } = provider;
     const owner: GrpcConnectionOwner = {
       ...shared,

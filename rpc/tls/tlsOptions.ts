@@ -1,4 +1,5 @@
 import type { SecureVersion } from "node:tls";
+import type { OptionNames } from "../../lib/optionNames.js";
 import { checkCredentials } from "./tlsCheck.js";
 import type { TlsCredentials, TlsSource } from "./tlsFiles.js";
 
@@ -38,6 +39,21 @@ export interface ClientTlsOptions extends Partial<TlsOptions> {
    */
   readonly allowPlain?: boolean;
 }
+
+const tlsOptionNames = {
+  credentials: true,
+  minVersion: true,
+  rejectUnauthorized: "boolean",
+  allowPlain: "boolean",
+} as const;
+export const serverTlsOptionNames: OptionNames<ServerTlsOptions> = {
+  ...tlsOptionNames,
+  requestCert: "boolean",
+};
+export const clientTlsOptionNames: OptionNames<ClientTlsOptions> = {
+  ...tlsOptionNames,
+  servername: true,
+};
 
 export const tlsMinVersionDefault: SecureVersion = "TLSv1.2";
 

@@ -203,6 +203,26 @@ describe("a namespace", () => {
       expect(Object.keys(model.data)).toEqual(["app/users0", "b"]);
     }));
 
+  it("names the key of a malformed value, and lists the other entries", () =>
+    withStore(async ({ clerk }) => {
+      for (const [key, value] of Object.entries({ a: "1", b: "{", c: "3" }))
+        await clerk.put(`n/${key}`, value);
+      const numbers = clerk.namespace("n/").withCodec(json<number>());
+      const [a, b, c] = await numbers.list({ prefix: "" }).toArray();
+      expect([a!.value, a!.error, b!.key, c!.value]).toEqual([1, undefined, "b", 3]);
+      expect(() => b!.value).toThrow(b!.error);
+      const reads = [
+        numbers.get("b"),
+        numbers.getEntry("b"),
+        numbers.update("b", () => 2),
+        numbers.transaction().put("d", 4).read({ prefix: "" }).commit(),
+      ];
+      for (const error of [b!.error!, ...(await Promise.all(reads.map(failureOf)))]) {
+        expect(error).toMatchObject({ code: "UNDECODABLE", key: "b" });
+        expect(error.message).toContain('key "n/b"');
+      }
+    }));
+
   it("turns values into bytes and back by a codec", () =>
     withStore(async ({ clerk }) => {
       const users = clerk.withCodec(json<{ name: string }>());
@@ -212,7 +232,6 @@ describe("a namespace", () => {
       expect(await clerk.withCodec(text).get("1")).toBe('{"name":"Ada"}');
       await clerk.put("2", "{");
       expect((await failureOf(users.get("2"))).code).toBe("UNDECODABLE");
-      expect((await failureOf(users.list({ prefix: "" }).toArray())).code).toBe("UNDECODABLE");
       expect((await failureOf(users.put("3", undefined as never))).code).toBe("INVALID_ARGUMENT");
     }));
 });

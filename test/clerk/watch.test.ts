@@ -1,10 +1,11 @@
 import { describe, expect, it } from "vitest";
-import type { Clerk, ClerkSettings, WatchEvent } from "../../clerk/index.js";
+import { json, type Clerk, type ClerkSettings, type WatchEvent } from "../../clerk/index.js";
 import { clerkLimits } from "../../config/options.js";
 import type { WatchStream } from "../../clerk/calls/serverNode.js";
 import type { WatchRequest } from "../../proto/keyValue.js";
 import { watchRequestCodec, type Init } from "../../proto/keyValueCodecs.js";
 import { RpcStatus } from "../../rpc/api/status.js";
+import { ChangingCluster } from "../support/changingCluster.js";
 import { received } from "../support/fakeNode.js";
 import { failureOf, harness, whileTimePasses, type Harness } from "./harness.js";
 import { StoreModel } from "./storeModel.js";
@@ -62,6 +63,10 @@ async function take(events: ReturnType<Clerk["watch"]>, count: number): Promise<
   const taken: string[] = [];
   while (taken.length < count) taken.push(textOf((await events.next()).value!));
   return taken;
+}
+
+function undecodable(key: string): object {
+  return { error: { code: "UNDECODABLE", key } };
 }
 
 describe("a watch", () => {
@@ -213,6 +218,67 @@ describe("a watch", () => {
       await clerk.close();
       expect((await closed).code).toBe("CLOSED");
     }));
+
+  it("starts and continues despite malformed values", () =>
+    withWatches(async ({ clerk }) => {
+      await clerk.put("a", "{");
+      await clerk.put("b", "1");
+      const events = clerk
+        .withCodec(json())
+        .watch({ prefix: "" }, { initial: true, previous: true });
+      expect((await events.next()).value).toMatchObject({
+        entries: [undecodable("a"), { value: 1 }],
+      });
+      await clerk.put("b", "}");
+      await clerk.put("a", "2");
+      const malformed = (await events.next()).value as { value: unknown };
+      expect(malformed).toMatchObject({ type: "put", ...undecodable("b"), previous: { value: 1 } });
+      expect(() => malformed.value).toThrow('key "b"');
+      expect((await events.next()).value).toMatchObject({ value: 2, previous: undecodable("a") });
+    }));
+
+  it("discovers the member that has replaced its only node", async () => {
+    const cluster = new ChangingCluster({ 0: 1 }, 0);
+    const model = new StoreModel(cluster.clock);
+    const streams = new Map<number, WatchModel>();
+    for (const port of [1, 2]) {
+      cluster.node(port).onRequest = (request) => model.answer(request);
+      cluster.node(port).onWatch = (request) => {
+        const stream = new WatchModel(model, received(watchRequestCodec, request));
+        // Node 0 serves a single stream, and is then removed.
+        if (streams.has(port)) stream.fail(RpcStatus.UNAVAILABLE);
+        streams.set(port, stream);
+        return stream;
+      };
+    }
+    const clerk = cluster.clerk([1]);
+    const next = take(clerk.watch("a"), 1);
+    await cluster.clock.advance(clerkLimits.membersAskedMsMin + 100);
+    cluster.change({ 0: 1, 1: 2 }, 1);
+    streams.get(1)!.fail(RpcStatus.UNAVAILABLE);
+    await cluster.clock.advance(100);
+    cluster.change({ 1: 2 }, 1);
+    model.store.put(Buffer.from("a"), Buffer.from("1"));
+    model.store.commit();
+    streams.get(2)?.changed();
+    expect(await whileTimePasses(cluster.clock, () => next)).toEqual(["put a=1@2"]);
+    await clerk.close();
+  });
+
+  it("that waits for its first reply does not hold up other calls", () =>
+    withWatches(
+      async ({ clerk, clock, nodes }) => {
+        for (const node of nodes)
+          node.onWatch = () => ({ next: () => new Promise(() => {}), cancel() {} });
+        const closed = failureOf(clerk.watch("a").next());
+        await clock.advance(10);
+        await clerk.put("a", "1", { timeoutMs: 100 });
+        await clerk.close();
+        expect((await closed).code).toBe("CLOSED");
+      },
+      undefined,
+      { callsInFlightMax: 1 },
+    ));
 
   it("without a range is refused", () =>
     withWatches(async ({ clerk, nodes }) => {

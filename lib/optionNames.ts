@@ -1,0 +1,62 @@
+import { shown } from "./errors.js";
+
+/** Every option of `Options`, so that the compiler reports a missing one. Flags are marked "boolean". */
+export type OptionNames<Options> = {
+  readonly [Name in keyof Required<Options>]: Required<Options>[Name] extends boolean | undefined
+    ? "boolean"
+    : true;
+};
+
+/** The `OptionNames` of options without flags, from an object that has all of them, such as their defaults. */
+export function toOptionNames<Name extends string>(all: Record<Name, unknown>): Record<Name, true> {
+  return Object.fromEntries(Object.keys(all).map((name) => [name, true])) as Record<Name, true>;
+}
+
+/**
+ * Rejects what would otherwise be ignored or misread: options that are not an object, an unknown name, and a flag
+ * that is not a boolean. The owner of an option checks its range.
+ * @param owner the function or class that takes the options, for the message.
+ * @throws the result of `toError`. Default: a TypeError.
+ */
+export function checkOptionNames(
+  owner: string,
+  options: unknown,
+  names: Readonly<Record<string, "boolean" | true>>,
+  toError: (message: string) => Error = TypeError,
+): void {
+  if (options === undefined) return;
+  if (typeof options !== "object" || options === null)
+    throw toError(`the options of ${owner} must be an object, not ${shown(options)}`);
+  for (const name in options) {
+    if (!Object.hasOwn(names, name))
+      throw toError(`${owner} has no option "${name}"; ${suggest(name, Object.keys(names))}`);
+    if (names[name] !== "boolean") continue;
+    const value = (options as Record<string, unknown>)[name];
+    if (value !== undefined && typeof value !== "boolean")
+      throw toError(`the option "${name}" of ${owner} must be true or false, not ${shown(value)}`);
+  }
+}
+
+/** Prefers a name that starts alike ("ttl" for "ttlMs"), then one with a typo. */
+function suggest(unknown: string, names: readonly string[]): string {
+  const given = unknown.toLowerCase();
+  const distanceTo = (name: string): number => editDistance(given, name.toLowerCase());
+  const closest = names.toSorted((a, b) => distanceTo(a) - distanceTo(b));
+  const match =
+    closest.find((name) => given.length > 2 && name.toLowerCase().startsWith(given)) ??
+    closest.find((name) => given.startsWith(name.toLowerCase())) ??
+    closest.find((name) => distanceTo(name) <= Math.ceil(given.length / 3));
+  return match === undefined ? `its options are ${names.join(", ")}` : `did you mean "${match}"?`;
+}
+
+/** The Levenshtein distance. */
+function editDistance(a: string, b: string): number {
+  let above = Array.from({ length: b.length + 1 }, (_, j) => j);
+  for (let i = 0; i < a.length; i++) {
+    const row = [i + 1];
+    for (let j = 0; j < b.length; j++)
+      row.push(Math.min(row[j]! + 1, above[j + 1]! + 1, above[j]! + Number(a[i] !== b[j])));
+    above = row;
+  }
+  return above[b.length]!;
+}
