@@ -89,6 +89,45 @@ test("touch prolongs a session, keeps what others wrote, and brings none back", 
   expect(await store.get!("gone")).toBe(null);
 });
 
+/** A session whose cookie has a `maxAge` of an hour, and expires in `leftMs`. */
+function rolling(user: string, leftMs: number): object {
+  return {
+    user,
+    cookie: { originalMaxAge: hourMs, expires: new Date(Date.now() + leftMs).toISOString() },
+  };
+}
+
+test("touch stores the renewed cookie, so that a later save does not expire the session", async () => {
+  const store = storeOf("rolling/");
+  await store.set!("a", rolling("Ada", hourMs / 10));
+  const renewed = rolling("Ada", hourMs);
+  await Promise.all([store.touch!("a", renewed), store.touch!("a", renewed)]);
+  const loaded = await store.get!("a");
+  expect(loaded).toEqual(renewed);
+  await store.set!("a", loaded);
+  expect(await ttlOf("rolling/a")).toBeGreaterThan(hourMs / 2);
+});
+
+test("a request that outlasts its cookie saves a session that others renewed, and revives none", async () => {
+  const store = storeOf("slow/");
+  const renewed = rolling("Ada", hourMs);
+  await store.set!("a", renewed);
+  for (const id of ["a", "gone"]) await store.set!(id, rolling("Grace", -1));
+  expect(await store.all!()).toEqual({ a: { ...renewed, user: "Grace" } });
+  expect(await ttlOf("slow/a")).toBeGreaterThan(hourMs / 2);
+  expect(await store.length!()).toBe(1);
+});
+
+test("expired and malformed sessions are not served", async () => {
+  const store = storeOf("odd/");
+  await store.set!("a", dataOf("Ada"));
+  await cluster.clerk().put("odd/expired", JSON.stringify(rolling("Grace", -1)));
+  await cluster.clerk().put("odd/malformed", "{");
+  expect(await store.get!("expired")).toBe(null);
+  await expect(store.get!("malformed")).rejects.toThrow("odd/malformed");
+  expect(Object.keys((await store.all!()) as object)).toEqual(["a"]);
+});
+
 test("sessions can be regenerated and destroyed by requests", async () => {
   const store = new ClerkStore(cluster.clerk(), { prefix: "web/" });
   const sessions = session({ store, secret: "s", resave: false, saveUninitialized: false });
