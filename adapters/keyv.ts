@@ -1,11 +1,15 @@
 import { EventEmitter } from "node:events";
+import { checkOptions } from "../clerk/errors.js";
 import { text, type Clerk, type Key, type Namespace } from "../clerk/index.js";
 import { deleteAll } from "../clerk/deleteAll.js";
+import type { OptionNames } from "../lib/optionNames.js";
 
 export interface KeyvClerkOptions {
   /** What all keys of the cache begin with. `clear` deletes nothing else. Default: `keyv/`. */
   readonly prefix?: Key | undefined;
 }
+
+const optionNames: OptionNames<KeyvClerkOptions> = { prefix: true };
 
 /**
  * Keeps what a [Keyv](https://keyv.org) caches in a cluster. Works with Keyv 5 and 6.
@@ -14,18 +18,22 @@ export interface KeyvClerkOptions {
  *     await cache.set("1", { name: "Ada" });
  *
  * The cluster deletes expired keys by itself. The Clerk stays open: close it when nobody needs it any more.
- * Make a `KeyvClerk` for each Keyv: when several share one, `clear` of Keyv 5 deletes the namespace of the newest.
+ * Create one `KeyvClerk` per Keyv: Keyv assigns its namespace to the store, so those that share a store share the
+ * namespace of the newest.
  */
 export class KeyvClerk extends EventEmitter {
-  /** Keyv 5 sets it, and puts it before each key. */
-  declare namespace?: string | undefined;
+  /** Assigned by Keyv. Keyv 6 leaves namespaces to a store that has this property and the batch methods. */
+  namespace: string | undefined = undefined;
   /** Keyv 5 can iterate only over stores whose dialect it knows. */
   readonly opts = { dialect: "etcd", url: "" };
-  readonly #entries: Namespace<string, string>;
+  readonly #root: Namespace<string, string>;
 
-  constructor(clerk: Clerk, { prefix = "keyv/" }: KeyvClerkOptions = {}) {
+  /** @throws ClerkError INVALID_ARGUMENT for an unknown option. */
+  constructor(clerk: Clerk, options: KeyvClerkOptions = {}) {
     super();
-    this.#entries = clerk.namespace(prefix).withCodec(text);
+    checkOptions("KeyvClerk", options, optionNames);
+    const { prefix = "keyv/" } = options;
+    this.#root = clerk.namespace(prefix).withCodec(text);
   }
 
   /** The value as Keyv has serialized it, though the types of Keyv 5 demand a `Value`. */
@@ -46,27 +54,47 @@ export class KeyvClerk extends EventEmitter {
     return true;
   }
 
+  setMany(
+    entries: readonly { key: string; value: string; ttl?: number }[],
+  ): Promise<boolean[] & void> {
+    return Promise.all(entries.map(({ key, value, ttl }) => this.set(key, value, ttl))) as Promise<
+      boolean[] & void
+    >;
+  }
+
   /** Returns whether there was such a key. */
   async delete(key: string): Promise<boolean> {
     const { count } = await this.#entries.delete(key);
     return count > 0;
   }
 
+  /** Returns whether all keys existed, as Keyv 5 requires. Keyv 6 reports this one result for every key. */
+  async deleteMany(keys: readonly string[]): Promise<boolean> {
+    return (await Promise.all(keys.map((key) => this.delete(key)))).every(Boolean);
+  }
+
   async has(key: string): Promise<boolean> {
     return (await this.#entries.count(key)) > 0;
   }
 
-  /** Deletes the keys of the namespace, or without one all keys of the cache. */
+  hasMany(keys: readonly string[]): Promise<boolean[]> {
+    return Promise.all(keys.map((key) => this.has(key)));
+  }
+
+  /** Deletes the keys of this namespace, and of no other. */
   async clear(): Promise<void> {
-    await deleteAll(this.#entries, { prefix: prefixOf(this.namespace) });
+    await deleteAll(this.#entries, { prefix: "" });
   }
 
-  async *iterator(namespace?: string): AsyncGenerator<[key: string, value: string], void> {
-    for await (const { key, value } of this.#entries.list({ prefix: prefixOf(namespace) }))
-      yield [key, value];
+  async *iterator(): AsyncGenerator<[key: string, value: string], void> {
+    for await (const { key, value } of this.#entries.list({ prefix: "" })) yield [key, value];
   }
-}
 
-function prefixOf(namespace: string | undefined): string {
-  return namespace === undefined ? "" : `${namespace}:`;
+  /**
+   * Each namespace has a key range of its own. Keyv's own key prefix can't delimit one: it is optional, and "u:" is
+   * also a prefix of the namespace "u:eu".
+   */
+  get #entries(): Namespace<string, string> {
+    return this.#root.namespace(`${encodeURIComponent(this.namespace ?? "")}/`);
+  }
 }

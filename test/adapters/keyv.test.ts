@@ -32,19 +32,40 @@ describe("KeyvClerk", () => {
     expect(await clerk.getString("user")).toBe("Ada");
   });
 
+  test.each([true, false])(
+    "clear and iterator cover one namespace, with useKeyPrefix: %s",
+    async (useKeyPrefix) => {
+      const clerk = cluster.clerk();
+      const prefix = `own-${useKeyPrefix}/`;
+      const caches = [undefined, "u", "u:eu", "u/eu", "u%2Feu"].map(
+        (namespace) =>
+          new Keyv({ store: new KeyvClerk(clerk, { prefix }), namespace, useKeyPrefix } as object),
+      );
+      for (const [i, cache] of caches.entries()) await cache.set("eu:x", i);
+      for (const [i, cache] of caches.entries()) {
+        const values: unknown[] = [];
+        for await (const [, value] of cache.iterator!(undefined)) values.push(value);
+        expect(values).toEqual([i]);
+        await cache.clear();
+        expect(await cache.get("eu:x")).toBeUndefined();
+        expect(await clerk.count({ prefix })).toBe(caches.length - i - 1);
+      }
+    },
+  );
+
   test("clear deletes more keys than fit into a transaction", async () => {
     const cache = new Keyv({ store: store(), namespace: "large" });
-    await putMany(cluster.clerk(), "keyv/large:", 10_001);
-    await cluster.clerk().put("keyv/large;", "another namespace");
+    await putMany(cluster.clerk(), "keyv/large/", 10_001);
+    await cluster.clerk().put("keyv/large0", "another namespace");
     await cache.clear();
-    expect(await cluster.clerk().count({ prefix: "keyv/large:" })).toBe(0);
-    expect(await cluster.clerk().count("keyv/large;")).toBe(1);
+    expect(await cluster.clerk().count({ prefix: "keyv/large/" })).toBe(0);
+    expect(await cluster.clerk().count("keyv/large0")).toBe(1);
   });
 
   test("the cluster deletes expired keys by itself", async () => {
     const cache = new Keyv({ store: store(), namespace: "short" });
     await cache.set("x", 1, 60_000.5);
-    const entry = await cluster.clerk().getEntry("keyv/short:x");
+    const entry = await cluster.clerk().getEntry("keyv/short/short:x");
     expect(entry?.ttlMs).toBeGreaterThan(0);
     expect(entry?.ttlMs).toBeLessThanOrEqual(60_001);
   });
