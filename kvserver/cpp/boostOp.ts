@@ -1,8 +1,8 @@
 /**
  * `Op` as C++ nodes write it: a text archive of Operation, Key, Value, ClientId and RequestId.
  *
- * The firstUnfinished and logTimeMs of an opened session follow the archive as ` session <first
- * unfinished> <log time>`. C++ nodes ignore what follows an archive. Other ops have no log time.
+ * Our leaders add ` session <first unfinished> <log time>` after the archive, which C++ nodes ignore.
+ * An op without a log time therefore comes from a C++ leader.
  */
 import { cppNodes } from "../../config/options.js";
 import { latin1Of } from "../../lib/bytes.js";
@@ -17,7 +17,7 @@ import { archiveFirstByte, ArchiveError, ArchiveReader, ArchiveWriter } from "./
 const opArchiveVersion = 0;
 
 const int32Max = 2 ** 31 - 1;
-const operations = (["Put", "Append", "Get", "OpenSession"] as const).map(
+const operations = (["Put", "Append", "Get", "OpenSession", "CloseSession"] as const).map(
   (operation): [OpName, Uint8Array] => [operation, new TextEncoder().encode(operation)],
 );
 
@@ -37,7 +37,7 @@ export function encodeBoostOp(op: Op, version = opArchiveVersion): Uint8Array {
     throw new OpCodecError(`RequestId ${op.requestId} is not an int32, which C++ nodes need`);
   }
   const archive = startOpArchive(name, op, version);
-  if (op.firstUnfinished > 0 || op.operation === "OpenSession") archive.trailer(sessionPart(op));
+  if (op.firstUnfinished !== 0 || op.logTimeMs !== 0) archive.trailer(sessionPart(op));
   const command = archive.finish();
   const { commandBytesMax } = cppNodes;
   if (command.length <= commandBytesMax) return command;

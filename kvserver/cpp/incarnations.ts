@@ -5,10 +5,9 @@
  */
 import { equalBytes } from "../../lib/bytes.js";
 import { crc32c } from "../../lib/crc32c.js";
-import { ByteHash } from "../store/byteHash.js";
 import { freshBytes } from "../store/freshBytes.js";
-import { HashIndex } from "../store/hashIndex.js";
 import type { Op } from "../op/op.js";
+import type { Sessions } from "../state/sessions.js";
 
 /** After the ClientId come `#`, the term in base 36, `.` and a count within the term. */
 export const incarnationSuffixBytes = 19;
@@ -51,45 +50,16 @@ export function stampedId({ operation, requestId, key, value }: Op): number {
   return requestId * 2 ** stampBits + (sum >>> (32 - stampBits));
 }
 
-/** The part of `SessionTable` that the index reads. */
-interface SessionColumns {
-  clientId(slot: number): Uint8Array;
-  /** For a revision-1 client, this is the id of its last request. */
-  floor(slot: number): number;
+/** The id under which the session of `op` records it: stamped if the session is an incarnation. */
+export function toSessionRequestId(op: Op): number {
+  const isStamped = clientIdBytesOf(op.clientId) >= 0 && Math.abs(op.requestId) <= stampableIdMax;
+  return isStamped ? stampedId(op) : op.requestId;
 }
 
-/** Finds incarnations by ClientId and last request. The hash has a secret key: clients choose both. */
-export class IncarnationIndex {
-  readonly #index = new HashIndex();
-  readonly #hasher = new ByteHash();
-
-  /** Ignores a session that is no incarnation, as `remove` does. */
-  add(name: Uint8Array, lastId: number, slot: number): void {
+/** Names of the incarnations of the op's ClientId whose last write is identical to `op`. */
+export function findIncarnations(sessions: Sessions, op: Op): Uint8Array[] {
+  return sessions.findByLastRequest(stampedId(op)).filter((name) => {
     const bytes = clientIdBytesOf(name);
-    if (bytes >= 0) this.#index.add(this.#hash(name.subarray(0, bytes), lastId), slot);
-  }
-
-  remove(name: Uint8Array, lastId: number, slot: number): void {
-    const bytes = clientIdBytesOf(name);
-    if (bytes >= 0) this.#index.remove(this.#hash(name.subarray(0, bytes), lastId), slot);
-  }
-
-  /** Names of the incarnations of `clientId` whose last request is `lastId`. */
-  namesAt(clientId: Uint8Array, lastId: number, sessions: SessionColumns): Uint8Array[] {
-    const names = [];
-    let slot = this.#index.first(this.#hash(clientId, lastId));
-    for (; slot !== 0; slot = this.#index.next()) {
-      const name = sessions.clientId(slot);
-      const isOfClient = equalBytes(name.subarray(0, clientIdBytesOf(name)), clientId);
-      if (isOfClient && sessions.floor(slot) === lastId) names.push(name);
-    }
-    return names;
-  }
-
-  #hash(clientId: Uint8Array, lastId: number): number {
-    const bytes = new Uint8Array(clientId.length + 8);
-    bytes.set(clientId);
-    new DataView(bytes.buffer).setFloat64(clientId.length, lastId);
-    return this.#hasher.hash(bytes);
-  }
+    return bytes >= 0 && equalBytes(name.subarray(0, bytes), op.clientId);
+  });
 }

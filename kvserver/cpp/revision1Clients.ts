@@ -1,10 +1,11 @@
 import type { KvOptions } from "../../config/options.js";
 import { noBytes } from "../../lib/bytes.js";
 import type { RaftEnvironment } from "../../lib/environment.js";
-import type { MprpcController } from "../../rpc/mprpcController.js";
+import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
 import type { Op } from "../op/op.js";
 import { varintBytes } from "../../lib/varint.js";
-import { Err, errBytes } from "../../proto/err.js";
+import { Err, errBytes, writeReply } from "../../proto/err.js";
+import { Outcome } from "../../proto/keyValue.js";
 import { Revision1Sessions, type SessionsOwner } from "./revision1Sessions.js";
 
 type Done = (response: unknown) => void;
@@ -43,12 +44,16 @@ export class Revision1Clients {
 
   write(op: Op, controller: MprpcController, done: Done): void {
     const answer = this.withDeadline(done);
-    // C++ replicas know no incarnations, and all replicas must have the same sessions.
-    if (this.#options.commandCodec === "boost") return this.#server.write(op, controller, answer);
     this.#sessions.assign(op, controller, (assigned) => {
-      if (assigned === null) this.#server.answerWrongLeader(answer);
+      if (assigned === "wrongLeader") this.#server.answerWrongLeader(answer);
+      else if (assigned === "applied") answer(writeReply(Outcome.ok));
       else this.#server.write(assigned, controller, answer);
     });
+  }
+
+  /** This node, as the leader, has served a Get on the connection. */
+  readServed(origin: CallOrigin): void {
+    this.#sessions.readServed(origin);
   }
 
   /** Calls of revision 1 carry no deadline, but the client needs an answer to go on. */

@@ -1,16 +1,16 @@
 import { latin1Of } from "../../lib/bytes.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
 import { copyBytes } from "../store/freshBytes.js";
-import { incarnationName, stampableIdMax, stampedId } from "./incarnations.js";
+import { findIncarnations, incarnationName, stampableIdMax } from "./incarnations.js";
 import type { Op } from "../op/op.js";
+import type { KvStateMachine } from "../state/stateMachine.js";
 
 /** The part of `KvServer` that decides on sessions. */
 export interface SessionsOwner {
   leadership(): { readonly term: number; readonly isLeader: boolean };
   lastLogIndex(): number;
   lastApplied(): number;
-  /** Names of the incarnations of `clientId` whose last applied request is `id`. */
-  incarnationsAt(clientId: Uint8Array, id: number): readonly Uint8Array[];
+  machine(): KvStateMachine;
   /** The process that wrote to this session has ended. */
   closeSession(name: Uint8Array): void;
 }
@@ -27,8 +27,11 @@ interface FirstWrite {
   readonly decide: () => void;
 }
 
-/** Gets the op for the log, or null when this node no longer leads or the client no longer waits. */
-type Assigned = (op: Op | null) => void;
+/**
+ * Gets the op for the log; "applied" for the retry of a write that a C++ leader has logged; or
+ * "wrongLeader" when this node is no longer the leader or the client no longer waits.
+ */
+type Assigned = (op: Op | "applied" | "wrongLeader") => void;
 
 /**
  * Decides which session the writes of a revision-1 connection belong to, while this node leads one
@@ -36,7 +39,7 @@ type Assigned = (op: Op | null) => void;
  *
  * All C++ clerks have the same ClientId and count their requests from 1. A clerk has one request at a
  * time and repeats it, with the same bytes, until it is answered, perhaps on another connection or at
- * another leader. So only the first write of a connection in a term can be a retry of a request that
+ * another leader. So only the first request of a connection in a term can be a retry of one that
  * was sent elsewhere, and such a request is the last one of some session:
  *
  *     first write: wait until everything in the log is applied. Is this very request the last one
@@ -47,12 +50,16 @@ type Assigned = (op: Op | null) => void;
  *     later writes: the same session.
  *     The client closes the connection, with everything answered: the process has ended, and the
  *     session is closed.
+ *
+ * The session's name replaces the ClientId in the log, so C++ followers tell the processes apart too.
  */
 export class Revision1Sessions {
   readonly #owner: SessionsOwner;
   #term = 0;
   #count = 0;
   readonly #bindings = new Map<CallOrigin, Binding>();
+  /** The last term in which a connection got the response to a Get. */
+  readonly #readTerms = new WeakMap<CallOrigin, number>();
   /** Names of the sessions that live connections write to. */
   readonly #live = new Set<string>();
   #firstWrites: FirstWrite[] = [];
@@ -66,19 +73,27 @@ export class Revision1Sessions {
     if (op.clientId.length === 0 || op.firstUnfinished !== 0 || op.requestId > stampableIdMax)
       return assigned(op);
     const { term } = this.#owner.leadership();
-    const requestId = stampedId(op);
-    const bound = this.#sessionOf(controller.origin, op.clientId, term);
-    if (bound !== null) return assigned({ ...op, clientId: bound, requestId });
+    const { origin } = controller;
+    const bound = this.#sessionOf(origin, op.clientId, term);
+    if (bound !== null) return assigned({ ...op, clientId: bound });
+    const mayBeRetry = this.#readTerms.get(origin) !== term;
     // The op's bytes belong to the connection, which may reuse them while the write waits.
-    const { key, value, clientId } = op;
-    const kept = { ...op, key: copyBytes(key), value: copyBytes(value), requestId };
-    const id = copyBytes(clientId);
+    const bytes = { key: copyBytes(op.key), value: copyBytes(op.value) };
+    const kept = { ...op, ...bytes, clientId: copyBytes(op.clientId) };
     this.#whenApplied(this.#owner.lastLogIndex(), () => {
       const now = this.#owner.leadership();
       // When the connection has ended already, nothing would ever close its session.
-      if (!now.isLeader || now.term !== term || controller.isCanceled()) return assigned(null);
-      assigned({ ...kept, clientId: this.#bind(controller.origin, id, requestId, term) });
+      if (!now.isLeader || now.term !== term || controller.isCanceled())
+        return assigned("wrongLeader");
+      const { sessions, cppLeaderOps } = this.#owner.machine();
+      if (mayBeRetry && cppLeaderOps.isRetry(kept)) return assigned("applied");
+      const retried = mayBeRetry ? findIncarnations(sessions, kept) : [];
+      assigned({ ...kept, clientId: this.#bind(origin, kept.clientId, retried, term) });
     });
+  }
+
+  readServed(origin: CallOrigin): void {
+    this.#readTerms.set(origin, this.#owner.leadership().term);
   }
 
   /** Every entry up to `index` was applied. */
@@ -105,12 +120,11 @@ export class Revision1Sessions {
     else this.#firstWrites.push({ index, decide });
   }
 
-  #bind(origin: CallOrigin, clientId: Uint8Array, requestId: number, term: number): Uint8Array {
+  #bind(origin: CallOrigin, clientId: Uint8Array, retried: Uint8Array[], term: number): Uint8Array {
     if (term !== this.#term) this.#begin(term);
     const bound = this.#sessionOf(origin, clientId, term);
     if (bound !== null) return bound;
     this.#forget(origin);
-    const retried = this.#owner.incarnationsAt(clientId, requestId);
     const name =
       retried.find((candidate) => !this.#live.has(latin1Of(candidate))) ??
       incarnationName(clientId, term, ++this.#count);

@@ -12,6 +12,7 @@ import { withMethods, type MethodDescriptor, type RpcService } from "../../rpc/a
 import { RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { refuse } from "../../rpc/server/refuse.js";
+import { toSessionRequestId } from "../cpp/incarnations.js";
 import { refuseSession, refusesWrite } from "../cpp/mixedCluster.js";
 import { Revision1Clients } from "../cpp/revision1Clients.js";
 import { OpCodecError, type Op } from "../op/op.js";
@@ -118,7 +119,7 @@ export class KvServerRpcService implements RpcService {
   write(op: Op, write: PendingWrite): void {
     if (this.#isMixed && refusesWrite(op, write)) return;
     const { machine } = this.#parts.state;
-    const known = machine.sessions.lookup(op.clientId, op.requestId, op.firstUnfinished);
+    const known = machine.sessions.lookup(op.clientId, toSessionRequestId(op), op.firstUnfinished);
     if (known !== null) return write.applied(known);
     const { read } = this.#parts.access.userOf(write.controller);
     const full = this.#parts.dataLimit.refusalOf(this.#parts.state, op, read);
@@ -160,6 +161,7 @@ export class KvServerRpcService implements RpcService {
       // A view of the value is enough, because the reply is encoded before `answer` returns.
       const value = state.machine.data.peek(args.Key);
       access.replied(value?.length ?? 0, controller);
+      if (controller.revision === 1) this.#revision1.readServed(controller.origin);
       const err = value === undefined ? Err.noKey : Err.ok;
       answer({ Err: errBytes(err), Value: value ?? noBytes, LeaderHint: 0 });
     });
@@ -188,12 +190,18 @@ export class KvServerRpcService implements RpcService {
 
   #propose(op: Op, write: PendingWrite): void {
     try {
-      this.#parts.proposals.propose(encodeOp(op, this.#parts.options.commandCodec), write);
+      this.#parts.proposals.propose(this.#encode(op), write);
     } catch (error) {
       // The log's encoding has no form for the operation.
       if (!(error instanceof OpCodecError)) throw error;
       write.refuse(RpcStatus.INVALID_ARGUMENT, error.message);
     }
+  }
+
+  #encode(op: Op): Uint8Array {
+    if (!this.#isMixed) return encodeOp(op, "compact");
+    // A log time of 0 would mark the op as one from a C++ leader.
+    return encodeOp({ ...op, logTimeMs: Math.max(1, op.logTimeMs) }, "boost");
   }
 
   #answerWrongLeader(done: Done): void {
@@ -208,14 +216,13 @@ export class KvServerRpcService implements RpcService {
         leadership: () => this.#parts.raft.getState(),
         lastLogIndex: () => this.#parts.raft.status().lastLogIndex,
         lastApplied: () => this.#parts.state.lastApplied,
-        incarnationsAt: (clientId, id) =>
-          this.#parts.state.machine.sessions.incarnationsAt(clientId, id),
+        machine: () => this.#parts.state.machine,
         write: (op, controller, done) =>
           this.write(op, new PendingPutAppend(controller, done, this.#parts.redirects)),
         answerWrongLeader: (done) => this.#answerWrongLeader(done),
         // When this node no longer leads, the session stays until it has been idle for too long.
         closeSession: (name) =>
-          void this.#parts.raft.start(encodeOp(this.#sessionOp("CloseSession", name), "compact")),
+          void this.#parts.raft.start(this.#encode(this.#sessionOp("CloseSession", name))),
       },
     ));
   }

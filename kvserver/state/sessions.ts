@@ -4,7 +4,6 @@ import { equalBytes } from "../../lib/bytes.js";
 import { Outcome } from "../../proto/keyValue.js";
 import { copyBytes } from "../store/freshBytes.js";
 import { HashIndex } from "../store/hashIndex.js";
-import { IncarnationIndex } from "../cpp/incarnations.js";
 import { OutcomeWindow } from "./outcomeWindow.js";
 import { packOutcome, type PackedOutcome } from "./packedOutcome.js";
 import { SessionTable, type SessionRecord } from "./sessionTable.js";
@@ -42,8 +41,6 @@ export class Sessions {
   readonly #table = new SessionTable();
   readonly #index = new HashIndex();
   readonly #hasher = new ByteHash();
-  /** Finds the sessions of revision-1 clients by their last request. */
-  readonly #incarnations = new IncarnationIndex();
   #clockMs = 0;
   /** Captures taken so far. They may still read the windows of older epochs, so a change copies these. */
   #epoch = 0;
@@ -99,9 +96,11 @@ export class Sessions {
     return Outcome.ok;
   }
 
-  /** Names of the incarnations of a revision-1 client whose last request is `id`. */
-  incarnationsAt(clientId: Uint8Array, id: number): Uint8Array[] {
-    return this.#incarnations.namesAt(clientId, id, this.#table);
+  /** Ids of the clients without an opened session whose last request is `id`. Scans all sessions. */
+  findByLastRequest(id: number): Uint8Array[] {
+    const table = this.#table;
+    const slots = table.findByFloor(id).filter((slot) => !table.isOpened(slot));
+    return slots.map((slot) => table.clientId(slot));
   }
 
   /**
@@ -186,12 +185,7 @@ export class Sessions {
   #admitUnopened(known: number, clientId: Uint8Array, id: number): PackedOutcome | null {
     const slot = known === 0 ? this.#create(clientId, false, id) : known;
     this.#table.touch(slot, this.#clockMs);
-    const last = this.#table.floor(slot);
-    if (id > last) {
-      this.#incarnations.remove(clientId, last, slot);
-      this.#incarnations.add(clientId, id, slot);
-      this.#raiseFloor(slot, id);
-    }
+    if (id > this.#table.floor(slot)) this.#raiseFloor(slot, id);
     return this.#outcomeOrAdmit(slot, id);
   }
 
@@ -245,7 +239,6 @@ export class Sessions {
     this.#table.setFloor(slot, floor);
     this.#table.touch(slot, this.#clockMs);
     this.#index.add(this.#hasher.hash(clientId), slot);
-    if (!opened) this.#incarnations.add(clientId, floor, slot);
     return slot;
   }
 
@@ -253,7 +246,6 @@ export class Sessions {
     const table = this.#table;
     const clientId = table.clientId(slot);
     this.#index.remove(this.#hasher.hash(clientId), slot);
-    if (!table.isOpened(slot)) this.#incarnations.remove(clientId, table.floor(slot), slot);
     this.#outcomes -= table.laterOutcomes(slot)?.span ?? 0;
     table.destroy(slot);
   }

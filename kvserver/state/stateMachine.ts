@@ -2,6 +2,8 @@ import { Outcome, type WriteRequest } from "../../proto/keyValue.js";
 import { applyWrite, type Write } from "../../proto/operations.js";
 import { firstVersion } from "../../raft/core/clusterVersions.js";
 import type { ClusterVersion } from "../../raft/core/index.js";
+import { CppLeaderOps, isFromCppLeader } from "../cpp/cppLeaderOps.js";
+import { toSessionRequestId } from "../cpp/incarnations.js";
 import {
   accessKind,
   accessOf,
@@ -38,6 +40,7 @@ export class KvStateMachine {
   readonly leases = new Leases();
   readonly data = new SkipList(this.leases);
   readonly sessions = new Sessions();
+  readonly cppLeaderOps = new CppLeaderOps(this.sessions, (op) => this.#write("Put", op));
   /** Called for the first `Op` that can't be read. Every replica skips such a command. */
   onUndecodable: (index: number, error: OpCodecError) => void = () => {};
   readonly #transactions = new Transactions(this);
@@ -102,6 +105,10 @@ export class KvStateMachine {
     if (!beginsAsOp(command)) throw new UnknownCommandError(index);
     const op = this.#decode(command, index);
     if (op === null) return this.#done(Outcome.ok);
+    if (isFromCppLeader(command, op)) {
+      this.cppLeaderOps.apply(op);
+      return this.#done(Outcome.ok);
+    }
     this.sessions.advanceClock(op.logTimeMs);
     return this.#execute(op);
   }
@@ -147,12 +154,11 @@ export class KvStateMachine {
         return this.#done(this.sessions.open(op.clientId));
       case "CloseSession":
         return this.#done(this.sessions.close(op.clientId));
-      // Only C++ leaders log these.
       case "Get":
       case "Unknown":
         return this.#done(Outcome.ok);
       default:
-        return this.#write(op.operation, op);
+        return this.#write(op.operation, { ...op, requestId: toSessionRequestId(op) });
     }
   }
 

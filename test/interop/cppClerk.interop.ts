@@ -177,10 +177,26 @@ async function append(cppClerk: CppClerk, ...values: readonly string[]): Promise
   for (const value of values) await cppClerk.append("log", value);
 }
 
+const putAndGet = async (cppClerk: CppClerk, key: string): Promise<void> => {
+  for (let i = 99; i >= 0; i--) {
+    await cppClerk.put(key, `${i}`);
+    expect((await cppClerk.get(key)).value).toBe(`${i}`);
+  }
+  await cppClerk.finish();
+};
+
 /** All C++ clerks have the same client id, and each process counts its requests from 1. */
-describe("several C++ clerks", () => {
+describe.each(["compact", "boost"])("several C++ clerks, commandCodec=%s", (codec) => {
+  const options = [`commandCodec=${codec}`, "cppStartMs=400", "cppStartMsPerNode=50"];
+
+  it("read each value that they put, as callerMain does: twice in a row, then two at once", async () => {
+    await putAndGet(await start(options), "x");
+    await putAndGet(newCppClerk(), "x");
+    await Promise.all([putAndGet(newCppClerk(), "x"), putAndGet(newCppClerk(), "y")]);
+  });
+
   it("run one after the other, and the first writes of each are done although they repeat", async () => {
-    let cppClerk = await start();
+    let cppClerk = await start(options);
     for (let process = 0; process < 3; process++) {
       await append(cppClerk, "a;", "b;");
       await cppClerk.finish();
@@ -190,7 +206,7 @@ describe("several C++ clerks", () => {
   });
 
   it("run side by side while leaders restart, and each write is done once", async () => {
-    const pair = [await start(), newCppClerk()];
+    const pair = [await start(options), newCppClerk()];
     const marks = Array.from({ length: 60 }, (_, i) => `${i}`);
     const writing = Promise.all(
       pair.map((cppClerk, who) => append(cppClerk, ...marks.map((mark) => `${who}:${mark};`))),

@@ -1,4 +1,6 @@
 import { afterEach, describe, expect, it } from "vitest";
+import { eventually } from "../support/eventually.js";
+import { CppClerk } from "./cppProcesses.js";
 import { missingPuts, jsNodeLeads, cppNodeLeads } from "./leadership.js";
 import { Load, ClerkWriter, CppWriter } from "./load.js";
 import { MixedProcessCluster, type Kind } from "./mixedProcessCluster.js";
@@ -45,6 +47,24 @@ async function finish(what: string): Promise<string[]> {
 }
 
 describe("one C++ node and two JS nodes", () => {
+  it("all store the first put of each C++ clerk process under a JS leader", async () => {
+    cluster = await MixedProcessCluster.of(["cpp", "js", "js"]);
+    load = new Load([]);
+    cluster.bootAll();
+    await jsNodeLeads(cluster);
+    for (const value of ["one", "two", "one"]) {
+      const process = new CppClerk(cluster.nodesFile);
+      await process.put("key", value);
+      await process.finish();
+      expect(await cluster.clerk.getString("key")).toBe(value);
+      await eventually(`"${value}" on the C++ node`, async () => {
+        const cppNode = cluster.cppNode(0);
+        return cppNode.role !== "starting" && (await cppNode.pairs()).get("key") === value;
+      });
+    }
+    expect(cluster.unwantedEnds).toEqual([]);
+  });
+
   it("take turns as leaders, and keep every put", async () => {
     await start("cpp", "js", "js");
     await cppNodeLeads(cluster, load);

@@ -42,16 +42,16 @@ describe("an operation in a Boost archive", () => {
   });
 
   const fields = { key: bytes("x"), value: bytes("499"), clientId: bytes("c") };
-  const put = opOf({ ...fields, requestId: 1, logTimeMs: 1234 });
+  const put = opOf({ ...fields, requestId: 1 });
 
-  test("is written in the lowest version, without anything that C++ nodes don't know", () => {
+  test("is written in the lowest version", () => {
     expect(latin1(encodeOp(put, "boost"))).toBe(
       "22 serialization::archive 0 0 0 3 Put 1 x 3 499 1 c 1",
     );
   });
 
-  test("of an opened session has its numbers after the part that C++ nodes read", () => {
-    const command = encodeOp({ ...put, firstUnfinished: 4 }, "boost");
+  test("has its session numbers and log time after the part that C++ nodes read", () => {
+    const command = encodeOp({ ...put, firstUnfinished: 4, logTimeMs: 1234 }, "boost");
     expect(latin1(command)).toBe(
       "22 serialization::archive 0 0 0 3 Put 1 x 3 499 1 c 1 session 4 1234",
     );

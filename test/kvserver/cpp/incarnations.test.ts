@@ -3,6 +3,7 @@ import { describe, expect, test } from "vitest";
 import { replicated } from "../../../config/options.js";
 import {
   clientIdBytesOf,
+  findIncarnations,
   incarnationName,
   incarnationSuffixBytes,
   stampableIdMax,
@@ -86,17 +87,19 @@ describe("the incarnations among the sessions", () => {
   const first = incarnationName(clerk, 1, 1);
   const second = incarnationName(clerk, 1, 2);
   const carriedOut = packOutcome(Outcome.ok, 1);
+  const write = (requestId: number): Op => ({ ...op, clientId: clerk, requestId });
+  const stamp = (requestId: number): number => stampedId(write(requestId));
   const found = (sessions: Sessions, id: number): string[] =>
-    sessions.incarnationsAt(clerk, id).map(text).toSorted();
+    findIncarnations(sessions, write(id)).map(text).toSorted();
 
   test("are found by their last request only", () => {
     const sessions = new Sessions();
-    sessions.admit(first, 5, 0);
-    sessions.admit(second, 5, 0);
-    sessions.admit(incarnationName(bytes("other"), 1, 3), 5, 0);
+    sessions.admit(first, stamp(5), 0);
+    sessions.admit(second, stamp(5), 0);
+    sessions.admit(incarnationName(bytes("other"), 1, 3), stamp(5), 0);
     expect(found(sessions, 5)).toEqual([text(first), text(second)]);
-    sessions.admit(first, 6, 0);
-    sessions.admit(first, 6, 0);
+    sessions.admit(first, stamp(6), 0);
+    sessions.admit(first, stamp(6), 0);
     expect(found(sessions, 5)).toEqual([text(second)]);
     expect(found(sessions, 6)).toEqual([text(first)]);
     expect(found(sessions, 7)).toEqual([]);
@@ -104,8 +107,8 @@ describe("the incarnations among the sessions", () => {
 
   test("disappear when they are closed", () => {
     const sessions = new Sessions();
-    sessions.admit(first, 5, 0);
-    sessions.admit(second, 5, 0);
+    sessions.admit(first, stamp(5), 0);
+    sessions.admit(second, stamp(5), 0);
     sessions.close(first);
     sessions.close(first);
     expect(found(sessions, 5)).toEqual([text(second)]);
@@ -114,19 +117,19 @@ describe("the incarnations among the sessions", () => {
 
   test("are restored from a snapshot", () => {
     const sessions = new Sessions();
-    sessions.admit(first, 5, 0);
+    sessions.admit(first, stamp(5), 0);
     sessions.record(carriedOut);
     const restored = new Sessions();
     for (const record of sessions.capture()) restored.restore(record);
     expect(found(restored, 5)).toEqual([text(first)]);
-    expect(restored.admit(first, 5, 0)).toBe(carriedOut);
+    expect(restored.admit(first, stamp(5), 0)).toBe(carriedOut);
   });
 
   test("do not include sessions that clients opened or named themselves", () => {
     const sessions = new Sessions();
     sessions.open(first);
-    sessions.admit(first, 1, 1);
-    sessions.admit(clerk, 1, 0);
+    sessions.admit(first, stamp(1), stamp(1));
+    sessions.admit(clerk, stamp(1), 0);
     expect(found(sessions, 1)).toEqual([]);
   });
 });

@@ -150,9 +150,7 @@ describe("both encodings", () => {
     fc.assert(
       fc.property(small, (op) => {
         expect(plain(decodeOp(encodeOp(op, "compact")))).toEqual(op);
-        const keepsTime = op.firstUnfinished > 0 || op.operation === "OpenSession";
-        const boost = keepsTime ? op : { ...op, logTimeMs: 0 };
-        expect(plain(decodeOp(encodeOp(op, "boost")))).toEqual(boost);
+        expect(plain(decodeOp(encodeOp(op, "boost")))).toEqual(op);
       }),
     );
   });

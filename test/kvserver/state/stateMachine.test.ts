@@ -2,6 +2,7 @@ import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { replicated } from "../../../config/options.js";
 import { Outcome } from "../../../proto/keyValue.js";
+import { mixedNoop } from "../../../kvserver/cpp/mixedCluster.js";
 import { encodeWrite } from "../../../kvserver/op/entries.js";
 import { OpCodecError } from "../../../kvserver/op/op.js";
 import { outcomeOf } from "../../../kvserver/state/packedOutcome.js";
@@ -16,6 +17,7 @@ const put = (requestId: number, value: string, codec?: "boost"): Uint8Array =>
   command({ key, value: bytes(value), requestId }, codec);
 const append = (requestId: number, value: string): Uint8Array =>
   command({ operation: "Append", key, value: bytes(value), requestId });
+const get = (requestId: number) => command({ operation: "Get", key, requestId }, "boost");
 
 function text(machine: KvStateMachine): string | undefined {
   const value = machine.get(key);
@@ -54,14 +56,42 @@ describe("KvStateMachine", () => {
     expect(text(machine)).toBe("value");
   });
 
-  test("a Get in the log, as C++ leaders write it, changes nothing", () => {
+  test("a Get of a C++ leader sets the client's last RequestId, as on that leader", () => {
+    const machine = new KvStateMachine();
+    const steps: [Uint8Array, string][] = [
+      [put(99, "first process", "boost"), "first process"],
+      [get(100), "first process"],
+      [put(100, "skipped", "boost"), "first process"],
+      [put(1, "skipped", "boost"), "first process"],
+      [get(2), "first process"],
+      [put(3, "second process", "boost"), "second process"],
+      [put(3, "retry", "boost"), "second process"],
+    ];
+    for (const [i, [entry, value]] of steps.entries()) {
+      machine.apply(entry, i + 1);
+      expect(text(machine)).toBe(value);
+    }
+  });
+
+  test("the Get that opens a term in a mixed cluster changes nothing", () => {
     const machine = new KvStateMachine();
     machine.apply(put(1, "v"), 1);
     const before = stateDigest(machine);
-    for (const codec of ["boost", "compact"] as const) {
-      machine.apply(command({ operation: "Get", key, requestId: 2 }, codec), 2);
-    }
+    machine.apply(mixedNoop, 2);
     expect(stateDigest(machine)).toBe(before);
+  });
+
+  test("an Append replaces the value if a C++ leader logged it, and only then", () => {
+    const machine = new KvStateMachine();
+    const fields = { operation: "Append", key } as const;
+    machine.apply(put(1, "a", "boost"), 1);
+    machine.apply(command({ ...fields, value: bytes("b"), requestId: 2 }, "boost"), 2);
+    expect(text(machine)).toBe("b");
+    machine.apply(
+      command({ ...fields, value: bytes("c"), requestId: 3, logTimeMs: 1 }, "boost"),
+      3,
+    );
+    expect(text(machine)).toBe("bc");
   });
 
   test("an unknown operation of a C++ leader changes nothing", () => {
