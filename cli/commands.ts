@@ -15,6 +15,7 @@ export const commands: Readonly<Record<string, string>> = {
   backup: "back up a running cluster",
   restore: "begin a new cluster with a backup",
   data: "inspect and repair the data of stopped nodes",
+  migrate: "move the data of a cluster of C++ nodes, and verify it",
   gen: "generate messages, services and stubs from .proto files",
   call: "list, describe and call the services of any mprpc server",
   completion: "let a shell complete these commands and their options",

@@ -88,8 +88,8 @@ export class CppRaftService extends RaftService {
       if (reply.term > Term) return done(toSnapshotResponse(reply));
       this.#complaints.add(
         { node: this.raft.id, leader: LeaderId, lastIncludedIndex: LastSnapShotIncludeIndex },
-        "a snapshot that is not in chunks can't be installed: " +
-          "this node stays behind until one leads that still has the log",
+        "the C++ leader has compacted its log, and its snapshots contain no data, so this node can't catch up: " +
+          "keep the remaining C++ nodes running, and copy the keys to a new cluster with mprpc migrate copy",
       );
       done(unreadableResponse);
     });

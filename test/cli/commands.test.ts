@@ -8,6 +8,7 @@ import { command as doctor } from "../../cli/doctor.js";
 import { command as gen } from "../../cli/gen.js";
 import { command as kv } from "../../cli/kv.js";
 import { command as member } from "../../cli/member.js";
+import { command as migrate } from "../../cli/migrate.js";
 import { command as restore } from "../../cli/restore.js";
 import { command as role } from "../../cli/role.js";
 import { command as server } from "../../cli/server.js";
@@ -27,6 +28,7 @@ const commands = {
   restore,
   bench,
   data,
+  migrate,
   gen,
   call,
   cert,

@@ -172,7 +172,8 @@ describe("a follower of a C++ leader", () => {
     // The leader was heard within the least election timeout, so no other node gets a vote.
     expect(await answerTo(vote)).toBe("08e8071801");
     expect(node.errors).toEqual([
-      "a snapshot that is not in chunks can't be installed: this node stays behind until one leads that still has the log",
+      "the C++ leader has compacted its log, and its snapshots contain no data, so this node can't catch up: " +
+        "keep the remaining C++ nodes running, and copy the keys to a new cluster with mprpc migrate copy",
     ]);
   });
 

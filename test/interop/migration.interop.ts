@@ -1,10 +1,12 @@
 import { readFile, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
-import { afterEach, expect, it } from "vitest";
+import { afterEach, expect, it, onTestFinished } from "vitest";
 import { Clerk } from "../../clerk/index.js";
+import { command as migrateCommand } from "../../cli/migrate.js";
 import { eventually } from "../support/eventually.js";
 import { ProcessCluster } from "../support/processCluster.js";
-import { cppHost, cppLeaderOf, CppNode, readySoon } from "./cppProcesses.js";
+import { runInTerminal } from "../support/terminal.js";
+import { cppHost, CppClerk, cppLeaderOf, CppNode, readySoon } from "./cppProcesses.js";
 
 /** C++ nodes are replaced by the steps of docs/guides/migrating-from-cpp.md. */
 
@@ -20,10 +22,10 @@ afterEach(async () => {
   await cluster.destroy();
 });
 
-async function startCppNodes(): Promise<void> {
+async function startCppNodes(options = readySoon): Promise<void> {
   const starts = ["cppStartMs=400", "cppStartMsPerNode=50"];
   cluster = await ProcessCluster.create(3, [boost, ...starts], cppHost);
-  cppNodes = cluster.ports.map((_, id) => new CppNode(cluster.nodesFile, id, readySoon));
+  cppNodes = cluster.ports.map((_, id) => new CppNode(cluster.nodesFile, id, options));
   clerk = new Clerk(cluster.nodes);
 }
 
@@ -154,4 +156,119 @@ it("node by node, under load, and every acknowledged put is there", async () => 
   // Only nodes that know the new kinds of log entries are left.
   expect(await clerk.delete({ prefix: "key." })).toMatchObject({ count: load.done.length });
   console.log(`migration: ${load.done.length} puts, 5 nodes replaced, 3 restarted`);
+});
+
+const sampleKeys = Array.from({ length: 20 }, (_, i) => `key${i}`);
+
+/** One C++ clerk process that puts and gets each key, like the original's callerMain. */
+async function runCppClerk(someKeys: readonly string[], value: string): Promise<void> {
+  const cppClerk = new CppClerk(cluster.nodesFile);
+  for (const key of someKeys) {
+    await cppClerk.put(key, value);
+    await cppClerk.get(key);
+  }
+  await cppClerk.finish();
+}
+
+async function readAll(from = clerk): Promise<(string | undefined)[]> {
+  const values = [];
+  for (const key of sampleKeys) values.push(await from.getString(key));
+  return values;
+}
+
+async function replaceWhilePaused(cppNode: CppNode): Promise<void> {
+  await cppNode.kill();
+  cluster.start(cppNode.id);
+  await nodeSays(cppNode.id, "node votes from now on");
+}
+
+function check(id: number, ...flags: string[]) {
+  const directory = path.join(cluster.dataDir, `node${id}`);
+  return runInTerminal(migrateCommand, ["check", directory, "-f", cluster.nodesFile, ...flags]);
+}
+
+it("preserves what the C++ leader served after several clerk processes", async () => {
+  await startCppNodes();
+  const leader = await cppLeaderOf(cppNodes);
+  const followers = cppNodes.filter((cppNode) => cppNode !== leader);
+  await runCppClerk(
+    Array.from(sampleKeys, () => "x"),
+    "first",
+  );
+  await runCppClerk(sampleKeys, "second");
+  const appending = new CppClerk(cluster.nodesFile);
+  await appending.get("key1");
+  await appending.append("key1", "appended");
+  await appending.finish();
+  const served = await readAll();
+  // The C++ leader skips a process's writes until its first Get; its followers skip them all.
+  expect(served).toEqual([undefined, "appended", ...sampleKeys.slice(2).map(() => "second")]);
+  for (const follower of followers) expect([...(await follower.pairs()).keys()]).toEqual(["x"]);
+
+  for (const follower of followers) await replaceWhilePaused(follower);
+  const { id } = followers[0]!;
+  const out = "Checked 21 keys: the new node has every served value.\n";
+  expect(await check(id)).toEqual({ code: 0, out, err: "" });
+  await replaceWhilePaused(leader);
+  expect(await readAll()).toEqual(served);
+  const tooLate = await check(id);
+  expect(tooLate.code).toBe(1);
+  expect(tooLate.err).toContain("is not a C++ node");
+});
+
+it("stops where the C++ leader serves other values than the log gives, and repairs them", async () => {
+  await startCppNodes();
+  const first = await cppLeaderOf(cppNodes);
+  await runCppClerk(sampleKeys.slice(0, 3), "old");
+  await runCppClerk(sampleKeys.slice(0, 4), "new");
+  // The next leader was a follower, and has skipped most writes of the second process.
+  first.child.kill("SIGSTOP");
+  const others = cppNodes.filter((cppNode) => cppNode !== first);
+  const leader = await cppLeaderOf(others);
+  await first.kill();
+  await clerk.put("commits", "the log");
+  await replaceWhilePaused(first);
+  const served = await readAll();
+  expect(served.slice(0, 4)).toEqual(["old", "old", "old", "new"]);
+
+  const found = await check(first.id);
+  expect(found.code).toBe(1);
+  expect(found.err).toContain('key "key1": the C++ leader serves "old", the new node has "new"');
+  expect(found.err).toContain("2 of 5 keys differ. Do not stop the C++ leader yet");
+  expect((await check(first.id, "--repair")).code).toBe(0);
+  await eventually("a clean check", async () => (await check(first.id)).code === 0);
+  await replaceWhilePaused(others.find((cppNode) => cppNode !== leader)!);
+  await replaceWhilePaused(leader);
+  expect(await readAll()).toEqual(served);
+});
+
+it("copies the keys of C++ nodes that take snapshots, as those of raftCoreRun do", async () => {
+  await startCppNodes({ ...readySoon, stateBytesMax: 500 });
+  const leader = await cppLeaderOf(cppNodes);
+  // With one follower, every commit waits for it. A second one could lag, and crash on a snapshot.
+  const follower = cppNodes.find((cppNode) => cppNode !== leader)!;
+  await follower.kill();
+  await runCppClerk(sampleKeys.slice(0, 10), "first");
+  await runCppClerk(sampleKeys.slice(9), "second");
+  expect(leader.snapshotIndex).toBeGreaterThan(0);
+  const served = await readAll();
+  expect(served).not.toContain(undefined);
+
+  // A user who tries to replace a node is sent to the copy, which still works.
+  cluster.start(follower.id);
+  await nodeSays(follower.id, "mprpc migrate copy");
+  const tooEarly = await check(follower.id);
+  expect(tooEarly.code).toBe(1);
+  expect(tooEarly.err).toContain("use mprpc migrate copy");
+
+  const target = await ProcessCluster.create(1);
+  const targetClerk = new Clerk(target.nodes);
+  onTestFinished(() => targetClerk.close().then(() => target.destroy()));
+  target.startAll();
+  const keyFile = path.join(target.dir, "keys.txt");
+  await writeFile(keyFile, sampleKeys.join("\n"));
+  const args = ["copy", keyFile, "--from", cluster.nodesFile, "-f", target.nodesFile];
+  const out = "Copied and verified 20 of 20 keys.\n";
+  expect(await runInTerminal(migrateCommand, args)).toEqual({ code: 0, out, err: "" });
+  expect(await readAll(targetClerk)).toEqual(served);
 });

@@ -244,8 +244,8 @@ describe("a snapshot of a C++ leader", () => {
     const then = cppNode.snapshotsSent;
     await eventually("and again", async () => cppNode.snapshotsSent > then + 20);
     const complaint =
-      "a snapshot that is not in chunks can't be installed: " +
-      "this node stays behind until one leads that still has the log";
+      "the C++ leader has compacted its log, and its snapshots contain no data, so this node can't catch up: " +
+      "keep the remaining C++ nodes running, and copy the keys to a new cluster with mprpc migrate copy";
     await eventually("the reason in the log", async () =>
       cluster.processes.get(2)!.output.includes(complaint),
     );

@@ -1,0 +1,214 @@
+/** `mprpc migrate`: moves the data of a cluster of C++ nodes, and verifies it. */
+import { readFile } from "node:fs/promises";
+import { Clerk } from "../clerk/index.js";
+import { inspect } from "../kvserver/data/directory.js";
+import { readEntry } from "../kvserver/data/entryLine.js";
+import { machineAfter } from "../kvserver/data/exportState.js";
+import type { KvStateMachine } from "../kvserver/state/stateMachine.js";
+import { equalBytes, latin1Of } from "../lib/bytes.js";
+import {
+  complain,
+  exitCodes,
+  readInput,
+  UsageError,
+  type Command,
+  type Terminal,
+  type Values,
+} from "../lib/commandLine.js";
+import { escapeBytes } from "../lib/escape.js";
+import { messageOf } from "../lib/errors.js";
+import { nodeFs } from "../raft/persister/disk/nodeFs.js";
+import { bytesOf } from "./kv/notation.js";
+import { clusterFlags, clusterHelp, timeoutOf, withClerk } from "./openClerk.js";
+import { findSubcommand } from "./subcommands.js";
+
+const help = `Usage: mprpc migrate COMMAND [options]
+
+Moves the data of a cluster of C++ nodes. Stop all writers first, and keep the
+C++ nodes running: a restart erases their data.
+
+  copy KEYS --from CPP_FILE -f FILE
+      copy keys from the C++ cluster to a new cluster, then read each key from
+      both and compare. KEYS is a file with one key on each line, or "-" for
+      standard input; C++ nodes can't list their keys. Works with any C++
+      cluster, including one started by raftCoreRun
+  check DIR -f FILE [--repair]
+      while replacing C++ nodes one by one: compare every key in the log of a
+      new node with the value that the C++ leader serves. DIR is the directory
+      of that node, such as data/node2; the node keeps running
+
+  --from CPP_FILE    copy: the config file of the C++ cluster
+  --escaped          copy: \\xNN in KEYS is one byte; a backslash is \\x5c
+  --repair           check: write the C++ leader's value of each key that
+                     differs to all nodes
+${clusterHelp}
+  --timeout MS       give up on a request after MS milliseconds (30000)
+  -h, --help
+
+Exit codes: 0 verified or repaired; 1 a key is missing or differs, or a request
+failed; 2 wrong usage.
+`;
+
+const flags = {
+  ...clusterFlags,
+  from: { type: "string" },
+  escaped: { type: "boolean" },
+  repair: { type: "boolean" },
+} as const;
+
+const subcommands = {
+  copy: { takes: ["KEYS"], flags: ["from", "escaped"], run: copy },
+  check: { takes: ["DIR"], flags: ["repair"], run: check },
+};
+
+const maxKeyListBytes = 256 * 1024 * 1024;
+
+export const command: Command<typeof flags> = {
+  help,
+  flags,
+  subcommands,
+  run(values, operands, terminal) {
+    const common = Object.keys(clusterFlags);
+    const { run } = findSubcommand("migrate", subcommands, operands, values, common);
+    return withClerk(values, terminal, {}, (clerk) => run(clerk, operands[1]!, values, terminal));
+  },
+};
+
+async function copy(
+  target: Clerk,
+  keyFile: string,
+  values: Values<typeof flags>,
+  terminal: Terminal,
+): Promise<number> {
+  if (values.from === undefined)
+    throw new UsageError("--from is missing: name the config file of the C++ cluster");
+  const keys = await readKeys(keyFile, values, terminal);
+  const source = new Clerk(values.from, timeoutOf(values));
+  const fromSource = (key: Uint8Array) => explain("read", key, "the C++ cluster", source.get(key));
+  const copied: Uint8Array[] = [];
+  let verified = 0;
+  try {
+    // One request at a time: each one blocks a thread that a C++ node also needs for Raft.
+    for (const key of keys) {
+      const value = await fromSource(key);
+      if (value === undefined) report(terminal, key, "not found in the C++ cluster");
+      else {
+        await explain("write", key, "the new cluster", target.put(key, value));
+        copied.push(key);
+      }
+    }
+    // A second pass also detects writers that are still running, and a change of the C++ leader.
+    for (const key of copied) {
+      const stored = await explain("read", key, "the new cluster", target.get(key));
+      if (isSame(await fromSource(key), stored)) verified++;
+      else report(terminal, key, "changed during the copy; stop all writers and copy again");
+    }
+  } finally {
+    await source.close();
+  }
+  await terminal.writeOut(`Copied and verified ${verified} of ${keys.length} keys.\n`);
+  if (verified === keys.length) return exitCodes.done;
+  throw new Error("the copy is incomplete: keep the C++ nodes running, and check the keys above");
+}
+
+async function readKeys(
+  file: string,
+  values: Values<typeof flags>,
+  terminal: Terminal,
+): Promise<Uint8Array[]> {
+  const list = await (file === "-" ? readInput(terminal, maxKeyListBytes) : readFile(file));
+  const lines = new Set(list.toString().split(/\r?\n/));
+  lines.delete("");
+  if (lines.size === 0) throw new UsageError(`${file} lists no keys: write one on each line`);
+  return [...lines].map((line) => bytesOf(line, values));
+}
+
+async function check(
+  clerk: Clerk,
+  directory: string,
+  { repair = false }: Values<typeof flags>,
+  terminal: Terminal,
+): Promise<number> {
+  const { keys, machine } = await replayLog(directory);
+  await requireCppLeader(clerk);
+  const differing: { key: Uint8Array; served: Uint8Array }[] = [];
+  for (const key of keys) {
+    const served = await explain("read", key, "the C++ cluster", clerk.get(key));
+    const stored = machine.get(key);
+    if (isSame(served, stored)) continue;
+    if (served === undefined) {
+      report(terminal, key, "note: the C++ leader lost this write; the new nodes keep it");
+      continue;
+    }
+    differing.push({ key, served });
+    const values = `the C++ leader serves ${quote(served)}, the new node has ${quote(stored)}`;
+    report(terminal, key, values);
+  }
+  // The values above came from a C++ node only if the leader has not changed since.
+  await requireCppLeader(clerk);
+  if (differing.length === 0) {
+    await terminal.writeOut(`Checked ${keys.length} keys: the new node has every served value.\n`);
+    return exitCodes.done;
+  }
+  const count = `${differing.length} of ${keys.length} keys`;
+  if (!repair) {
+    const advice = "stop all writers, and run this command with --repair to keep its values";
+    throw new Error(`${count} differ. Do not stop the C++ leader yet: ${advice}`);
+  }
+  for (const { key, served } of differing)
+    await explain("write", key, "the cluster", clerk.put(key, served));
+  await terminal.writeOut(`Repaired ${count}. Run the check again to verify them.\n`);
+  return exitCodes.done;
+}
+
+/** All keys that the log writes to, and the state that it produces. Takes no lock, and only reads. */
+async function replayLog(
+  directory: string,
+): Promise<{ keys: Uint8Array[]; machine: KvStateMachine }> {
+  const inspection = await inspect(nodeFs, directory, { readsSnapshots: true });
+  const { start, identity, damages, logs } = inspection;
+  if (damages[0] !== undefined) throw damages[0];
+  if (start === null || identity === null || logs.some(({ hardState }) => hardState.joining)) {
+    const advice = 'wait until it logs "this node votes from now on"';
+    const otherwise = "if the C++ nodes take snapshots, it never will: use mprpc migrate copy";
+    throw new Error(`the node in ${directory} has not caught up: ${advice}; ${otherwise}`);
+  }
+  if (start.snapshot !== null)
+    throw new Error(`${directory} has a snapshot; the check needs a node with the whole log`);
+  const keys = new Map<string, Uint8Array>();
+  for (const entry of start.entries) {
+    const content = readEntry(entry);
+    if (content?.kind !== "boost") continue;
+    const { operation, key } = content.op;
+    if (operation === "Put" || operation === "Append") keys.set(latin1Of(key), key);
+  }
+  const machine = await machineAfter(start, inspection, identity, nodeFs);
+  return { keys: [...keys.values()], machine };
+}
+
+async function requireCppLeader(clerk: Clerk): Promise<void> {
+  const leader = (await clerk.status()).find(({ status }) => status?.Role === "leader");
+  if (leader === undefined) return;
+  const problem = `the leader, node ${leader.id}, is not a C++ node, so there is nothing to compare`;
+  throw new Error(`${problem}; run this check before you replace the C++ leader`);
+}
+
+/** Adds the key and the cluster to the error of a request. */
+function explain<T>(verb: string, key: Uint8Array, where: string, request: Promise<T>): Promise<T> {
+  return request.catch((cause: unknown) => {
+    throw new Error(`can't ${verb} key ${quote(key)} in ${where}: ${messageOf(cause)}`, { cause });
+  });
+}
+
+function report(terminal: Terminal, key: Uint8Array, text: string): void {
+  complain(terminal, `key ${quote(key)}: ${text}`);
+}
+
+function quote(bytes: Uint8Array | undefined): string {
+  if (bytes === undefined) return "no value";
+  return `"${escapeBytes(bytes.subarray(0, 200))}${bytes.length > 200 ? "..." : ""}"`;
+}
+
+function isSame(one: Uint8Array | undefined, other: Uint8Array | undefined): boolean {
+  return one === undefined || other === undefined ? one === other : equalBytes(one, other);
+}
