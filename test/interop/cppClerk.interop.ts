@@ -177,7 +177,7 @@ async function append(cppClerk: CppClerk, ...values: readonly string[]): Promise
   for (const value of values) await cppClerk.append("log", value);
 }
 
-const putAndGet = async (cppClerk: CppClerk, key: string): Promise<void> => {
+const expectOwnWrites = async (cppClerk: CppClerk, key: string): Promise<void> => {
   for (let i = 99; i >= 0; i--) {
     await cppClerk.put(key, `${i}`);
     expect((await cppClerk.get(key)).value).toBe(`${i}`);
@@ -190,9 +190,9 @@ describe.each(["compact", "boost"])("several C++ clerks, commandCodec=%s", (code
   const options = [`commandCodec=${codec}`, "cppStartMs=400", "cppStartMsPerNode=50"];
 
   it("read each value that they put, as callerMain does: twice in a row, then two at once", async () => {
-    await putAndGet(await start(options), "x");
-    await putAndGet(newCppClerk(), "x");
-    await Promise.all([putAndGet(newCppClerk(), "x"), putAndGet(newCppClerk(), "y")]);
+    await expectOwnWrites(await start(options), "x");
+    await expectOwnWrites(newCppClerk(), "x");
+    await Promise.all([expectOwnWrites(newCppClerk(), "x"), expectOwnWrites(newCppClerk(), "y")]);
   });
 
   it("run one after the other, and the first writes of each are done although they repeat", async () => {
