@@ -1,6 +1,8 @@
 /** Real nodes whose machines vanish, or reach only some of the others. Run by `network.test.ts`. */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { Clerk, ClerkError } from "../../../clerk/index.js";
+import { command as doctor } from "../../../cli/doctor.js";
+import { runInTerminal } from "../../support/terminal.js";
 import { eventually } from "../../support/eventually.js";
 import { assertLinearizable, HistoryRecorder } from "../../linearizability/index.js";
 import { Prng } from "../../support/prng.js";
@@ -97,6 +99,21 @@ describe("a machine that vanishes without a FIN or a reset", () => {
     });
     await expectAllInOrder();
   });
+});
+
+it("doctor reports no fault tolerance while one follower's packets to the other are dropped", async () => {
+  const expectVerdict = (code: number, text: string): Promise<boolean> =>
+    eventually(text, async () => {
+      const ran = await runInTerminal(doctor, ["-f", cluster.nodesFile]);
+      return ran.code === code && ran.out.includes(text);
+    });
+  await expectVerdict(0, "Healthy. One more node may fail.");
+  const leader = await leaderOf(clerk);
+  const [a, b] = ids.filter((id) => id !== leader) as [number, number];
+  cluster.cut(a, b);
+  await expectVerdict(1, `nodes ${a} and ${b} can't reach each other. If one more node fails`);
+  cluster.heal();
+  await expectVerdict(0, "Healthy. One more node may fail.");
 });
 
 /** Breaks the network at random; returns a description for the report of a failed run. */
