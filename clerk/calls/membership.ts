@@ -1,6 +1,7 @@
 import { clerkLimits, type ClerkOptions } from "../../config/options.js";
 import type { ClerkEnvironment, Timer } from "../../lib/environment.js";
 import { ClusterMethods } from "../../proto/index.js";
+import { RpcStatus } from "../../rpc/api/status.js";
 import { readMembers, type Members } from "./members.js";
 import type { KnownNode, NodeTable } from "./nodeTable.js";
 
@@ -25,7 +26,8 @@ export class Membership {
   #mayAskAt = -Infinity;
   #isAsking = false;
   #isStopped = false;
-  #hasAnyAnswered = false;
+  /** Whether polling can succeed: some node has not rejected the method as unknown. */
+  #isSupported = false;
   #timer: Timer | null = null;
 
   constructor(
@@ -43,8 +45,11 @@ export class Membership {
   /** Asks one node after another until one answers, `first` before all others. */
   ask(first = this.#owner.leader): void {
     const now = this.#environment.now();
-    if (this.#isAsking || this.#isStopped || now < this.#mayAskAt) return;
+    if (this.#isAsking || this.#isStopped) return;
     this.areWanted = false;
+    // Postponed, not dropped: the Clerk may make no further call.
+    if (now < this.#mayAskAt) return this.#askIn(this.#mayAskAt - now);
+    this.#timer?.();
     this.#isAsking = true;
     this.#mayAskAt = now + clerkLimits.membersAskedMsMin;
     const { all, seeds } = this.#table;
@@ -68,7 +73,6 @@ export class Membership {
     const { index } = this.#table;
     this.#askOne(node, (hasAnswered) => {
       if (!hasAnswered) return this.#askNext(others);
-      this.#hasAnyAnswered = true;
       // While the members change, the Clerk follows without a pause.
       if (this.#table.index !== index) this.#mayAskAt = -Infinity;
       // The cluster may know these nodes by other addresses, which the Clerk can't reach.
@@ -79,8 +83,9 @@ export class Membership {
 
   #askOne(node: KnownNode, done: (hasAnswered: boolean) => void): void {
     const { attemptTimeoutMs } = this.#options;
-    node.stub.call!(ClusterMethods.ListMembers, {}, attemptTimeoutMs, (list) => {
+    node.stub.call!(ClusterMethods.ListMembers, {}, attemptTimeoutMs, (list, failure) => {
       if (this.#isStopped) return;
+      if (failure?.status !== RpcStatus.UNIMPLEMENTED) this.#isSupported = true;
       if (list !== null) this.#owner.named(node, readMembers(list));
       done(list !== null);
     });
@@ -88,11 +93,12 @@ export class Membership {
 
   #ended(): void {
     this.#isAsking = false;
+    if (this.#isSupported) this.#askIn(clerkLimits.membersAskedMs);
+  }
+
+  #askIn(ms: number): void {
     this.#timer?.();
-    this.#timer = null;
-    // Without an answer, the nodes may be too old to know the service.
-    if (!this.#hasAnyAnswered && this.#table.index === 0) return;
-    this.#timer = this.#environment.setTimer(clerkLimits.membersAskedMs, () => this.ask());
+    this.#timer = this.#environment.setTimer(Math.ceil(ms), () => this.ask());
     this.#timer.setRef?.(false);
   }
 }

@@ -30,6 +30,19 @@ describe("a Clerk", () => {
     expect(Array.from(cluster.nodes.values(), ({ closed }) => closed)).toContain(true);
   });
 
+  it("polls the members even if its only call had to wait for the cluster to start", async () => {
+    const cluster = new ChangingCluster({}, 0);
+    const clerk = cluster.clerk([1]);
+    const first = clerk.getString("x");
+    await cluster.clock.advance(10);
+    cluster.change({ 0: 1 }, 0);
+    expect(await whileTimePasses(cluster.clock, () => first)).toBe("from 0");
+    cluster.change({ 0: 1, 1: 2 }, 1);
+    await cluster.clock.advance(clerkLimits.membersAskedMs);
+    cluster.change({ 1: 2 }, 1);
+    expect(await valueOf(cluster, clerk)).toBe("from 1");
+  });
+
   it("follows hints at once when its list has another order than the ids", async () => {
     const cluster = new ChangingCluster({ 0: 3, 1: 2, 2: 1 }, 2);
     const clerk = cluster.clerk([1, 2, 3]);
