@@ -3,6 +3,7 @@ import type { Attempt, ServerNode } from "../../clerk/calls/serverNode.js";
 import { json, type Clerk, type Namespace } from "../../clerk/index.js";
 import { RaftServerRpcUtil } from "../../clerk/raftServerRpcUtil.js";
 import { Outcome } from "../../proto/keyValue.js";
+import { RpcStatus } from "../../rpc/api/status.js";
 import { MprpcChannel } from "../../rpc/index.js";
 import { startTestCluster, type TestCluster } from "../../testing/index.js";
 import { eventually } from "../support/eventually.js";
@@ -142,7 +143,10 @@ it("applies each write once when the leader fails between the commit and the res
       return super.write(request, timeoutMs, (reply, failure) => {
         if (reply?.outcome !== Outcome.ok) return done(reply, failure);
         (isDropping ? dropped : delivered).add(request.requestId);
-        if (!isDropping) done(reply, failure);
+        if (!isDropping) return done(reply, failure);
+        // Like a real attempt whose response is lost, this one times out.
+        const timeout = { status: RpcStatus.DEADLINE_EXCEEDED, text: "no response", sent: true };
+        return void setTimeout(() => done(null, timeout), timeoutMs);
       });
     }
   }
