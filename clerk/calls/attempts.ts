@@ -220,7 +220,9 @@ export class Attempts {
   #attemptTimeoutMs({ slowWriteMs }: KnownNode, call: Call): number {
     const { attemptTimeoutMs } = this.#options;
     if (slowWriteMs === 0 || !waitsForDisk(call)) return attemptTimeoutMs;
-    return Math.min(2 * slowWriteMs, maxAttemptTimeouts * attemptTimeoutMs);
+    const maxMs = maxAttemptTimeouts * attemptTimeoutMs;
+    // A retried OpenSession has a new id and starts from scratch, so each timeout would waste a whole commit.
+    return call.isWrite ? Math.min(2 * slowWriteMs, maxMs) : maxMs;
   }
 
   #measureWrite(node: KnownNode, call: Call): void {

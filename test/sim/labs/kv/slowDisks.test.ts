@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { raftDefaults } from "../../../../config/options.js";
+import { clerkDefaults, raftDefaults } from "../../../../config/options.js";
 import { maxSyncMs } from "../../../../raft/core/coreOptions.js";
 import { sampleOf } from "../../../support/thorough.js";
 import { calmDisk } from "../../servers/serverTuning.js";
@@ -98,6 +98,23 @@ describe.each(seeds)("seed %s", { timeout: timeoutMs }, (seed) => {
       await crashLeader(lab);
       const failoverMs = await measure(lab, () => lab.clients[0]!.put("fast", ""));
       expect(failoverMs).toBeLessThan(2 * raftDefaults.electionTimeoutMsMax);
+    });
+  });
+
+  test("the first write of a Clerk succeeds within its default timeout on busy, slow disks", async () => {
+    const lab = createLab(seed);
+    const [busy, ...fresh] = lab.clients;
+    await lab.play(async () => {
+      await busy!.put("first", "");
+      slowDown(lab.servers, maxSyncMs);
+      for (const client of fresh) {
+        const load = busy!.put("load", "");
+        await lab.sleep(100);
+        const ms = await measure(lab, () => client.put("key", ""));
+        expect(ms).toBeGreaterThan(2 * maxSyncMs);
+        expect(ms).toBeLessThan(clerkDefaults.timeoutMs);
+        await load;
+      }
     });
   });
 
