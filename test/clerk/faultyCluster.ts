@@ -71,7 +71,7 @@ export class FaultyCluster {
 
   #execute(request: FakeRequest): string {
     if (request.put !== null) {
-      const id = `${request.clientId.toString()} ${request.put.RequestId}`;
+      const id = `${request.clientId} ${request.put.RequestId}`;
       if (this.#executed.has(id)) this.duplicates++;
       this.#executed.add(id);
       return this.model.apply(request.put);

@@ -102,7 +102,10 @@ it("ends when there is no space for the next segment", async ({ skip }) => {
   const folder = path.join(cluster.dataDir, "node0");
   await mkdir(folder, { recursive: true });
   const mounted = await Tmpfs.mount(folder, 512);
-  if (typeof mounted === "string") return skip(mounted);
+  if (typeof mounted === "string") {
+    skip(mounted);
+    return;
+  }
   disk = mounted;
   const node = cluster.start(0);
   const value = Buffer.alloc(5_000, "v");

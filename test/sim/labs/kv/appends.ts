@@ -52,10 +52,12 @@ export async function checkAppends(options: AppendsOptions): Promise<number> {
 
 /** Splits the servers again and again for a round. The first split deposes the leader; the others are random. */
 async function partition(lab: KvLab): Promise<void> {
+  // Nodes that have not been admitted yet could not elect another leader.
+  do await lab.sleep(2 * maxPauseMs);
+  while (lab.servers.some(({ isJoining }) => isJoining));
   const deadline = lab.cluster.clock.now + roundMs;
   const leader = await lab.leader();
   const { term } = leader.core!;
-  await lab.sleep(2 * maxPauseMs);
   lab.split([leader]);
   while ((await lab.leader()).core!.term === term) await lab.sleep(maxPauseMs);
   while (lab.cluster.clock.now < deadline) {

@@ -31,7 +31,8 @@ function checkCatchingUp(seed: number, loss: Loss, unreliable: boolean): void {
     if (loss !== "none") lab.one(3);
     leader = lab.oneLeader();
   }
-  if (loss !== "none") expect(lab.nodes.some((node) => node.installedSnapshots > 0)).toBe(true);
+  const hasInstalled = lab.nodes.some((node) => node.installedSnapshots > 0);
+  expect(hasInstalled || loss === "none", "a snapshot was installed").toBe(true);
   expect(lab.cluster.network.lostCount > 0).toBe(unreliable);
   const compacted = lab.nodes.map(({ core }) => core!.log.firstIndex);
   expect(Math.min(...compacted)).toBeGreaterThan(rounds * (snapshotEntries / 2));
