@@ -37,7 +37,7 @@ groups:
           summary: The cluster stops when one more node fails.
 
       - alert: MprpcNodeBehind
-        expr: max by (job, member) (mprpc_finding{finding=~"node-behind|node-cut-off|node-joining"}) > 0
+        expr: max by (job, member) (mprpc_finding{finding=~"node-behind|node-cut-off|node-joining|node-stalled"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -15,10 +15,10 @@ import { MprpcController } from "../rpc/mprpcController.js";
 import type { ChannelCredentials } from "../rpc/api/authentication.js";
 import type { UnaryChannel } from "../rpc/api/service.js";
 import { callUnary } from "../rpc/api/stub.js";
-import { HealthMethods } from "../rpc/services/index.js";
 import type { ClientTlsOptions } from "../rpc/tls/tlsOptions.js";
 import { RpcStatus, type RpcError } from "../rpc/api/status.js";
 import { maxSyncMs } from "./core/coreOptions.js";
+import { askForTerm } from "./core/index.js";
 import type {
   AppendEntries,
   AppendEntriesReply,
@@ -166,9 +166,14 @@ export class RaftRpcUtil implements RaftPeer {
     );
   }
 
-  /** Concurrent callers share one request, so that clients can't flood the connection that carries heartbeats. */
-  probe(): Promise<string> {
-    this.#probe ??= callUnary(this.#channel, HealthMethods.Check, {}, { timeoutMs: probeTimeoutMs })
+  /**
+   * Asks for the node's term, which changes nothing, but passes the same checks as a real vote. Concurrent callers share
+   * one request, so that clients can't flood the connection that carries heartbeats.
+   */
+  probe(from: number): Promise<string> {
+    const request = toVoteArgs(askForTerm(from));
+    const options = { timeoutMs: probeTimeoutMs };
+    this.#probe ??= callUnary(this.#channel, raftRpcMethods.RequestVote, request, options)
       .then(() => "", messageOf)
       .finally(() => (this.#probe = null));
     return this.#probe;

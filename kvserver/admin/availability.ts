@@ -1,5 +1,5 @@
 /** Findings about who can reach whom, and whether there is a leader. None claims more than the nodes have reported. */
-import type { NodeAnswer, NodeStatus } from "../../proto/status.js";
+import { isBrief, type NodeAnswer, type NodeStatus } from "../../proto/status.js";
 import type { Finding } from "./api/types.js";
 import { expired } from "./certificates.js";
 import { findCause } from "./connectionErrors.js";
@@ -23,6 +23,7 @@ export function availabilityFindings(
     ...silent.map((node) => describeSilentNode(node, reachability, answers, hasLeader)),
     ...linkFindings(reachability),
     ...(hasLeader ? voters.filter((id) => reachability.isJoining(id)).map(describeJoining) : []),
+    ...nodes.flatMap(({ id }) => (reachability.isStalled(id) ? [describeStalled(id)] : [])),
     ...cppFindings(nodes),
   ];
 }
@@ -72,7 +73,9 @@ function describeNoLeader(
   const awaited = voters.filter((id) =>
     joining.some((from) => reachability.reaches(from, id) === false),
   );
-  const isNew = answers.every(({ status }) => status.Joining && status.Term === 0);
+  const isNew = answers.every(
+    ({ status }) => (status.Joining || isBrief(status)) && status.Term === 0,
+  );
   if (isNew && awaited.length > 0)
     return {
       ...finding,
@@ -207,6 +210,17 @@ function describeJoining(node: number): Finding {
     what: `Node ${node} does not vote yet`,
     why: "it started without data, and counts toward a quorum only after the leader has brought it up to date",
     doNext: "Wait, and do not stop another node in the meantime",
+  };
+}
+
+function describeStalled(node: number): Finding {
+  return {
+    id: "node-stalled",
+    severity: "warning",
+    node,
+    what: `Node ${node} does not acknowledge the leader's requests`,
+    why: "the leader reaches it, but has had no response to heartbeats or entries for an election timeout",
+    doNext: `Check the disk, the CPU load and the log of node ${node}`,
   };
 }
 

@@ -11,7 +11,7 @@ import { certificateFindings } from "./certificates.js";
 import { clockFindings } from "./clocks.js";
 import { diskFindings } from "./disks.js";
 import { floodFindings } from "./flood.js";
-import { Reachability, type FaultTolerance } from "./reachability.js";
+import { maxLagEntries, Reachability, type FaultTolerance } from "./reachability.js";
 import { versionFindings } from "./versions.js";
 import { watcherFindings } from "./watchers.js";
 
@@ -29,8 +29,8 @@ export interface Verdict {
 const nearlyFull = 0.8;
 /** More elections than this in ten minutes can't be explained by a rolling update. */
 const usualElections = 5;
-/** A node that lacks more entries than this is behind: see `trailingEntries` in config/options.ts. */
-const behindEntriesMax = 10_000;
+/** With one of these, whether the next failure stops the cluster depends on which node fails, and when. */
+const uncertainFindings = new Set(["links-broken", "node-cut-off", "node-behind", "node-stalled"]);
 const severities: readonly Severity[] = ["critical", "warning", "notice", "ok"];
 
 /**
@@ -97,9 +97,9 @@ function sentenceOf(
         : "Healthy.";
   if (felt?.id === "no-leader") return state;
   if (voters === 1) return `${state} This is the only node: if it fails, the cluster stops.`;
-  const isPartitioned = findings.some(({ id }) => id === "links-broken" || id === "node-cut-off");
+  const isCertain = findings.every(({ id }) => !uncertainFindings.has(id));
   if (max <= 0)
-    return `${state} If one more node fails, the cluster ${isPartitioned ? "may stop" : "stops"}.`;
+    return `${state} If one more node fails, the cluster ${isCertain ? "stops" : "may stop"}.`;
   if (min < max)
     return `${state} Fault tolerance can't be verified: it is at most ${max} of ${voters} nodes.`;
   return `${state} ${min === 1 ? "One more node" : `${min} more nodes`} may fail.`;
@@ -118,15 +118,20 @@ function lowered({ what }: Pick<Finding, "what">): string {
 
 /** A client that is not allowed to see the status must not conclude that the cluster is healthy. */
 function secrecyFindings(answers: readonly NodeAnswer[]): Finding[] {
-  if (answers.length === 0 || !answers.every(({ status }) => isBrief(status))) return [];
+  const brief = answers.filter(({ status }) => isBrief(status)).map(({ id }) => id);
+  if (brief.length === 0) return [];
+  const isPartial = brief.length < answers.length;
   return [
     {
       id: "not-told",
       severity: "warning",
-      what: "The nodes do not tell this client how they are",
+      what: isPartial
+        ? `This client is not allowed to see the status of ${formatNodes(brief)}`
+        : "The nodes do not tell this client how they are",
       why: "only clients that may read all keys learn more than who leads",
-      doNext:
-        "Log in as a user who may read all keys, or show such a certificate (--login or --certs)",
+      doNext: isPartial
+        ? "The other nodes accept this client's credentials, so check the clock and the ca.crt there"
+        : "Log in as a user who may read all keys, or show such a certificate (--login or --certs)",
     },
   ];
 }
@@ -197,7 +202,7 @@ function followerFindings(answers: readonly NodeAnswer[]): Finding[] {
   for (const { NodeId, MatchIndex, State, Answers } of leader.status.Peers) {
     if (!answers.some(({ id }) => id === NodeId)) continue;
     const behind = leader.status.LastLogIndex - MatchIndex;
-    if (Answers && behind > behindEntriesMax)
+    if (Answers && behind > maxLagEntries)
       findings.push({
         id: "node-behind",
         severity: "warning",

@@ -16,6 +16,9 @@ export interface FaultTolerance {
   readonly max: number;
 }
 
+/** A node that lacks more entries than this is behind: see `trailingEntries` in config/options.ts. */
+export const maxLagEntries = 10_000;
+
 export function getQuorum(voterCount: number): number {
   return Math.floor(voterCount / 2) + 1;
 }
@@ -32,10 +35,6 @@ export class Reachability {
     for (const { id, status } of nodes) {
       if (status === null) continue;
       const row = new Map(status.Links.map(({ NodeId, Problem }) => [NodeId, Problem]));
-      // A follower that responds to probes but not to Raft requests is of no use either.
-      for (const { NodeId, Answers } of status.Peers)
-        if (!Answers && row.get(NodeId) === "")
-          row.set(NodeId, "it has not responded to the leader for an election timeout");
       this.#problems.set(id, row);
     }
     this.brokenLinks = [...this.#problems].flatMap(([from, row]) =>
@@ -65,6 +64,15 @@ export class Reachability {
     return this.#find(id)?.status?.Joining === true;
   }
 
+  /** Whether the node responds to the leader's probes, but not to its heartbeats and entries. */
+  isStalled(id: number): boolean {
+    return this.nodes.some(
+      (leader) =>
+        this.reaches(leader.id, id) === true &&
+        leader.status!.Peers.some(({ NodeId, Answers }) => NodeId === id && !Answers),
+    );
+  }
+
   /**
    * Only a node with an up-to-date log wins an election, and that may be any node. So an election is certain to succeed
    * only if a quorum is fully connected in both directions. If the largest such set is a majority, some node belongs to
@@ -74,12 +82,24 @@ export class Reachability {
    */
   getFaultTolerance(voters: readonly number[], newVoterCount = 0): FaultTolerance {
     const spare = newVoterCount - getQuorum(voters.length + newVoterCount);
-    const voting = voters.filter((id) => !this.isJoining(id));
+    const voting = voters.filter(
+      (id) => !this.isJoining(id) && !this.isStalled(id) && !this.#isBehind(id),
+    );
     const running = voting.filter((id) => this.isRunning(id));
     return {
       min: spare + getLargestCliqueSize(running, (a, b) => this.reaches(a, b) === true),
       max: spare + getLargestCliqueSize(voting, (a, b) => this.reaches(a, b) !== false),
     };
+  }
+
+  /** Such a node acknowledges no new write until it has caught up, which it never does if its disk hangs. */
+  #isBehind(id: number): boolean {
+    return this.nodes.some(({ status }) =>
+      status?.Peers.some(
+        ({ NodeId, MatchIndex }) =>
+          NodeId === id && status.LastLogIndex - MatchIndex > maxLagEntries,
+      ),
+    );
   }
 
   #find(id: number): NodeStatus | undefined {

@@ -134,7 +134,7 @@ export class MaybeCppPeer implements RaftPeer {
     return this.#probe;
   }
 
-  /** A C++ node has no health service, and drops some requests. Asking for its term changes nothing. */
+  /** A C++ node drops some requests, and the wait for one would hold up heartbeats. So this uses several short calls. */
   async #probeCppNode(from: number): Promise<string> {
     for (let attempt = 0; attempt < maxProbeAttempts; attempt++) {
       if (this.#kind.name !== "cpp")

@@ -193,15 +193,16 @@ export class NodeHandshake extends nodeHandshake {
     const { me, book } = this.#options;
     const member = hello.Member - 1;
     if (member === me) this.#refuse(controller, `client and server are both node ${me}`);
-    if (book?.wasRemoved(member) === true || book?.maybeForgotMembers === true) return;
-    if (book !== undefined && book.find(member) === undefined)
-      this.#refuse(controller, unknownMember(member));
-    if (this.#membershipOf(hello, controller.origin)()) return;
+    if (book?.wasRemoved(member) === true) return;
     const untrusted = controller.origin.identity?.authorizationError;
-    if (untrusted !== undefined) {
+    if (book !== undefined && untrusted !== undefined) {
       const clock = `the clock of node ${me} shows ${new Date().toISOString()}`;
       this.#refuse(controller, `the client's certificate is not trusted: ${untrusted} (${clock})`);
     }
+    if (book?.maybeForgotMembers === true) return;
+    if (book !== undefined && book.find(member) === undefined)
+      this.#refuse(controller, unknownMember(member));
+    if (this.#membershipOf(hello, controller.origin)()) return;
     const text = `the client's certificate is not that of node ${member}: see "mprpc member list"`;
     this.#refuse(controller, text);
   }

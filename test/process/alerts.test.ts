@@ -50,7 +50,13 @@ test.skipIf(!hasPromtool)(
     await clerk.put("large", "x".repeat(70_000));
     await Promise.all(Array.from({ length: 12_500 }, (_, i) => clerk.put(`key${i}`, "")));
     // A disk that hangs is also a slow one.
-    const alerts = ["MprpcConnectionsFull", "MprpcDataFull", "MprpcDiskSlow", "MprpcNodeBehind"];
+    const alerts = [
+      "MprpcConnectionsFull",
+      "MprpcDataFull",
+      "MprpcDiskSlow",
+      "MprpcNoSpareNode",
+      "MprpcNodeBehind",
+    ];
     await expectAlerts(`http://127.0.0.1:${ports[leader]}/`, alerts);
   },
 );

@@ -87,6 +87,14 @@ describe("fault tolerance", () => {
     });
   });
 
+  it("does not count a voter that is far behind", () => {
+    const Peers = [{ NodeId: 1, MatchIndex: 10, Answers: true }];
+    expect(judge(clusterOf(3, { LastLogIndex: 50_000, Peers }))).toMatchObject({
+      mayFail: 0,
+      ids: ["node-behind"],
+    });
+  });
+
   it("is not reduced by the broken links of a learner", () => {
     const nodes = clusterOf(4, { Voters: [0, 1, 2], CommitIndex: 11 });
     expect(judge(breakLinks(nodes, ["3>1"]))).toMatchObject({ mayFail: 1, ids: ["links-broken"] });
@@ -139,6 +147,13 @@ it("names a wrong clock as a cause of certificate errors between nodes", () => {
   const { ids, findings } = judge(breakLinks(clusterOf(3), ["2>0", "2>1"], problem));
   expect(ids).toEqual(["node-cut-off"]);
   expect(findings[0]!.doNext).toContain("a wrong clock");
+});
+
+it("explains why a single node withholds its status", () => {
+  const brief = { KnownVersion: 0, LastLogIndex: 0, Links: [] };
+  const { findings, mayFail } = judge(clusterOf(3, {}, {}, brief));
+  expect(findings[0]!.what).toContain("not allowed to see the status of node 2");
+  expect(mayFail).toBe(0);
 });
 
 it("never advises restarting a node that may be a C++ node", () => {

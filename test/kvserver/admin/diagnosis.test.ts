@@ -180,7 +180,7 @@ it("finds full limits, nodes that lag, and nodes that the leader can't reach", (
     { NodeId: 2, MatchIndex: 10, Answers: true },
   ];
   expect(findingsIn(3, { LastLogIndex: 50_000, Peers: peers })).toEqual([
-    "warning links-broken",
+    "warning node-stalled 1",
     "warning node-behind 2",
   ]);
 });
