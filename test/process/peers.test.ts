@@ -22,7 +22,7 @@ afterEach(async () => {
 
 async function startCallee(): Promise<{ child: ChildProcess; port: number }> {
   const script = path.join(root, "dist/examples/friend/callee.js");
-  const child = spawn(process.execPath, [script, "0"], { stdio: ["ignore", "pipe", "inherit"] });
+  const child = spawn(process.execPath, [script, "0", "127.0.0.1"], { stdio: ["ignore", "pipe", "inherit"] });
   closers.push(() => child.kill("SIGKILL"));
   const [line] = (await once(createInterface(child.stdout), "line")) as [string];
   return { child, port: Number(line.split(":").at(-1)) };
