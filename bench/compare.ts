@@ -52,7 +52,7 @@ const works = values.work.split(",");
 const value = Buffer.alloc(Number(values.value), 7);
 const keys = 10_000;
 const stride = strideOf(keys);
-const turnMs = 30;
+const tickMs = 30;
 const warmUpMs = 1_000;
 /** For so long V8 goes on compiling the code of a new node that puts and gets. A larger program has more of it. */
 const nodesWarmUpMs = 20_000;
@@ -138,8 +138,8 @@ async function compare(ours: Call, other: Call, count: number): Promise<number> 
   const end = performance.now() + Number(values.seconds) * 1000;
   while (performance.now() < end) {
     const oursFirst = Math.random() < 0.5;
-    const first = await rate(oursFirst ? ours : other, count, turnMs);
-    const second = await rate(oursFirst ? other : ours, count, turnMs);
+    const first = await rate(oursFirst ? ours : other, count, tickMs);
+    const second = await rate(oursFirst ? other : ours, count, tickMs);
     ratios.push(oursFirst ? first / second : second / first);
   }
   return median(ratios);

@@ -46,7 +46,7 @@ type Addresses = readonly (ClerkNode | string)[];
 type Given<Options> = { readonly [Name in keyof Options]?: Options[Name] | undefined };
 
 export interface ClerkSettings extends Given<ClerkOptions>, Security {
-  /** Options of the channels. `requestBytesMax` also limits the size of key and value together. */
+  /** Options of the channels. `maxRequestBytes` also limits the size of key and value together. */
   readonly rpc?: Given<RpcOptions> | undefined;
   /**
    * Makes the stub of one node. Default: a `RaftServerRpcUtil` over TCP. `node` is the first address of the
@@ -87,7 +87,7 @@ const statusOptionNames: OptionNames<StatusOptions> = {
 };
 
 /**
- * The client of the key-value store. Up to `callsQueuedMax` calls may wait at once. Each write takes effect
+ * The client of the key-value store. Up to `maxQueuedCalls` calls may wait at once. Each write takes effect
  * at most once, however often it is sent. Calls that run at the same time have no order: await a
  * put before a call that must come after it.
  *
@@ -136,8 +136,8 @@ export class Clerk extends Namespace {
     checkOptions("rpc", settings.rpc, rpcOptionNames);
     const { rpc: given, environment = realEnvironment } = settings;
     const options = clerkOptionsOf(settings);
-    const { backoffMsMin, backoffMsMax } = options;
-    const rpc = channelOptionsOf({ backoffMsMin, backoffMsMax }, given);
+    const { minBackoffMs, maxBackoffMs } = options;
+    const rpc = channelOptionsOf({ minBackoffMs, maxBackoffMs }, given);
     const addresses = listNodes(nodes);
     const security = channelSecurity(settings, addresses);
     const { connect = (_node, _rpc, all) => connectOverTcp(all, { ...rpc, ...security }) } =
@@ -208,7 +208,7 @@ function connectOverTcp(
   const connect = (): MprpcChannel => new MprpcChannel({ ...options, addresses });
   const first = connect();
   const address = (): string => formatAddress(first.host, first.port);
-  return new RaftServerRpcUtil(address, new NodeChannels(first, connect, options.streamsMax));
+  return new RaftServerRpcUtil(address, new NodeChannels(first, connect, options.maxStreams));
 }
 
 /**

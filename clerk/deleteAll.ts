@@ -20,7 +20,7 @@ async function deleteInSteps(
   target: Key | KeyRange,
 ): Promise<Deleted> {
   // Others may add keys between a list and its deletion.
-  const limit = replicated.keysPerWriteMax / 2;
+  const limit = replicated.maxKeysPerWrite / 2;
   let deleted = { count: 0, revision: 0 };
   try {
     for (;;) {

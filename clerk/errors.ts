@@ -9,7 +9,7 @@ export const clerkErrorCodes = {
   UNDECODABLE: "the value can't be decoded",
   /** Key and value are too large for one request, or a value is too large for a reply. */
   TOO_LARGE: "too large",
-  /** The data has reached its limit (`dataBytesMax`). Deletions are still possible. */
+  /** The data has reached its limit (`maxDataBytes`). Deletions are still possible. */
   STORE_FULL: "the cluster takes no more data",
   /** Ranges hold more than 10,000 keys, or a lease 8,192. Nothing was changed: do it in several steps. */
   TOO_MANY_KEYS: "too many keys for one transaction or lease",
@@ -22,21 +22,21 @@ export const clerkErrorCodes = {
   /** A lease was created twice under one id. Nothing was changed. */
   LEASE_EXISTS: "there is such a lease already",
   /** A lock or lease has ended, or may end soon because the cluster did not answer in time. */
-  LEASE_ENDED: "the lease has ended",
+  LEASE_EXPIRED: "the lease has ended",
   /** The store remembers only its latest changes, and no longer this revision. */
-  REVISION_GONE: "the store no longer remembers this revision",
+  COMPACTED: "the store no longer remembers this revision",
   /** A read asked for a revision that the store has not reached. */
-  REVISION_AHEAD: "the store has not reached this revision",
+  FUTURE_REVISION: "the store has not reached this revision",
   /** The cluster has C++ nodes or nodes of an older version, which can't do this. */
   NOT_SUPPORTED: "not supported by all nodes of the cluster",
-  /** `callsQueuedMax` calls are waiting already. */
+  /** `maxQueuedCalls` calls are waiting already. */
   QUEUE_FULL: "too many calls are waiting on this Clerk",
   /** The user has no right to do this, or the client has not shown which user it is. */
   PERMISSION_DENIED: "permission denied",
   /** The user does not exist, or its password is wrong or no longer valid. */
   UNAUTHENTICATED: "the login failed",
   /** A node refused the call, and would refuse it again. */
-  REFUSED: "the node refused",
+  REJECTED: "the node refused",
   /** The deadline passed, and the call has reached no node. */
   UNREACHABLE: "no node could be reached before the deadline",
   /** The deadline passed. */

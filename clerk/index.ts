@@ -29,7 +29,7 @@ export {
 } from "./namespace.js";
 export { RaftServerRpcUtil } from "./raftServerRpcUtil.js";
 export type { PutSettings, Transaction, TransactionResult } from "./transaction.js";
-export type { Entry, Key, KeyRange } from "./view.js";
+export type { KeyValue, Key, KeyRange } from "./view.js";
 export type {
   DeleteEvent,
   PutEvent,

@@ -2,7 +2,7 @@ import { equalBytes, noBytes } from "../lib/bytes.js";
 import type { OptionNames } from "../lib/optionNames.js";
 import {
   endOfKeys,
-  type Entry,
+  type KvEntry,
   type KvReply,
   type Range,
   type RangeRead,
@@ -77,10 +77,10 @@ export async function readState(
   ranges: readonly RangeToRead[],
   options: (CallOptions & ReadSource) | undefined,
   at = 0,
-): Promise<Moment & { entries: Entry[] }> {
+): Promise<Moment & { entries: KvEntry[] }> {
   let revision = at;
   let history: Uint8Array | undefined;
-  let entries: Entry[] = [];
+  let entries: KvEntry[] = [];
   for (const range of ranges) {
     const pages = new Pages(calls, range, revision, options);
     entries = entries.concat(await allOf(pages));
@@ -97,13 +97,13 @@ export async function readRest(
   { entries, more }: Result,
   revision: number,
   options: CallOptions | undefined,
-): Promise<Entry[]> {
+): Promise<KvEntry[]> {
   const rest = more ? restOf(read, entries) : null;
   return rest === null ? [] : allOf(new Pages(calls, rest, revision, options));
 }
 
-async function allOf(pages: Pages): Promise<Entry[]> {
-  const entries: Entry[] = [];
+async function allOf(pages: Pages): Promise<KvEntry[]> {
+  const entries: KvEntry[] = [];
   for (let page = await pages.next(); page !== null; page = await pages.next())
     for (const entry of page) entries.push(entry);
   return entries;
@@ -113,7 +113,7 @@ async function allOf(pages: Pages): Promise<Entry[]> {
  * The entries of a range, page by page, all as they were at one revision. While the application works on
  * one page, the next one is on its way.
  */
-export class Pages implements ItemSource<Entry> {
+export class Pages implements ItemSource<KvEntry> {
   readonly #calls: Calls;
   readonly #options: (CallOptions & ReadSource) | undefined;
   readonly #source: Partial<ReadRequest>;
@@ -153,7 +153,7 @@ export class Pages implements ItemSource<Entry> {
     return this.#ageMs;
   }
 
-  async next(): Promise<readonly Entry[] | null> {
+  async next(): Promise<readonly KvEntry[] | null> {
     if (this.#next === null) return null;
     const reply = await this.#next;
     const { revision, results, ageMs } = reply;
@@ -187,7 +187,7 @@ export class Pages implements ItemSource<Entry> {
 }
 
 /** What is left to read after `entries`; null when there is nothing, or the limit is reached. */
-export function restOf(read: RangeToRead, entries: readonly Entry[]): RangeToRead | null {
+export function restOf(read: RangeToRead, entries: readonly KvEntry[]): RangeToRead | null {
   const last = entries.at(-1);
   // Earlier reads of the transaction have filled the reply.
   if (last === undefined) return read;

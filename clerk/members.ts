@@ -14,13 +14,13 @@ import type { Attempt, AttemptFailure, ServerNode } from "./calls/serverNode.js"
 import { checkOptions, checkWhole, ClerkError, type ClerkErrorCode } from "./errors.js";
 
 /** Longer than the leader waits for an earlier change to complete. */
-const changeMsMax = 10_000;
+const maxChangeMs = 10_000;
 
 /** With one of these statuses a node refuses a change for good. */
 const refusals: ReadonlyMap<RpcStatus, ClerkErrorCode> = new Map([
-  [RpcStatus.INVALID_ARGUMENT, "REFUSED"],
-  [RpcStatus.NOT_FOUND, "REFUSED"],
-  [RpcStatus.FAILED_PRECONDITION, "REFUSED"],
+  [RpcStatus.INVALID_ARGUMENT, "REJECTED"],
+  [RpcStatus.NOT_FOUND, "REJECTED"],
+  [RpcStatus.FAILED_PRECONDITION, "REJECTED"],
   [RpcStatus.UNIMPLEMENTED, "NOT_SUPPORTED"],
 ]);
 
@@ -42,7 +42,7 @@ const listOptionNames: OptionNames<Pick<CallOptions, "timeoutMs">> = { timeoutMs
 
 /**
  * The members of the cluster. Only administrators may change them. Each change may be repeated safely, and fails
- * with REFUSED if the leader refuses it, for example because the cluster would stop. It is complete when no member
+ * with REJECTED if the leader refuses it, for example because the cluster would stop. It is complete when no member
  * is `leaving` or `becomesVoter` any more: `list` shows that.
  */
 export class ClusterMembers {
@@ -204,7 +204,7 @@ export class ChangeCall<Request, Reply, Result> extends Call<Result> {
 
   override send(node: ServerNode, timeoutMs: number): Attempt {
     const done = this.done!;
-    return node.call!(this.#method, this.#request, timeoutMs + changeMsMax, (reply, failure) => {
+    return node.call!(this.#method, this.#request, timeoutMs + maxChangeMs, (reply, failure) => {
       const code = failure === null ? undefined : refusals.get(failure.status);
       if (reply === null && code === undefined) return done(null, failure);
       const refusal = code === undefined ? null : new ClerkError(code, failure!.text);

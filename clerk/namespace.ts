@@ -3,7 +3,7 @@ import type { OptionNames } from "../lib/optionNames.js";
 import {
   OperationKind,
   Outcome,
-  type Entry as StoredEntry,
+  type KvEntry as StoredEntry,
   type KvReply,
 } from "../proto/keyValue.js";
 import { callOptionNames, type CallOptions } from "./calls/call.js";
@@ -36,7 +36,7 @@ import {
   type PutSettings,
 } from "./transaction.js";
 import type { Updates } from "./updates.js";
-import type { Entry, Key, KeyRange, View } from "./view.js";
+import type { KeyValue, Key, KeyRange, View } from "./view.js";
 import {
   watchOptionNames,
   WatchEvents,
@@ -62,7 +62,7 @@ const putOptionNames: OptionNames<PutOptions> = { ...putSettingNames, ...callOpt
 export interface ReadOptions extends CallOptions, ReadSource {
   /**
    * Read the store as it was at this revision. It remembers the latest changes only; an older revision
-   * fails with REVISION_GONE. Default: the newest.
+   * fails with COMPACTED. Default: the newest.
    */
   readonly revision?: number | undefined;
 }
@@ -219,7 +219,7 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   }
 
   /** Reads `key` with its revisions and its time to live; `undefined` when there is no such key. */
-  getEntry(key: Key, options: ReadOptions = {}): Promise<Entry<Out> | undefined> {
+  getEntry(key: Key, options: ReadOptions = {}): Promise<KeyValue<Out> | undefined> {
     return this.#calls.run(() => {
       checkOptions("getEntry", options, readOptionNames);
       return this.#read(
@@ -249,16 +249,16 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
    *     for await (const { key, value } of clerk.list({ prefix: "user/" })) console.log(key, value);
    *     const newest = await clerk.list({ prefix: "log/" }, { reverse: true, limit: 10 }).toArray();
    *
-   * A loop that takes very long, while much is written, may fail with REVISION_GONE. A value that the codec
+   * A loop that takes very long, while much is written, may fail with COMPACTED. A value that the codec
    * rejects does not end the loop: see `Entry.error`.
    */
-  list(target: Key | KeyRange, options: ListOptions & KeysOnly): ItemStream<Entry<undefined>>;
-  list(target: Key | KeyRange, options?: ListOptions & WithValues): ItemStream<Entry<Out>>;
-  list(target: Key | KeyRange, options?: ListOptions): ItemStream<Entry<Out | undefined>>;
+  list(target: Key | KeyRange, options: ListOptions & KeysOnly): ItemStream<KeyValue<undefined>>;
+  list(target: Key | KeyRange, options?: ListOptions & WithValues): ItemStream<KeyValue<Out>>;
+  list(target: Key | KeyRange, options?: ListOptions): ItemStream<KeyValue<Out | undefined>>;
   list(
     target: Key | KeyRange,
     options: ListOptions = {},
-  ): ItemStream<Entry<Out>> | ItemStream<Entry<undefined>> {
+  ): ItemStream<KeyValue<Out>> | ItemStream<KeyValue<undefined>> {
     checkOptions("list", options, listOptionNames);
     const { keysOnly = false } = options;
     const revision = checkRevision(options) ?? 0;
@@ -436,7 +436,7 @@ function sumOf(reply: KvReply): number {
 /** Only if the reply was lost, and the history has lost the revision before the call was sent again. */
 function resultGone(name: string): ClerkError {
   const explanation = `the ${name} has happened, but its result can't be read any more`;
-  return new ClerkError("REVISION_GONE", explanation, { mayHaveHappened: true });
+  return new ClerkError("COMPACTED", explanation, { mayHaveHappened: true });
 }
 
 function mapped<From, To>(source: ItemSource<From>, map: (item: From) => To): ItemSource<To> {

@@ -19,18 +19,18 @@ interface Connection {
  */
 export class NodeChannels implements ServerChannel {
   readonly #connect: () => NodeChannel;
-  #streamsMax: number;
+  #maxStreams: number;
   readonly #first: Connection;
   readonly #all: Connection[];
 
   /**
    * @param connect makes further channels to the same node.
-   * @param streamsMax how many streams each of them can have.
+   * @param maxStreams how many streams each of them can have.
    */
-  constructor(first: NodeChannel, connect: () => NodeChannel, streamsMax: number) {
+  constructor(first: NodeChannel, connect: () => NodeChannel, maxStreams: number) {
     this.#connect = connect;
     // With 0, no connection would ever have room.
-    this.#streamsMax = Math.max(1, streamsMax);
+    this.#maxStreams = Math.max(1, maxStreams);
     this.#first = connectionOf(first);
     this.#all = [this.#first];
   }
@@ -71,12 +71,12 @@ export class NodeChannels implements ServerChannel {
 
   close(): void {
     // A closed channel refuses further watches, and no new one is made for them.
-    this.#streamsMax = Infinity;
+    this.#maxStreams = Infinity;
     for (const { channel } of this.#all) channel.close();
   }
 
   #withRoom(): Connection {
-    const found = this.#all.find(({ streams }) => streams < this.#streamsMax);
+    const found = this.#all.find(({ streams }) => streams < this.#maxStreams);
     if (found !== undefined) return found;
     const connection = connectionOf(this.#connect());
     this.#all.push(connection);

@@ -3,7 +3,7 @@ import { Err, readErr } from "../proto/err.js";
 import { measureClock, type NodeStatus } from "../proto/status.js";
 import { RpcStatus } from "../rpc/api/status.js";
 import type { AttemptFailure, ServerNode, ServerStatus } from "./calls/serverNode.js";
-import { Revision1Reads } from "./cpp/revision1.js";
+import { V1Reads } from "./cpp/v1.js";
 
 /** Asks one node for its status; see `StatusOptions`. Never rejects. */
 export async function fetchStatus(
@@ -31,7 +31,7 @@ export async function fetchStatus(
 
 /** Reads a key. Only a leader with a quorum can serve that. Undefined: no C++ node has responded. */
 function probeCppRole(node: ServerNode): Promise<NodeStatus["cppRole"]> {
-  const request = new Revision1Reads().next(Buffer.from("mprpc-probe"));
+  const request = new V1Reads().next(Buffer.from("mprpc-probe"));
   return new Promise((resolve) => {
     node.get(request, probeTimeoutMs, (reply) => {
       if (reply === null || node.revision !== 1) resolve(undefined);

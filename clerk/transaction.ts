@@ -26,7 +26,7 @@ import {
 } from "./list.js";
 import type { Lease } from "./locks/lease.js";
 import type { Held } from "./locks/lock.js";
-import { toBytes, type Entry, type Key, type KeyRange, type View } from "./view.js";
+import { toBytes, type KeyValue, type Key, type KeyRange, type View } from "./view.js";
 
 const relations = {
   "=": Relation.equal,
@@ -181,11 +181,11 @@ export class Transaction<
   }
 
   /** Reads a key, or all entries in a range. */
-  read(key: Key): Transaction<In, Out, [...Reads, Entry<Out> | undefined], OtherwiseReads>;
+  read(key: Key): Transaction<In, Out, [...Reads, KeyValue<Out> | undefined], OtherwiseReads>;
   read(
     range: KeyRange,
     settings?: ReadSettings,
-  ): Transaction<In, Out, [...Reads, Entry<Out>[]], OtherwiseReads>;
+  ): Transaction<In, Out, [...Reads, KeyValue<Out>[]], OtherwiseReads>;
   read(target: Key | KeyRange, settings?: ReadSettings): unknown {
     checkOptions("transaction.read", settings, readSettingNames);
     return this.#add(readOperation(this.#view, target, settings));
@@ -373,7 +373,7 @@ function afterWriting(error: unknown): unknown {
 /** Only if the reply was lost, and the history has lost the revision before the transaction was sent again. */
 function readsGone(): ClerkError {
   const explanation = "the transaction has happened, but its reads can't be repeated any more";
-  return new ClerkError("REVISION_GONE", explanation, { mayHaveHappened: true });
+  return new ClerkError("COMPACTED", explanation, { mayHaveHappened: true });
 }
 
 /** On the wire a read sees all writes of the transaction, or with `previous` none. */

@@ -4,7 +4,7 @@ import type { Calls } from "./calls/calls.js";
 import { bytes } from "./codecs.js";
 import { ClerkError, type ClerkErrorCode } from "./errors.js";
 import { Transaction } from "./transaction.js";
-import { View, type Entry } from "./view.js";
+import { View, type KeyValue } from "./view.js";
 
 /** Makes the new value from the present one. A result of undefined leaves the key as it is. */
 type Change = (value: Uint8Array | undefined) => Uint8Array | undefined;
@@ -58,7 +58,7 @@ export class Updates {
     if (waiting === undefined) {
       this.#waiting.set(name, [update]);
       void this.#carryOutAll(Uint8Array.from(key), name);
-    } else if (waiting.length < this.#calls.options.callsQueuedMax) waiting.push(update);
+    } else if (waiting.length < this.#calls.options.maxQueuedCalls) waiting.push(update);
     else throw new ClerkError("QUEUE_FULL", "too many updates of this key are waiting");
   }
 
@@ -134,7 +134,7 @@ function isAboutValue(error: unknown): boolean {
   return error instanceof ClerkError && !error.mayHaveHappened && valueErrors.has(error.code);
 }
 
-function seenIn(entry: Entry<Buffer> | undefined): Seen {
+function seenIn(entry: KeyValue<Buffer> | undefined): Seen {
   return { revision: entry?.revision ?? null, value: entry?.value };
 }
 

@@ -5,7 +5,7 @@ import { messageOf, shown } from "../lib/errors.js";
 import {
   endOfKeys,
   prefixRange,
-  type Entry as StoredEntry,
+  type KvEntry as StoredEntry,
   type Range,
 } from "../proto/keyValue.js";
 import { keepBytes } from "../rpc/api/handCodec.js";
@@ -27,7 +27,7 @@ export type KeyRange =
 const rangeNames: Record<keyof KeyRange, true> = { prefix: true, from: true, to: true };
 
 /** A key with everything that the store knows of it. */
-export interface Entry<Value> {
+export interface KeyValue<Value> {
   /** Decoded as UTF-8. */
   readonly key: string;
   /** For keys that are no text. */
@@ -127,14 +127,14 @@ export class View<In, Out> {
   }
 
   /** @throws ClerkError UNDECODABLE */
-  entry(stored: StoredEntry, ageMs?: number): Entry<Out> {
+  entry(stored: StoredEntry, ageMs?: number): KeyValue<Out> {
     const entry = this.streamedEntry(stored, ageMs);
     if (entry.error !== undefined) throw entry.error;
     return entry;
   }
 
   /** As `entry`, but a decoding error is thrown only when the value is read. */
-  streamedEntry(stored: StoredEntry, ageMs?: number): Entry<Out> {
+  streamedEntry(stored: StoredEntry, ageMs?: number): KeyValue<Out> {
     try {
       return this.entryOf(stored, this.#codec.decode(ownBytes(stored.value)), ageMs);
     } catch (cause) {
@@ -148,7 +148,7 @@ export class View<In, Out> {
     return new ClerkError("UNDECODABLE", explanation, { cause, key: Buffer.from(key).toString() });
   }
 
-  entryOf<Value>(stored: StoredEntry, value: Value, ageMs?: number): Entry<Value> {
+  entryOf<Value>(stored: StoredEntry, value: Value, ageMs?: number): KeyValue<Value> {
     const { length } = this.#prefix;
     const keyBytes = pooledCopy(length === 0 ? stored.key : stored.key.subarray(length));
     const entry = {
@@ -186,10 +186,10 @@ export function toBytes(data: Key, name: string): Uint8Array {
 }
 
 /** Up to this length a loop encodes ASCII faster than native code does: a usual key in a third of the time. */
-const shortTextMax = 64;
+const maxShortText = 64;
 
 function utf8Of(text: string): Buffer {
-  if (text.length > shortTextMax) return Buffer.from(text, "utf8");
+  if (text.length > maxShortText) return Buffer.from(text, "utf8");
   const bytes = Buffer.allocUnsafe(text.length);
   for (let i = 0; i < text.length; i++) {
     const code = text.charCodeAt(i);
@@ -211,7 +211,7 @@ function pooledCopy(bytes: Uint8Array): Buffer {
  * costs less than memory of their own.
  */
 function ownBytes(value: Uint8Array): Buffer {
-  if (value.length < rpcLimits.lentBytesMin) return pooledCopy(value);
+  if (value.length < rpcLimits.minZeroCopyBytes) return pooledCopy(value);
   const { buffer, byteOffset, length } = keepBytes(value);
   return Buffer.from(buffer, byteOffset, length);
 }

@@ -52,7 +52,7 @@ export function benchCommand(settings: ClerkSettings): Command<typeof flags> {
         valueBytes: numberOf("value-bytes", 0),
         keyCount: numberOf("key-count"),
       };
-      const clerkSettings = { ...settings, callsInFlightMax: plan.concurrency };
+      const clerkSettings = { ...settings, maxCallsInFlight: plan.concurrency };
       return withClerk(values, terminal, clerkSettings, (clerk) => bench(clerk, plan, terminal));
     },
   };

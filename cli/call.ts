@@ -214,11 +214,11 @@ class Caller {
 
   async #request(argument: string): Promise<unknown> {
     if (argument !== "-") return parseJson(argument);
-    return parseJson((await readInput(this.#terminal, rpcLimits.requestJsonBytesMax)).toString());
+    return parseJson((await readInput(this.#terminal, rpcLimits.maxRequestJsonBytes)).toString());
   }
 
   async *#requests(): AsyncGenerator {
-    for await (const line of inputLines(this.#terminal, rpcLimits.requestJsonBytesMax))
+    for await (const line of inputLines(this.#terminal, rpcLimits.maxRequestJsonBytes))
       if (line.trim() !== "") yield parseJson(line);
   }
 

@@ -153,10 +153,10 @@ async function issueNewNode({ Authority, folder, name, values }: Given): Promise
 }
 
 /** Gives a node of a node list an id. */
-async function newIdOf(node: number, nodeListFile: string): Promise<string> {
+async function newIdOf(node: number, configPath: string): Promise<string> {
   const id = randomBytes(16).toString("hex");
-  const text = await readFile(nodeListFile, "latin1");
-  await appendFile(nodeListFile, `${text.endsWith("\n") ? "" : "\n"}node${node}id=${id}\n`);
+  const text = await readFile(configPath, "latin1");
+  await appendFile(configPath, `${text.endsWith("\n") ? "" : "\n"}node${node}id=${id}\n`);
   return id;
 }
 

@@ -147,11 +147,11 @@ function runOne(
     const { "through-log": throughLog = false, force = false } = values;
     return exportState({ directory: first, file: second, throughLog, force }, world);
   }
-  const { file: nodeListFile } = values;
-  if (nodeListFile === undefined) throw new UsageError("-f FILE is missing: name the node list");
+  const { file: configPath } = values;
+  if (configPath === undefined) throw new UsageError("-f FILE is missing: name the node list");
   const nodeId = parseNodeId(values.id);
   const dataDir = dataDirOf(values["data-dir"], world.env);
-  return importState({ file: first, nodeListFile, nodeId, dataDir }, world);
+  return importState({ file: first, configPath, nodeId, dataDir }, world);
 }
 
 function recoverFrom(

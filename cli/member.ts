@@ -176,7 +176,7 @@ async function change(
   const now = await fetchClusterState(clerk, timeoutOf(values));
   const { removes: id } = planned;
   if (id !== undefined && now.list.members.every((member) => member.id !== id))
-    throw new ClerkError("REFUSED", `there is no node ${id}: see "mprpc member list"`);
+    throw new ClerkError("REJECTED", `there is no node ${id}: see "mprpc member list"`);
   const { text, isWorse } = forecast(now, planned);
   await terminal.writeOut(`${text}\n`);
   if (isWorse && !(await confirm(terminal, "Go on?", values))) {

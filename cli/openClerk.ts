@@ -24,7 +24,7 @@ export const clusterHelp = `  -f, --file FILE    the node list, or HOST:PORT of 
                      default the file that KV_LOGIN names, or KV_USER with
                      KV_PASSWORD`;
 
-const loginFileBytesMax = 64 * 1024;
+const maxLoginFileBytes = 64 * 1024;
 
 export interface ClusterValues {
   readonly file?: string | undefined;
@@ -47,7 +47,7 @@ export async function withClerk<T>(
   settings: ClerkSettings,
   use: (clerk: Clerk) => Promise<T>,
 ): Promise<T> {
-  const nodeList = nodeListOf(values, env);
+  const nodeList = findConfigFile(values, env);
   const security = { tls: certsOf(values, env), login: await loginOf(values, env) };
   const clerk = new Clerk(nodeList, { ...security, ...settings, ...timeoutOf(values) });
   try {
@@ -71,7 +71,7 @@ export async function channelsTo(
   };
 }
 
-export function nodeListOf({ file }: ClusterValues, env: Terminal["env"]): string {
+export function findConfigFile({ file }: ClusterValues, env: Terminal["env"]): string {
   const nodeList = file ?? env["KV_NODES"];
   if (nodeList !== undefined && nodeList !== "") return nodeList;
   throw new UsageError("name the node list or a node with -f FILE or in KV_NODES");
@@ -101,7 +101,7 @@ export function formatLogin({ user, password }: Login): string {
 
 /** The errors never quote the file. */
 async function readLogin(file: string): Promise<Login> {
-  const text = await readSecretFile(file, loginFileBytesMax);
+  const text = await readSecretFile(file, maxLoginFileBytes);
   const valueOf = (name: string): string => {
     const value = new RegExp(`^${name}=(.+?)\\r?$`, "m").exec(text)?.[1];
     if (value !== undefined) return value;

@@ -35,13 +35,13 @@ export const command: Command<typeof flags> = {
   async run(values, operands, terminal) {
     checkOperands("restore", ["FILE"], operands);
     const [file = ""] = operands;
-    const { file: nodeListFile } = values;
-    if (nodeListFile === undefined) throw new UsageError("-f NODES is missing: name the node list");
+    const { file: configPath } = values;
+    if (configPath === undefined) throw new UsageError("-f NODES is missing: name the node list");
     const nodeId = parseNodeId(values.id);
     const dataDir = dataDirOf(values["data-dir"], terminal.env);
-    await importState({ file, nodeListFile, nodeId, dataDir }, dataWorldOf(terminal));
+    await importState({ file, configPath, nodeId, dataDir }, dataWorldOf(terminal));
     const one = nodeId === null ? "" : ` -i ${nodeId}`;
-    const start = `mprpc server -f ${nodeListFile}${one} --data-dir ${dataDir}`;
+    const start = `mprpc server -f ${configPath}${one} --data-dir ${dataDir}`;
     await terminal.writeOut(`Start the cluster: ${start}\n`);
     return exitCodes.done;
   },

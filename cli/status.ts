@@ -115,9 +115,12 @@ function row({ id, address, status, cppRole }: NodeStatus): readonly string[] {
 }
 
 /** Such as "364/3649 d", "plain", or both. */
-function tlsOf({ CertificateEndsMs, AuthorityEndsMs, Insecure }: ServerStatus): string {
-  const days = [CertificateEndsMs, AuthorityEndsMs].map(daysUntil).join("/");
-  const parts = [...(CertificateEndsMs > 0 ? [`${days} d`] : []), ...(Insecure ? ["plain"] : [])];
+function tlsOf({ CertificateExpiresAtMs, CaExpiresAtMs, Insecure }: ServerStatus): string {
+  const days = [CertificateExpiresAtMs, CaExpiresAtMs].map(daysUntil).join("/");
+  const parts = [
+    ...(CertificateExpiresAtMs > 0 ? [`${days} d`] : []),
+    ...(Insecure ? ["plain"] : []),
+  ];
   return parts.join(", ");
 }
 

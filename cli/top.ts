@@ -33,7 +33,7 @@ const flags = {
 
 /** Each node counts for so long before it answers. */
 const countingMs = 1_000;
-const linesMax = 10;
+const maxLines = 10;
 const clearScreen = "\x1b[H\x1b[2J";
 
 interface Top {
@@ -114,10 +114,10 @@ async function look(
     })),
   );
   return {
-    clients: clients.sort((a, b) => b.requestsPerS - a.requestsPerS).slice(0, linesMax),
+    clients: clients.sort((a, b) => b.requestsPerS - a.requestsPerS).slice(0, maxLines),
     keys: [...keys.values()]
       .sort((a, b) => b.readsPerS + b.writesPerS - a.readsPerS - a.writesPerS)
-      .slice(0, linesMax),
+      .slice(0, maxLines),
     missingNodes,
   };
 }

@@ -56,7 +56,7 @@ const flags = {
 } as const;
 const rights = ["admin", "no-admin", "role", "requests", "bytes"] as const;
 
-const passwordBytesMax = 4096;
+const maxPasswordBytes = 4096;
 const tokenBytes = 32;
 const idBytes = 8;
 
@@ -146,8 +146,8 @@ async function changedUser({
   values,
 }: Given): Promise<mprpc.access.v1.User.$Properties | null> {
   const { admin, "no-admin": noAdmin, role, requests, bytes } = values;
-  const requestsMax = limitOf("--requests", requests, 2 ** 32 - 1);
-  const bytesMax = limitOf("--bytes", bytes, Number.MAX_SAFE_INTEGER);
+  const maxRequests = limitOf("--requests", requests, 2 ** 32 - 1);
+  const maxBytes = limitOf("--bytes", bytes, Number.MAX_SAFE_INTEGER);
   const { users } = await access.list();
   const old = users.find((user) => user.name === name);
   if (old !== undefined && rights.every((flag) => values[flag] === undefined)) return null;
@@ -155,8 +155,8 @@ async function changedUser({
     name,
     roles: role?.filter((one) => one !== "") ?? old?.roles ?? [],
     admin: noAdmin === true ? false : (admin ?? old?.admin ?? false),
-    requests_per_second: requestsMax ?? old?.requests_per_second ?? 0,
-    bytes_per_second: bytesMax ?? old?.bytes_per_second ?? 0,
+    requests_per_second: maxRequests ?? old?.requests_per_second ?? 0,
+    bytes_per_second: maxBytes ?? old?.bytes_per_second ?? 0,
   };
 }
 
@@ -167,7 +167,7 @@ function limitOf(flag: string, text: string | undefined, max: number): number | 
 async function newPassword(terminal: Terminal): Promise<string> {
   const typed = await terminal.askSecret("New password: ");
   if (typed === null) {
-    const input = await readInput(terminal, passwordBytesMax);
+    const input = await readInput(terminal, maxPasswordBytes);
     return input.toString("utf8").replace(/\r?\n$/, "");
   }
   if (typed === (await terminal.askSecret("Once more: "))) return typed;

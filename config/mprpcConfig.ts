@@ -2,7 +2,7 @@ import { readFileSync, statSync } from "node:fs";
 import { errnoOf, messageOf } from "../lib/errors.js";
 import { ConfigError } from "./configError.js";
 import { canonicalAddress, everywhere, parseHost, parsePort } from "./nodeAddress.js";
-import { nodeListBytesMax } from "./options.js";
+import { maxConfigFileBytes } from "./options.js";
 
 /** One node of the cluster. Its id is its position in the node list. */
 export interface NodeAddress {
@@ -55,8 +55,8 @@ export class MprpcConfig {
     let text: string;
     try {
       const { size } = statSync(path);
-      if (size > nodeListBytesMax) {
-        throw new ConfigError(path, 0, `larger than ${nodeListBytesMax} bytes: not a node list`);
+      if (size > maxConfigFileBytes) {
+        throw new ConfigError(path, 0, `larger than ${maxConfigFileBytes} bytes: not a node list`);
       }
       text = readFileSync(path, "utf8");
     } catch (error) {
@@ -100,7 +100,7 @@ export class MprpcConfig {
 }
 
 /** Writes a node list as `MprpcConfig.parse` reads it. The ids are the positions in `nodes`. */
-export function formatNodeList(nodes: readonly { host: string; port: number }[]): string {
+export function formatConfigFile(nodes: readonly { host: string; port: number }[]): string {
   return nodes.map(({ host, port }, id) => `node${id}ip=${host}\nnode${id}port=${port}\n`).join("");
 }
 

@@ -3,7 +3,7 @@ import { BlockList, isIP, isIPv4, isIPv6 } from "node:net";
 /** A node can listen at these addresses, but other machines can't reach it there. */
 export const everywhere = ["0.0.0.0", "::"];
 
-const hostNameCharsMax = 253;
+const maxHostNameChars = 253;
 const hostNameLabel = /^[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?$/i;
 
 /**
@@ -71,7 +71,7 @@ function isHostName(text: string): boolean {
   const labels = text.replace(/\.$/, "").split(".");
   // A name that ends in a number is a mistyped IPv4 address, such as 127.0.0.256.
   if (/^[0-9]+$/.test(labels.at(-1) ?? "")) return false;
-  return text.length <= hostNameCharsMax && labels.every((label) => hostNameLabel.test(label));
+  return text.length <= maxHostNameChars && labels.every((label) => hostNameLabel.test(label));
 }
 
 /** The host of a peer's address, such as that of a call: `::1` of `::1:29016`. */

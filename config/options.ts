@@ -1,6 +1,6 @@
 /**
  * Every option, default and limit. A name is made of the subject, the unit, and Min or Max, in this
- * order: `electionTimeoutMsMin`, `callsInFlightMax`.
+ * order: `minElectionTimeoutMs`, `maxCallsInFlight`.
  *
  * An option with a description is a setting. Operators set it in the node list, in the environment
  * or with `--set`; `readSettings` checks its range, and `mprpc server --help` prints the
@@ -48,10 +48,10 @@ const bytes = (value: number, about?: string) => whole(value, 1, 0xffff_ffff, ab
 const count = (value: number, about?: string) => whole(value, 1, 1_000_000, about);
 
 /** The longest wait of Node's timers. A timer that is set for longer fires at once. */
-export const timerMsMax = 2 ** 31 - 1;
+export const maxTimerMs = 2 ** 31 - 1;
 
 /** Milliseconds. */
-function wait(value: number, about?: string, min = 1, max = timerMsMax): Option<number> {
+function wait(value: number, about?: string, min = 1, max = maxTimerMs): Option<number> {
   return {
     default: value,
     kind: "a number from",
@@ -105,16 +105,16 @@ function defaultsOf<T extends Table>(table: T): OptionsOf<T> {
 export const slowestLinkBytesPerSecond = 128 * KiB;
 
 /** The time that this many bytes may need on the network. It is added to deadlines. */
-export function transferMsMax(size: number): number {
+export function maxTransferMs(size: number): number {
   return (size / slowestLinkBytesPerSecond) * 1000;
 }
 
 /** The limits of the RPC layer, on both sides of a connection. */
 export const rpcTable = {
   /** The size of one RpcHeader; a larger one ends the connection. */
-  headerBytesMax: bytes(16 * KiB),
+  maxHeaderBytes: bytes(16 * KiB),
   /** The size of the arguments of one request. */
-  requestBytesMax: bytes(
+  maxRequestBytes: bytes(
     4 * MiB + 64 * KiB,
     "The largest request of a client. A key and its value must fit into it.",
   ),
@@ -122,27 +122,27 @@ export const rpcTable = {
    * The size of one request from an authenticated node of the cluster. The largest record of the log, which has 32
    * MiB, must fit into it.
    */
-  peerRequestBytesMax: bytes(32 * MiB + 64 * KiB),
+  maxPeerRequestBytes: bytes(32 * MiB + 64 * KiB),
   /** The size of one reply. */
-  replyBytesMax: bytes(17 * MiB),
+  maxReplyBytes: bytes(17 * MiB),
   /** Connections of authenticated nodes do not count, and a new connection may still authenticate. */
-  connectionsMax: count(
+  maxConnections: count(
     16_384,
     "Connections of clients. Further ones are closed. The limit of open files (ulimit -n) may allow fewer.",
   ),
   /** On one connection. At this limit a server stops reading, and a client queues its calls. */
-  callsInFlightMax: count(1024),
+  maxCallsInFlight: count(1024),
   /** Open streams are counted separately, with the same limit. */
-  callsInFlightTotalMax: count(
+  maxTotalCallsInFlight: count(
     65_536,
     "Requests of all clients together that are being answered. Further ones are refused.",
   ),
-  /** Calls that wait in a client because `callsInFlightMax` are in flight; further ones fail. */
-  callsQueuedMax: whole(65_536, 0, 1_000_000),
+  /** Calls that wait in a client because `maxCallsInFlight` are in flight; further ones fail. */
+  maxQueuedCalls: whole(65_536, 0, 1_000_000),
   /** Output of one connection that the kernel has not taken. With more, a server stops reading. */
-  outputBytesMax: bytes(16 * MiB),
+  maxOutputBytes: bytes(16 * MiB),
   /** Streams on one connection; further ones fail. In a client, each stream is also a call in flight. */
-  streamsMax: whole(512, 0, 1_000_000),
+  maxStreams: whole(512, 0, 1_000_000),
   /** Bytes of one stream that the server may send before the client has taken them. */
   streamWindowBytes: whole(64 * KiB, 1, 2 ** 31 - 1),
   /**
@@ -171,7 +171,7 @@ export const rpcTable = {
     60 * minuteMs,
     "A client that has sent no request for this long is disconnected. 0: never.",
   ),
-  revision1IdleTimeoutMs: waitOrNever(
+  v1IdleTimeoutMs: waitOrNever(
     0,
     "As clientIdleTimeoutMs, but for revision-1 clients, which notice it only at their next request. 0: never.",
   ),
@@ -180,8 +180,8 @@ export const rpcTable = {
   /** A client that has connected and not sent its first request for this long is disconnected. */
   firstRequestTimeoutMs: waitOrNever(10_000),
   /** Bounds of the pause between two attempts to connect: see `backoffMs`. */
-  backoffMsMin: wait(10),
-  backoffMsMax: wait(1_000),
+  minBackoffMs: wait(10),
+  maxBackoffMs: wait(1_000),
 };
 
 export type RpcOptions = OptionsOf<typeof rpcTable>;
@@ -200,10 +200,10 @@ export function rpcOptionsOf(given: Partial<RpcOptions>): RpcOptions {
       throw new RangeError(rangeProblem(name, rpcTable[name], value));
     options[name] = value;
   }
-  const { backoffMsMin, backoffMsMax } = options;
-  if (backoffMsMin > backoffMsMax)
+  const { minBackoffMs, maxBackoffMs } = options;
+  if (minBackoffMs > maxBackoffMs)
     throw new RangeError(
-      `backoffMsMin (${backoffMsMin}) is more than backoffMsMax (${backoffMsMax})`,
+      `minBackoffMs (${minBackoffMs}) is more than maxBackoffMs (${maxBackoffMs})`,
     );
   return options;
 }
@@ -212,35 +212,35 @@ export function rpcOptionsOf(given: Partial<RpcOptions>): RpcOptions {
 export const raftTable = {
   heartbeatMs: whole(25, 1, 60_000, "The time between two heartbeats of the leader."),
   /** Each election timeout is a random time between these two. */
-  electionTimeoutMsMin: whole(
+  minElectionTimeoutMs: whole(
     300,
     2,
     600_000,
     "A follower that hears no leader for a random time starts an election. This is the shortest such time. It must be more than twice heartbeatMs.",
   ),
-  electionTimeoutMsMax: whole(
+  maxElectionTimeoutMs: whole(
     500,
     3,
     600_000,
     "The longest time until a follower that hears no leader starts an election.",
   ),
   /** Entries of one AppendEntries, and their bytes. A single larger entry is sent alone. */
-  appendEntriesMax: 1024,
-  appendBytesMax: 256 * KiB,
+  maxAppendEntries: 1024,
+  maxAppendBytes: 256 * KiB,
   /**
    * AppendEntries that one follower may have unanswered, and the bytes in them. The leader also
    * sends nothing new while that much waits for its own disk.
    */
-  inflightMax: 64,
+  maxInflightAppends: 64,
   /** For a returning follower, the leader encodes this much in one turn. More delays heartbeats. */
-  inflightBytesMax: 4 * MiB,
+  maxInflightBytes: 4 * MiB,
   /** Bytes that are proposed and not yet committed. Further proposals are refused. */
-  uncommittedBytesMax: 64 * MiB,
+  maxUncommittedBytes: 64 * MiB,
   /**
    * - "readIndex": after the read has arrived, a majority confirms that this node leads. No clock
    *   matters.
    * - "lease": the answers of a majority to a heartbeat confirm the reads of the following
-   *   `electionTimeoutMsMin / (1 + leaseClockDriftPpmMax / 1e6)`. Reads are up to date only if
+   *   `minElectionTimeoutMs / (1 + maxLeaseClockDriftPpm / 1e6)`. Reads are up to date only if
    *   all clocks keep to that drift, and none stands still while its process or machine goes on.
    */
   readMode: choice(
@@ -251,7 +251,7 @@ export const raftTable = {
    * By how much the rates of two nodes' clocks may differ, in millionths: twenty times what the
    * kernel's slewing (500 ppm) may do to two clocks.
    */
-  leaseClockDriftPpmMax: 20_000,
+  maxLeaseClockDriftPpm: 20_000,
   /** Deadline of a request to a peer, plus the time for its bytes or for saving a vote. At least an election timeout. */
   peerCallTimeoutMs: 1_000,
   snapshotChunkBytes: 256 * KiB,
@@ -280,8 +280,8 @@ export const raftTable = {
     "Added to cppStartMs for each node from this one to the end of the list.",
   ),
   /** Committed entries, and their bytes, that may wait for the state machine. */
-  applyEntriesMax: 8192,
-  applyBytesMax: 16 * MiB,
+  maxApplyEntries: 8192,
+  maxApplyBytes: 16 * MiB,
 };
 
 export type RaftOptions = OptionsOf<typeof raftTable>;
@@ -296,7 +296,7 @@ export const storageTable = {
     "The size of a file of the log. The next file is made while one is filled.",
   ),
   /** The size of one log record; a larger one found on disk is damage. */
-  recordBytesMax: 32 * MiB,
+  maxRecordBytes: 32 * MiB,
   /** Writes are accepted again when a quarter more than this is free. */
   diskReserveBytes: whole(
     64 * MiB,
@@ -315,20 +315,20 @@ export const storageTuningDefaults = {
    * A batch takes no more entries once it holds this much, so that a flood of large entries is
    * synced regularly, which shows that the disk works.
    */
-  batchBytesMax: 2 * MiB,
+  maxBatchBytes: 2 * MiB,
   /** Larger buffers are freed after their batch. This fits a full batch with a large last entry. */
   bufferBytesKept: 2.5 * MiB,
   /** A segment is filled with zeros in advance while the average batch is no larger than this. */
-  filledBatchBytesMax: 256 * KiB,
+  maxFilledBatchBytes: 256 * KiB,
   /** A larger batch is written by a thread, and not by the event loop. */
-  writeInlineBytesMax: 1 * MiB,
+  maxWriteInlineBytes: 1 * MiB,
   /**
    * The event loop itself waits for a sync while the average batch is no larger and the average
    * sync no slower than this; otherwise a thread does.
    */
-  syncInlineEntriesMax: 8,
-  syncInlineBytesMax: 64 * KiB,
-  syncInlineMsMax: 2,
+  maxSyncInlineEntries: 8,
+  maxSyncInlineBytes: 64 * KiB,
+  maxSyncInlineMs: 2,
   /** After this many batches the event loop tries again to wait for a sync itself. */
   syncRetryBatches: 500,
   /**
@@ -340,11 +340,11 @@ export const storageTuningDefaults = {
   spaceCheckMs: 1_000,
   /**
    * Bytes of a snapshot that are gathered for one write. They double, up to the maximum, after each
-   * write that took longer than `snapshotWriteMsMax`.
+   * write that took longer than `maxSnapshotWriteMs`.
    */
   snapshotBufferBytes: 64 * KiB,
-  snapshotBufferBytesMax: 1 * MiB,
-  snapshotWriteMsMax: 4,
+  maxSnapshotBufferBytes: 1 * MiB,
+  maxSnapshotWriteMs: 4,
   /** Bytes of a snapshot between two syncs. */
   snapshotSyncBytes: 2 * MiB,
 };
@@ -368,14 +368,14 @@ export const kvTable = {
    * When entries have 32 KiB and more on average, a snapshot also waits until the log has
    * twice the bytes of the state, or this many.
    */
-  snapshotLogBytesMax: 256 * MiB,
+  maxSnapshotLogBytes: 256 * MiB,
   trailingEntries: whole(
     10_000,
     0,
     100_000_000,
     "Log entries that are kept before a snapshot. A follower that lacks no more than these needs no snapshot.",
   ),
-  dataBytesMax: whole(
+  maxDataBytes: whole(
     0,
     0,
     1024 * 1024 * MiB,
@@ -383,19 +383,19 @@ export const kvTable = {
   ),
   /** A revision-1 client that waits for its put for this long is told ErrWrongLeader. */
   consensusTimeoutMs: 500,
-  revision1ReplyBytesMax: whole(
+  maxV1ReplyBytes: whole(
     1024,
     64,
     64 * MiB,
     "The largest reply to a revision-1 client. The C++ client can read no more than 1024 bytes.",
   ),
-  keyBytesMax: 64 * KiB,
+  maxKeyBytes: 64 * KiB,
   /** How often the leader has all nodes compare a part of their data, until all of it is known to be equal. */
   stateCheckMs: 1_000,
   /** The encoding of new log entries; both encodings are read. */
   commandCodec: choice(["compact", "boost"], "boost: C++ nodes may take part in the cluster."),
   /** Empty: none. */
-  revision1User: {
+  v1User: {
     default: "",
     kind: "a name of",
     range: "1 to 256 characters",
@@ -458,8 +458,8 @@ export const nodeTable = {
     about:
       "Each node that has this setting keeps backups in this folder. To make them on one node only, give KV_BACKUP_DIR to that node.",
   } as Option<string>,
-  backupEveryMinutes: whole(24 * 60, 1, 366 * 24 * 60, "The time between two such backups."),
-  backupKeep: count(7, "So many of these backups of each node are kept."),
+  backupIntervalMinutes: whole(24 * 60, 1, 366 * 24 * 60, "The time between two such backups."),
+  maxBackups: count(7, "So many of these backups of each node are kept."),
 };
 
 export type NodeOptions = OptionsOf<typeof nodeTable>;
@@ -480,44 +480,44 @@ export const replicated = {
    * The total size of the versions that the store remembers after they were replaced or deleted. The log in memory
    * has at least as many bytes: see `SnapshotTaker`.
    */
-  historyBytesMax: 24 * MiB,
+  maxHistoryBytes: 24 * MiB,
   /** The size of one value. An Append that would make a longer one is refused. */
-  valueBytesMax: 16 * MiB,
+  maxValueBytes: 16 * MiB,
   /** With more sessions, the one that has been idle for longest is dropped. */
-  sessionsMax: 100_000,
+  maxSessions: 100_000,
   /** A session that has been idle for this long, by the clock of the log, is dropped. */
-  sessionIdleMsMax: 3_600_000,
+  maxSessionIdleMs: 3_600_000,
   /** How far a request's id may be above that of the session's first unfinished request. */
-  sessionWindowMax: 8192,
+  maxSessionWindow: 8192,
   /**
    * Outcomes of unfinished requests that all sessions remember together. With more, the sessions that have
    * been idle for longest are dropped.
    */
-  sessionOutcomesMax: 4 * 1024 * 1024,
+  maxSessionOutcomes: 4 * 1024 * 1024,
   /** Old sessions that one command may drop, so that no command takes long. */
-  sessionDropsPerCommandMax: 64,
+  maxSessionDropsPerCommand: 64,
   /**
    * Keys with a time to live of their own that one log entry may end, so that no entry takes long. Only
    * keys that one write has created and that are due in the same millisecond always end together.
    */
-  expiredKeysPerEntryMax: 1000,
+  maxExpiredKeysPerEntry: 1000,
   /** Bytes of a client's id. */
-  clientIdBytesMax: 256,
+  maxClientIdBytes: 256,
   /** The size of a session's name: a client's id, and for revision 1 also what identifies the process. */
-  sessionNameBytesMax: 256 + 19,
+  maxSessionNameBytes: 256 + 19,
   /**
    * Keys in the ranges and leases of one write: those that it compares, and those that it deletes. A write
    * is carried out at once, and more keys would delay heartbeats.
    */
-  keysPerWriteMax: 10_000,
+  maxKeysPerWrite: 10_000,
   /** A lease with so many keys takes no more. With those of one last write, all end together. */
-  keysPerLeaseMax: 8192,
+  maxKeysPerLease: 8192,
   /** Compares, operations, ranges or leases in one request of the service `KeyValue`. */
-  requestItemsMax: 1024,
+  maxRequestItems: 1024,
   /** The size of all users and roles together: room for some 5,000 users. */
-  accessBytesMax: 1 * MiB,
-  /** The size of a key in a log entry. Requests are checked against the smaller `KvOptions.keyBytesMax`. */
-  keyBytesMax: 4 * MiB,
+  maxAccessBytes: 1 * MiB,
+  /** The size of a key in a log entry. Requests are checked against the smaller `KvOptions.maxKeyBytes`. */
+  maxKeyBytes: 4 * MiB,
 } as const;
 
 /** The Clerk. */
@@ -536,11 +536,11 @@ export const clerkDefaults = {
    */
   silenceMs: 100,
   /** Between attempts, after every node of the list has failed. */
-  backoffMsMin: 5,
-  backoffMsMax: 250,
+  minBackoffMs: 5,
+  maxBackoffMs: 250,
   /** The calls that one Clerk may have in flight; further calls wait in order. */
-  callsInFlightMax: 1024,
-  callsQueuedMax: 65_536,
+  maxCallsInFlight: 1024,
+  maxQueuedCalls: 65_536,
 };
 
 export type ClerkOptions = Readonly<typeof clerkDefaults>;
@@ -549,12 +549,12 @@ export type ClerkOptions = Readonly<typeof clerkDefaults>;
 export const defaultNodePort = 29_016;
 
 /** A larger file is not a node list. */
-export const nodeListBytesMax = 1 * MiB;
+export const maxConfigFileBytes = 1 * MiB;
 
 /** What a C++ node can take from the other nodes of its cluster. */
 export const cppNodes = {
   /** Bytes of the entries in one AppendEntries; a single larger entry is sent alone. */
-  appendBytesMax: 50_000,
+  maxAppendBytes: 50_000,
   /** With no more bytes of entries, a request fits into one TCP segment on most networks. */
   appendBytesSafe: 1_300,
   /**
@@ -562,14 +562,14 @@ export const cppNodes = {
    * after the last request that it took.
    */
   callTimeoutMs: 200,
-  /** Bytes of a request from a C++ node, unless the option `requestBytesMax` is set. */
-  requestBytesMax: 32 * MiB - 64 * KiB,
+  /** Bytes of a request from a C++ node, unless the option `maxRequestBytes` is set. */
+  maxRequestBytes: 32 * MiB - 64 * KiB,
   /** A C++ node connects when it starts, and may send its first request much later. */
   firstRequestTimeoutMs: 60 * minuteMs,
   /** Bytes of one command: the request that holds it must stay below 60,000. */
-  commandBytesMax: 59_500,
+  maxCommandBytes: 59_500,
   /** The longest pause between two AppendEntries: a C++ node's election timeout is 300 to 500 ms. */
-  heartbeatMsMax: 100,
+  maxHeartbeatMs: 100,
 } as const;
 
 /** How long a removed node keeps serving the member list to connected clients before it exits. */
@@ -579,29 +579,29 @@ export const clerkLimits = {
   /** Everything in a request except the key and the value: tags, lengths, ids, the RpcHeader. */
   requestOverheadBytes: 256,
   /** A C++ node can't take a larger request. */
-  revision1RequestBytesMax: 60_000,
-  /** After so much time without a write the Clerk opens a new session: see `replicated.sessionIdleMsMax`. */
-  sessionIdleMsMax: 59 * minuteMs,
+  maxV1RequestBytes: 60_000,
+  /** After so much time without a write the Clerk opens a new session: see `replicated.maxSessionIdleMs`. */
+  maxSessionIdleMs: 59 * minuteMs,
   /**
    * A watch moves to another node when its node has sent nothing for this long. A node sends something
    * every few seconds.
    */
   watchSilenceMs: 10_000,
   /** How often a Clerk polls the member list. A removed node outlives one interval: see `removedNodeDrainMs`. */
-  membersAskedMs: 5_000,
+  memberRefreshMs: 5_000,
   /** The shortest pause between two such questions, unless the members are changing. */
-  membersAskedMsMin: 1_000,
+  minMemberRefreshMs: 1_000,
   /** How often the Clerk finds out which node answers fastest, if reads or watches want to know it. */
-  nearestMs: minuteMs,
+  nearestProbeMs: minuteMs,
   /** The shortest pause before the Clerk does so again when that node has failed. */
-  nearestMsMin: 1_000,
+  minNearestProbeMs: 1_000,
   /** Time to live of a lease, and so of a lock. */
   leaseTtlMs: 10_000,
-  leaseTtlMsMin: 1_000,
+  minLeaseTtlMs: 1_000,
   /** By how much the clocks of this process and of a node may differ while a lease lives, as a fraction. */
-  clockDriftMax: 0.02,
+  maxClockDrift: 0.02,
   /** How long `close` waits until the leases have ended. */
-  closeMsMax: 1_000,
+  maxCloseMs: 1_000,
 } as const;
 
 /** How a node serves watches. */
@@ -609,61 +609,61 @@ export const watchLimits = {
   /** A reply with several revisions has at most so many bytes of events. */
   replyBytes: 256 * KiB,
   /** The size of the events of one revision, which must fit into one reply. Watchers begin anew after a larger one. */
-  revisionBytesMax: 16 * MiB + 512 * KiB,
+  maxRevisionBytes: 16 * MiB + 512 * KiB,
   /**
    * After events were sent to this many watchers or more, the next ones wait for `restShare` times as long as that
    * took. A single watcher often waits for a lock, which must not take longer when the system holds up the process.
    */
-  restWatchersMin: 32,
+  minRestWatchers: 32,
   restShare: 4,
   /** But no longer than this, also when the system has held up the process. */
-  restMsMax: 5,
+  maxRestMs: 5,
   /** Changes that one turn reads from the history, for all watchers that lag behind. */
-  changesPerTurn: 4096,
+  changesPerTick: 4096,
   /** Recent events stay in memory for each watcher that can't take them yet, */
   recentBytesPerWatcher: 4 * KiB,
   /** but no more than this for all watchers of the same ranges. */
-  recentBytesMax: 1 * MiB,
+  maxRecentBytes: 1 * MiB,
   /** The history is read once for so many groups of watchers, or else for each of them, */
-  catchUpGroupsMin: 16,
+  minCatchUpGroups: 16,
   /** and for each of them if the events for all would take more memory than this. */
-  catchUpBytesMax: 16 * MiB,
+  maxCatchUpBytes: 16 * MiB,
   /** A watcher is reported as stalled once its client has left events unread for this long. */
   stalledAfterMs: 5_000,
   /** Between two signs of life of a watch without events. */
   progressMs: 5_000,
   /** A watch waits for so long until the node has a leader, and the revision to begin with. */
-  beginMsMax: 2_000,
+  maxBeginMs: 2_000,
   /** A node that has known no leader for this long ends its watches. */
-  leaderlessMsMax: 3_000,
+  maxLeaderlessMs: 3_000,
 } as const;
 
 /** Limits of the RPC layer that nobody needs to change. */
 export const rpcLimits = {
   /** Unary calls of one connection that wait for other clients, as for a lock; further ones fail. */
-  callsWaitingMax: 8192,
+  maxWaitingCalls: 8192,
   /** Connections that wait to be accepted. The system may allow fewer (`net.core.somaxconn`). */
-  backlogConnectionsMax: 4_096,
+  maxBacklogConnections: 4_096,
   /** Entries of metadata, and as many error details, in one header. */
-  headerEntriesMax: 128,
-  /** Connections beyond `connectionsMax` that may still authenticate; the oldest is closed first. */
-  surplusConnectionsMax: 64,
+  maxHeaderEntries: 128,
+  /** Connections beyond `maxConnections` that may still authenticate; the oldest is closed first. */
+  maxSurplusConnections: 64,
   /** Such a connection is closed when it has not authenticated for this long. */
   surplusConnectionMs: 5_000,
   /** After this many requests of one connection, other connections and the timers get a turn. */
-  requestsPerTurnMax: 1024,
+  maxRequestsPerTick: 1024,
   /** When the requests of all clients together have taken this long, timers and privileged clients get a turn. */
-  requestsPerTurnMsMax: 10,
+  maxRequestMsPerTick: 10,
   /**
    * HTTP/2 frames that bring neither a request nor data, such as pings and resets. With more in a second, the
    * connection ends.
    */
-  controlFramesPerSecondMax: 10_000,
+  maxControlFramesPerSecond: 10_000,
   /**
-   * A header list of HTTP/2 with more than `headerBytesMax` ends its request, and one with this many times as
+   * A header list of HTTP/2 with more than `maxHeaderBytes` ends its request, and one with this many times as
    * much the connection.
    */
-  headerBlockFactorMax: 4,
+  maxHeaderBlockFactor: 4,
   /** A server stops reading from a client for at most this long because none of its calls ends. */
   parkedTimeoutMs: 5_000,
   /** The assumed size of a connection's replies before the first reply is there. */
@@ -671,45 +671,45 @@ export const rpcLimits = {
   /** Output is written before the end of a turn when it has this many bytes. */
   flushBytes: 16 * KiB,
   /** A value of this many bytes is written from where it lies; copying a smaller one costs less. */
-  lentBytesMin: 32 * KiB,
+  minZeroCopyBytes: 32 * KiB,
   /** The size of one write to a revision-2 socket. A slow peer must take each write within the timeout. */
-  socketWriteBytesMax: 1 * MiB,
+  maxSocketWriteBytes: 1 * MiB,
   /** Streams pause while this many bytes wait for the kernel, so that replies need not wait. */
-  streamOutputBytesMax: 1 * MiB,
+  maxStreamOutputBytes: 1 * MiB,
   /** When the keepalive checks of many connections are due together, one turn runs this many. */
-  pacedTasksPerTurn: 64,
+  pacedTasksPerTick: 64,
   /** A handshake takes some ms of CPU, and heartbeats must not wait for those of a thousand clients. */
-  tlsHandshakesPerTurn: 4,
+  tlsHandshakesPerTick: 4,
   /** When there is no room, a client whose handshake takes longer gives way to a new one. */
   tlsHandshakeMsWhenFull: 2_000,
   /**
    * The total size of the requests that one connection holds: those that began a stream or wait in one, and gRPC
    * requests that are incomplete or waiting. Further requests are refused.
    */
-  waitingRequestBytesMax: 64 * MiB,
+  maxWaitingRequestBytes: 64 * MiB,
   /** After this many messages of one stream, the other streams and the sockets get a turn. */
-  streamMessagesPerTurn: 64,
+  streamMessagesPerTick: 64,
   /** The first size of an output buffer. Ten thousand replies in one turn take as many buffers. */
   outputBufferBytes: 1 * KiB,
   /** Output buffers that are kept for the next turn, of all connections together. */
-  outputPoolBytesMax: 8 * MiB,
+  maxOutputPoolBytes: 8 * MiB,
   /** The first size of a client's read buffer. The size doubles each time a read fills the buffer to its end. */
-  readMemoryBytesMin: 4 * KiB,
-  readMemoryBytesMax: 1 * MiB,
+  minReadMemoryBytes: 4 * KiB,
+  maxReadMemoryBytes: 1 * MiB,
   /** The first buffer for a message that arrives in pieces. It grows as more arrives. */
-  gatherBytesMin: 256,
+  minGatherBytes: 256,
   /** That buffer has at most this many times the bytes that have arrived. */
-  gatherAheadMax: 4,
+  maxGatherAhead: 4,
   /** Output that the kernel may hold for a connection, with the defaults of Linux. */
-  kernelOutputBytesMax: 4 * MiB,
+  maxKernelOutputBytes: 4 * MiB,
   /** A reply no longer counts as arriving when no byte of it has come for this long. */
-  replyPauseMsMax: 1_000,
+  maxReplyPauseMs: 1_000,
   /** Bounds of the pause before a call is repeated, unless its retry policy has others: see `backoffMs`. */
-  retryMsMin: 50,
-  retryMsMax: 1_000,
+  minRetryMs: 50,
+  maxRetryMs: 1_000,
   /** The same for a call that waits until its server can be reached. */
-  readyCheckMsMin: 10,
-  readyCheckMsMax: 250,
+  minReadyCheckMs: 10,
+  maxReadyCheckMs: 250,
   /** A server that has stopped answering gets one call of a `round_robin` channel in this time. */
   silentServerTrialMs: 30_000,
   /** The shortest time between two searches for calls whose deadline has passed. */
@@ -723,15 +723,15 @@ export const rpcLimits = {
    * must read the first reply before the second arrives, even when Linux lets another process run
    * for 3 to 4 ms.
    */
-  revision1ReplyGapMs: 5,
+  v1ReplyGapMs: 5,
   /** A client that was told to disconnect is disconnected after this long. */
   goAwayLingerMs: 500,
   /** Connections of one channel that only wait for replies; with more, the oldest is closed. */
-  retiredConnectionsMax: 16,
+  maxRetiredConnections: 16,
   /** The size of one file of TLS certificates or keys. A bundle of all public authorities takes a quarter of it. */
-  tlsFileBytesMax: 1 * MiB,
+  maxTlsFileBytes: 1 * MiB,
   /** The JSON that `mprpc call` reads from standard input as one request. */
-  requestJsonBytesMax: 16 * MiB,
+  maxRequestJsonBytes: 16 * MiB,
 } as const;
 
 /** A node reports a peer as unreachable if a probe gets no response within this time. */

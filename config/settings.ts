@@ -108,47 +108,47 @@ const overheadBytes = 512;
 
 /** @throws ConfigError that names where the first of the conflicting settings was set. */
 function checkTogether(settings: Settings, given: ReadonlyMap<string, Given>): void {
-  const { heartbeatMs, electionTimeoutMsMin, electionTimeoutMsMax, readMode } = {
+  const { heartbeatMs, minElectionTimeoutMs, maxElectionTimeoutMs, readMode } = {
     ...raftDefaults,
     ...settings.raft,
   };
-  const { requestBytesMax } = { ...rpcDefaults, ...settings.rpc };
-  const { segmentBytes, diskReserveBytes, recordBytesMax } = {
+  const { maxRequestBytes } = { ...rpcDefaults, ...settings.rpc };
+  const { segmentBytes, diskReserveBytes, maxRecordBytes } = {
     ...storageDefaults,
     ...settings.storage,
   };
-  const { keyBytesMax, commandCodec } = kvOptionsOf(settings.kv);
+  const { maxKeyBytes, commandCodec } = kvOptionsOf(settings.kv);
   const require = (holds: boolean, keys: readonly string[], problem: string): void => {
     if (holds) return;
     const place = keys.map((key) => given.get(key)).find((found) => found !== undefined);
     throw new ConfigError(place?.source ?? "settings", place?.line ?? 0, problem);
   };
   // One lost heartbeat must not start an election (Raft §5.6).
-  require(electionTimeoutMsMin > 2 * heartbeatMs, [
-    "electionTimeoutMsMin",
+  require(minElectionTimeoutMs > 2 * heartbeatMs, [
+    "minElectionTimeoutMs",
     "heartbeatMs",
-  ], `electionTimeoutMsMin (${electionTimeoutMsMin}) must be more than twice heartbeatMs (${heartbeatMs})`);
+  ], `minElectionTimeoutMs (${minElectionTimeoutMs}) must be more than twice heartbeatMs (${heartbeatMs})`);
   // Without a spread all candidates would start their elections at the same time (Raft §5.2).
-  require(electionTimeoutMsMax > electionTimeoutMsMin, [
-    "electionTimeoutMsMax",
-    "electionTimeoutMsMin",
-  ], `electionTimeoutMsMax (${electionTimeoutMsMax}) must be more than electionTimeoutMsMin (${electionTimeoutMsMin})`);
-  const requestMin = keyBytesMax + overheadBytes;
-  const requestMax = recordBytesMax - overheadBytes;
-  require(requestBytesMax >= requestMin && requestBytesMax <= requestMax, [
-    "requestBytesMax",
-  ], `requestBytesMax (${requestBytesMax}) must be from ${requestMin}, for the longest key, to ${requestMax}, for the log`);
+  require(maxElectionTimeoutMs > minElectionTimeoutMs, [
+    "maxElectionTimeoutMs",
+    "minElectionTimeoutMs",
+  ], `maxElectionTimeoutMs (${maxElectionTimeoutMs}) must be more than minElectionTimeoutMs (${minElectionTimeoutMs})`);
+  const minRequest = maxKeyBytes + overheadBytes;
+  const maxRequest = maxRecordBytes - overheadBytes;
+  require(maxRequestBytes >= minRequest && maxRequestBytes <= maxRequest, [
+    "maxRequestBytes",
+  ], `maxRequestBytes (${maxRequestBytes}) must be from ${minRequest}, for the longest key, to ${maxRequest}, for the log`);
   // The next segment is made while the current one is filled: the reserve must have room for both.
   require(diskReserveBytes === 0 || diskReserveBytes >= 2 * segmentBytes, [
     "diskReserveBytes",
     "segmentBytes",
   ], `diskReserveBytes (${diskReserveBytes}) must be 0 or at least twice segmentBytes (${segmentBytes})`);
   if (commandCodec !== "boost") return;
-  const { heartbeatMsMax } = cppNodes;
-  require(heartbeatMs <= heartbeatMsMax, [
+  const { maxHeartbeatMs } = cppNodes;
+  require(heartbeatMs <= maxHeartbeatMs, [
     "heartbeatMs",
     "commandCodec",
-  ], `heartbeatMs (${heartbeatMs}) must be at most ${heartbeatMsMax} with commandCodec=boost`);
+  ], `heartbeatMs (${heartbeatMs}) must be at most ${maxHeartbeatMs} with commandCodec=boost`);
   require(readMode === "readIndex", [
     "readMode",
     "commandCodec",

@@ -30,7 +30,7 @@ groups:
           summary: Node {{ $labels.member }} does not answer.
 
       - alert: MprpcNoSpareNode
-        expr: max by (job) (mprpc_may_fail) == 0 and max by (job) (mprpc_voters) > 2
+        expr: max by (job) (mprpc_fault_tolerance) == 0 and max by (job) (mprpc_voters) > 2
         for: 1m
         labels: { severity: critical }
         annotations:

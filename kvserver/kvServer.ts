@@ -3,7 +3,7 @@ import { realEnvironment, type RaftEnvironment } from "../lib/environment.js";
 import { silentLogger, type Logger } from "../lib/logger.js";
 import { ApplyChan } from "../raft/applyChan.js";
 import type { ApplyMsg } from "../raft/applyMsg.js";
-import type { Entry, SoftState } from "../raft/core/types.js";
+import type { LogEntry, SoftState } from "../raft/core/types.js";
 import type { Persister } from "../raft/persister/persister.js";
 import type { Raft } from "../raft/raft.js";
 import { AccessControl } from "./access/accessControl.js";
@@ -49,7 +49,7 @@ export interface KvServerConfig {
   readonly security?: () => PortSecurity;
 }
 
-const unprotected = { certificateEndsMs: 0, authorityEndsMs: 0, insecure: true };
+const unprotected = { certificateExpiresAtMs: 0, caExpiresAtMs: 0, insecure: true };
 
 /**
  * The key-value store of one node: the state that the log has brought it to, and the services for clients.
@@ -112,7 +112,7 @@ export class KvServer {
     this.#clock = clock;
     this.#redirects = redirects;
     this.#state = state;
-    this.dataLimit = new DataLimit(options.dataBytesMax, () => raft.status().lastLogIndex);
+    this.dataLimit = new DataLimit(options.maxDataBytes, () => raft.status().lastLogIndex);
     this.busyKeys = new BusyKeys(environment);
     this.#expiry = new LeaseExpiry({ raft, environment, clock, state });
     const everyMs = options.stateCheckMs;
@@ -264,7 +264,7 @@ export class KvServer {
 }
 
 /** The index of the last entry that changes users, or 0. */
-function lastAccessIn(entries: readonly Entry[]): number {
+function lastAccessIn(entries: readonly LogEntry[]): number {
   const last = entries.findLast(
     ({ command, type }) => type === undefined && command[0] === accessKind,
   );

@@ -1,7 +1,7 @@
 import { replicated } from "../config/options.js";
 import { noBytes } from "../lib/bytes.js";
 import { endOfKeys, type Range } from "../proto/keyValue.js";
-import { slabContentBytesMax } from "./store/byteArena.js";
+import { maxSlabContentBytes } from "./store/byteArena.js";
 import { ByteHash } from "./store/byteHash.js";
 import { copyBytes } from "./store/freshBytes.js";
 import { firstEventOwner, History } from "./store/history.js";
@@ -20,9 +20,9 @@ import type {
 import { noBlock, Versions } from "./store/versions.js";
 
 /** A key with its newest value, as views of the list's memory. */
-export type KeyValue = Pick<Version, "key" | "value">;
+export type KeyValuePair = Pick<Version, "key" | "value">;
 
-const fullnessMax = 7 / 8;
+const maxFullness = 7 / 8;
 const noHistory = { changeCount: 0, changes: { next: () => null }, close: () => {} };
 
 /**
@@ -52,11 +52,11 @@ export class SkipList implements CapturedStore {
   /** @param hasher decides about the place in the index and the height; has a random key. */
   constructor(
     leases: LeaseListener | null = null,
-    historyBytesMax: number = replicated.historyBytesMax,
+    maxHistoryBytes: number = replicated.maxHistoryBytes,
     hasher = new ByteHash(),
   ) {
     this.#leases = leases;
-    this.#history = new History(this.#versions, historyBytesMax);
+    this.#history = new History(this.#versions, maxHistoryBytes);
     this.#hasher = hasher;
     this.#keys = new SkipListKeys(this.#versions, hasher);
     this.#nodes = this.#keys.nodes;
@@ -98,7 +98,7 @@ export class SkipList implements CapturedStore {
    * memory has more gaps.
    */
   get isNearlyFull(): boolean {
-    return this.#versions.fullness > fullnessMax;
+    return this.#versions.fullness > maxFullness;
   }
 
   has(key: Uint8Array): boolean {
@@ -109,7 +109,7 @@ export class SkipList implements CapturedStore {
   get(key: Uint8Array): Uint8Array | undefined {
     const view = this.peek(key);
     // A large value has its own memory, whose bytes are never overwritten; a slab's are.
-    if (view === undefined || key.length + view.length > slabContentBytesMax) return view;
+    if (view === undefined || key.length + view.length > maxSlabContentBytes) return view;
     return copyBytes(view);
   }
 
@@ -137,17 +137,17 @@ export class SkipList implements CapturedStore {
     return new RangeCursor(this.#keys, this.#versions, this.#history, range, revision, reverse);
   }
 
-  countNow({ key, end }: Range, keysMax: number): number | null {
+  countNow({ key, end }: Range, maxKeys: number): number | null {
     if (end.length === 0) {
       if (!this.has(key)) return 0;
-      return keysMax > 0 ? 1 : null;
+      return maxKeys > 0 ? 1 : null;
     }
     const isEndless = Buffer.compare(end, endOfKeys) === 0;
     if (!isEndless && Buffer.compare(key, end) >= 0) return 0;
     const last = isEndless ? 0 : this.#keys.notBefore(end);
     let count = 0;
     for (let node = this.#keys.notBefore(key); node !== last; node = this.#nodes.next(node))
-      if (++count > keysMax) return null;
+      if (++count > maxKeys) return null;
     return count;
   }
 
@@ -182,18 +182,18 @@ export class SkipList implements CapturedStore {
 
   /**
    * Adds `tail` to the end of the value; a missing key counts as an empty one. False, and nothing
-   * is changed, when the value would be longer than `valueBytesMax`.
+   * is changed, when the value would be longer than `maxValueBytes`.
    */
-  append(key: Uint8Array, tail: Uint8Array, valueBytesMax: number): boolean {
+  append(key: Uint8Array, tail: Uint8Array, maxValueBytes: number): boolean {
     const node = this.#keys.find(key);
     if (node === 0) {
-      if (tail.length > valueBytesMax) return false;
+      if (tail.length > maxValueBytes) return false;
       this.put(key, tail);
       return true;
     }
     const old = this.#nodes.block(node);
     const length = this.#versions.valueLength(old) + tail.length;
-    if (length > valueBytesMax) return false;
+    if (length > maxValueBytes) return false;
     this.#keepForSnapshot(node);
     const block = this.#versions.extend(old, node, key, tail, this.#nextRevision);
     this.#nodes.setBlock(node, block);

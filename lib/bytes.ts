@@ -11,12 +11,12 @@ export function equalBytes(a: Uint8Array, b: Uint8Array): boolean {
 }
 
 /** Up to this length a loop is faster than a call of native code. */
-const comparedHereMax = 64;
+const maxComparedHere = 64;
 
 /** As `Buffer.compare`: below 0 when `a` comes first. Faster for short keys. */
 export function compareBytes(a: Uint8Array, b: Uint8Array): number {
   const common = Math.min(a.length, b.length);
-  if (common > comparedHereMax) return Buffer.compare(a, b);
+  if (common > maxComparedHere) return Buffer.compare(a, b);
   for (let i = 0; i < common; i++) if (a[i] !== b[i]) return a[i]! - b[i]!;
   return a.length - b.length;
 }

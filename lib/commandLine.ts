@@ -236,12 +236,12 @@ export function parseInteger(flag: string, text: string, min: number, max: numbe
 }
 
 /** All of standard input. */
-export async function readInput({ stdin }: Terminal, bytesMax: number): Promise<Buffer> {
+export async function readInput({ stdin }: Terminal, maxBytes: number): Promise<Buffer> {
   const chunks: Uint8Array[] = [];
   let bytes = 0;
   for await (const chunk of stdin) {
     bytes += chunk.length;
-    if (bytes > bytesMax) throw new Error(`standard input is longer than ${bytesMax} bytes`);
+    if (bytes > maxBytes) throw new Error(`standard input is longer than ${maxBytes} bytes`);
     chunks.push(chunk);
   }
   return Buffer.concat(chunks);
@@ -250,7 +250,7 @@ export async function readInput({ stdin }: Terminal, bytesMax: number): Promise<
 /** The lines of standard input, each as soon as it is there. */
 export async function* inputLines(
   { stdin }: Terminal,
-  lineBytesMax: number,
+  maxLineBytes: number,
 ): AsyncGenerator<string, void, undefined> {
   let rest: Buffer = emptyBuffer;
   for await (const chunk of stdin) {
@@ -259,7 +259,7 @@ export async function* inputLines(
       yield rest.toString("utf8", 0, end);
       rest = rest.subarray(end + 1);
     }
-    if (rest.length > lineBytesMax) throw new Error(`a line is longer than ${lineBytesMax} bytes`);
+    if (rest.length > maxLineBytes) throw new Error(`a line is longer than ${maxLineBytes} bytes`);
   }
   if (rest.length > 0) yield rest.toString();
 }

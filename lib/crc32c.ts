@@ -41,7 +41,7 @@ function nextTable(previous: Int32Array): Int32Array {
 }
 
 /** For fewer bytes, making a view of them as words costs more than it saves. */
-const wordwiseBytesMin = 256;
+const minWordwiseBytes = 256;
 const wordsAreLittleEndian = endianness() === "LE";
 
 /**
@@ -49,7 +49,7 @@ const wordsAreLittleEndian = endianness() === "LE";
  * crc32c(b, 0, n, crc32c(a)) = crc32c(ab).
  */
 export function crc32c(bytes: Uint8Array, start = 0, end = bytes.length, seed = 0): number {
-  if (end - start < wordwiseBytesMin || !wordsAreLittleEndian) {
+  if (end - start < minWordwiseBytes || !wordsAreLittleEndian) {
     return ~bytewise(bytes, start, end, ~seed) >>> 0;
   }
   // An Int32Array must begin at a multiple of four in the underlying memory.

@@ -1,6 +1,6 @@
 import { randomBytes } from "node:crypto";
 import { performance } from "node:perf_hooks";
-import { turn } from "./turn.js";
+import { turn } from "./tick.js";
 
 /** Cancels a timer when it is called. */
 export interface Timer {
@@ -38,7 +38,7 @@ export const realEnvironment: RaftEnvironment & ClerkEnvironment = {
   random: () => Math.random(),
   randomBytes,
   setTimer(ms, task) {
-    if (ms === 0) return nextTurn(task);
+    if (ms === 0) return nextTick(task);
     const timer = setTimeout(task, ms);
     return Object.assign(() => clearTimeout(timer), {
       setRef: (alive: boolean) => void (alive ? timer.ref() : timer.unref()),
@@ -48,7 +48,7 @@ export const realEnvironment: RaftEnvironment & ClerkEnvironment = {
 };
 
 /** `setTimeout` would wait for a millisecond at least. */
-function nextTurn(task: () => void): Timer {
+function nextTick(task: () => void): Timer {
   const immediate = setImmediate(task);
   return Object.assign(() => clearImmediate(immediate), {
     setRef: (alive: boolean) => void (alive ? immediate.ref() : immediate.unref()),

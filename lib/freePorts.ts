@@ -2,7 +2,7 @@ import { randomInt } from "node:crypto";
 import { createServer, type Server } from "node:net";
 
 /** Below are the ports of well-known services. */
-const portMin = 10_000;
+const minPort = 10_000;
 /** From here on are the ports of the project's own tests. */
 export const portsEnd = 22_000;
 
@@ -10,7 +10,7 @@ export const portsEnd = 22_000;
 export async function freePorts(count: number): Promise<number[]> {
   const found = new Map<number, Server>();
   while (found.size < count) {
-    const port = randomInt(portMin, portsEnd);
+    const port = randomInt(minPort, portsEnd);
     const server = await listenOn(port);
     if (server !== null) found.set(port, server);
   }

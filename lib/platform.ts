@@ -18,7 +18,7 @@ const unlinkStepBytes = 4 * 1024 * 1024;
 /** Pause between two such steps, in which the disk can sync other files. */
 const unlinkPauseMs = 5;
 
-const renameAttemptsMax = 20;
+const maxRenameAttempts = 20;
 const renamePauseMs = 50;
 
 export class Platform {
@@ -32,7 +32,7 @@ export class Platform {
   }
 
   /** Files and sockets that this process may open (`ulimit -n`); Infinity when it is not known. */
-  openFilesMax(): number {
+  maxOpenFiles(): number {
     if (!this.#isLinux) return Infinity;
     try {
       const limits = readFileSync("/proc/self/limits", "latin1");
@@ -108,7 +108,7 @@ export class Platform {
         return await rename(from, to);
       } catch (error) {
         const isBusy = ["EACCES", "EBUSY", "EPERM"].includes(errnoOf(error));
-        if (!this.#isWindows || !isBusy || attempt === renameAttemptsMax) throw error;
+        if (!this.#isWindows || !isBusy || attempt === maxRenameAttempts) throw error;
       }
       await sleep(renamePauseMs);
     }

@@ -6,7 +6,7 @@ import { platform } from "./platform.js";
  * @throws Error when the file can't be read, is too large, or is open to other users of the machine. The
  *   message names the file, and never quotes from it.
  */
-export async function readSecretFile(path: string, bytesMax: number): Promise<string> {
+export async function readSecretFile(path: string, maxBytes: number): Promise<string> {
   const handle = await open(path, "r");
   try {
     const { mode, size } = await handle.stat();
@@ -16,7 +16,7 @@ export async function readSecretFile(path: string, bytesMax: number): Promise<st
         `other users have access to this secret (mode ${shown}); run: chmod 600 ${path}`,
       );
     }
-    if (size > bytesMax) throw new Error(`${path} is larger than ${bytesMax} bytes`);
+    if (size > maxBytes) throw new Error(`${path} is larger than ${maxBytes} bytes`);
     return await handle.readFile("utf8");
   } finally {
     await handle.close();

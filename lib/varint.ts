@@ -3,11 +3,11 @@ import { joinHalves } from "./bytes.js";
 
 const two32 = 2 ** 32;
 /** A varint of 64 bits, such as that of any negative integer. */
-export const varintBytesMax = 10;
+export const maxVarintBytes = 10;
 
 /** How many bytes `value`, a safe integer, takes as a varint. */
 export function varintBytes(value: number): number {
-  if (value < 0x80) return value < 0 ? varintBytesMax : 1;
+  if (value < 0x80) return value < 0 ? maxVarintBytes : 1;
   if (value < 0x4000) return 2;
   if (value < 0x20_0000) return 3;
   if (value < 0x1000_0000) return 4;
@@ -35,12 +35,12 @@ export function writeVarint(into: Uint8Array, at: number, value: number): number
 /** Two's complement of 64 bits: nine bytes with seven bits each, and one with the last bit. */
 function writeNegative(into: Uint8Array, at: number, value: number): number {
   let rest = BigInt.asUintN(64, BigInt(value));
-  for (let i = 0; i < varintBytesMax - 1; i++) {
+  for (let i = 0; i < maxVarintBytes - 1; i++) {
     into[at + i] = Number(rest & 0x7fn) | 0x80;
     rest >>= 7n;
   }
-  into[at + varintBytesMax - 1] = Number(rest);
-  return at + varintBytesMax;
+  into[at + maxVarintBytes - 1] = Number(rest);
+  return at + maxVarintBytes;
 }
 
 /** What `readVarint` found. The caller reuses one object, so that reading makes no garbage. */
@@ -80,7 +80,7 @@ export function readVarint(
       return;
     }
     scale *= 0x80;
-    if (position - start >= varintBytesMax) {
+    if (position - start >= maxVarintBytes) {
       result.value = varintInvalid;
       return;
     }
@@ -109,7 +109,7 @@ export function readInt64(bytes: Uint8Array, cursor: ByteCursor): number {
 function readLongInt64(bytes: Uint8Array, cursor: ByteCursor): number {
   let low = 0;
   let high = 0;
-  for (let i = 0; i < varintBytesMax; i++) {
+  for (let i = 0; i < maxVarintBytes; i++) {
     const byte = bytes[cursor.at++];
     if (byte === undefined) return Number.NaN;
     const bits = byte & 0x7f;
@@ -118,7 +118,7 @@ function readLongInt64(bytes: Uint8Array, cursor: ByteCursor): number {
     else if (i === 4) {
       low |= bits << 28;
       high = bits >> 4;
-    } else if (i < varintBytesMax - 1) high |= bits << (7 * i - 32);
+    } else if (i < maxVarintBytes - 1) high |= bits << (7 * i - 32);
     else if (byte > 1) return Number.NaN;
     else high |= bits << 31;
     if (byte < 0x80) {

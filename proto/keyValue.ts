@@ -106,7 +106,7 @@ export const operationKinds: Readonly<Record<OperationKind, KindOfOperation>> = 
     addsData: true,
   },
   [OperationKind.revoke]: { name: "REVOKE", fields: field.lease, needed: field.lease },
-  [OperationKind.forget]: { name: "FORGET", fields: field.number, needed: field.number, since: 6 },
+  [OperationKind.forget]: { name: "COMPACT", fields: field.number, needed: field.number, since: 6 },
 };
 
 /** From this version of the cluster on, all nodes know all kinds of operations. */
@@ -142,7 +142,7 @@ export interface WriteRequest {
   readonly otherwise: readonly KvOperation[];
 }
 
-export interface Entry {
+export interface KvEntry {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
   readonly createRevision: number;
@@ -153,7 +153,7 @@ export interface Entry {
 }
 
 export interface Result {
-  readonly entries: readonly Entry[];
+  readonly entries: readonly KvEntry[];
   readonly count: number;
   readonly more: boolean;
 }
@@ -187,8 +187,8 @@ export interface WatchRequest {
 }
 
 export interface WatchEvent {
-  readonly entry: Entry;
-  readonly previous: Entry | null;
+  readonly entry: KvEntry;
+  readonly previous: KvEntry | null;
 }
 
 export interface WatchReply {

@@ -12,7 +12,7 @@ import { ByteWriter } from "../rpc/protobuf/byteWriter.js";
 import type { MessageReader } from "../rpc/protobuf/messageReader.js";
 import { KeyValueMethods } from "./gen/services.js";
 import type {
-  Entry,
+  KvEntry,
   KeepAliveReply,
   KeepAliveRequest,
   KvReply,
@@ -51,7 +51,7 @@ export { writeRequestCodec, type ReceivedWrite } from "./writeRequestCodec.js";
 // --- Write and Read
 
 /** Room for the results of a small read. */
-const resultsBytesMin = 4096;
+const minResultsBytes = 4096;
 
 function writeResult({ entries, count, more }: Init<Result>, writer: ByteWriter): void {
   if (entries !== undefined) for (const entry of entries) writeEntryPart(writer, tag.bytes1, entry);
@@ -72,13 +72,13 @@ function writeResultEnd(
  * for all entries would need.
  */
 export class ResultWriter {
-  readonly writer = new ByteWriter(resultsBytesMin, true);
+  readonly writer = new ByteWriter(minResultsBytes, true);
 
   begin(bytesExpected: number): void {
     this.writer.uint32(tag.bytes4).fork(bytesExpected);
   }
 
-  add(entry: Init<Entry>): void {
+  add(entry: Init<KvEntry>): void {
     writeEntryPart(this.writer, tag.bytes1, entry);
   }
 
@@ -89,7 +89,7 @@ export class ResultWriter {
 }
 
 function readResult(reader: MessageReader): Result {
-  const entries: Entry[] = [];
+  const entries: KvEntry[] = [];
   let count = 0;
   let more = false;
   while (reader.pos < reader.len) {
@@ -221,7 +221,7 @@ export function writeEventPart(event: Init<WatchEvent>, writer: ByteWriter): voi
 
 function readEvent(reader: MessageReader): WatchEvent {
   let entry = noEntry;
-  let previous: Entry | null = null;
+  let previous: KvEntry | null = null;
   while (reader.pos < reader.len) {
     const field = reader.tag();
     if (field === tag.bytes1) entry = readPart(reader, readEntry);

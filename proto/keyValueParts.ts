@@ -5,7 +5,7 @@ import { varintBytes } from "../lib/varint.js";
 import { tag, writeBytes, writeNumber } from "../rpc/api/handCodec.js";
 import type { ByteWriter } from "../rpc/protobuf/byteWriter.js";
 import type { MessageReader } from "../rpc/protobuf/messageReader.js";
-import type { Entry, Range, RangeRead } from "./keyValue.js";
+import type { KvEntry, Range, RangeRead } from "./keyValue.js";
 
 /** What may be left out of a message that is encoded: fields that are empty, 0 or false. */
 export type Init<T> = T extends Uint8Array
@@ -61,8 +61,8 @@ export function readPart<T>(reader: MessageReader, read: (reader: MessageReader)
 /** `items` with one more item of a request. */
 export function add<T>(items: readonly T[], item: T, name: string): readonly T[] {
   if (items.length === 0) return [item];
-  if (items.length >= replicated.requestItemsMax)
-    throw new RangeError(`there are more than ${replicated.requestItemsMax} ${name}`);
+  if (items.length >= replicated.maxRequestItems)
+    throw new RangeError(`there are more than ${replicated.maxRequestItems} ${name}`);
   (items as T[]).push(item);
   return items;
 }
@@ -120,7 +120,7 @@ export function readRangeRead(reader: MessageReader): RangeRead {
 
 // --- entries
 
-export function readEntry(reader: MessageReader): Entry {
+export function readEntry(reader: MessageReader): KvEntry {
   let key = noBytes;
   let value = noBytes;
   let createRevision = 0;
@@ -143,7 +143,7 @@ export function readEntry(reader: MessageReader): Entry {
 }
 
 /** A range has thousands of entries. Adding up the size first is faster than `writePart`. */
-export function writeEntryPart(writer: ByteWriter, field: number, entry: Init<Entry>): void {
+export function writeEntryPart(writer: ByteWriter, field: number, entry: Init<KvEntry>): void {
   const { key = noBytes, value = noBytes, lease = noBytes } = entry;
   const { createRevision = 0, modRevision = 0, version = 0, ttlMs = 0 } = entry;
   const lengths = fieldBytes(key.length) + fieldBytes(value.length) + fieldBytes(lease.length);
@@ -164,7 +164,7 @@ function fieldBytes(number: number): number {
   return number === 0 ? 0 : 1 + varintBytes(number);
 }
 
-export const noEntry: Entry = {
+export const noEntry: KvEntry = {
   key: noBytes,
   value: noBytes,
   createRevision: 0,

@@ -64,7 +64,7 @@ export const putAppendArgsCodec = handCodec<PutAppendArgs, Partial<PutAppendArgs
     writeNumber(writer, tag.varint6, FirstUnfinished);
   },
   readPutAppendArgs,
-  { lendsFields: true },
+  { borrowsFields: true },
 );
 
 function readPutAppendArgs(reader: MessageReader): PutAppendArgs {

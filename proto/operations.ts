@@ -30,8 +30,8 @@ export type OpName = (typeof operations)[number];
 export interface KeyValueData {
   peek(key: Uint8Array): Uint8Array | undefined;
   put(key: Uint8Array, value: Uint8Array): void;
-  /** False, and nothing has changed, when the value would become longer than `valueBytesMax`. */
-  append(key: Uint8Array, value: Uint8Array, valueBytesMax: number): boolean;
+  /** False, and nothing has changed, when the value would become longer than `maxValueBytes`. */
+  append(key: Uint8Array, value: Uint8Array, maxValueBytes: number): boolean;
 }
 
 /** The write that `PutAppendArgs.Op` names, or null. */
@@ -47,15 +47,15 @@ export function applyWrite(
   key: Uint8Array,
   value: Uint8Array,
 ): boolean {
-  const { keyBytesMax, valueBytesMax } = replicated;
-  if (key.length > keyBytesMax) return false;
+  const { maxKeyBytes, maxValueBytes } = replicated;
+  if (key.length > maxKeyBytes) return false;
   switch (write) {
     case "Put":
-      if (value.length > valueBytesMax) return false;
+      if (value.length > maxValueBytes) return false;
       data.put(key, value);
       return true;
     case "Append":
-      return data.append(key, value, valueBytesMax);
+      return data.append(key, value, maxValueBytes);
     default:
       return write satisfies never;
   }

@@ -187,5 +187,5 @@ export const writeRequestCodec = handCodec<ReceivedWrite, Init<WriteRequest>>(
     writeOperations(writer, tag.bytes6, request.otherwise);
   },
   readWriteRequest,
-  { lendsFields: true },
+  { borrowsFields: true },
 );

@@ -1,8 +1,8 @@
 import type { ApplyMsg } from "./applyMsg.js";
 
 export interface ApplyChanLimits {
-  readonly applyEntriesMax: number;
-  readonly applyBytesMax: number;
+  readonly maxApplyEntries: number;
+  readonly maxApplyBytes: number;
 }
 
 /** Handles messages. If it returns a promise, the next messages wait until the promise resolves. */
@@ -15,7 +15,7 @@ export type ApplyConsumer = (batch: readonly ApplyMsg[]) => void | Promise<void>
  */
 export class ApplyChan {
   /** Set by the producer. Called when there is room again after `push` has returned false. */
-  onRoom: () => void = () => {};
+  onDrain: () => void = () => {};
   readonly #limits: ApplyChanLimits;
   #messages: ApplyMsg[] = [];
   #bytes = 0;
@@ -34,9 +34,9 @@ export class ApplyChan {
     return this.#messages.length;
   }
 
-  get hasRoom(): boolean {
-    const { applyEntriesMax, applyBytesMax } = this.#limits;
-    return this.#messages.length < applyEntriesMax && this.#bytes < applyBytesMax;
+  get hasCapacity(): boolean {
+    const { maxApplyEntries, maxApplyBytes } = this.#limits;
+    return this.#messages.length < maxApplyEntries && this.#bytes < maxApplyBytes;
   }
 
   /** Adds a message. Returns whether there is room for another one. */
@@ -44,7 +44,7 @@ export class ApplyChan {
     if (this.#closed) return false;
     this.#messages.push(message);
     if (message.commandValid) this.#bytes += message.command.length;
-    this.#wantsRoom = !this.hasRoom;
+    this.#wantsRoom = !this.hasCapacity;
     return !this.#wantsRoom;
   }
 
@@ -132,7 +132,7 @@ export class ApplyChan {
     this.#bytes = 0;
     if (this.#wantsRoom) {
       this.#wantsRoom = false;
-      this.onRoom();
+      this.onDrain();
     }
     return batch;
   }

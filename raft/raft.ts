@@ -73,7 +73,7 @@ export class Raft {
   #toldMembers: Members | null = null;
   #toldIsCommitted = false;
   #me = -1;
-  #commandBytesMax = 0;
+  #maxCommandBytes = 0;
   #core!: RaftCore;
   #persister!: Persister;
   #feed!: ApplyFeed;
@@ -92,8 +92,8 @@ export class Raft {
     this.#options = { ...raftDefaults, ...config.options };
     this.#environment = config.environment ?? realEnvironment;
     this.#log = config.log ?? silentLogger;
-    const { electionTimeoutMsMin } = this.#options;
-    this.#clock = new CoreClock(this.#environment, electionTimeoutMsMin, () => this.#drain());
+    const { minElectionTimeoutMs } = this.#options;
+    this.#clock = new CoreClock(this.#environment, minElectionTimeoutMs, () => this.#drain());
   }
 
   /**
@@ -111,8 +111,8 @@ export class Raft {
     this.#me = me;
     this.#persister = persister;
     const { members } = this.#config;
-    const limits = peers.map((peer) => peer?.commandBytesMax ?? Infinity);
-    this.#commandBytesMax = Math.min(persister.commandBytesMax, ...limits);
+    const limits = peers.map((peer) => peer?.maxCommandBytes ?? Infinity);
+    this.#maxCommandBytes = Math.min(persister.maxCommandBytes, ...limits);
     this.#core = new RaftCore(
       me,
       {
@@ -138,7 +138,7 @@ export class Raft {
     persister.onFailure = (error) => this.#fail(error);
     persister.onSpace = (space) => this.#spaceChanged(space);
     if (persister.space.isLow) this.#spaceChanged(persister.space);
-    applyChan.onRoom = () => this.#schedule();
+    applyChan.onDrain = () => this.#schedule();
     peers.forEach((peer, id) => {
       if (peer !== null) this.#addPeer(id, peer);
     });
@@ -158,7 +158,7 @@ export class Raft {
   start(command: Uint8Array): StartResult {
     const core = this.#core;
     if (this.#state !== "running") return refused(0, null);
-    if (core.role === "leader" && command.length > this.commandBytesMax)
+    if (core.role === "leader" && command.length > this.maxCommandBytes)
       return refused(core.term, "tooLarge");
     const result = core.propose([command]);
     if (result.outcome === "notLeader") return refused(core.term, null);
@@ -185,7 +185,7 @@ export class Raft {
   async snapshot(
     index: number,
     state: Iterable<Uint8Array> | AsyncIterable<Uint8Array>,
-    trailing: TrailingLog = { entriesMax: 0, bytesMax: 0 },
+    trailing: TrailingLog = { maxEntries: 0, maxBytes: 0 },
     replaces?: Promise<boolean>,
   ): Promise<boolean> {
     const meta = this.#core.log.metaAt(index);
@@ -197,7 +197,7 @@ export class Raft {
       () => this.#state === "running",
     );
     if (bytes === null) return false;
-    const answeredSince = this.#environment.now() - this.#options.electionTimeoutMsMax;
+    const answeredSince = this.#environment.now() - this.#options.maxElectionTimeoutMs;
     const followers = this.#core.followers().filter(({ lastAckAt }) => lastAckAt >= answeredSince);
     const through = compactionPoint(this.#core.log, index, trailing, {
       after: this.#snapshots.neededAfter(index, followers),
@@ -367,7 +367,7 @@ export class Raft {
 
   /** Whether this follower of `status` has answered within the longest election timeout. */
   answers({ hasAnswered, lastAckAt }: FollowerStatus): boolean {
-    const answeredSince = this.#environment.now() - this.#options.electionTimeoutMsMax;
+    const answeredSince = this.#environment.now() - this.#options.maxElectionTimeoutMs;
     return hasAnswered && lastAckAt > answeredSince;
   }
 
@@ -411,8 +411,8 @@ export class Raft {
   }
 
   /** Bytes of the largest command that fits into the log, and into a request to every other node. */
-  get commandBytesMax(): number {
-    return this.#commandBytesMax;
+  get maxCommandBytes(): number {
+    return this.#maxCommandBytes;
   }
 
   get term(): number {

@@ -37,7 +37,7 @@ export interface StartResult {
   readonly isLeader: boolean;
   /**
    * Why this node refused the command although it leads. "overloaded": too many bytes are uncommitted
-   * yet, try again soon. "tooLarge": the command has more than `Raft.commandBytesMax` bytes.
+   * yet, try again soon. "tooLarge": the command has more than `Raft.maxCommandBytes` bytes.
    */
   readonly refusal: "overloaded" | "diskIsLow" | "handingOver" | "tooLarge" | null;
 }

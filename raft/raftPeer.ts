@@ -18,7 +18,7 @@ import type { UnaryChannel } from "../rpc/api/service.js";
  */
 export interface RaftPeer {
   /** Bytes of the largest command that fits into a request; undefined: there is no limit. */
-  readonly commandBytesMax?: number | undefined;
+  readonly maxCommandBytes?: number | undefined;
   /** @param inflightBytes bytes that must arrive before the reply can come, this request included. */
   AppendEntries(
     request: AppendEntries,

@@ -2,7 +2,7 @@ import {
   probeTimeoutMs,
   raftDefaults,
   rpcDefaults,
-  transferMsMax,
+  maxTransferMs,
   type RaftOptions,
   type RpcOptions,
 } from "../config/options.js";
@@ -77,7 +77,7 @@ export interface PeerChannel extends UnaryChannel {
  */
 export class RaftRpcUtil implements RaftPeer {
   onDown: () => void = () => {};
-  readonly commandBytesMax: number;
+  readonly maxCommandBytes: number;
   /** For heartbeats, votes and whatever else is small. */
   #channel: PeerChannel;
   /** For entries and snapshots. */
@@ -95,8 +95,8 @@ export class RaftRpcUtil implements RaftPeer {
     const { rpc, raft, log = silentLogger } = options;
     this.#complaints = new Complaints((fields, text) => log.warn(fields, text));
     this.#options = { ...raftDefaults, ...raft };
-    this.commandBytesMax = peerRequestBytesMaxOf(rpc) - appendOverheadBytes;
-    this.#reconnectMs = rpc?.backoffMsMax ?? rpcDefaults.backoffMsMax;
+    this.maxCommandBytes = peerRequestBytesMaxOf(rpc) - appendOverheadBytes;
+    this.#reconnectMs = rpc?.maxBackoffMs ?? rpcDefaults.maxBackoffMs;
     this.#appendEntries = options.appendEntries ?? newAppendEntriesMethod();
     this.#open = open;
     [this.#channel, this.#bulk] = this.#openBoth();
@@ -120,7 +120,7 @@ export class RaftRpcUtil implements RaftPeer {
     inflightBytes = 0,
   ): void {
     const channel = request.entries.length === 0 ? this.#channel : this.#bulk;
-    const controller = this.newController(this.callTimeoutMs(transferMsMax(inflightBytes)));
+    const controller = this.newController(this.callTimeoutMs(maxTransferMs(inflightBytes)));
     channel.callMethod(this.#appendEntries, controller, request, done);
   }
 
@@ -142,7 +142,7 @@ export class RaftRpcUtil implements RaftPeer {
     const timeoutMs = request.done ? snapshotInstallTimeoutMs : snapshotChunkTimeoutMs;
     this.#bulk.callMethod(
       raftRpcMethods.InstallSnapshot,
-      this.newController(timeoutMs + transferMsMax(inflightBytes)),
+      this.newController(timeoutMs + maxTransferMs(inflightBytes)),
       toSnapshotRequest(request),
       (reply) => done(reply === null ? null : fromSnapshotResponse(reply)),
     );
@@ -205,8 +205,8 @@ export class RaftRpcUtil implements RaftPeer {
    * @param extraMs the time that this request may wait for the link or the disk.
    */
   protected callTimeoutMs(extraMs: number): number {
-    const { peerCallTimeoutMs, electionTimeoutMsMax } = this.#options;
-    return Math.max(peerCallTimeoutMs, electionTimeoutMsMax) + extraMs;
+    const { peerCallTimeoutMs, maxElectionTimeoutMs } = this.#options;
+    return Math.max(peerCallTimeoutMs, maxElectionTimeoutMs) + extraMs;
   }
 
   protected newController(timeoutMs: number): MprpcController {
@@ -257,11 +257,11 @@ export function openChannel(options: RaftRpcUtilOptions): PeerChannel {
     "addresses" in options
       ? { addresses: options.addresses }
       : { host: options.host, port: options.port };
-  const requestBytesMax = peerRequestBytesMaxOf(rpc);
-  const limits = { ...rpc, requestBytesMax, idleTimeoutMs: 0 };
+  const maxRequestBytes = peerRequestBytesMaxOf(rpc);
+  const limits = { ...rpc, maxRequestBytes, idleTimeoutMs: 0 };
   return new MprpcChannel({ ...limits, ...address, credentials, ...(tls && { tls }) });
 }
 
 function peerRequestBytesMaxOf(rpc: Partial<RpcOptions> | undefined): number {
-  return rpc?.peerRequestBytesMax ?? rpcDefaults.peerRequestBytesMax;
+  return rpc?.maxPeerRequestBytes ?? rpcDefaults.maxPeerRequestBytes;
 }

@@ -52,7 +52,7 @@ export { traceChannel, traceService } from "./tracing.js";
 export { TlsFiles } from "./tls/tlsFiles.js";
 export {
   anyNodeName,
-  certificateEnds,
+  getCertificateExpiry,
   clientTlsOf,
   nodeIdsIn,
   nodeNameOf,

@@ -74,7 +74,7 @@ export type ChannelState = "idle" | "connecting" | "ready" | "backoff" | "closed
 
 /**
  * A client's connection to one server, as `MprpcChannel` of the C++ original. It is made when it is
- * first needed, and again after it was lost. Up to `callsQueuedMax` calls may wait at once. Without calls the
+ * first needed, and again after it was lost. Up to `maxQueuedCalls` calls may wait at once. Without calls the
  * connection does not keep the process alive.
  *
  *     idle ── call ──► connecting ── connected ──► ready
@@ -140,7 +140,7 @@ export class MprpcChannel implements RpcChannel {
     this.#connectionOwner = {
       options: this.#options,
       hasCredentials: credentials !== undefined,
-      onRoom: () => this.#sendWaiting(),
+      onDrain: () => this.#sendWaiting(),
       onRetired: (connection, error) => this.#onRetired(connection, error),
       onRefused: (call) => {
         call.repeated = true;
@@ -260,7 +260,7 @@ export class MprpcChannel implements RpcChannel {
     const controller = options instanceof MprpcController ? options : new MprpcController(options);
     const connection = this.#connection;
     // Revision 1 has no one-way calls, and before the first reply the revision is unknown.
-    if (connection?.revision !== 2 || !connection.hasRoom || this.#waiting.length > 0) {
+    if (connection?.revision !== 2 || !connection.hasCapacity || this.#waiting.length > 0) {
       this.callMethod(method, controller, request, () => {});
     } else if (controller.isCanceled() || controller.signal?.aborted === true) {
       controller.setFailed("the client canceled the call", RpcStatus.CANCELLED);
@@ -308,7 +308,7 @@ export class MprpcChannel implements RpcChannel {
     // Not `<=`, which would accept a deadline of NaN.
     if (!(call.deadline > now)) {
       call.fail(deadlinePassedText, RpcStatus.DEADLINE_EXCEEDED, true);
-    } else if (this.#waiting.length === 0 && this.#connection?.hasRoom === true) {
+    } else if (this.#waiting.length === 0 && this.#connection?.hasCapacity === true) {
       this.#send(this.#connection, call, now);
     } else {
       this.#queue(call, now);
@@ -327,8 +327,8 @@ export class MprpcChannel implements RpcChannel {
     } else if (this.state === "backoff") {
       const text = this.#lastError?.message ?? `${this.#address} can't be reached`;
       call.fail(text, RpcStatus.UNAVAILABLE, true, this.#lastError ?? undefined);
-    } else if (this.#waiting.length >= this.#options.callsQueuedMax) {
-      const text = `${this.#options.callsQueuedMax} calls wait for ${this.#address} already`;
+    } else if (this.#waiting.length >= this.#options.maxQueuedCalls) {
+      const text = `${this.#options.maxQueuedCalls} calls wait for ${this.#address} already`;
       call.fail(text, RpcStatus.RESOURCE_EXHAUSTED, true);
     } else {
       this.#waiting.push(call);
@@ -341,7 +341,7 @@ export class MprpcChannel implements RpcChannel {
     const connection = this.#connection;
     if (connection === null || this.#waiting.length === 0) return;
     const now = performance.now();
-    while (connection.hasRoom) {
+    while (connection.hasCapacity) {
       const call = this.#shiftWaiting(connection);
       if (call === undefined) break;
       if (!call.ended) this.#send(connection, call, now);
@@ -361,7 +361,7 @@ export class MprpcChannel implements RpcChannel {
   #onCanceled(call: ClientCall): void {
     if (call.carrier === null) this.#dropCanceled();
     else call.carrier.abandon(call, true);
-    if (this.#connection?.hasRoom === true) this.#sendWaiting();
+    if (this.#connection?.hasCapacity === true) this.#sendWaiting();
   }
 
   /** Canceled calls leave the queue together, when they are more than half of it. */
@@ -379,7 +379,7 @@ export class MprpcChannel implements RpcChannel {
     const expire = (call: ClientCall): void => {
       if (call.ended) return;
       if (call.deadline <= now && mayGoOn(call, now))
-        call.deadline = now + rpcLimits.replyPauseMsMax;
+        call.deadline = now + rpcLimits.maxReplyPauseMs;
       if (call.deadline > now) earliest = Math.min(earliest, call.deadline);
       else expired.push(call);
     };
@@ -397,7 +397,7 @@ export class MprpcChannel implements RpcChannel {
     // Only now, because this may close the connection and make its other calls fail. The server
     // needs no cancel: it knows the deadline.
     for (const call of expired) call.carrier?.abandon(call, false);
-    if (this.#connection?.hasRoom === true) this.#sendWaiting();
+    if (this.#connection?.hasCapacity === true) this.#sendWaiting();
     return earliest;
   }
 
@@ -446,7 +446,7 @@ export class MprpcChannel implements RpcChannel {
         const kind = this.#kindOf(method);
         const call = new ClientCall(this.#callOwner, kind, controller, request, done, deadline);
         if (call.ended) return;
-        if (connection.hasRoom) this.#send(connection, call, now);
+        if (connection.hasCapacity) this.#send(connection, call, now);
         else
           call.failWith(
             connection.lost ??
@@ -487,9 +487,9 @@ export class MprpcChannel implements RpcChannel {
 
   /** Limits the sockets to a server that refuses new calls and never answers the old ones. */
   #dropOldestRetired(): void {
-    if (this.#retired.size <= rpcLimits.retiredConnectionsMax) return;
+    if (this.#retired.size <= rpcLimits.maxRetiredConnections) return;
     const [oldest] = this.#retired;
-    const text = `${this.#address} has left calls unanswered on ${rpcLimits.retiredConnectionsMax} connections`;
+    const text = `${this.#address} has left calls unanswered on ${rpcLimits.maxRetiredConnections} connections`;
     oldest?.destroy(new RpcError(RpcStatus.UNAVAILABLE, text));
   }
 
@@ -542,8 +542,8 @@ export class MprpcChannel implements RpcChannel {
 
   #backOff(error: RpcError): void {
     this.#lastError = error;
-    const { backoffMsMin, backoffMsMax } = this.#options;
-    const ms = backoffMs(this.#failuresInRow++, backoffMsMin, backoffMsMax, Math.random());
+    const { minBackoffMs, maxBackoffMs } = this.#options;
+    const ms = backoffMs(this.#failuresInRow++, minBackoffMs, maxBackoffMs, Math.random());
     this.#retryAt = performance.now() + ms;
   }
 

@@ -87,7 +87,7 @@ const retryOptionNames: OptionNames<RetryPolicy> = {
 };
 
 /** The options that may take several attempts at a call. */
-export type RepeatOptions = Pick<CallOptions, "waitForReady" | "retry">;
+export type RetryOptions = Pick<CallOptions, "waitForReady" | "retry">;
 
 /** The client that a call came from. All calls of a connection share this object. */
 export interface CallOrigin {
@@ -101,7 +101,7 @@ export interface CallOrigin {
   readonly isPrivate?: boolean | undefined;
   /** Undefined without TLS, or when the client has sent no certificate. */
   readonly identity?: PeerIdentity | undefined;
-  /** For a client of gRPC: whether more than `outputBytesMax` of its replies wait for it to read them. */
+  /** For a client of gRPC: whether more than `maxOutputBytes` of its replies wait for it to read them. */
   readonly isOutputFull?: () => boolean;
   /** Undefined until the client has authenticated. */
   principal?: Principal | undefined;
@@ -149,7 +149,7 @@ export class MprpcController {
    * Client: as in `CallOptions`. Not declared as a field, so that a controller without these options,
    * such as each one in a server, need not store it.
    */
-  declare repeat?: RepeatOptions | undefined;
+  declare repeat?: RetryOptions | undefined;
   /** Server: when the client stops waiting, on the clock of `performance.now`; Infinity: never. */
   deadline = Infinity;
   origin: CallOrigin = noOrigin;

@@ -13,7 +13,7 @@ import {
 import { MethodTable } from "./server/methodTable.js";
 import { CallLoad } from "./server/serverCall.js";
 import { ServerConnection, type ServerConnectionOwner } from "./server/serverConnection.js";
-import { TurnBudget } from "./server/turnBudget.js";
+import { TickBudget } from "./server/tickBudget.js";
 import type { ServerErrorContext } from "./server/serverErrors.js";
 import type { MethodDescriptor, RpcService, ServiceDescriptor } from "./api/service.js";
 import { serverTlsOptionNames, type ServerTlsOptions } from "./tls/tlsOptions.js";
@@ -49,7 +49,7 @@ export interface SharedProvider extends ProviderContext {
   readonly interceptors: readonly Interceptor[];
   /** One for each port on which clients can call the services. */
   readonly listeners: { readonly traffic: ListenerTraffic }[];
-  /** The ports whose clients count for `connectionsMax`. */
+  /** The ports whose clients count for `maxConnections`. */
   readonly group: Counted[];
 }
 
@@ -68,8 +68,8 @@ export class RpcProvider {
     this.shared = {
       options,
       methods: new MethodTable(),
-      load: new CallLoad(options.callsInFlightTotalMax),
-      budget: new TurnBudget(),
+      load: new CallLoad(options.maxTotalCallsInFlight),
+      budget: new TickBudget(),
       onError,
       tls,
       interceptors,
@@ -85,13 +85,13 @@ export class RpcProvider {
     return this.#listener.connections.size;
   }
 
-  /** Clients that count for `connectionsMax`, also those of gRPC. */
+  /** Clients that count for `maxConnections`, also those of gRPC. */
   get clients(): number {
     return this.shared.group.reduce((sum, { clients }) => sum + clients, 0);
   }
 
-  get connectionsMax(): number {
-    return this.shared.options.connectionsMax;
+  get maxConnections(): number {
+    return this.shared.options.maxConnections;
   }
 
   /** What has been done since the provider was made, also for gRPC clients. */

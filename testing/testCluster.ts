@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Clerk, type ClerkSettings } from "../clerk/index.js";
-import { formatNodeList, MprpcConfig, readSettings, type Settings } from "../config/index.js";
+import { formatConfigFile, MprpcConfig, readSettings, type Settings } from "../config/index.js";
 import { KvNode } from "../kvserver/process/node.js";
 import { placeIn } from "../kvserver/process/place.js";
 import { setAsyncDispose } from "../lib/asyncDispose.js";
@@ -19,7 +19,7 @@ export interface TestClusterOptions {
   /** How many nodes. Default: 3. */
   readonly nodes?: number;
   /**
-   * Settings of the nodes, such as `{ electionTimeoutMsMin: 100, electionTimeoutMsMax: 200 }`.
+   * Settings of the nodes, such as `{ minElectionTimeoutMs: 100, maxElectionTimeoutMs: 200 }`.
    * `mprpc server --help` lists them.
    */
   readonly settings?: Readonly<Record<string, string | number>>;
@@ -35,7 +35,7 @@ const optionNames: OptionNames<TestClusterOptions> = { nodes: true, settings: tr
  */
 const defaultSettings = { segmentBytes: 1024 * 1024, diskReserveBytes: 0, adminPort: 0 };
 /** While a majority of the nodes runs and is connected, a leader is found much sooner. */
-const leaderMsMax = 30_000;
+const maxLeaderMs = 30_000;
 const pollMs = 2;
 
 /**
@@ -91,7 +91,7 @@ export class TestCluster {
     const { nodes = 3, log = silentLogger } = options;
     if (!Number.isInteger(nodes) || nodes < 1)
       throw new RangeError(`nodes is ${nodes}; it must be a whole number from 1`);
-    const nodeList = await makeNodeList(nodes, { ...defaultSettings, ...options.settings });
+    const nodeList = await createConfigFile(nodes, { ...defaultSettings, ...options.settings });
     const settings = readSettings(nodeList);
     const dataDir = await mkdtemp(path.join(tmpdir(), "mprpc-test-cluster-"));
     const cluster = new TestCluster({ nodeList, settings, dataDir, log });
@@ -118,7 +118,7 @@ export class TestCluster {
 
   /** The id of the leader. Waits until there is one that a majority follows. */
   async leader(): Promise<number> {
-    const until = performance.now() + leaderMsMax;
+    const until = performance.now() + maxLeaderMs;
     while (performance.now() < until) {
       for (const [id, node] of this.#nodes.entries())
         if (node !== null && (await leads(node.raft))) return id;
@@ -213,11 +213,14 @@ async function leads(raft: Raft): Promise<boolean> {
 }
 
 /** @throws ConfigError for a malformed setting. */
-async function makeNodeList(
+async function createConfigFile(
   count: number,
   settings: Readonly<Record<string, string | number>>,
 ): Promise<MprpcConfig> {
   const nodes = (await freePorts(count)).map((port) => ({ host: "127.0.0.1", port }));
   const lines = Object.entries(settings).map(([key, value]) => `${key}=${value}\n`);
-  return MprpcConfig.parse(formatNodeList(nodes) + lines.join(""), "settings of startTestCluster");
+  return MprpcConfig.parse(
+    formatConfigFile(nodes) + lines.join(""),
+    "settings of startTestCluster",
+  );
 }

@@ -16,7 +16,7 @@ export async function issueCertificates(
 }
 
 /** This one process can't finish more TLS handshakes before a server ends them. */
-const handshakesMax = 50;
+const maxHandshakes = 50;
 
 /** Opens connections with TLS a few at a time, and others all at once. */
 export async function openAll<T>(
@@ -26,7 +26,7 @@ export async function openAll<T>(
 ): Promise<T[]> {
   const opened: T[] = [];
   while (opened.length < count) {
-    const more = Math.min(count - opened.length, tls ? handshakesMax : Infinity);
+    const more = Math.min(count - opened.length, tls ? maxHandshakes : Infinity);
     opened.push(...(await Promise.all(Array.from({ length: more }, open))));
   }
   return opened;

@@ -132,9 +132,9 @@ async function measureAll(target: Target): Promise<Row[]> {
 }
 
 const needed = Math.max(...counts) + otherFiles;
-if (platform.openFilesMax() < needed) {
+if (platform.maxOpenFiles() < needed) {
   console.error(
-    `ulimit -n is ${platform.openFilesMax()}, and ${needed} files are needed: raise it`,
+    `ulimit -n is ${platform.maxOpenFiles()}, and ${needed} files are needed: raise it`,
   );
   process.exit(2);
 }

@@ -6,7 +6,7 @@ import { freePorts } from "../../lib/freePorts.js";
 import { issueCertificates, openAll } from "./certificates.js";
 import { EtcdClient } from "./etcdClient.js";
 import { connectLeanly } from "./leanEtcdClient.js";
-import { Program, eventually, revivalMsMax, revivalPollMs } from "./processes.js";
+import { Program, eventually, maxRevivalMs, revivalPollMs } from "./processes.js";
 import type { Caller, Processes, Target } from "./target.js";
 
 interface Member {
@@ -107,7 +107,7 @@ export class EtcdCluster implements Target {
             const client = this.#clientOf(member);
             await client.get("any").finally(() => void client.close());
           },
-          revivalMsMax,
+          maxRevivalMs,
           revivalPollMs,
         ),
       ),

@@ -22,7 +22,7 @@ import type { Caller } from "./target.js";
 const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const headerTableSize = 1;
 const ownWindowBytes = 2 ** 30;
-const readBytesMax = 256 * 1024;
+const maxReadBytes = 256 * 1024;
 
 interface Call {
   resolve(): void;
@@ -58,7 +58,7 @@ export class LeanEtcdClient implements Caller {
       this.#read(Buffer.from(buffer.buffer, buffer.byteOffset, bytes));
       return true;
     };
-    const onread = { buffer: Buffer.allocUnsafeSlow(readBytesMax), callback };
+    const onread = { buffer: Buffer.allocUnsafeSlow(maxReadBytes), callback };
     this.#socket = connect({ host, port, noDelay: true, onread });
     this.#socket.on("close", () => this.#fail(new Error("the connection is closed")));
     this.#socket.on("error", (error) => this.#fail(error));
@@ -108,9 +108,9 @@ export class LeanEtcdClient implements Caller {
   /** Begins a DATA frame with one message, and returns the writer for the `size` bytes of that message. */
   #message(stream: number, flags: number, size: number): ByteWriter {
     const bytes = prefixBytes + size;
-    const hasRoom = this.#waiting.length === 0 && bytes <= this.#window;
-    const writer = hasRoom ? this.#open() : new ByteWriter(frameHeaderBytes + bytes);
-    if (hasRoom) this.#window -= bytes;
+    const hasCapacity = this.#waiting.length === 0 && bytes <= this.#window;
+    const writer = hasCapacity ? this.#open() : new ByteWriter(frameHeaderBytes + bytes);
+    if (hasCapacity) this.#window -= bytes;
     else this.#waiting.push(writer);
     frameHeader(writer, FrameType.DATA, flags, stream, bytes).byte(0);
     for (let shift = 24; shift >= 0; shift -= 8) writer.byte(size >>> shift);

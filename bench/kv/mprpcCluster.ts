@@ -4,7 +4,7 @@ import { Clerk, type ClerkNode, type ServerStatus } from "mprpc-raft/clerk";
 import { formatAddress } from "../../config/nodeAddress.js";
 import { ProcessCluster } from "../../test/support/processCluster.js";
 import { issueCertificates, openAll } from "./certificates.js";
-import { eventually, revivalMsMax, revivalPollMs } from "./processes.js";
+import { eventually, maxRevivalMs, revivalPollMs } from "./processes.js";
 import type { Caller, Counters, Processes, Target } from "./target.js";
 
 /** Enough for all nodes but a paused one. */
@@ -104,7 +104,7 @@ export class MprpcCluster implements Target {
   async revive(): Promise<void> {
     for (const id of this.#killed) this.#startNode(id);
     await Promise.all(
-      this.#killed.map((id) => eventually(() => this.#caughtUp(id), revivalMsMax, revivalPollMs)),
+      this.#killed.map((id) => eventually(() => this.#caughtUp(id), maxRevivalMs, revivalPollMs)),
     );
     await this.#clerk!.get("any");
     this.#killed = [];

@@ -81,7 +81,7 @@ export class Program {
 /** Short, because the benchmark measures the time until a node serves. */
 export const revivalPollMs = 5;
 /** A node must serve again within this time. */
-export const revivalMsMax = 120_000;
+export const maxRevivalMs = 120_000;
 
 /** Tries until `attempt` does not throw. */
 export async function eventually<T>(

@@ -4,7 +4,7 @@ import { connect, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { freePorts } from "../../lib/freePorts.js";
-import { Program, eventually, revivalMsMax, revivalPollMs } from "./processes.js";
+import { Program, eventually, maxRevivalMs, revivalPollMs } from "./processes.js";
 import type { Caller, Processes, Target } from "./target.js";
 
 /** One Redis that syncs before it answers. Without replication it shows only what is possible. */
@@ -58,7 +58,7 @@ export class RedisNode implements Target {
         const [caller] = await this.connect(1);
         await caller!.get("any").finally(() => void caller!.close());
       },
-      revivalMsMax,
+      maxRevivalMs,
       revivalPollMs,
     );
   }
@@ -75,7 +75,7 @@ interface Waiting {
 }
 
 /** So many answered calls may stay in the list of waiting calls. */
-const answeredMax = 4096;
+const maxAnswered = 4096;
 const lineEnd = Buffer.from("\r\n");
 
 /** Pipelined RESP. The commands of one turn of the event loop are sent in one write. */
@@ -148,7 +148,7 @@ class RedisClient implements Caller {
     const { resolve, reject } = this.#waiting[this.#answered++]!;
     if (line.startsWith("-")) reject(new Error(line));
     else resolve(line);
-    if (this.#answered < answeredMax) return;
+    if (this.#answered < maxAnswered) return;
     this.#waiting.splice(0, this.#answered);
     this.#answered = 0;
   }

@@ -53,7 +53,7 @@ const settleMs = 5_000;
 /** How long a slow follower is paused, and then runs. */
 const stillMs = 90;
 const runsMs = 10;
-const catchUpMsMax = 120_000;
+const maxCatchUpMs = 120_000;
 const catchUpPollMs = 10;
 
 const setup: Setup = {
@@ -124,7 +124,7 @@ async function caughtUp(target: MprpcCluster, follower: number, load: number): P
     async () => {
       if ((await lagOf(target, follower)).entries > 2 * load) throw new Error("it is behind");
     },
-    catchUpMsMax,
+    maxCatchUpMs,
     catchUpPollMs,
   );
   return performance.now() - startedAt;

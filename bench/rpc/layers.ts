@@ -26,7 +26,7 @@ export interface LayerCost {
   readonly ns: number;
 }
 
-const limits = { headerBytesMax: 16_384, bodyBytesMax: 1 << 22 };
+const limits = { maxHeaderBytes: 16_384, maxBodyBytes: 1 << 22 };
 const timeoutMs = 30_000;
 /** Frames in one chunk, as with so many calls in flight. */
 const frames = 64;

@@ -108,12 +108,12 @@ function ms(time: number): string {
 /** The delays of the leader, and the longest delay of the other nodes. */
 function row({ name, load, reports }: Part, leader: number): string[] {
   const others = reports.filter((_, id) => id !== leader);
-  const { delayP50, delayP99, delayMax, gcMax, snapshots, snapshotMs } = reports[leader]!;
-  const worst = Math.max(0, ...others.map((report) => report.delayMax));
+  const { delayP50, delayP99, maxDelay, maxGc, snapshots, snapshotMs } = reports[leader]!;
+  const worst = Math.max(0, ...others.map((report) => report.maxDelay));
   return [
     name,
-    ...[delayP50, delayP99, delayMax].map(ms),
-    ms(gcMax),
+    ...[delayP50, delayP99, maxDelay].map(ms),
+    ms(maxGc),
     size > 1 ? ms(worst) : "",
     ...[load.p50, load.p99, load.max].map(ms),
     snapshots > 0 ? `${snapshots} of ${(snapshotMs / 1000).toFixed(1)} s` : "",

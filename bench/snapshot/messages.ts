@@ -11,9 +11,9 @@ export interface Report {
   /** Delays of the event loop in ms. */
   readonly delayP50: number;
   readonly delayP99: number;
-  readonly delayMax: number;
+  readonly maxDelay: number;
   /** The longest stop for the garbage collector, in ms. */
-  readonly gcMax: number;
+  readonly maxGc: number;
   /** Finished snapshots, and their average time in ms. */
   readonly snapshots: number;
   readonly snapshotMs: number;

@@ -15,10 +15,10 @@ import type { Order, Report } from "./messages.js";
 /** Between two looks at the loop; a delay shows with what is left of it. */
 const resolutionMs = 1;
 /** As by default: see `KvOptions`. */
-const trailing = { entriesMax: 10_000, bytesMax: 16 * 1024 * 1024 };
+const trailing = { maxEntries: 10_000, maxBytes: 16 * 1024 * 1024 };
 
-const [nodeListFile = "", id = "0", dataDir = ""] = process.argv.slice(2);
-const nodeList = MprpcConfig.loadFile(nodeListFile);
+const [configPath = "", id = "0", dataDir = ""] = process.argv.slice(2);
+const nodeList = MprpcConfig.loadFile(configPath);
 const node = await KvNode.start({
   place: placeIn(nodeList, Number(id)),
   dataDir,
@@ -37,9 +37,9 @@ node.kvServer.onApplied = (index, machine) => {
 
 const delays = monitorEventLoopDelay({ resolution: resolutionMs });
 delays.enable();
-let gcMax = 0;
+let maxGc = 0;
 new PerformanceObserver((list) => {
-  for (const { duration } of list.getEntries()) gcMax = Math.max(gcMax, duration);
+  for (const { duration } of list.getEntries()) maxGc = Math.max(maxGc, duration);
 }).observe({ entryTypes: ["gc"] });
 const wanted = { snapshots: false };
 let snapshots = 0;
@@ -67,8 +67,8 @@ function report(): Report {
   return {
     delayP50: delayMs(delays.percentile(50)),
     delayP99: delayMs(delays.percentile(99)),
-    delayMax: delayMs(delays.max),
-    gcMax,
+    maxDelay: delayMs(delays.max),
+    maxGc,
     snapshots,
     snapshotMs: snapshots === 0 ? 0 : snapshotMs / snapshots,
   };
@@ -76,7 +76,7 @@ function report(): Report {
 
 function reset(): void {
   delays.reset();
-  gcMax = 0;
+  maxGc = 0;
   snapshots = 0;
   snapshotMs = 0;
 }

@@ -1,4 +1,4 @@
-import type { Entry } from "../../raft/core/index.js";
+import type { LogEntry } from "../../raft/core/index.js";
 import { WalPersister } from "../../raft/persister/walPersister.js";
 import type { Store } from "./store.js";
 
@@ -14,7 +14,11 @@ export class WalStore implements Store {
 
   write(commands: readonly Uint8Array[]): Promise<void> {
     const persister = this.#persister!;
-    const entries = commands.map((command): Entry => ({ index: ++this.#last, term: 1, command }));
+    const entries = commands.map((command): LogEntry => ({
+      index: ++this.#last,
+      term: 1,
+      command,
+    }));
     return new Promise((resolve) => persister.save({ hardState: null, entries }, resolve));
   }
 

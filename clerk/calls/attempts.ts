@@ -1,11 +1,11 @@
-import { transferMsMax, type ClerkOptions } from "../../config/options.js";
+import { maxTransferMs, type ClerkOptions } from "../../config/options.js";
 import { Outcome } from "../../proto/keyValue.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { backoffMs } from "../../lib/backoff.js";
 import { CallList, type Call, type NodeReply } from "./call.js";
 import type { ClerkEnvironment } from "../../lib/environment.js";
 import { PlainCalls } from "../cpp/plainCalls.js";
-import { isTooLargeForRevision1 } from "../cpp/revision1.js";
+import { isTooLargeForV1 } from "../cpp/v1.js";
 import type { ClerkErrorCode } from "../errors.js";
 import { LeaderTracker } from "./leaderTracker.js";
 import type { Members } from "./members.js";
@@ -129,7 +129,7 @@ export class Attempts {
     call.node = node;
     if (stub.revision === 0 && this.#needsRevision(call)) this.#probe(node, call);
     else if (PlainCalls.areNeeded(stub, call) && !PlainCalls.isPlain(call)) this.#refuse(call);
-    else if (stub.revision === 1) this.#sendToRevision1(node, call, now);
+    else if (stub.revision === 1) this.#sendToV1(node, call, now);
     else this.#send(node, call, now);
   }
 
@@ -181,7 +181,7 @@ export class Attempts {
 
   /** A Get is the only call that a node of any revision answers. */
   #needsRevision(call: Call): boolean {
-    return !(call instanceof GetCall) || isTooLargeForRevision1(call.bytes);
+    return !(call instanceof GetCall) || isTooLargeForV1(call.bytes);
   }
 
   #refuse(call: Call): void {
@@ -193,10 +193,10 @@ export class Attempts {
     if (this.#probes.add(node, call)) this.#watch.began();
   }
 
-  #sendToRevision1(node: KnownNode, call: Call, now: number): void {
-    if (isTooLargeForRevision1(call.bytes)) this.#owner.fail(call, "TOO_LARGE");
+  #sendToV1(node: KnownNode, call: Call, now: number): void {
+    if (isTooLargeForV1(call.bytes)) this.#owner.fail(call, "TOO_LARGE");
     else if (call instanceof OpenSessionCall) this.#owner.startOver(call);
-    else if (call.session?.isRevision1 !== false) this.#send(node, call, now);
+    else if (call.session?.isV1 !== false) this.#send(node, call, now);
     else if (!call.ambiguous) this.#owner.startOver(call);
     else this.#failed(call, knowsNoSessions);
   }
@@ -208,7 +208,7 @@ export class Attempts {
     // The request arrives after all earlier ones. How much of them has arrived is unknown: the
     // kernel may hold megabytes that the node has not received.
     const bytes = (node.bytesOut += call.bytes);
-    const attemptMs = this.#attemptTimeoutMs(node, call) + Math.floor(transferMsMax(bytes));
+    const attemptMs = this.#attemptTimeoutMs(node, call) + Math.floor(maxTransferMs(bytes));
     const timeoutMs = Math.min(attemptMs, call.deadline - now);
     const { stub } = node;
     call.attempt = PlainCalls.areNeeded(stub, call)
@@ -410,8 +410,8 @@ export class Attempts {
   }
 
   #sleep(call: Call): void {
-    const { backoffMsMin, backoffMsMax } = this.#options;
-    const ms = backoffMs(call.rounds++, backoffMsMin, backoffMsMax, this.#environment.random());
+    const { minBackoffMs, maxBackoffMs } = this.#options;
+    const ms = backoffMs(call.rounds++, minBackoffMs, maxBackoffMs, this.#environment.random());
     call.failuresInRound = 0;
     this.#schedule.wakeAt(call, this.#environment.now() + ms);
   }

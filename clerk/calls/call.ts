@@ -44,7 +44,7 @@ export abstract class Call<Result = never> implements AbortListener {
   resolve: (result: Result) => void = ignore;
   reject: (error: Error) => void = ignore;
   settled = false;
-  /** Whether the call counts towards `callsInFlightMax`. */
+  /** Whether the call counts towards `maxCallsInFlight`. */
   inFlight = false;
 
   /** The list that holds the call, and its neighbours there. Written by `CallList`. */
@@ -109,7 +109,7 @@ export abstract class Call<Result = never> implements AbortListener {
   /** Whether the call needs a session, so that it takes effect only once. */
   abstract get isWrite(): boolean;
 
-  /** Whether the call bypasses the queue and `callsInFlightMax`. */
+  /** Whether the call bypasses the queue and `maxCallsInFlight`. */
   get isUrgent(): boolean {
     return false;
   }

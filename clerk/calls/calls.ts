@@ -13,7 +13,7 @@ export class Calls {
   readonly table: NodeTable;
   readonly options: ClerkOptions;
   readonly environment: ClerkEnvironment;
-  readonly #bytesMax: number;
+  readonly #maxBytes: number;
   readonly #dispatcher: Dispatcher;
   readonly #closing = new AbortController();
 
@@ -26,7 +26,7 @@ export class Calls {
     this.table = table;
     this.options = options;
     this.environment = environment;
-    this.#bytesMax = rpc.requestBytesMax - clerkLimits.requestOverheadBytes;
+    this.#maxBytes = rpc.maxRequestBytes - clerkLimits.requestOverheadBytes;
     this.#dispatcher = new Dispatcher(table, options, environment);
   }
 
@@ -57,7 +57,7 @@ export class Calls {
 
   /** As `run`, for a call whose `resolve` and `reject` are set. @throws ClerkError for wrong arguments. */
   submit(call: Call): void {
-    if (call.bytes > this.#bytesMax) throw this.#tooLarge(call.bytes);
+    if (call.bytes > this.#maxBytes) throw this.#tooLarge(call.bytes);
     const timeoutMs = checkTimeout(call.timeoutMs ?? this.options.timeoutMs);
     call.deadline = this.environment.now() + timeoutMs;
     this.#dispatcher.submit(call);
@@ -105,7 +105,7 @@ export class Calls {
   }
 
   #tooLarge(bytes: number): ClerkError {
-    const explanation = `the keys and values have ${bytes} bytes; the limit is ${this.#bytesMax}`;
+    const explanation = `the keys and values have ${bytes} bytes; the limit is ${this.#maxBytes}`;
     return new ClerkError("TOO_LARGE", explanation);
   }
 }

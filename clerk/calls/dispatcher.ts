@@ -15,13 +15,13 @@ import { WriteSessions } from "./writeSessions.js";
 
 /** Without a session no write can start, and these errors say that there will be none. */
 const refusals: ReadonlySet<ClerkErrorCode> = new Set([
-  "REFUSED",
+  "REJECTED",
   "PERMISSION_DENIED",
   "UNAUTHENTICATED",
 ]);
 
 /**
- * Queues calls, starts them in order as far as `callsInFlightMax` and the session allow, and
+ * Queues calls, starts them in order as far as `maxCallsInFlight` and the session allow, and
  * settles each exactly once. `Attempts` sends them to the nodes.
  */
 export class Dispatcher {
@@ -80,7 +80,7 @@ export class Dispatcher {
     if (call.isWrite) this.#sessions.leaveIdle();
     this.#queue.add(call);
     this.#pump();
-    if (this.#queue.size > this.#options.callsQueuedMax && !call.settled && !call.inFlight) {
+    if (this.#queue.size > this.#options.maxQueuedCalls && !call.settled && !call.inFlight) {
       this.#fail(call, "QUEUE_FULL");
     }
   }
@@ -114,7 +114,7 @@ export class Dispatcher {
     // A call that fails while it starts calls `#pump` again. The loop that is running goes on.
     if (this.#pumping || this.#closed) return;
     this.#pumping = true;
-    while (this.#inFlight < this.#options.callsInFlightMax) {
+    while (this.#inFlight < this.#options.maxCallsInFlight) {
       const call = this.#takeNext();
       if (call === null) break;
       this.#start(call);
@@ -143,8 +143,8 @@ export class Dispatcher {
   #openSession(call: Call, expiries: number): void {
     this.#schedule.add(call);
     if (expiries < 2) return this.#attempts.next(call);
-    const { backoffMsMin, backoffMsMax } = this.#options;
-    const ms = backoffMs(expiries, backoffMsMin, backoffMsMax, this.#environment.random());
+    const { minBackoffMs, maxBackoffMs } = this.#options;
+    const ms = backoffMs(expiries, minBackoffMs, maxBackoffMs, this.#environment.random());
     this.#schedule.wakeAt(call, this.#environment.now() + ms);
   }
 
@@ -194,7 +194,7 @@ export class Dispatcher {
   }
 
   #sessionExpired(call: Call): void {
-    if (call.session === null) return this.#fail(call, "REFUSED");
+    if (call.session === null) return this.#fail(call, "REJECTED");
     this.#sessions.expired(call.session);
     // The cluster has forgotten the earlier attempt, so a repetition could be applied a second time.
     if (call.ambiguous) this.#fail(call, "SESSION_EXPIRED");

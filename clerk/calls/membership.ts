@@ -51,7 +51,7 @@ export class Membership {
     if (now < this.#mayAskAt) return this.#askIn(this.#mayAskAt - now);
     this.#timer?.();
     this.#isAsking = true;
-    this.#mayAskAt = now + clerkLimits.membersAskedMsMin;
+    this.#mayAskAt = now + clerkLimits.minMemberRefreshMs;
     const { all, seeds } = this.#table;
     const nodes = new Set([first, ...all, ...seeds]);
     this.#askNext(Array.from(nodes).filter((node) => this.#mayBeAsked(node)));
@@ -93,7 +93,7 @@ export class Membership {
 
   #ended(): void {
     this.#isAsking = false;
-    if (this.#isSupported) this.#askIn(clerkLimits.membersAskedMs);
+    if (this.#isSupported) this.#askIn(clerkLimits.memberRefreshMs);
   }
 
   #askIn(ms: number): void {

@@ -38,13 +38,13 @@ export class Nearest {
   failed(node: KnownNode): void {
     if (this.#fastest !== node) return;
     this.#fastest = this.#table.after(node);
-    const soon = this.#environment.now() + clerkLimits.nearestMsMin;
+    const soon = this.#environment.now() + clerkLimits.minNearestProbeMs;
     this.#measureAt = Math.min(this.#measureAt, soon);
   }
 
   /** Settles when the first node has answered, or all have failed. */
   async #measure(): Promise<void> {
-    this.#measureAt = this.#environment.now() + clerkLimits.nearestMs;
+    this.#measureAt = this.#environment.now() + clerkLimits.nearestProbeMs;
     let fastestMs = Infinity;
     const answers = this.#table.all.map(async (node) => {
       const ms = await this.#roundTripMs(node);
@@ -63,7 +63,7 @@ export class Nearest {
         if (stub.revision !== 2) return reject(new Error("no answer"));
         const askedMs = this.#environment.now();
         const question = { reads: [], stale: true };
-        stub.read(question, clerkLimits.nearestMsMin, (reply, failure) => {
+        stub.read(question, clerkLimits.minNearestProbeMs, (reply, failure) => {
           if (reply === null) reject(new Error(failure!.text));
           else resolve(this.#environment.now() - askedMs);
         });

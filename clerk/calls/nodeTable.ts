@@ -3,7 +3,7 @@ import type { Member, Members } from "./members.js";
 import type { ServerNode } from "./serverNode.js";
 
 /** How many earlier addresses of a member are kept. */
-const learnedMax = 8;
+const maxLearned = 8;
 /** The id of a node that is no member. */
 const noMember = -1;
 
@@ -165,7 +165,7 @@ export class NodeTable {
     return addresses
       .filter((address) => !this.#given.includes(address))
       .map(textOf)
-      .slice(0, learnedMax);
+      .slice(0, maxLearned);
   }
 
   /** The given addresses of the member come first, because they have probably worked before. */

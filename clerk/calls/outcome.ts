@@ -17,8 +17,8 @@ const errors: ReadonlyMap<Outcome, ClerkErrorCode> = new Map([
   [Outcome.notANumber, "NOT_A_NUMBER"],
   [Outcome.leaseNotFound, "LEASE_NOT_FOUND"],
   [Outcome.leaseExists, "LEASE_EXISTS"],
-  [Outcome.revisionGone, "REVISION_GONE"],
-  [Outcome.revisionAhead, "REVISION_AHEAD"],
+  [Outcome.revisionGone, "COMPACTED"],
+  [Outcome.revisionAhead, "FUTURE_REVISION"],
   [Outcome.tooManyKeys, "TOO_MANY_KEYS"],
 ]);
 
@@ -46,13 +46,13 @@ const refusals: ReadonlyMap<RpcStatus, ClerkErrorCode> = new Map([
 
 /** RESOURCE_EXHAUSTED means that the text names a limit, or else that the node is overloaded. */
 const limits: readonly (readonly [RegExp, ClerkErrorCode])[] = [
-  [/(request|reply|header)BytesMax/, "TOO_LARGE"],
-  [/dataBytesMax/, "STORE_FULL"],
+  [/max(Request|Reply|Header)Bytes/, "TOO_LARGE"],
+  [/maxDataBytes/, "STORE_FULL"],
 ];
 
 export function mayHaveExecuted({ sent, status, text }: AttemptFailure): boolean {
   // There is a reply only after the request was executed.
-  const isReplyTooLarge = status === RpcStatus.RESOURCE_EXHAUSTED && text.includes("replyBytesMax");
+  const isReplyTooLarge = status === RpcStatus.RESOURCE_EXHAUSTED && text.includes("maxReplyBytes");
   return sent && (!notExecuted.has(status) || isReplyTooLarge);
 }
 

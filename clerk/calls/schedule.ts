@@ -1,9 +1,9 @@
-import { timerMsMax } from "../../config/options.js";
+import { maxTimerMs } from "../../config/options.js";
 import type { Call } from "./call.js";
 import type { ClerkEnvironment, Timer } from "../../lib/environment.js";
 
 /** Calls that are due in one turn of the event loop; the next turn handles further ones. */
-const duePerTurnMax = 1_000;
+const maxDuePerTick = 1_000;
 /** With more calls the timer fires less often, so that looking for due ones takes little of the time. */
 const callsPerMs = 5_000;
 
@@ -81,7 +81,7 @@ export class Schedule {
     this.#armedFor = dueAt;
     const wait = Math.max(1, Math.ceil(dueAt - this.#environment.now()));
     const ms = Math.max(wait, Math.floor(this.#calls.length / callsPerMs));
-    this.#timer = this.#environment.setTimer(Math.min(timerMsMax, ms), () => this.#onTimer());
+    this.#timer = this.#environment.setTimer(Math.min(maxTimerMs, ms), () => this.#onTimer());
   }
 
   #onTimer(): void {
@@ -90,7 +90,7 @@ export class Schedule {
     const now = this.#environment.now();
     const due = this.#calls.filter(({ dueAt }) => dueAt <= now);
     due.sort((a, b) => a.dueAt - b.dueAt);
-    for (const call of due.slice(0, duePerTurnMax)) {
+    for (const call of due.slice(0, maxDuePerTick)) {
       // A call that was due before may have settled this one.
       if (call.place !== -1 && call.dueAt <= now) this.#onDue(call, now);
     }

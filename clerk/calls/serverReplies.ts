@@ -4,7 +4,7 @@ import { Outcome, type KvReply } from "../../proto/keyValue.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import type { AttemptDone, AttemptFailure, ServerReply } from "./serverNode.js";
 
-const errBytesMax = 64;
+const maxErrBytes = 64;
 
 /** `kvServerRpc` counts no revisions: each write has the first one. */
 const firstRevision = 1;
@@ -41,7 +41,7 @@ function converted({ LeaderHint, Value = noBytes }: ServerReply, err: Err): Plai
 
 function unknownErr(err: Uint8Array): AttemptFailure {
   // For people, so it is shortened.
-  const text = latin1Of(err.subarray(0, errBytesMax));
+  const text = latin1Of(err.subarray(0, maxErrBytes));
   const answer = `answered Err=${JSON.stringify(text)}`;
   return { status: RpcStatus.INTERNAL, text: answer, sent: true };
 }

@@ -23,7 +23,7 @@ export class WriteSessions {
   readonly #environment: ClerkEnvironment;
   readonly #owner: SessionOwner;
   #session: Session | null = null;
-  #revision1: Session | null = null;
+  #v1: Session | null = null;
   #openingCall: OpenSessionCall | null = null;
   /** Sessions that have expired since the last successful write. */
   #expiries = 0;
@@ -44,7 +44,7 @@ export class WriteSessions {
   /** The session for the next write; null while no write may start. */
   withRoom(): Session | null {
     const session = this.#current();
-    return session?.hasRoom === true ? session : null;
+    return session?.hasCapacity === true ? session : null;
   }
 
   /**
@@ -54,7 +54,7 @@ export class WriteSessions {
   leaveIdle(): void {
     if (this.#session?.isFinished !== true) return;
     const idleMs = this.#environment.now() - this.#usedAt;
-    if (idleMs >= clerkLimits.sessionIdleMsMax) this.#session = null;
+    if (idleMs >= clerkLimits.maxSessionIdleMs) this.#session = null;
   }
 
   /** The write `id` of `session` has ended, or starts over. */
@@ -69,14 +69,14 @@ export class WriteSessions {
 
   /** The cluster has forgotten `session`. Its other writes learn that from their own replies. */
   expired(session: Session): void {
-    if (session === this.#revision1) this.#revision1 = null;
+    if (session === this.#v1) this.#v1 = null;
     if (session !== this.#session) return;
     this.#session = null;
     this.#expiries++;
   }
 
   #current(): Session | null {
-    if (this.#areSessionsRefused()) return (this.#revision1 ??= Session.ofRevision1());
+    if (this.#areSessionsRefused()) return (this.#v1 ??= Session.ofV1());
     if (this.#session === null && this.#openingCall === null) this.#open();
     return this.#session;
   }

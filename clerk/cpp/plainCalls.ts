@@ -5,20 +5,20 @@ import type { Call } from "../calls/call.js";
 import { GetCall, OpenSessionCall, WriteCall } from "../calls/requests.js";
 import type { Attempt, AttemptDone, GetRequest, ServerNode } from "../calls/serverNode.js";
 import { convertReplies } from "../calls/serverReplies.js";
-import { Revision1Reads } from "./revision1.js";
+import { V1Reads } from "./v1.js";
 
 /**
  * Calls nodes without the service `KeyValue`. These are C++ nodes, nodes that share their log with C++
  * nodes, and nodes of older versions. They know only plain calls: a single put, append or get.
  */
 export class PlainCalls {
-  readonly #revision1Reads = new Revision1Reads();
+  readonly #v1Reads = new V1Reads();
 
   /** Whether `node` may not get `call` in any other way. It answers a Get whatever its revision is. */
   static areNeeded(node: ServerNode, call: Call): boolean {
     if (call instanceof OpenSessionCall) return false;
     if (node.revision !== 2 || node.lacksKeyValue || node.refusesSessions) return true;
-    return call.session?.isRevision1 === true;
+    return call.session?.isV1 === true;
   }
 
   static isPlain(call: Call): boolean {
@@ -37,7 +37,7 @@ export class PlainCalls {
 
   #getRequest(node: ServerNode, key: Uint8Array): GetRequest {
     if (node.revision === 2) return { Key: key, ClientId: noBytes, RequestId: 0 };
-    return this.#revision1Reads.next(key);
+    return this.#v1Reads.next(key);
   }
 }
 

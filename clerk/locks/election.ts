@@ -6,7 +6,7 @@ import { ItemStream, type ItemSource } from "../calls/itemStream.js";
 import { text } from "../codecs.js";
 import { checkOptions } from "../errors.js";
 import { readState } from "../list.js";
-import type { Entry, View } from "../view.js";
+import type { KeyValue, View } from "../view.js";
 import { WatchEvents, type WatchEvent } from "../watch/watchEvents.js";
 import { leaseOptionNames, type LeaseOptions } from "./lease.js";
 import { Held } from "./lock.js";
@@ -76,7 +76,7 @@ export class Election {
 /** Follows the candidates to see who is in front. */
 class Leaders implements ItemSource<string | undefined> {
   readonly #events: ItemSource<WatchEvent<string>>;
-  readonly #candidates = new Map<string, Entry<string>>();
+  readonly #candidates = new Map<string, KeyValue<string>>();
   /** The token of the last leader that was reported; 0: nobody. */
   #token = -1;
 
@@ -111,6 +111,6 @@ class Leaders implements ItemSource<string | undefined> {
   }
 }
 
-function oldest(entries: readonly Entry<string>[]): Entry<string> | undefined {
+function oldest(entries: readonly KeyValue<string>[]): KeyValue<string> | undefined {
   return entries.toSorted((a, b) => a.createRevision - b.createRevision)[0];
 }

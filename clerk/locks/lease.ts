@@ -28,7 +28,7 @@ export interface Lease {
   readonly id: Uint8Array;
   /**
    * Is aborted before the lease can end, as long as this process runs, and when it has ended. The reason
-   * is a `ClerkError` LEASE_ENDED, or CLOSED after the Clerk was closed.
+   * is a `ClerkError` LEASE_EXPIRED, or CLOSED after the Clerk was closed.
    */
   readonly signal: AbortSignal;
   /**
@@ -123,11 +123,11 @@ export class KeptLease implements Lease, AbortListener {
 
 /** Why a lease has ended, for the reason of its signal. */
 export function leaseEnded(explanation: string): ClerkError {
-  return withoutStack(() => new ClerkError("LEASE_ENDED", explanation));
+  return withoutStack(() => new ClerkError("LEASE_EXPIRED", explanation));
 }
 
 /** Whether another lease may be tried: the application has not given up, and the cluster refuses nothing. */
 export function canTryAgain(failure: unknown): boolean {
   if (!(failure instanceof ClerkError)) return false;
-  return failure.code === "LEASE_ENDED" || failure.code === "SESSION_EXPIRED";
+  return failure.code === "LEASE_EXPIRED" || failure.code === "SESSION_EXPIRED";
 }

@@ -1,4 +1,4 @@
-import { clerkLimits, replicated, timerMsMax } from "../../config/options.js";
+import { clerkLimits, replicated, maxTimerMs } from "../../config/options.js";
 import { equalBytes, noBytes } from "../../lib/bytes.js";
 import type { Timer } from "../../lib/environment.js";
 import { OperationKind, Outcome, promisedMs, type KvReply } from "../../proto/keyValue.js";
@@ -99,7 +99,7 @@ export class Leases implements LeaseKeeper {
     const reason = new ClerkError("CLOSED", "the lease has ended");
     for (const lease of this.#kept) void lease.end(reason);
     await new Promise<void>((resolve) => {
-      const cancelTimer = this.#calls.environment.setTimer(clerkLimits.closeMsMax, resolve);
+      const cancelTimer = this.#calls.environment.setTimer(clerkLimits.maxCloseMs, resolve);
       void Promise.all(this.#ending).then(() => {
         cancelTimer();
         resolve();
@@ -110,7 +110,7 @@ export class Leases implements LeaseKeeper {
   // --- helpers
 
   #create({ ttlMs = clerkLimits.leaseTtlMs, signal }: LeaseOptions): KeptLease {
-    checkWhole(ttlMs, clerkLimits.leaseTtlMsMin, "ttlMs");
+    checkWhole(ttlMs, clerkLimits.minLeaseTtlMs, "ttlMs");
     if (this.#closed) throw new ClerkError("CLOSED", "it grants no leases");
     if (signal?.aborted === true)
       throw new ClerkError("CANCELLED", "the client has given up", { cause: signal.reason });
@@ -137,7 +137,7 @@ export class Leases implements LeaseKeeper {
 
   #promised(lease: KeptLease, sentAt: number, ttlMs: number): void {
     if (!this.#kept.has(lease)) return;
-    const certainMs = ttlMs / (1 + clerkLimits.clockDriftMax);
+    const certainMs = ttlMs / (1 + clerkLimits.maxClockDrift);
     lease.endsAt = sentAt + certainMs;
     lease.renewAt = sentAt + certainMs / 3;
     this.#wakeAt(lease.renewAt);
@@ -149,7 +149,7 @@ export class Leases implements LeaseKeeper {
     this.#cancelTimer?.();
     this.#timerAt = time;
     const ms = Math.max(0, Math.ceil(time - this.#calls.environment.now()));
-    const timerMs = Math.min(timerMsMax, ms);
+    const timerMs = Math.min(maxTimerMs, ms);
     this.#cancelTimer = this.#calls.environment.setTimer(timerMs, () => this.#onTimer());
     // A lock that the application has forgotten must not keep the process alive.
     this.#cancelTimer.setRef?.(false);
@@ -163,8 +163,8 @@ export class Leases implements LeaseKeeper {
       this.checkTime(lease);
       if (lease.renewAt <= dueUntil) due.push(lease);
     }
-    for (let at = 0; at < due.length; at += replicated.requestItemsMax)
-      void this.#renew(due.slice(at, at + replicated.requestItemsMax));
+    for (let at = 0; at < due.length; at += replicated.maxRequestItems)
+      void this.#renew(due.slice(at, at + replicated.maxRequestItems));
     for (const lease of this.#kept) this.#wakeAt(Math.min(lease.renewAt, lease.endsAt));
   }
 
@@ -183,7 +183,7 @@ export class Leases implements LeaseKeeper {
       await this.#checkPlaces(leases, timeoutMs);
     } catch {
       // The leases live on until the time that was promised last.
-      const soon = environment.now() + options.backoffMsMax;
+      const soon = environment.now() + options.maxBackoffMs;
       for (const lease of leases) if (this.#kept.has(lease)) lease.renewAt = soon;
       if (leases.some((lease) => this.#kept.has(lease))) this.#wakeAt(soon);
     }

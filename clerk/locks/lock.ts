@@ -32,7 +32,7 @@ export class Held {
 
   /**
    * Is aborted before anybody else can have the lock, as long as this process runs, and when it was
-   * released. The reason is a `ClerkError` LEASE_ENDED, or CLOSED after the Clerk was closed.
+   * released. The reason is a `ClerkError` LEASE_EXPIRED, or CLOSED after the Clerk was closed.
    */
   get signal(): AbortSignal {
     return this.#lease.signal;

@@ -5,7 +5,7 @@ import {
   prefixRange,
   Relation,
   Target,
-  type Entry,
+  type KvEntry,
   type KvReply,
   type Range,
 } from "../../proto/keyValue.js";
@@ -118,7 +118,7 @@ export class Queue {
     }
   }
 
-  async #waitForTurn(member: Member, first: readonly Entry[], permits: number): Promise<void> {
+  async #waitForTurn(member: Member, first: readonly KvEntry[], permits: number): Promise<void> {
     const { lease, token } = member;
     let entries = first;
     let revision = token;
@@ -168,7 +168,7 @@ export class Queue {
     reply: KvReply,
     index: number,
     options: QueueOptions,
-  ): Promise<readonly Entry[]> {
+  ): Promise<readonly KvEntry[]> {
     const result = reply.results[index];
     // The reply was lost, and the history no longer has the revision.
     if (result === undefined) return (await readState(this.#calls, [this.#keys], options)).entries;
@@ -183,12 +183,12 @@ class Departures {
   readonly #own: Uint8Array;
   readonly #keys: Set<string>;
 
-  constructor(calls: Calls, queue: Range, others: readonly Entry[], own: Member, from: number) {
+  constructor(calls: Calls, queue: Range, others: readonly KvEntry[], own: Member, from: number) {
     this.#own = own.key;
     this.#keys = namesOf(others);
     const each = [...others, own].map(({ key }) => ({ key, end: noBytes }));
     // A semaphore with more permits than a request can have ranges watches the whole queue.
-    const ranges = each.length > replicated.requestItemsMax ? [queue] : each;
+    const ranges = each.length > replicated.maxRequestItems ? [queue] : each;
     // The leader knows first that somebody has left.
     this.#changes = new Changes(calls, ranges, from, false, own.lease.signal, calls.leader);
   }
@@ -198,7 +198,7 @@ class Departures {
   }
 
   /** Whether `oneLeaves` can be called for these clients. */
-  covers(others: readonly Entry[]): boolean {
+  covers(others: readonly KvEntry[]): boolean {
     return others.every(({ key }) => this.#keys.has(latin1Of(key)));
   }
 
@@ -206,7 +206,7 @@ class Departures {
    * Resolves with a revision at which one of `others` has left; 0 when the history does not reach back far enough.
    * Rejects if this client has left, too: somebody may have deleted the keys of all.
    */
-  async oneLeaves(others: readonly Entry[]): Promise<number> {
+  async oneLeaves(others: readonly KvEntry[]): Promise<number> {
     const keys = namesOf(others);
     for (
       let reply = await this.#changes.next();
@@ -227,12 +227,12 @@ class Departures {
   }
 }
 
-function namesOf(entries: readonly Entry[]): Set<string> {
+function namesOf(entries: readonly KvEntry[]): Set<string> {
   return new Set(entries.map(({ key }) => latin1Of(key)));
 }
 
 /** The history has lost the revision, or a backup with an older one was restored. */
-const unknownRevision: ReadonlySet<ClerkErrorCode> = new Set(["REVISION_GONE", "REVISION_AHEAD"]);
+const unknownRevision: ReadonlySet<ClerkErrorCode> = new Set(["COMPACTED", "FUTURE_REVISION"]);
 
 function hasLeft(): ClerkError {
   return leaseEnded("the client is no longer in the queue");

@@ -15,7 +15,7 @@ import { WatchCall, type ReplyStream } from "../calls/watchCall.js";
 import { ClerkError } from "../errors.js";
 
 /** The longest silence that a node is granted, as a multiple of `watchSilenceMs`. */
-const patienceMax = 64;
+const maxPatience = 64;
 
 /**
  * What changes in some ranges, from one revision on, without a gap or a repetition. When a node fails,
@@ -136,7 +136,7 @@ export class Changes implements AbortListener {
     });
     return (this.#stream = new TimedStream(stream, this.#calls.environment, {
       limitMs: () => clerkLimits.watchSilenceMs * this.#patience,
-      onTimeout: () => (this.#patience = Math.min(patienceMax, this.#patience * 2)),
+      onTimeout: () => (this.#patience = Math.min(maxPatience, this.#patience * 2)),
     }));
   }
 

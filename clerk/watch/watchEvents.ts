@@ -1,7 +1,7 @@
 import { latin1Of } from "../../lib/bytes.js";
 import type { OptionNames } from "../../lib/optionNames.js";
 import type {
-  Entry as StoredEntry,
+  KvEntry as StoredEntry,
   Range,
   WatchEvent as StoredEvent,
 } from "../../proto/keyValue.js";
@@ -10,14 +10,14 @@ import type { Calls } from "../calls/calls.js";
 import type { ItemSource } from "../calls/itemStream.js";
 import { checkWhole, ClerkError, isTemporary } from "../errors.js";
 import { newestRevision, readState, type ReadSource } from "../list.js";
-import { withError, type Entry, type View } from "../view.js";
+import { withError, type KeyValue, type View } from "../view.js";
 import { Changes } from "./changes.js";
 
 /** A key was put, appended to or added to. */
-export interface PutEvent<Value> extends Entry<Value> {
+export interface PutEvent<Value> extends KeyValue<Value> {
   readonly type: "put";
   /** The key as it was before, if the watch asked for it. Undefined for a new key. */
-  readonly previous: Entry<Value> | undefined;
+  readonly previous: KeyValue<Value> | undefined;
 }
 
 /** A key was deleted, or its time to live has passed. */
@@ -30,7 +30,7 @@ export interface DeleteEvent<Value> {
   /** The revision that deleted the key. */
   readonly revision: number;
   /** The key as it was before, if the watch asked for it. */
-  readonly previous: Entry<Value> | undefined;
+  readonly previous: KeyValue<Value> | undefined;
 }
 
 /**
@@ -40,7 +40,7 @@ export interface DeleteEvent<Value> {
 export interface ResetEvent<Value> {
   readonly type: "reset";
   readonly revision: number;
-  readonly entries: readonly Entry<Value>[];
+  readonly entries: readonly KeyValue<Value>[];
 }
 
 export type WatchEvent<Value> = PutEvent<Value> | DeleteEvent<Value> | ResetEvent<Value>;
@@ -124,7 +124,7 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
     );
     const { from } = this.#changes;
     if (from > revision + 1)
-      throw new ClerkError("REVISION_AHEAD", `the newest revision is ${revision}`);
+      throw new ClerkError("FUTURE_REVISION", `the newest revision is ${revision}`);
     this.#changes.restart(from === 0 ? revision + 1 : from, history);
     this.#hasBegun = true;
   }
@@ -153,7 +153,7 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
     } catch (error) {
       if (!(error instanceof ClerkError)) throw error;
       // So much has changed during the read that the history no longer reaches back to its beginning.
-      if (error.code === "REVISION_GONE") return null;
+      if (error.code === "COMPACTED") return null;
       if (this.#hasBegun && isTemporary(error)) return null;
       throw error;
     }
@@ -179,8 +179,8 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
 
 /** Names each field, because `...entry` would take as long as all else that is done for an event. */
 function putEventOf<Value>(
-  entry: Entry<Value>,
-  previous: Entry<Value> | undefined,
+  entry: KeyValue<Value>,
+  previous: KeyValue<Value> | undefined,
 ): PutEvent<Value> {
   const { key, keyBytes, error, revision, createRevision, version, ttlMs, lease } = entry;
   const event = {

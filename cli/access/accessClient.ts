@@ -9,7 +9,7 @@ import type { Terminal } from "../../lib/commandLine.js";
 import { Access_Stub, type mprpc } from "../../proto/index.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
-import { certsOf, loginOf, nodeListOf, timeoutOf, type ClusterValues } from "../openClerk.js";
+import { certsOf, loginOf, findConfigFile, timeoutOf, type ClusterValues } from "../openClerk.js";
 
 export type ChangeRequest = mprpc.access.v1.ChangeRequest.$Properties;
 
@@ -25,7 +25,7 @@ export async function withAccess<T>(
   { env }: Terminal,
   use: (access: AccessClient) => Promise<T>,
 ): Promise<T> {
-  const nodes = listNodes(nodeListOf(values, env));
+  const nodes = listNodes(findConfigFile(values, env));
   const tls = certsOf(values, env);
   const security = channelSecurity({ tls, login: await loginOf(values, env) }, nodes);
   const channels = nodes.map(({ host, port }) => new MprpcChannel({ ...security, host, port }));
@@ -72,8 +72,8 @@ export class AccessClient {
           if (isLast || performance.now() >= this.#until) throw error;
         }
       }
-      const { backoffMsMin, backoffMsMax } = clerkDefaults;
-      await sleep(backoffMs(failures, backoffMsMin, backoffMsMax, Math.random()));
+      const { minBackoffMs, maxBackoffMs } = clerkDefaults;
+      await sleep(backoffMs(failures, minBackoffMs, maxBackoffMs, Math.random()));
     }
   }
 }

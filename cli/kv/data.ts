@@ -1,6 +1,11 @@
 /** What `mprpc kv` does with keys and values. */
 import { readFile } from "node:fs/promises";
-import { type Entry, type KeyRange, type PutOptions, type ReadOptions } from "../../clerk/index.js";
+import {
+  type KeyValue,
+  type KeyRange,
+  type PutOptions,
+  type ReadOptions,
+} from "../../clerk/index.js";
 import { deleteAll } from "../../clerk/deleteAll.js";
 import { rpcDefaults } from "../../config/options.js";
 import { complain, exitCodes, parseInteger, readInput, UsageError } from "../../lib/commandLine.js";
@@ -11,13 +16,13 @@ import { Printer } from "./printer.js";
 import { transactionOf } from "./transaction.js";
 
 /** An escaped byte takes four characters. */
-const inputBytesMax = rpcDefaults.requestBytesMax * 4;
-const numberMax = Number.MAX_SAFE_INTEGER;
+const maxInputBytes = rpcDefaults.maxRequestBytes * 4;
+const maxNumber = Number.MAX_SAFE_INTEGER;
 
 export async function put(given: Given): Promise<number> {
   const { ttl, lease } = given.values;
   const options: PutOptions = {
-    ttlMs: ttl === undefined ? undefined : parseInteger("--ttl", ttl, 1, numberMax),
+    ttlMs: ttl === undefined ? undefined : parseInteger("--ttl", ttl, 1, maxNumber),
     lease: lease === undefined ? undefined : leaseOf(lease),
   };
   const written = await given.clerk.put(keyOf(given), await valueOf(given), options);
@@ -74,7 +79,7 @@ export async function del(given: Given): Promise<number> {
 export async function watch(given: Given): Promise<number> {
   const { clerk, values, terminal } = given;
   const { from, initial } = values;
-  const fromRevision = from === undefined ? undefined : parseInteger("--from", from, 1, numberMax);
+  const fromRevision = from === undefined ? undefined : parseInteger("--from", from, 1, maxNumber);
   const printer = new Printer(terminal, values);
   for await (const event of clerk.watch(targetOf(given), { fromRevision, initial })) {
     if (values.json === true) await printer.json(printer.jsonOfEvent(event));
@@ -86,7 +91,7 @@ export async function watch(given: Given): Promise<number> {
 export async function txn(given: Given): Promise<number> {
   const { clerk, operands, values, terminal } = given;
   const [file = "-"] = operands;
-  const json = await (file === "-" ? readInput(terminal, inputBytesMax) : readFile(file));
+  const json = await (file === "-" ? readInput(terminal, maxInputBytes) : readFile(file));
   const transaction = transactionOf(clerk, json.toString(), values);
   const { ok, revision, reads } = await transaction.commit();
   const printer = new Printer(terminal, values);
@@ -108,7 +113,10 @@ export async function txn(given: Given): Promise<number> {
 
 // --- helpers
 
-function jsonOfRead(printer: Printer, read: Entry<Buffer>[] | Entry<Buffer> | undefined): unknown {
+function jsonOfRead(
+  printer: Printer,
+  read: KeyValue<Buffer>[] | KeyValue<Buffer> | undefined,
+): unknown {
   if (Array.isArray(read)) return read.map((entry) => printer.jsonOf(entry));
   return read === undefined ? null : printer.jsonOf(read);
 }
@@ -125,7 +133,7 @@ function numberOf(text = ""): number {
 
 function readOf({ values }: Given): Pick<ReadOptions, "maxAgeMs"> {
   const maxAge = values["max-age"];
-  return maxAge === undefined ? {} : { maxAgeMs: parseInteger("--max-age", maxAge, 0, numberMax) };
+  return maxAge === undefined ? {} : { maxAgeMs: parseInteger("--max-age", maxAge, 0, maxNumber) };
 }
 
 /** The range of keys that begin with the first operand. Without it: all keys. */
@@ -140,7 +148,7 @@ function targetOf(given: Given): Uint8Array | KeyRange {
 async function valueOf({ operands, values, terminal }: Given): Promise<Uint8Array> {
   const value = operands[1]!;
   if (value !== "-") return bytesOf(value, values);
-  const input = await readInput(terminal, inputBytesMax);
+  const input = await readInput(terminal, maxInputBytes);
   const isPlain = values.hex !== true && values.escaped !== true;
   return isPlain ? input : bytesOf(input.toString().trim(), values);
 }

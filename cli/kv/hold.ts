@@ -10,7 +10,7 @@ import {
   stopSignals,
   UsageError,
 } from "../../lib/commandLine.js";
-import { clerkLimits, timerMsMax } from "../../config/options.js";
+import { clerkLimits, maxTimerMs } from "../../config/options.js";
 import { messageOf } from "../../lib/errors.js";
 import { timeoutOf } from "../openClerk.js";
 import type { Given, KvValues } from "./given.js";
@@ -92,9 +92,9 @@ async function holdWhile(
   const ttlMs =
     ttl === undefined
       ? clerkLimits.leaseTtlMs
-      : parseInteger("--ttl", ttl, clerkLimits.leaseTtlMsMin, timerMsMax);
+      : parseInteger("--ttl", ttl, clerkLimits.minLeaseTtlMs, maxTimerMs);
   const interrupted = terminal.interrupted();
-  const { timeoutMs = timerMsMax - patienceExtraMs } = timeoutOf(values);
+  const { timeoutMs = maxTimerMs - patienceExtraMs } = timeoutOf(values);
   const patience = new AbortController();
   const giveUp = (): void => patience.abort();
   interrupted.addEventListener("abort", giveUp);
@@ -171,7 +171,7 @@ async function endOf(...signals: readonly AbortSignal[]): Promise<void> {
   // The reader of the output may have gone while this process wrote.
   if (signals.some(({ aborted }) => aborted)) return;
   // Keeps the process alive.
-  const timer = setInterval(() => {}, timerMsMax);
+  const timer = setInterval(() => {}, maxTimerMs);
   await new Promise<void>((resolve) => {
     for (const signal of signals) signal.addEventListener("abort", () => resolve(), { once: true });
   });

@@ -1,11 +1,11 @@
 /** Prints what `mprpc kv` has found: as tables for people, or as one JSON object on each line for scripts. */
-import type { Entry, WatchEvent } from "../../clerk/index.js";
+import type { KeyValue, WatchEvent } from "../../clerk/index.js";
 import type { Terminal } from "../../lib/commandLine.js";
 import { escapeBytes, printableJson } from "../../lib/escape.js";
 import { shown, textOf, type Notation } from "./notation.js";
 
 /** An entry of a list without values has none. */
-type FoundEntry = Entry<Buffer | undefined>;
+type FoundEntry = KeyValue<Buffer | undefined>;
 
 /** So many rows get columns of the same widths. */
 const rowsTogether = 500;
@@ -89,7 +89,7 @@ export class Printer {
     return value === undefined ? row : [...row, shown(value, this.#notation)];
   }
 
-  #putRow({ revision, keyBytes, value }: Entry<Buffer>): string[] {
+  #putRow({ revision, keyBytes, value }: KeyValue<Buffer>): string[] {
     return [revision, "put", shown(keyBytes, this.#notation), shown(value, this.#notation)].map(
       String,
     );

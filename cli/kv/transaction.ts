@@ -1,11 +1,11 @@
 /** `mprpc kv txn`: a transaction that is written as JSON. */
-import type { Entry, Key, KeyRange, Namespace, Transaction } from "../../clerk/index.js";
+import type { KeyValue, Key, KeyRange, Namespace, Transaction } from "../../clerk/index.js";
 import { UsageError } from "../../lib/commandLine.js";
 import { messageOf } from "../../lib/errors.js";
 import { bytesOf, leaseOf, shorten, type Notation } from "./notation.js";
 
 /** One result for each "read". */
-type Reads = (Entry<Buffer> | Entry<Buffer>[] | undefined)[];
+type Reads = (KeyValue<Buffer> | KeyValue<Buffer>[] | undefined)[];
 type Steps<OtherwiseReads extends Reads = []> = Transaction<
   string | Uint8Array,
   Buffer,

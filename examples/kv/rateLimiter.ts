@@ -2,7 +2,7 @@ import type { Clerk } from "mprpc-raft/clerk";
 
 export interface RateLimit {
   /** How many requests are allowed in each window. */
-  readonly requestsMax: number;
+  readonly maxRequests: number;
   /** A client's window begins with its first request. */
   readonly windowMs: number;
 }
@@ -10,13 +10,13 @@ export interface RateLimit {
 /**
  * Counts a request of `client`, and returns whether it is allowed. All processes count together.
  *
- *     if (!(await isAllowed(clerk, request.ip, { requestsMax: 100, windowMs: 60_000 })))
+ *     if (!(await isAllowed(clerk, request.ip, { maxRequests: 100, windowMs: 60_000 })))
  *       return reply.status(429).send("too many requests");
  */
 export async function isAllowed(
   clerk: Clerk,
   client: string,
-  { requestsMax, windowMs }: RateLimit,
+  { maxRequests, windowMs }: RateLimit,
 ): Promise<boolean> {
   const key = `rate/${client}`;
   const counted = await clerk
@@ -26,5 +26,5 @@ export async function isAllowed(
     .put(key, "1", { ttlMs: windowMs })
     .otherwise((steps) => steps.add(key, 1).read(key))
     .commit();
-  return counted.ok || Number(counted.reads[0]?.value) <= requestsMax;
+  return counted.ok || Number(counted.reads[0]?.value) <= maxRequests;
 }

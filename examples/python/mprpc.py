@@ -12,10 +12,10 @@ import socket
 from collections import deque
 
 CANCEL, NOTIFY, PING, CREDIT, PONG = 1, 2, 4, 8, 16  # RpcHeader.flags
-MORE, GOAWAY, SERVER_PING, REFUSED = 1, 2, 4, 8  # RpcReplyHeader.flags
+MORE, GOAWAY, SERVER_PING, REJECTED = 1, 2, 4, 8  # RpcReplyHeader.flags
 MESSAGE_OVERHEAD = 16
-HEADER_BYTES_MAX = 16 * 1024
-MESSAGE_BYTES_MAX = 17 * 1024 * 1024
+MAX_HEADER_BYTES = 16 * 1024
+MAX_MESSAGE_BYTES = 17 * 1024 * 1024
 STATUS_NAMES = (
     "OK CANCELLED UNKNOWN INVALID_ARGUMENT DEADLINE_EXCEEDED NOT_FOUND ALREADY_EXISTS "
     "PERMISSION_DENIED RESOURCE_EXHAUSTED FAILED_PRECONDITION ABORTED OUT_OF_RANGE UNIMPLEMENTED "
@@ -229,11 +229,11 @@ class Client:
             shift += 7
             if byte < 0x80:
                 break
-        if size > HEADER_BYTES_MAX:
+        if size > MAX_HEADER_BYTES:
             raise RpcError(14, f"a header of {size} bytes")
         header = fields(self._read(size))
         message_size = first(header, 4)
-        if message_size > MESSAGE_BYTES_MAX:
+        if message_size > MAX_MESSAGE_BYTES:
             raise RpcError(8, f"a message of {message_size} bytes")
         self._on_frame(header, self._read(message_size))
 
@@ -251,7 +251,7 @@ class Client:
         error = None
         if status != 0:
             text = first(header, 3, b"").decode()
-            error = RpcError(status, text, pairs(header.get(7, [])), bool(flags & REFUSED))
+            error = RpcError(status, text, pairs(header.get(7, [])), bool(flags & REJECTED))
         frames.append((flags, Reply(message, pairs(header.get(5, []))), error))
 
     def _read(self, size):

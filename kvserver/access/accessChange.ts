@@ -17,7 +17,7 @@ type Roles = Map<string, Role>;
 type UserEntries = Map<string, UserEntry>;
 
 /** This is limited because each check of a request searches the ranges of a user. */
-const grantsPerUserMax = 1024;
+const maxGrantsPerUser = 1024;
 const nameForm = /^[\w.@-]{1,64}$/;
 
 /**
@@ -38,8 +38,8 @@ export function changedDocument(
   for (const role of roles.values()) checkName("role", role.name);
   for (const user of users.values()) checkUser(user, roles);
   const encoded = encodeDocument({ roles: [...roles.values()], users: [...users.values()] });
-  if (encoded.length <= replicated.accessBytesMax) return encoded;
-  throw impossible(`all users and roles together may take ${replicated.accessBytesMax} bytes`);
+  if (encoded.length <= replicated.maxAccessBytes) return encoded;
+  throw impossible(`all users and roles together may take ${replicated.maxAccessBytes} bytes`);
 }
 
 function changeRoles(roles: Roles, users: UserEntries, request: ChangeRequest): void {
@@ -84,9 +84,9 @@ function checkUser(user: UserEntry, roles: Roles): void {
     if (role === undefined) throw impossible(`there is no role "${name}"`);
     grantCount += role.grants.length + role.range_grants.length;
   }
-  if (grantCount <= grantsPerUserMax) return;
+  if (grantCount <= maxGrantsPerUser) return;
   throw impossible(
-    `the roles of the user "${user.name}" have ${grantCount} prefixes and ranges; ${grantsPerUserMax} are allowed`,
+    `the roles of the user "${user.name}" have ${grantCount} prefixes and ranges; ${maxGrantsPerUser} are allowed`,
   );
 }
 

@@ -29,7 +29,7 @@ import { everybody, refusedClient, Users, type Refusal, type User } from "./user
 
 export interface AccessControlConfig {
   readonly raft: Pick<Raft, "status" | "followsSettledLeader">;
-  readonly options: Pick<KvOptions, "revision1User">;
+  readonly options: Pick<KvOptions, "v1User">;
   readonly environment: Pick<RaftEnvironment, "now">;
   readonly state: Pick<AppliedState, "machine" | "lastApplied">;
   /** The index of the last change of users that was in the log when this node started; 0 if there was none. */
@@ -77,7 +77,7 @@ export class AccessControl {
   }
 
   userOfOrigin(origin: CallOrigin): User {
-    const user = clientOf(origin, this.users, this.#config.options.revision1User);
+    const user = clientOf(origin, this.users, this.#config.options.v1User);
     // A node that has just started may have the data of a time without users.
     const isTooEarly =
       user === everybody && this.#lacksUsers && origin.principal?.privileged !== true;

@@ -2,7 +2,7 @@ import type { Logger } from "../../lib/logger.js";
 
 /** The shortest time between two log lines about refused requests of the same user. */
 const quietMs = 5_000;
-const usersMax = 10_000;
+const maxUsers = 10_000;
 
 interface Told {
   readonly atMs: number;
@@ -37,7 +37,7 @@ export class Audit {
       told.leftOut++;
       return;
     }
-    if (this.#told.size >= usersMax) this.#told.clear();
+    if (this.#told.size >= maxUsers) this.#told.clear();
     this.#told.set(name, { atMs, leftOut: 0 });
     const leftOut = told?.leftOut ?? 0;
     this.#log.warn({ audit, ...fields, ...(leftOut > 0 && { leftOut }) }, text);

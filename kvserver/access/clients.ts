@@ -58,7 +58,7 @@ export class UserPrincipal implements Principal {
  * | --------------------------------------------- | ------------ | ------------------------ |
  * | has logged in                                 | everybody    | that user                |
  * | with a user's certificate                     | everybody    | the user that it names   |
- * | of revision 1, which can't log in             | as the next  | the user `revision1User` |
+ * | of revision 1, which can't log in             | as the next  | the user `v1User` |
  * | of another member of the cluster              | everybody    | everybody                |
  * | of a node that is no member                   | nobody       | nobody                   |
  * | anything else without TLS                     | everybody    | nobody                   |
@@ -66,7 +66,7 @@ export class UserPrincipal implements Principal {
  *
  * A member sends requests for clients of etcd's API, whose rights it has checked.
  */
-export function clientOf(origin: CallOrigin, users: Users, revision1User: string): User {
+export function clientOf(origin: CallOrigin, users: Users, v1User: string): User {
   const { principal, identity } = origin;
   if (principal?.privileged === true) return everybody;
   if (principal instanceof NodeIdentity) return stranger;
@@ -75,7 +75,7 @@ export function clientOf(origin: CallOrigin, users: Users, revision1User: string
     return isKnown || isOfUser(identity) ? everybody : noCertificate;
   }
   if (principal instanceof UserPrincipal) return principal.userIn(users);
-  const name = origin.revision === 1 ? revision1User : userNamedIn(identity);
+  const name = origin.revision === 1 ? v1User : userNamedIn(identity);
   if (name === "") return stranger;
   const found = new UserPrincipal(name);
   origin.principal = found;

@@ -9,13 +9,13 @@ import type { Secret } from "./accessDocument.js";
 const costOfPasswords = 15;
 const blockSize = 8;
 const hashBytes = 32;
-const passwordCharsMax = 1024;
+const maxPasswordChars = 1024;
 /** A token gets only a fast hash, so it must be too long to guess. */
-const tokenCharsMin = 32;
-const waitingMax = 16;
+const minTokenChars = 32;
+const maxWaiting = 16;
 /** A limit for each host, so that one machine that guesses passwords can't keep other clients out. */
-const waitingOfHostMax = waitingMax / 2;
-const knownMax = 10_000;
+const maxWaitingOfHost = maxWaiting / 2;
+const maxKnown = 10_000;
 
 /**
  * Hashes and checks passwords. Hashes are computed one at a time, each followed by a pause of the same length,
@@ -58,7 +58,7 @@ export class Passwords {
     secrets: readonly Secret[],
     peer: string,
   ): Promise<Secret | null> {
-    if (password.length > passwordCharsMax) return null;
+    if (password.length > maxPasswordChars) return null;
     const token = hashOfToken(password);
     const ofToken = secrets.find(({ cost, hash }) => cost === 0 && isEqual(hash, token));
     if (ofToken !== undefined) return ofToken;
@@ -69,10 +69,10 @@ export class Passwords {
 
   /** What the store keeps of a new password or token. */
   async secretOf(id: Uint8Array, password: string, isToken: boolean): Promise<Secret> {
-    const charsMin = isToken ? tokenCharsMin : 1;
-    if (password.length < charsMin || password.length > passwordCharsMax) {
+    const minChars = isToken ? minTokenChars : 1;
+    if (password.length < minChars || password.length > maxPasswordChars) {
       const what = isToken ? "a token" : "a password";
-      const text = `${what} has ${charsMin} to ${passwordCharsMax} characters`;
+      const text = `${what} has ${minChars} to ${maxPasswordChars} characters`;
       throw new RpcError(RpcStatus.INVALID_ARGUMENT, text);
     }
     if (isToken) return { id, salt: noBytes, hash: hashOfToken(password), cost: 0 };
@@ -95,7 +95,7 @@ export class Passwords {
     if (check === undefined) {
       const host = hostOf(peer);
       const waiting = this.#waitingOf.get(host) ?? 0;
-      if (waiting >= waitingOfHostMax) throw tooMany();
+      if (waiting >= maxWaitingOfHost) throw tooMany();
       this.#waitingOf.set(host, waiting + 1);
       check = this.#compare(password, secret, proof).finally(() => {
         this.#running.delete(proof);
@@ -114,14 +114,14 @@ export class Passwords {
 
   async #compare(password: string, { salt, hash, cost }: Secret, proof: string): Promise<boolean> {
     if (!isEqual(await this.#hash(password, salt, cost), hash)) return false;
-    if (this.#known.size >= knownMax) this.#known.clear();
+    if (this.#known.size >= maxKnown) this.#known.clear();
     this.#known.add(proof);
     return true;
   }
 
   /** Waits for its turn, and then computes the hash. */
   #hash(password: string, salt: Uint8Array, cost: number): Promise<Buffer> {
-    if (this.#waiting >= waitingMax) throw tooMany();
+    if (this.#waiting >= maxWaiting) throw tooMany();
     this.#waiting++;
     let startedMs = 0;
     const hash = this.#last.then(() => {

@@ -25,8 +25,8 @@ export interface AdminServerConfig extends GateConfig {
   readonly onError: (error: unknown) => void;
 }
 
-const connectionsMax = 256;
-const requestMsMax = 10_000;
+const maxConnections = 256;
+const maxRequestMs = 10_000;
 const types: Readonly<Record<string, string>> = {
   ".html": "text/html; charset=utf-8",
   ".js": "text/javascript; charset=utf-8",
@@ -77,9 +77,9 @@ export class AdminServer {
       });
       this.#server = server;
     }
-    this.#server.maxConnections = connectionsMax;
-    this.#server.requestTimeout = requestMsMax;
-    this.#server.headersTimeout = requestMsMax;
+    this.#server.maxConnections = maxConnections;
+    this.#server.requestTimeout = maxRequestMs;
+    this.#server.headersTimeout = maxRequestMs;
   }
 
   /** @throws Error when the address is in use. */
@@ -173,8 +173,8 @@ function problemOf(error: unknown): { status: number; text: string } {
 /** The built page, by path. The tests run the sources of this file, from another folder. */
 function pageFiles(): Map<string, { readonly type: string; readonly bytes: Buffer }> {
   for (const folder of [
-    new URL("../../dist/page/", import.meta.url),
-    new URL("../../page/", import.meta.url),
+    new URL("../../dist/ui/", import.meta.url),
+    new URL("../../ui/", import.meta.url),
   ])
     try {
       const names = readdirSync(folder).filter((name) => extname(name) in types);

@@ -19,13 +19,13 @@ export function expired(node: number): Finding {
 }
 
 export function certificateFindings({ id, status }: NodeAnswer, nowMs: number): Finding[] {
-  const { CertificateEndsMs, AuthorityEndsMs, Insecure, Load } = status;
-  if (CertificateEndsMs === 0) {
+  const { CertificateExpiresAtMs, CaExpiresAtMs, Insecure, Load } = status;
+  if (CertificateExpiresAtMs === 0) {
     // Older versions that report no load may not report these fields either.
     return Insecure || Load === null ? [] : [unreadable(id)];
   }
-  const isOwn = CertificateEndsMs <= AuthorityEndsMs;
-  const days = (Math.min(CertificateEndsMs, AuthorityEndsMs) - nowMs) / dayMs;
+  const isOwn = CertificateExpiresAtMs <= CaExpiresAtMs;
+  const days = (Math.min(CertificateExpiresAtMs, CaExpiresAtMs) - nowMs) / dayMs;
   if (days >= 30) return [];
   const what = isOwn
     ? `The certificate of node ${id}`

@@ -13,7 +13,7 @@ export interface ClusterViewConfig extends ObserverConfig {
 const periodMs = 5_000;
 /** While the page is open or clients are affected by a problem, this node asks the others more often. */
 const livePeriodMs = 1_000;
-const pointsMax = (15 * 60_000) / periodMs;
+const maxPoints = (15 * 60_000) / periodMs;
 const stageNames: readonly StageName[] = ["queue", "disk", "network", "apply"];
 const noTime: Latency = { p50Ms: 0, p99Ms: 0 };
 
@@ -96,7 +96,7 @@ export class ClusterView {
       readsPerS: sumOf(nodes, "ReadsPerS"),
       syncP99Ms: load?.SyncP99Ms ?? 0,
     });
-    if (this.points.length > pointsMax) this.points.shift();
+    if (this.points.length > maxPoints) this.points.shift();
   }
 }
 

@@ -167,16 +167,16 @@ function electionFindings(answers: readonly NodeAnswer[]): Finding[] {
 }
 
 function connectionFindings({ id, status: { Load } }: NodeAnswer): Finding[] {
-  if (Load === null || Load.Connections < nearlyFull * Load.ConnectionsMax) return [];
+  if (Load === null || Load.Connections < nearlyFull * Load.MaxConnections) return [];
   return [
     {
       id: "connections-full",
-      severity: Load.Connections >= Load.ConnectionsMax ? "critical" : "warning",
+      severity: Load.Connections >= Load.MaxConnections ? "critical" : "warning",
       node: id,
-      what: `Node ${id} is ${Load.Connections >= Load.ConnectionsMax ? "at" : "near"} its connection limit (${Load.Connections} of ${Load.ConnectionsMax})`,
+      what: `Node ${id} is ${Load.Connections >= Load.MaxConnections ? "at" : "near"} its connection limit (${Load.Connections} of ${Load.MaxConnections})`,
       why: "at the limit, the node closes each further connection",
       doNext:
-        "Find out who opens so many (ss -tn on that machine), or raise connectionsMax and the limit of open files (ulimit -n)",
+        "Find out who opens so many (ss -tn on that machine), or raise maxConnections and the limit of open files (ulimit -n)",
     },
   ];
 }
@@ -221,19 +221,19 @@ function followerFindings(answers: readonly NodeAnswer[]): Finding[] {
 function dataFindings(answers: readonly NodeAnswer[]): Finding[] {
   const findings: Finding[] = [];
   const leader = answers.find(({ status }) => status.Role === "leader") ?? answers[0];
-  const { DataBytes = 0, DataBytesMax = 0 } = leader?.status ?? {};
-  if (DataBytesMax > 0 && DataBytes >= nearlyFull * DataBytesMax) {
-    const isFull = DataBytes >= DataBytesMax;
-    const usage = `${formatBytes(DataBytes)} of ${formatBytes(DataBytesMax)}`;
+  const { DataBytes = 0, MaxDataBytes = 0 } = leader?.status ?? {};
+  if (MaxDataBytes > 0 && DataBytes >= nearlyFull * MaxDataBytes) {
+    const isFull = DataBytes >= MaxDataBytes;
+    const usage = `${formatBytes(DataBytes)} of ${formatBytes(MaxDataBytes)}`;
     findings.push({
       id: "data-full",
       severity: isFull ? "critical" : "warning",
       what: isFull
         ? `Storage is full (${usage}): writes are rejected`
         : `Storage is nearly full (${usage})`,
-      why: "at the limit (dataBytesMax), the cluster rejects writes that add data. Reads and deletes still work",
+      why: "at the limit (maxDataBytes), the cluster rejects writes that add data. Reads and deletes still work",
       doNext:
-        'Delete keys, or raise dataBytesMax on every node (docs/guides/cluster.md, "How much data fits")',
+        'Delete keys, or raise maxDataBytes on every node (docs/guides/cluster.md, "How much data fits")',
     });
   }
   findings.push(...differenceFindings(answers));

@@ -4,9 +4,9 @@ import { formatBytes } from "../../lib/bytes.js";
 import type { Finding } from "./api/types.js";
 
 /** A node whose event loop is busy for a larger part of the time has no room for more. */
-const busyMax = 0.85;
+const maxBusy = 0.85;
 /** If half of the puts wait longer than this for their turn, a node that is less busy has no room either. */
-const queueMsMax = 20;
+const maxQueueMs = 20;
 const busyMaxWithQueue = 0.5;
 /** A client floods the cluster if it sends at least this share of the requests or of the bytes. */
 const floodShare = 0.5;
@@ -75,12 +75,12 @@ function sendsMuch({ callsPerS, bytesPerS }: Client): boolean {
 }
 
 /** How a node says that it has no room for more; null when there is room. */
-function stateOf(id: number, { Busy, RefusedPerS, Stages }: LoadStatus): string | null {
-  if (RefusedPerS >= 1) return `node ${id} refuses ${count(RefusedPerS)} requests a second`;
+function stateOf(id: number, { Busy, RejectedPerS, Stages }: LoadStatus): string | null {
+  if (RejectedPerS >= 1) return `node ${id} refuses ${count(RejectedPerS)} requests a second`;
   const queueMs = Stages.find(({ Name }) => Name === "queue")?.P50Ms ?? 0;
-  if (Busy < (queueMs > queueMsMax ? busyMaxWithQueue : busyMax)) return null;
+  if (Busy < (queueMs > maxQueueMs ? busyMaxWithQueue : maxBusy)) return null;
   const state = `node ${id} is busy for ${percent(Busy)} of the time`;
-  return Busy < busyMax ? `${state}, with a median queue wait of ${count(queueMs)} ms` : state;
+  return Busy < maxBusy ? `${state}, with a median queue wait of ${count(queueMs)} ms` : state;
 }
 
 function clientsOf(answers: readonly NodeAnswer[]): Client[] {

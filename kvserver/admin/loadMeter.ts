@@ -14,7 +14,7 @@ import type { WatchHub } from "../watch/watchHub.js";
 export interface LoadMeterConfig {
   readonly raft: Pick<Raft, "putTimes" | "term">;
   readonly persister: Pick<Persister, "syncTimes" | "syncingMs">;
-  readonly provider: Pick<RpcProvider, "clients" | "connectionsMax">;
+  readonly provider: Pick<RpcProvider, "clients" | "maxConnections">;
   readonly load: () => ProviderLoad;
   readonly watches: WatchHub;
   readonly access: Pick<AccessControl, "userOfOrigin">;
@@ -89,7 +89,7 @@ export class LoadMeter {
       SyncP50Ms: Math.max(syncingMs, this.#syncs.quantileMs(0.5)),
       SyncP99Ms: Math.max(syncingMs, this.#syncs.quantileMs(0.99)),
       Connections: provider.clients,
-      ConnectionsMax: provider.connectionsMax,
+      MaxConnections: provider.maxConnections,
       Watchers: watches.watchers.length,
       StalledWatchers: stalledWatchers.length,
       StalledWatcherMs: stalledWatchers[0]?.stalledMs ?? 0,
@@ -97,7 +97,7 @@ export class LoadMeter {
       ReadsPerS: (now.reads - before.reads) / seconds,
       WritesPerS: (now.writes - before.writes) / seconds,
       WatchEventsPerS: (now.watchEvents - before.watchEvents) / seconds,
-      RefusedPerS: (now.refused - before.refused) / seconds,
+      RejectedPerS: (now.refused - before.refused) / seconds,
       Stages: this.#stages.map(([Name, times]) => ({
         Name,
         P50Ms: times.quantileMs(0.5),

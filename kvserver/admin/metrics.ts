@@ -109,7 +109,7 @@ export class Metrics {
         kvServer.watches.stalledWatchers.length,
       ]),
       gauge("mprpc_connections", "Connections of clients.", [provider.clients]),
-      gauge("mprpc_connections_limit", "At most so many.", [provider.connectionsMax]),
+      gauge("mprpc_connections_limit", "At most so many.", [provider.maxConnections]),
     ];
   }
 
@@ -127,7 +127,7 @@ export class Metrics {
       gauge("mprpc_commit_index", "The last committed entry of the log.", [commitIndex]),
       gauge("mprpc_applied_index", "The last applied entry of the log.", [kvServer.lastApplied]),
       gauge(
-        "mprpc_member_behind_entries",
+        "mprpc_member_lag_entries",
         "Entries that a member lacks; only at the leader.",
         ...behind,
       ),
@@ -137,22 +137,22 @@ export class Metrics {
   #ofStore(): Family[] {
     const { kvServer, persister } = this.#config;
     const { machine, dataLimit } = kvServer;
-    const { CertificateEndsMs, AuthorityEndsMs } = kvServer.status;
+    const { CertificateExpiresAtMs, CaExpiresAtMs } = kvServer.status;
     const ends = [
-      [CertificateEndsMs, "own"],
-      [AuthorityEndsMs, "authority"],
+      [CertificateExpiresAtMs, "own"],
+      [CaExpiresAtMs, "authority"],
     ] as const;
     const { freeBytes, isLow } = persister.space;
     return [
       gauge("mprpc_keys", "Keys in the store.", [machine.keyCount]),
       gauge("mprpc_data_bytes", "Memory that the data takes.", [machine.dataBytes]),
-      gauge("mprpc_data_limit_bytes", "With more, writes are refused.", [dataLimit.bytesMax]),
+      gauge("mprpc_data_limit_bytes", "With more, writes are refused.", [dataLimit.maxBytes]),
       gauge("mprpc_history_bytes", "Old versions of keys.", [machine.data.historyBytes]),
       gauge("mprpc_history_limit_bytes", "With more, the oldest are forgotten.", [
-        replicated.historyBytesMax,
+        replicated.maxHistoryBytes,
       ]),
       gauge("mprpc_sessions", "Sessions of clients.", [machine.sessionCount]),
-      gauge("mprpc_sessions_limit", "With more, the idlest is dropped.", [replicated.sessionsMax]),
+      gauge("mprpc_sessions_limit", "With more, the idlest is dropped.", [replicated.maxSessions]),
       gauge("mprpc_leases", "Leases that clients hold.", [machine.leases.sharedCount]),
       gauge("mprpc_log_bytes", "Bytes of the log on the disk.", [persister.logBytes]),
       gauge(
@@ -164,7 +164,7 @@ export class Metrics {
         Number(isLow),
       ]),
       gauge(
-        "mprpc_certificate_end_seconds",
+        "mprpc_certificate_expiry_timestamp_seconds",
         "When a certificate ends, since 1970.",
         ...ends.flatMap(([ms, certificate]): Value[] => (ms ? [[ms / 1000, { certificate }]] : [])),
       ),
@@ -176,7 +176,9 @@ export class Metrics {
     const { findings, mayFail } = this.#config.view.verdict(true);
     return [
       gauge("mprpc_voters", "Members that vote.", [votersOf(this.#config.raft.members).length]),
-      gauge("mprpc_may_fail", "How many more voters may fail before the cluster stops.", [mayFail]),
+      gauge("mprpc_fault_tolerance", "How many more voters may fail before the cluster stops.", [
+        mayFail,
+      ]),
       gauge(
         "mprpc_finding",
         "1 for each thing that is wrong: see docs/guides/operating.md.",

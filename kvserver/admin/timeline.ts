@@ -4,7 +4,7 @@ import type { TimelineEvent } from "./api/types.js";
 import type { Verdict } from "./diagnosis.js";
 import { leaderOf, type Observation } from "./observer.js";
 
-const eventsMax = 500;
+const maxEvents = 500;
 
 /** What has happened in the cluster since this node has started. It finds that out by comparing observations. */
 export class Timeline {
@@ -21,7 +21,7 @@ export class Timeline {
 
   add(kind: TimelineEvent["kind"], text: string, atMs = Date.now()): void {
     this.events.unshift({ atMs, kind, text });
-    this.events.length = Math.min(this.events.length, eventsMax);
+    this.events.length = Math.min(this.events.length, maxEvents);
   }
 
   compare({ nodes, atMs }: Observation, members: Members, { findings }: Verdict): void {

@@ -10,9 +10,9 @@ interface Sample {
 }
 
 const sampleMs = 60_000;
-const samplesMax = 24 * 60;
+const maxSamples = 24 * 60;
 /** A trend over a shorter time is not reliable. */
-const trendMsMin = 10 * 60_000;
+const minTrendMs = 10 * 60_000;
 /** What is further away than this is not forecast. */
 const horizonMs = 365 * 24 * 3600 * 1000;
 
@@ -28,7 +28,7 @@ export class Trends {
       if (status === null) continue;
       this.#add(`disk ${id}`, { atMs, value: status.DiskFreeBytes });
       if (status.Role !== "leader") continue;
-      this.#add("data", { atMs, value: status.DataBytesMax - status.DataBytes });
+      this.#add("data", { atMs, value: status.MaxDataBytes - status.DataBytes });
       this.#add("revision", { atMs, value: status.Revision });
     }
   }
@@ -65,12 +65,12 @@ export class Trends {
     };
   }
 
-  #dataForecast({ DataBytes, DataBytesMax }: ServerStatus, nowMs: number): Forecast {
+  #dataForecast({ DataBytes, MaxDataBytes }: ServerStatus, nowMs: number): Forecast {
     return {
       what: "Storage is full",
       atMs: this.#zeroAt("data", nowMs),
-      why: `${formatBytes(DataBytes)} of ${formatBytes(DataBytesMax)} are used`,
-      doNext: "Delete keys, or raise dataBytesMax on all nodes",
+      why: `${formatBytes(DataBytes)} of ${formatBytes(MaxDataBytes)} are used`,
+      doNext: "Delete keys, or raise maxDataBytes on all nodes",
     };
   }
 
@@ -93,7 +93,7 @@ export class Trends {
   #add(name: string, sample: Sample): void {
     const samples = this.#samples.get(name) ?? [];
     samples.push(sample);
-    if (samples.length > samplesMax) samples.shift();
+    if (samples.length > maxSamples) samples.shift();
     this.#samples.set(name, samples);
   }
 
@@ -101,7 +101,7 @@ export class Trends {
   #zeroAt(name: string, nowMs: number): number | null {
     const samples = this.#samples.get(name) ?? [];
     const [first, last] = [samples[0], samples.at(-1)];
-    if (first === undefined || last === undefined || last.atMs - first.atMs < trendMsMin)
+    if (first === undefined || last === undefined || last.atMs - first.atMs < minTrendMs)
       return null;
     const lostPerMs = (first.value - last.value) / (last.atMs - first.atMs);
     const leftMs = last.value / lostPerMs;
@@ -116,15 +116,15 @@ function isOver({ id, severity }: Finding): boolean {
 }
 
 function certificateForecast(id: number, status: ServerStatus): Forecast[] {
-  const { CertificateEndsMs, AuthorityEndsMs } = status;
-  if (CertificateEndsMs === 0) return [];
+  const { CertificateExpiresAtMs, CaExpiresAtMs } = status;
+  if (CertificateExpiresAtMs === 0) return [];
   const doNext = renewal(id);
   const why = "certificates are valid for a year, and authorities for ten";
   return [
-    { what: `The certificate of node ${id} ends`, atMs: CertificateEndsMs, why, doNext },
+    { what: `The certificate of node ${id} ends`, atMs: CertificateExpiresAtMs, why, doNext },
     {
       what: `The authority that node ${id} trusts ends`,
-      atMs: AuthorityEndsMs,
+      atMs: CaExpiresAtMs,
       why,
       doNext: exchange,
     },

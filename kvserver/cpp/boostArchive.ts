@@ -12,9 +12,9 @@ import { freshBytes } from "../store/freshBytes.js";
 /** "2". No command in the compact encoding begins with this byte. */
 export const archiveFirstByte = 0x32;
 /** The newest archive version that C++ nodes read. */
-const archiveVersionMax = 18;
+const maxArchiveVersion = 18;
 
-const uint32Max = 2 ** 32 - 1;
+const maxUint32 = 2 ** 32 - 1;
 
 const signature = new TextEncoder().encode("serialization::archive");
 
@@ -44,7 +44,7 @@ export class ArchiveReader {
       throw new ArchiveError("not a Boost archive: the signature is missing");
     }
     this.#version = this.integer(0, 65_535);
-    if (this.#version > archiveVersionMax) {
+    if (this.#version > maxArchiveVersion) {
       throw new ArchiveError(`archive version ${this.#version} is not supported`);
     }
   }
@@ -82,12 +82,12 @@ export class ArchiveReader {
     let tracked = this.#tracking.get(className);
     if (tracked === undefined) {
       tracked = this.integer(0, 1) === 1;
-      this.integer(0, uint32Max);
+      this.integer(0, maxUint32);
       this.#tracking.set(className, tracked);
     }
     if (!tracked) return;
     // The number of an earlier object refers to that object, and no content follows.
-    if (this.integer(0, uint32Max) < this.#trackedObjects) {
+    if (this.integer(0, maxUint32) < this.#trackedObjects) {
       throw new ArchiveError("an object refers to an earlier one");
     }
     this.#trackedObjects++;
@@ -100,7 +100,7 @@ export class ArchiveReader {
 
   /** Reads the version of a collection's items. Archives have it from version 4 on. */
   itemVersion(): void {
-    if (this.#version >= 4) this.integer(0, uint32Max);
+    if (this.#version >= 4) this.integer(0, maxUint32);
   }
 
   /** The bytes that were not read. */

@@ -16,7 +16,7 @@ import { archiveFirstByte, ArchiveError, ArchiveReader, ArchiveWriter } from "./
  */
 const opArchiveVersion = 0;
 
-const int32Max = 2 ** 31 - 1;
+const maxInt32 = 2 ** 31 - 1;
 const operations = (["Put", "Append", "Get", "OpenSession", "CloseSession"] as const).map(
   (operation): [OpName, Uint8Array] => [operation, new TextEncoder().encode(operation)],
 );
@@ -33,16 +33,16 @@ export function isBoostOp(command: Uint8Array): boolean {
 export function encodeBoostOp(op: Op, version = opArchiveVersion): Uint8Array {
   const name = operations.find(([operation]) => operation === op.operation)?.[1];
   if (name === undefined) throw new OpCodecError(`${op.operation} can't be encoded`);
-  if (!Number.isInteger(op.requestId) || op.requestId > int32Max || op.requestId < -int32Max - 1) {
+  if (!Number.isInteger(op.requestId) || op.requestId > maxInt32 || op.requestId < -maxInt32 - 1) {
     throw new OpCodecError(`RequestId ${op.requestId} is not an int32, which C++ nodes need`);
   }
   const archive = startOpArchive(name, op, version);
   if (op.firstUnfinished !== 0 || op.logTimeMs !== 0) archive.trailer(sessionPart(op));
   const command = archive.finish();
-  const { commandBytesMax } = cppNodes;
-  if (command.length <= commandBytesMax) return command;
+  const { maxCommandBytes } = cppNodes;
+  if (command.length <= maxCommandBytes) return command;
   const size = `the command has ${command.length} bytes`;
-  throw new OpCodecError(`${size}, and C++ nodes take at most ${commandBytesMax}`);
+  throw new OpCodecError(`${size}, and C++ nodes take at most ${maxCommandBytes}`);
 }
 
 /** Writes the part that C++ nodes read. Tests give it any name of an operation. */
@@ -88,7 +88,7 @@ function operationNamed(name: Uint8Array): OpName {
   return operations.find(([, bytes]) => Buffer.compare(bytes, name) === 0)?.[0] ?? "Unknown";
 }
 
-const sessionPartCharsMax = 64;
+const maxSessionPartChars = 64;
 
 function sessionPart({ firstUnfinished, logTimeMs }: Op): string {
   if (!Number.isSafeInteger(firstUnfinished) || !Number.isSafeInteger(logTimeMs)) {
@@ -99,7 +99,7 @@ function sessionPart({ firstUnfinished, logTimeMs }: Op): string {
 
 /** Ignores bytes of any other form, as C++ nodes do. */
 function readSessionPart(rest: Uint8Array): [firstUnfinished: number, logTimeMs: number] {
-  if (rest.length === 0 || rest.length > sessionPartCharsMax) return [0, 0];
+  if (rest.length === 0 || rest.length > maxSessionPartChars) return [0, 0];
   const text = latin1Of(rest);
   const [, first, time] = /^ session ([0-9]{1,16}) ([0-9]{1,16})$/.exec(text) ?? [];
   const numbers = [Number(first), Number(time)] as const;

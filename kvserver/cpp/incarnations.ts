@@ -36,7 +36,7 @@ export function clientIdBytesOf(name: Uint8Array): number {
 }
 
 /** Above any int32, the type of a C++ clerk's ids; stamped ids are still safe integers. */
-export const stampableIdMax = 2 ** 32;
+export const maxStampableId = 2 ** 32;
 const stampBits = 20;
 
 /**
@@ -52,7 +52,7 @@ export function stampedId({ operation, requestId, key, value }: Op): number {
 
 /** The id under which the session of `op` records it: stamped if the session is an incarnation. */
 export function toSessionRequestId(op: Op): number {
-  const isStamped = clientIdBytesOf(op.clientId) >= 0 && Math.abs(op.requestId) <= stampableIdMax;
+  const isStamped = clientIdBytesOf(op.clientId) >= 0 && Math.abs(op.requestId) <= maxStampableId;
   return isStamped ? stampedId(op) : op.requestId;
 }
 

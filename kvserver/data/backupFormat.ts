@@ -15,7 +15,7 @@ import { storageIdBytes } from "../../raft/persister/identity.js";
 export const backupHeaderBytes = 64;
 export const backupTrailerBytes = 64;
 export const blockHeadBytes = 8;
-export const blockPayloadBytesMax = 256 * 1024;
+export const maxBlockPayloadBytes = 256 * 1024;
 const digestBytes = 32;
 
 const MAGIC = Buffer.from("KVBACKUP", "latin1");
@@ -66,7 +66,7 @@ export function encodeBackupHeader(header: BackupHeader): Uint8Array {
   const bytes = new Uint8Array(backupHeaderBytes);
   bytes.set(MAGIC);
   putU32(bytes, 8, VERSION);
-  putU32(bytes, 12, blockPayloadBytesMax);
+  putU32(bytes, 12, maxBlockPayloadBytes);
   bytes.set(storageId, 16);
   putU64(bytes, 32, meta.index);
   putU64(bytes, 40, meta.term);

@@ -7,7 +7,7 @@ import {
   backupTrailerBytes,
   blockCrc,
   blockHeadBytes,
-  blockPayloadBytesMax,
+  maxBlockPayloadBytes,
   checkBackupTrailer,
   decodeBackupHeader,
   decodeBackupTrailer,
@@ -86,7 +86,7 @@ export class BackupReader {
     const head = await readPart(this.#file, at, blockHeadBytes);
     const length = head.length < blockHeadBytes ? 0 : getU32(head, 0);
     const fits = length > 0 && at + blockHeadBytes + length <= this.#trailerAt;
-    if (!fits || length > blockPayloadBytesMax) {
+    if (!fits || length > maxBlockPayloadBytes) {
       throw new BackupError("a block has an impossible length", this.#file.path, at);
     }
     const block = await readPart(this.#file, at, blockHeadBytes + length);

@@ -2,7 +2,7 @@ import { createHash } from "node:crypto";
 import { dataSync, type StorageFile, type StorageFs } from "../../raft/persister/disk/storageFs.js";
 import {
   blockHeadBytes,
-  blockPayloadBytesMax,
+  maxBlockPayloadBytes,
   encodeBackupHeader,
   encodeBackupTrailer,
   headerCrc,
@@ -24,7 +24,7 @@ export class BackupWriter {
   #crc = 0;
   #payloadBytes = 0;
   #written = 0;
-  #block = new Uint8Array(blockHeadBytes + blockPayloadBytesMax);
+  #block = new Uint8Array(blockHeadBytes + maxBlockPayloadBytes);
   #used = blockHeadBytes;
   #waiting: Uint8Array[] = [];
 
@@ -84,7 +84,7 @@ export class BackupWriter {
     const block = this.#block.subarray(0, this.#used);
     this.#crc = sealBlock(block, this.#crc);
     this.#add(block);
-    this.#block = new Uint8Array(blockHeadBytes + blockPayloadBytesMax);
+    this.#block = new Uint8Array(blockHeadBytes + maxBlockPayloadBytes);
     this.#used = blockHeadBytes;
   }
 

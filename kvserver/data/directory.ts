@@ -18,7 +18,7 @@ import { Progress } from "./progress.js";
 import type { DataWorld } from "./world.js";
 
 /** The size of the largest segment, so no record is larger. */
-const recordBytesMax = 2 ** 30;
+const maxRecordBytes = 2 ** 30;
 
 /**
  * Runs `work` while this process has locked the directory.
@@ -45,7 +45,7 @@ export async function inspect(
   directory: string,
   options: Pick<InspectionOptions, "readsSnapshots">,
 ): Promise<Inspection> {
-  const inspection = await inspectDirectory(fs, directory, { recordBytesMax, ...options });
+  const inspection = await inspectDirectory(fs, directory, { maxRecordBytes, ...options });
   if (inspection === null) throw notOfNode(directory, "");
   return inspection;
 }

@@ -4,7 +4,7 @@ import { escapeBytes } from "../../lib/escape.js";
 import { OperationKind, type KvOperation, type WriteRequest } from "../../proto/keyValue.js";
 import { clusterVersionOf, EntryType } from "../../raft/core/clusterVersions.js";
 import { decodeMembers, type Members } from "../../raft/core/members.js";
-import type { ClusterVersion, Entry } from "../../raft/core/types.js";
+import type { ClusterVersion, LogEntry } from "../../raft/core/types.js";
 import { isBoostOp } from "../cpp/boostOp.js";
 import {
   accessKind,
@@ -34,7 +34,7 @@ type Content =
 const kindNames = Object.keys(OperationKind);
 
 /** What an entry says, or null when this program can't read it. */
-export function readEntry(entry: Entry): Content | null {
+export function readEntry(entry: LogEntry): Content | null {
   const { command } = entry;
   try {
     const raised = clusterVersionOf(entry);
@@ -57,7 +57,7 @@ export function readEntry(entry: Entry): Content | null {
 }
 
 /** @param keysOnly print only the length of values. */
-export function entryLine(entry: Entry, keysOnly: boolean): string {
+export function entryLine(entry: LogEntry, keysOnly: boolean): string {
   const content = readEntry(entry);
   const head = `index=${entry.index} term=${entry.term} kind=${content?.kind ?? "unreadable"}`;
   if (content === null) return `${head} ${valueField(entry.command, keysOnly)}`;

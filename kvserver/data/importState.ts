@@ -27,7 +27,7 @@ import { DataError, type DataWorld } from "./world.js";
 
 export interface ImportCommand {
   readonly file: string;
-  readonly nodeListFile: string;
+  readonly configPath: string;
   /** Null: all nodes of the list. */
   readonly nodeId: number | null;
   readonly dataDir: string;
@@ -35,7 +35,7 @@ export interface ImportCommand {
 
 /** Resolves to the exit code. */
 export async function importState(command: ImportCommand, world: DataWorld): Promise<number> {
-  const nodeList = MprpcConfig.loadFile(command.nodeListFile);
+  const nodeList = MprpcConfig.loadFile(command.configPath);
   const { storage, kv } = readSettings(nodeList, world.env);
   const targets = targetsOf(command, nodeList);
   for (const { directory } of targets) await mustBeEmpty(directory);

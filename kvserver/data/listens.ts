@@ -1,11 +1,11 @@
 import { connect } from "node:net";
 
-const answerMsMax = 2_000;
+const maxResponseMs = 2_000;
 
 /** Whether a program accepts connections at this address. */
 export function listens(host: string, port: number): Promise<boolean> {
   return new Promise((resolve) => {
-    const socket = connect({ host, port, timeout: answerMsMax });
+    const socket = connect({ host, port, timeout: maxResponseMs });
     const end = (answer: boolean): void => {
       socket.destroy();
       resolve(answer);

@@ -19,7 +19,7 @@ import { StateParser, type StateVisitor } from "../state/stateParser.js";
 
 const readBytes = 256 * 1024;
 
-/** The bytes of the state, verified block by block. @throws StorageError DAMAGED. */
+/** The bytes of the state, verified block by block. @throws StorageError CORRUPT. */
 export async function* snapshotChunks(
   fs: StorageFs,
   { file, meta }: SnapshotReport,
@@ -35,7 +35,7 @@ export async function* snapshotChunks(
 
 /**
  * Calls `visitor` with each record of the state in `file`, and awaits `pause` after each chunk.
- * @throws StorageError DAMAGED also when the bytes are not a state, or `visitor` throws a
+ * @throws StorageError CORRUPT also when the bytes are not a state, or `visitor` throws a
  *   SnapshotFormatError.
  */
 export async function readState(

@@ -82,6 +82,6 @@ function asText(directory: string, verdict: Verdict): string {
   if (unreadableCommands > 0) {
     notes.push(`${unreadableCommands} commands that can't be decoded, and change nothing`);
   }
-  const head = `${good ? "good" : "DAMAGED"}    ${directory}: ${notes.join("; ")}\n`;
+  const head = `${good ? "good" : "CORRUPT"}    ${directory}: ${notes.join("; ")}\n`;
   return head + damages.map(formatDamage).join("");
 }

@@ -3,7 +3,7 @@ import { latin1Of, noBytes } from "../../lib/bytes.js";
 import {
   areOverlapping,
   OperationKind,
-  type Entry,
+  type KvEntry,
   type KvOperation,
   type KvReply,
   type Result,
@@ -106,7 +106,7 @@ export class Branch {
     const places = parts.map((part) => this.#add(part));
     return async (outcome) => {
       let deleted = 0;
-      const entries: Entry[] = [];
+      const entries: KvEntry[] = [];
       for (const [i, place] of places.entries()) {
         deleted += outcome.resultAt(place).count;
         if (request.prev_kv) entries.push(...(await outcome.entriesAt(place, parts[i]!, true)));
@@ -203,7 +203,11 @@ class WriteOutcome {
   }
 
   /** Includes the entries that did not fit into the reply. */
-  async entriesAt(place: number, read: RangeToRead, previous: boolean): Promise<readonly Entry[]> {
+  async entriesAt(
+    place: number,
+    read: RangeToRead,
+    previous: boolean,
+  ): Promise<readonly KvEntry[]> {
     const { entries, more } = this.resultAt(place);
     if (!more) return entries;
     return this.store.readRest(read, entries, this.revision(previous), this.controller);
@@ -237,10 +241,10 @@ function nest(
 
 /** The entries of a range after some writes of a transaction. @param revision that of the transaction. */
 function afterWrites(
-  before: readonly Entry[],
+  before: readonly KvEntry[],
   writes: readonly RequestOp[],
   revision: number,
-): Entry[] {
+): KvEntry[] {
   const entries = new Map(before.map((entry) => [latin1Of(entry.key), entry]));
   for (const write of writes) {
     const { request_put: put } = write;

@@ -1,5 +1,5 @@
 import { noBytes } from "../../lib/bytes.js";
-import { OperationKind, Outcome, type Entry } from "../../proto/keyValue.js";
+import { OperationKind, Outcome, type KvEntry } from "../../proto/keyValue.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { withMethods, type ServiceDescriptor } from "../../rpc/api/service.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
@@ -109,7 +109,7 @@ export class ElectionService extends Election {
     throw new RpcError(RpcStatus.UNKNOWN, "election: not leader");
   }
 
-  #response(revision: number, leader: Entry): v3electionpb.LeaderResponse.$Properties {
+  #response(revision: number, leader: KvEntry): v3electionpb.LeaderResponse.$Properties {
     return { header: this.#store.header(revision), kv: keyValueOf(leader) };
   }
 }

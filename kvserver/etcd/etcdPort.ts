@@ -68,14 +68,14 @@ export class EtcdPort {
     const tokens = new Tokens(clusterKey);
     const clientUrlOf = (address: string): string => this.#clientUrlOf(address);
     const { rpc, security, log } = config;
-    const watchesMax = rpc.callsInFlightTotalMax ?? rpcDefaults.callsInFlightTotalMax;
+    const maxWatches = rpc.maxTotalCallsInFlight ?? rpcDefaults.maxTotalCallsInFlight;
     const store = new Store({
       raft,
       kvServer,
       calls: this.#calls,
       tokens,
       clientUrlOf,
-      watchesMax,
+      maxWatches,
     });
     const tls = security.serverTls;
     const provider = new RpcProvider({

@@ -26,11 +26,11 @@ interface Converted {
 }
 
 /** How many of the latest revisions are remembered. */
-const revisionsMax = 4096;
+const maxRevisions = 4096;
 /** How many events of each revision are remembered. The number is small, so that finding one is fast. */
-const eventsOfRevisionMax = 8;
+const maxEventsOfRevision = 8;
 /** Larger events are not remembered, because converting them costs little compared with sending them. */
-const rememberedBytesMax = 4096;
+const maxRememberedBytes = 4096;
 
 /** Converts the events of one store, and remembers them for other watchers. */
 export class Events {
@@ -68,9 +68,9 @@ export class Events {
     );
     if (same !== undefined) return same.event;
     const event = converted(found);
-    if (event.bytes.length > rememberedBytesMax || ofRevision.length === eventsOfRevisionMax)
+    if (event.bytes.length > maxRememberedBytes || ofRevision.length === maxEventsOfRevision)
       return event;
-    if (this.#last.size === revisionsMax) this.#last = new Map();
+    if (this.#last.size === maxRevisions) this.#last = new Map();
     this.#last.set(modRevision, [...ofRevision, { key: Uint8Array.from(key), hasPrevious, event }]);
     return event;
   }

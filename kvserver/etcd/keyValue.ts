@@ -1,9 +1,9 @@
-import type { Entry } from "../../proto/keyValue.js";
+import type { KvEntry } from "../../proto/keyValue.js";
 import type { mvccpb } from "./gen/messages.js";
 import { leaseNumberOf } from "./leaseIds.js";
 
 /** An entry of the store in the form of etcd's API. */
-export function keyValueOf(entry: Entry): mvccpb.KeyValue.$Properties {
+export function keyValueOf(entry: KvEntry): mvccpb.KeyValue.$Properties {
   return {
     key: entry.key,
     create_revision: BigInt(entry.createRevision),

@@ -42,7 +42,7 @@ type PutRequest = etcdserverpb.PutRequest;
 /** etcd's service `KV`. */
 export class KvService extends KV {
   /** A response may have a view of a value in the store. */
-  readonly lendsBytes = true;
+  readonly borrowsBytes = true;
   readonly #store: Store;
 
   constructor(store: Store) {

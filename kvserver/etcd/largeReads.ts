@@ -1,18 +1,18 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { rpcDefaults } from "../../config/options.js";
-import type { Entry } from "../../proto/keyValue.js";
+import type { KvEntry } from "../../proto/keyValue.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 
 /** So many calls collect entries at the same time. */
-const callsMax = 2;
+const maxCalls = 2;
 const slowClientPauseMs = 50;
 /** More than a reply can hold, because a call may sort or filter the entries, and answer with only a few. */
-const callBytesMax = 4 * rpcDefaults.replyBytesMax;
+const maxCallBytes = 4 * rpcDefaults.maxReplyBytes;
 /** What an entry counts beside its key and value. That is more than it takes in a reply. */
 const entryOverheadBytes = 128;
 
-export function bytesOf({ key, value }: Entry): number {
+export function bytesOf({ key, value }: KvEntry): number {
   return entryOverheadBytes + key.length + value.length;
 }
 
@@ -29,7 +29,7 @@ export class LargeReads {
   /** Resolves when it is the call's turn. That lasts until `end`. */
   async begin(call: MprpcController): Promise<void> {
     while (!this.#running.has(call)) {
-      if (this.#running.size < callsMax) this.#running.set(call, 0);
+      if (this.#running.size < maxCalls) this.#running.set(call, 0);
       else await new Promise<void>((resolve) => this.#waiting.set(call, resolve));
       if (call.isCanceled() || call.origin.isOutputFull?.() !== true) return;
       // Otherwise the replies for a slow client would pile up. Other clients need not wait for it.
@@ -42,7 +42,7 @@ export class LargeReads {
   count(call: MprpcController, bytes: number): void {
     const total = this.#running.get(call)! + bytes;
     this.#running.set(call, total);
-    if (total <= callBytesMax) return;
+    if (total <= maxCallBytes) return;
     const text =
       "the range is too large: read it in parts, with a limit and in the order of the keys";
     throw new RpcError(RpcStatus.RESOURCE_EXHAUSTED, `etcdserver: ${text}`);

@@ -2,7 +2,7 @@ import type { Raft } from "../../raft/raft.js";
 import type { MethodDescriptor, RpcService, ServiceDescriptor } from "../../rpc/api/service.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { hasLeader } from "../service/linearizableReads.js";
-import { requestBytesInFlightMax } from "../service/serviceParts.js";
+import { maxRequestBytesInFlight } from "../service/serviceParts.js";
 import { etcdError } from "./errors.js";
 
 type CallStream = NonNullable<RpcService["callStream"]>;
@@ -20,8 +20,8 @@ export function requiresLeader({ metadata }: MprpcController): boolean {
 /** Refuses the calls that require a leader while the node has none. */
 export class LeaderCheck implements RpcService {
   readonly descriptor: ServiceDescriptor;
-  readonly lendsBytes: boolean;
-  readonly requestBytesInFlightMax = requestBytesInFlightMax;
+  readonly borrowsBytes: boolean;
+  readonly maxRequestBytesInFlight = maxRequestBytesInFlight;
   /** Absent when the service has no streams. */
   readonly callStream?: CallStream;
   readonly #service: RpcService;
@@ -29,7 +29,7 @@ export class LeaderCheck implements RpcService {
 
   constructor(service: RpcService, raft: Raft) {
     this.descriptor = service.descriptor;
-    this.lendsBytes = service.lendsBytes === true;
+    this.borrowsBytes = service.borrowsBytes === true;
     this.#service = service;
     this.#raft = raft;
     if (service.callStream === undefined) return;

@@ -8,8 +8,8 @@ import { numberOf } from "./ranges.js";
 import type { Store } from "./store.js";
 
 /** What etcd allows with its defaults. */
-const ttlSecondsMin = 2;
-const ttlSecondsMax = 9_000_000_000;
+const minTtlSeconds = 2;
+const maxTtlSeconds = 9_000_000_000;
 
 /** etcd's service `Lease`. */
 export class LeaseService extends Lease {
@@ -25,8 +25,8 @@ export class LeaseService extends Lease {
     controller: MprpcController,
   ): Promise<etcdserverpb.LeaseGrantResponse.$Properties> {
     const asked = numberOf(request.TTL);
-    if (asked > ttlSecondsMax) throw etcdError("ttlTooLarge");
-    const seconds = Math.max(ttlSecondsMin, asked);
+    if (asked > maxTtlSeconds) throw etcdError("ttlTooLarge");
+    const seconds = Math.max(minTtlSeconds, asked);
     const id = request.ID === 0n ? newLeaseNumber() : request.ID;
     const grant = { kind: OperationKind.grant, lease: leaseIdOf(id), ttlMs: seconds * 1000 };
     const { revision } = await this.#store.write({ operations: [grant] }, controller);

@@ -37,13 +37,13 @@ export function callLocally<Req, Res>(
 /** This is reused, because a new one would cost more than all the rest of a small call. */
 let writer = new ByteWriter();
 /** The reused memory grows to the size of the largest message so far, but not beyond this limit. */
-const writerBytesMax = 1024 * 1024;
+const maxWriterBytes = 1024 * 1024;
 
 /** The result is valid until the next call. */
 export function encoded<Init>(codec: Codec<unknown, Init>, message: Init): Buffer {
   codec.encode(message, writer.reset());
   const bytes = writer.view();
-  if (writer.capacity > writerBytesMax) writer = new ByteWriter();
+  if (writer.capacity > maxWriterBytes) writer = new ByteWriter();
   return bytes;
 }
 

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { restOf, type RangeToRead } from "../../clerk/list.js";
 import { noBytes } from "../../lib/bytes.js";
 import { crc32c } from "../../lib/crc32c.js";
-import { endOfKeys, type Entry, type Result } from "../../proto/keyValue.js";
+import { endOfKeys, type KvEntry, type Result } from "../../proto/keyValue.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { etcdError, unsupported } from "./errors.js";
 import { etcdserverpb } from "./gen/messages.js";
@@ -59,7 +59,7 @@ export class MaintenanceService extends Maintenance {
     const { machine, dataLimit } = this.#store.kvServer;
     if (action === AlarmAction.ACTIVATE) throw unsupported("alarms can't be raised by hand");
     const own = memberIdOf(this.#store.raft.id);
-    const isFull = machine.dataBytes >= dataLimit.bytesMax && (memberID === 0n || memberID === own);
+    const isFull = machine.dataBytes >= dataLimit.maxBytes && (memberID === 0n || memberID === own);
     const alarms = isFull ? [{ memberID: own, alarm: AlarmType.NOSPACE }] : [];
     return { alarms };
   }
@@ -128,7 +128,7 @@ export class MaintenanceService extends Maintenance {
   }
 }
 
-function hashOf({ key, value, modRevision }: Entry, seed: number): number {
+function hashOf({ key, value, modRevision }: KvEntry, seed: number): number {
   const ofKey = crc32c(key, 0, key.length, seed);
   const ofValue = crc32c(value, 0, value.length, ofKey);
   return crc32c(Buffer.from(`${modRevision}`), 0, undefined, ofValue);

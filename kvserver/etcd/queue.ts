@@ -6,7 +6,7 @@ import {
   Relation,
   Target,
   type Compare,
-  type Entry,
+  type KvEntry,
   type KvOperation,
   type KvReply,
   type Range,
@@ -33,7 +33,7 @@ export interface Place {
   /** The store's revision when the client joined. */
   readonly joinedAt: number;
   /** What the key has held before; undefined if the client was not in the queue. */
-  readonly found: Entry | undefined;
+  readonly found: KvEntry | undefined;
 }
 
 /**
@@ -90,7 +90,7 @@ export class Queue {
   }
 
   /** The keys of the queue, the oldest first, as they were at the revision `at`. */
-  async entries(): Promise<{ at: number; entries: Entry[] }> {
+  async entries(): Promise<{ at: number; entries: KvEntry[] }> {
     const range = prefixRange(this.#prefix);
     const { results, revision } = await this.#store.read({ reads: [range] }, this.#controller);
     const first = results[0]!.entries;
@@ -103,7 +103,7 @@ export class Queue {
   }
 
   /** The first key that is put into the queue from the revision `from` on; undefined: read the keys again. */
-  async firstToJoin(from: number): Promise<Entry | undefined> {
+  async firstToJoin(from: number): Promise<KvEntry | undefined> {
     for await (const entry of this.changes(prefixRange(this.#prefix), from))
       if (entry.version > 0) return entry;
     return undefined;
@@ -113,7 +113,7 @@ export class Queue {
    * The changes of these keys, beginning with the revision `from`. A deleted key has version 0. The loop ends when the
    * history no longer reaches back to `from`. The caller must then read the keys again.
    */
-  async *changes(range: Range, from: number): AsyncGenerator<Entry, void, undefined> {
+  async *changes(range: Range, from: number): AsyncGenerator<KvEntry, void, undefined> {
     const controller = this.#controller;
     const source = this.#store.watch({ ranges: [range], from }, controller);
     for await (const reply of await messagesReturned(source, controller)) {

@@ -3,7 +3,7 @@ import { rpcDefaults } from "../../config/options.js";
 import { equalBytes } from "../../lib/bytes.js";
 import {
   endOfKeys,
-  type Entry,
+  type KvEntry,
   type KvReply,
   type Range,
   type Result,
@@ -66,14 +66,14 @@ export class RangeQuery {
   }
 
   /** The response if the range has these entries, in the order of their keys. */
-  answerAll(entries: Entry[]): etcdserverpb.RangeResponse.$Properties {
+  answerAll(entries: KvEntry[]): etcdserverpb.RangeResponse.$Properties {
     if (this.#request.count_only) return { count: BigInt(entries.length) };
     return this.answer(this.#isReverse ? entries.toReversed() : entries, entries.length);
   }
 
   /** Makes the response of all entries that `reads` have asked for. */
   answer(
-    entries: readonly Entry[],
+    entries: readonly KvEntry[],
     counted: number | undefined,
   ): etcdserverpb.RangeResponse.$Properties {
     const request = this.#request;
@@ -98,7 +98,7 @@ export class RangeQuery {
     return isSorted || hasBounds(this.#request);
   }
 
-  #sorted(entries: Entry[]): Entry[] {
+  #sorted(entries: KvEntry[]): KvEntry[] {
     const { sort_order, sort_target } = this.#request;
     if (sort_target === SortTarget.KEY) return entries;
     const direction = sort_order === SortOrder.DESCEND ? -1 : 1;
@@ -106,7 +106,7 @@ export class RangeQuery {
   }
 }
 
-type Order = (a: Entry, b: Entry) => number;
+type Order = (a: KvEntry, b: KvEntry) => number;
 const orders: Readonly<Record<Exclude<etcdserverpb.RangeRequest.SortTarget, 0>, Order>> = {
   [SortTarget.VERSION]: (a, b) => a.version - b.version,
   [SortTarget.CREATE]: (a, b) => a.createRevision - b.createRevision,
@@ -119,7 +119,7 @@ function hasBounds(request: RangeRequest): boolean {
   return (min_mod_revision | max_mod_revision | min_create_revision | max_create_revision) !== 0n;
 }
 
-function isWanted({ modRevision, createRevision }: Entry, request: RangeRequest): boolean {
+function isWanted({ modRevision, createRevision }: KvEntry, request: RangeRequest): boolean {
   const { min_mod_revision, max_mod_revision, min_create_revision, max_create_revision } = request;
   return (
     isBetween(modRevision, min_mod_revision, max_mod_revision) &&
@@ -163,9 +163,9 @@ export async function answerOf(
   const [first, counted] = results as [Result, Result | undefined];
   const [read] = query.reads as [RangeToRead];
   if (read.countOnly === true) return { count: BigInt(first.count) };
-  const bytesMax = counted === undefined ? Infinity : rpcDefaults.replyBytesMax;
+  const maxBytes = counted === undefined ? Infinity : rpcDefaults.maxReplyBytes;
   const entries = first.more
-    ? await store.readRest(read, first.entries, revision, controller, bytesMax)
+    ? await store.readRest(read, first.entries, revision, controller, maxBytes)
     : first.entries;
   return query.answer(entries, counted?.count);
 }

@@ -5,7 +5,7 @@ import { ChangeCall } from "../../clerk/members.js";
 import { noBytes } from "../../lib/bytes.js";
 import {
   Outcome,
-  type Entry,
+  type KvEntry,
   type KvReply,
   type Range,
   type ReadRequest,
@@ -42,7 +42,7 @@ export interface StoreConfig {
   readonly raft: Raft;
   readonly kvServer: KvServer;
   /** How many watches the node may have, on both its ports together, before it refuses those of etcd's clients. */
-  readonly watchesMax: number;
+  readonly maxWatches: number;
   /** Reaches the leader from this node. */
   readonly calls: Calls;
 }
@@ -51,7 +51,7 @@ export interface StoreConfig {
 const timeoutMs = 7_000;
 const retryMs = 20;
 /** A larger value takes the usual way, which also checks whether a request to another node could hold it. */
-const leaderPutBytesMax = 1024 * 1024;
+const maxLeaderPutBytes = 1024 * 1024;
 
 /**
  * The key-value store, as the services of etcd's API use it. Writes go to the leader through a Clerk, whose user is
@@ -97,7 +97,7 @@ export class Store {
   }
 
   get hasRoomForWatch(): boolean {
-    return this.kvServer.watches.size < this.#config.watchesMax;
+    return this.kvServer.watches.size < this.#config.maxWatches;
   }
 
   clientUrlOf(address: string): string {
@@ -173,7 +173,7 @@ export class Store {
   ): boolean {
     const { calls, kvServer } = this.#config;
     const term = this.#rights.leaderTerm();
-    const session = term > 0 && value.length <= leaderPutBytesMax ? calls.sessionWithRoom() : null;
+    const session = term > 0 && value.length <= maxLeaderPutBytes ? calls.sessionWithRoom() : null;
     if (session === null) return false;
     const steps = { operations: [plainPut(key, value)] };
     this.#rights.check(steps, controller);
@@ -265,25 +265,25 @@ export class Store {
   /**
    * `entries`, and all after them that their reply had no room for, as they were at `revision`. Call
    * `largeReads.end` when they are not needed any more.
-   * @param bytesMax the result ends early instead of having more bytes than this.
+   * @param maxBytes the result ends early instead of having more bytes than this.
    * @throws RpcError when the client has left, or the range is too large.
    */
   async readRest(
     read: RangeToRead,
-    entries: readonly Entry[],
+    entries: readonly KvEntry[],
     revision: number,
     controller: MprpcController,
-    bytesMax = Infinity,
-  ): Promise<Entry[]> {
+    maxBytes = Infinity,
+  ): Promise<KvEntry[]> {
     // The read has only reached its limit, and need not wait for its turn.
     if (restOf(read, entries) === null) return [...entries];
     await this.largeReads.begin(controller);
-    const all: Entry[] = [];
+    const all: KvEntry[] = [];
     let bytes = 0;
     for (let page = { entries, more: true }; ;) {
       for (const entry of page.entries) {
         bytes += bytesOf(entry);
-        if (bytes > bytesMax && all.length > 0) return all;
+        if (bytes > maxBytes && all.length > 0) return all;
         this.largeReads.count(controller, bytesOf(entry));
         all.push(entry);
       }

@@ -6,7 +6,7 @@ import { UserPrincipal } from "../access/clients.js";
 /** etcd's clients log in again when a token is no longer valid. */
 const tokenMs = 3_600_000;
 /** The size of the cache of tokens. Beyond it, the oldest token is dropped, and checked again when it is next used. */
-const knownMax = 10_000;
+const maxKnown = 10_000;
 
 /**
  * What a client shows with each call after it has logged in. A token names the user and the password that was used,
@@ -38,7 +38,7 @@ export class Tokens {
     this.#checkedWith = key;
     const known = this.#known.get(token) ?? this.#read(token);
     if (known === null || known.untilMs < Date.now()) return null;
-    if (this.#known.size >= knownMax) this.#known.delete(this.#known.keys().next().value!);
+    if (this.#known.size >= maxKnown) this.#known.delete(this.#known.keys().next().value!);
     this.#known.set(token, known);
     return known.principal;
   }

@@ -34,29 +34,29 @@ import {
 type TxnResponse = etcdserverpb.TxnResponse.$Properties;
 
 /** etcd's default for `--max-txn-ops`. */
-const operationsMax = 128;
+const maxOperations = 128;
 
 // --- checking
 
 export function checkTransaction(request: TxnRequest): void {
-  checkParts(request, operationsMax);
+  checkParts(request, maxOperations);
   keysWrittenBy(request.success);
   keysWrittenBy(request.failure);
 }
 
-function checkParts({ compare, success, failure }: TxnRequest, countMax: number): void {
+function checkParts({ compare, success, failure }: TxnRequest, maxCount: number): void {
   const count = Math.max(compare.length, success.length, failure.length);
-  if (count > countMax) throw etcdError("tooManyOperations");
+  if (count > maxCount) throw etcdError("tooManyOperations");
   if (compare.some(({ key }) => key.length === 0)) throw etcdError("emptyKey");
-  for (const operation of [...success, ...failure]) checkOperation(operation, countMax - count);
+  for (const operation of [...success, ...failure]) checkOperation(operation, maxCount - count);
 }
 
-function checkOperation(operation: RequestOp, countMax: number): void {
+function checkOperation(operation: RequestOp, maxCount: number): void {
   const { request_range, request_put, request_delete_range, request_txn } = operation;
   if (request_range) checkRange(request_range);
   else if (request_put) checkPut(request_put);
   else if (request_delete_range) checkDelete(request_delete_range);
-  else if (request_txn) checkParts(request_txn, countMax);
+  else if (request_txn) checkParts(request_txn, maxCount);
   else throw etcdError("keyNotFound");
 }
 

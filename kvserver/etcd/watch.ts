@@ -20,8 +20,8 @@ export type WatchResponse = etcdserverpb.WatchResponse.$Properties | EventsRespo
 /** The stream that several watches share. */
 export interface WatchOwner {
   /** True when the client can receive more now. If it can't, the watch's `onReady` is called as soon as it can. */
-  hasRoom(watch: Watch): boolean;
-  /** May be called only after `hasRoom` was true. */
+  hasCapacity(watch: Watch): boolean;
+  /** May be called only after `hasCapacity` was true. */
   send(response: WatchResponse): void;
   /** Called when a watch has advanced to a later revision. */
   reached(): void;
@@ -99,7 +99,7 @@ export class Watch implements StreamOutput {
   // --- called by the store
 
   get ready(): boolean {
-    return this.#stream.hasRoom(this);
+    return this.#stream.hasCapacity(this);
   }
 
   send(message: unknown): void {
@@ -147,14 +147,14 @@ export class Watch implements StreamOutput {
   }
 }
 
-/** Divides events into parts of at most `bytesMax`, unless a single one is larger. */
-function fragmentsOf(events: readonly EncodedEvent[], bytesMax: number): Uint8Array[][] {
+/** Divides events into parts of at most `maxBytes`, unless a single one is larger. */
+function fragmentsOf(events: readonly EncodedEvent[], maxBytes: number): Uint8Array[][] {
   let last: Uint8Array[] = [];
   const parts = [last];
   let bytes = 0;
   for (const event of events) {
     bytes += event.bytes.length;
-    if (bytes > bytesMax && last.length > 0) {
+    if (bytes > maxBytes && last.length > 0) {
       parts.push((last = []));
       bytes = event.bytes.length;
     }

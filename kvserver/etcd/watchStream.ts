@@ -17,9 +17,9 @@ import { Watch, type WatchOwner, type WatchResponse } from "./watch.js";
 const noWatch = -1n;
 const firstKey = Uint8Array.of(0);
 /** How many watches may share a stream. */
-const watchesMax = 10_000;
+const maxWatches = 10_000;
 /** When more answers than this wait for the client to read them, its next requests wait too. */
-const answersMax = 100;
+const maxAnswers = 100;
 
 /**
  * One call of etcd's Watch. Each watch in it is a watch of the store, whose events go to the client as soon as it
@@ -76,7 +76,7 @@ export class WatchStream implements StreamSource, WatchOwner {
 
   // --- called by the watches
 
-  hasRoom(watch: Watch): boolean {
+  hasCapacity(watch: Watch): boolean {
     if (this.#isReady) return true;
     this.#waiting.add(watch);
     return false;
@@ -132,7 +132,7 @@ export class WatchStream implements StreamSource, WatchOwner {
         if (create_request) await this.#create(create_request as etcdserverpb.WatchCreateRequest);
         else if (cancel_request) this.#cancel(cancel_request.watch_id ?? 0n);
         else if (progress_request) this.#progress();
-        if (this.#answers.length > answersMax)
+        if (this.#answers.length > maxAnswers)
           await new Promise<void>((resolve) => (this.#taken = resolve));
       }
       // A client that sends no more requests still gets its events.
@@ -147,7 +147,7 @@ export class WatchStream implements StreamSource, WatchOwner {
     const isEmpty =
       range.end.length > 0 && !equalBytes(range.end, endOfKeys) && equalBytes(range.key, range.end);
     if (isEmpty) return this.#refuse("mvcc: watcher range is empty");
-    if (this.#watches.size === watchesMax || !this.#store.hasRoomForWatch)
+    if (this.#watches.size === maxWatches || !this.#store.hasRoomForWatch)
       return this.#refuse("etcdserver: too many requests");
     if (request.watch_id !== 0n && this.#watches.has(request.watch_id))
       return this.#refuse("mvcc: duplicate watch ID provided on the WatchStream");
@@ -157,7 +157,7 @@ export class WatchStream implements StreamSource, WatchOwner {
       if (request.start_revision === 1n && (await this.#wasEmpty(range)))
         request.start_revision = 2n;
       if (this.#isBehind(request))
-        await this.#store.catchUp(this.#controller, watchLimits.beginMsMax);
+        await this.#store.catchUp(this.#controller, watchLimits.maxBeginMs);
       if (this.#hasEnded) return;
       watch = new Watch(this, this.#store, id, request);
       watch.open(range, this.#controller);

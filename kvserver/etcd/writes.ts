@@ -34,7 +34,7 @@ export interface RequestOp {
 
 export function checkPut(request: etcdserverpb.PutRequest): void {
   if (request.key.length === 0) throw etcdError("emptyKey");
-  if (request.key.length > kvDefaults.keyBytesMax) throw etcdError("requestTooLarge");
+  if (request.key.length > kvDefaults.maxKeyBytes) throw etcdError("requestTooLarge");
   if (request.ignore_value && request.value.length > 0) throw etcdError("valueProvided");
   if (request.ignore_lease && request.lease !== 0n) throw etcdError("leaseProvided");
 }
@@ -51,7 +51,7 @@ export function isPlain({
   ignore_value,
   ignore_lease,
 }: etcdserverpb.PutRequest): boolean {
-  const isKey = key.length > 0 && key.length <= kvDefaults.keyBytesMax;
+  const isKey = key.length > 0 && key.length <= kvDefaults.maxKeyBytes;
   return isKey && lease === 0n && !prev_kv && !ignore_value && !ignore_lease;
 }
 

@@ -23,7 +23,7 @@ type MemberList = mprpc.cluster.v1.MemberList.$Properties;
 /** The time between two checks whether a change is committed. */
 const pollMs = 2;
 /** How long a request waits for an earlier change to complete. */
-const earlierChangeMsMax = 5_000;
+const maxEarlierChangeMs = 5_000;
 
 const noCertificateText =
   'a new node needs the certificate of a node: "mprpc cert node --new" creates it';
@@ -110,7 +110,7 @@ export class ClusterService extends Cluster {
   /** A new leader does not know yet which members answer. After an election timeout it has heard from all that do. */
   async #hearFromOthersThan(id: number): Promise<void> {
     const { raft, environment } = this.#config;
-    const until = environment.now() + raft.options.electionTimeoutMsMax;
+    const until = environment.now() + raft.options.maxElectionTimeoutMs;
     const others = votersOf(raft.members).filter((voter) => voter !== id);
     const isDone = (): boolean => others.every((voter) => this.#answers(voter));
     await this.#whileLeading(raft.term, () => isDone() || environment.now() > until);
@@ -125,7 +125,7 @@ export class ClusterService extends Cluster {
     const { raft, access, audit, environment } = this.#config;
     const { term, isLeader } = raft.getState();
     if (!isLeader) throw new RpcError(notLeader.status, notLeader.text);
-    const until = environment.now() + earlierChangeMsMax;
+    const until = environment.now() + maxEarlierChangeMs;
     await this.#whileLeading(term, () => isSettled(raft) || environment.now() > until);
     const now = raft.members;
     const next = planned(now);

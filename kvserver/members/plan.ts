@@ -4,7 +4,7 @@ import { impossible } from "../access/accessChange.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 
 /** How many certificates of former members are remembered. */
-const formerCertificatesMax = 1_000;
+const maxFormerCertificates = 1_000;
 
 export interface NewMember {
   readonly addresses: readonly string[];
@@ -139,7 +139,7 @@ function withChanged(now: Members, member: Member, changed: Member): Members {
 function withFormer(now: Members, old: Member | undefined): Members {
   if (old?.certificateId === undefined) return now;
   const formerCertificates = [...(now.formerCertificates ?? []), old.certificateId];
-  return { ...now, formerCertificates: formerCertificates.slice(-formerCertificatesMax) };
+  return { ...now, formerCertificates: formerCertificates.slice(-maxFormerCertificates) };
 }
 
 function checkAddress(address: string): void {

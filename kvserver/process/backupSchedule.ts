@@ -67,9 +67,9 @@ export class BackupSchedule {
   }
 
   async #makeIfDue(): Promise<void> {
-    const { backupDir, backupEveryMinutes } = this.#options;
+    const { backupDir, backupIntervalMinutes } = this.#options;
     await nodeFs.makeDirectory(backupDir);
-    const everyMs = backupEveryMinutes * minuteMs;
+    const everyMs = backupIntervalMinutes * minuteMs;
     const last = (await this.#backups()).at(-1);
     const ageMs = Date.now() - (last?.atMs ?? -Infinity);
     if (ageMs >= 0 && ageMs < everyMs) {
@@ -103,8 +103,8 @@ export class BackupSchedule {
   }
 
   async #removeOld(): Promise<void> {
-    const { backupDir, backupKeep } = this.#options;
-    const old = (await this.#backups()).slice(0, -backupKeep);
+    const { backupDir, maxBackups } = this.#options;
+    const old = (await this.#backups()).slice(0, -maxBackups);
     for (const { name } of old) await nodeFs.unlink(join(backupDir, name));
   }
 

@@ -53,8 +53,8 @@ export interface JoinContext {
 }
 
 const retryMs = 500;
-const connectMsMax = 2_000;
-const addMsMax = 15_000;
+const maxConnectMs = 2_000;
+const maxAddMs = 15_000;
 
 /** The node tries again after these statuses; all others are final. */
 const temporary: ReadonlySet<RpcStatus> = new Set([
@@ -201,13 +201,13 @@ async function addToCluster(
       const channel = new MprpcChannel({ host, port, credentials, ...(tls && { tls }) });
       const stub = new Cluster_Stub(channel);
       try {
-        const { id, record } = await stub.AddMember(request, { timeoutMs: addMsMax });
+        const { id, record } = await stub.AddMember(request, { timeoutMs: maxAddMs });
         log.info({ node: id }, `joined the cluster as node ${id}`);
         return { id, members: decodeMembers(record) };
       } catch (error) {
         if (!(error instanceof RpcError) || !temporary.has(error.status)) throw error;
         problem = `${text}: ${error.message}`;
-        const known = await stub.ListMembers({}, { timeoutMs: connectMsMax }).catch(() => null);
+        const known = await stub.ListMembers({}, { timeoutMs: maxConnectMs }).catch(() => null);
         for (const address of known?.members.flatMap((member) => member.addresses ?? []) ?? []) {
           const parsed = parseAddress(address);
           // The loop also visits the entries that are added to the map while it runs.

@@ -7,7 +7,7 @@ import { WalPersister } from "../../raft/persister/walPersister.js";
 import type { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { complaintsOfCalls } from "../../raft/transport/complaints.js";
 import type { CppCluster } from "../../raft/cpp/cppCluster.js";
-import { MemberBook } from "../../raft/transport/memberBook.js";
+import { PeerDirectory } from "../../raft/transport/peerDirectory.js";
 import { NodeHandshake } from "../../raft/transport/nodeHandshake.js";
 import { newAppendEntriesMethod } from "../../raft/transport/raftMethods.js";
 import { Raft } from "../../raft/raft.js";
@@ -17,7 +17,7 @@ import { RaftService } from "../../raft/raftService.js";
 import { RpcProvider, type ProviderLoad } from "../../rpc/rpcProvider.js";
 import { traceService } from "../../rpc/tracing.js";
 import { HealthService, ReflectionService } from "../../rpc/services/index.js";
-import { turn } from "../../lib/turn.js";
+import { turn } from "../../lib/tick.js";
 import { mixedNoop } from "../cpp/mixedCluster.js";
 import { KvServer } from "../kvServer.js";
 import { hasLeader } from "../service/linearizableReads.js";
@@ -68,10 +68,10 @@ export interface NodeConfig {
  */
 export const knownVersion = Math.max(7, versionWithAllKinds);
 /** A leader that stops waits at most this long for another node to take over. */
-const handoverMsMax = 500;
+const maxHandoverMs = 500;
 /** C++ nodes send all entries that a follower lacks in one request. */
 const cppConnections = {
-  requestBytesMax: cppNodes.requestBytesMax,
+  maxRequestBytes: cppNodes.maxRequestBytes,
   firstRequestTimeoutMs: cppNodes.firstRequestTimeoutMs,
 };
 /** The time between two checks of what the members have reported about themselves. */
@@ -160,7 +160,7 @@ export class KvNode {
       ...(tls && { tls }),
       ...(cppCluster === null ? {} : cppConnections),
       ...settings.rpc,
-      connectionsMax: connectionsMaxOf(settings, log),
+      maxConnections: connectionsMaxOf(settings, log),
       onError: complaintsOfCalls(log, "a call failed"),
     });
     const node = new KvNode(raft, kvServer, provider, persister);
@@ -222,7 +222,7 @@ export class KvNode {
     const { raft } = this;
     const { dataLimit } = this.kvServer;
     this.#provider.notifyService(cppCluster?.raftService(raft, log) ?? new RaftService(raft, log));
-    const book = new MemberBook(me, place.members, place.addresses);
+    const book = new PeerDirectory(me, place.members, place.addresses);
     const nodeId = this.#persister.storageId;
     const handshake =
       key === null
@@ -290,7 +290,7 @@ export class KvNode {
     { place, settings, clusterKey: key, log }: NodeConfig,
     security: NodeSecurity,
     handshake: NodeHandshake | null,
-    book: MemberBook,
+    book: PeerDirectory,
   ): Promise<void> {
     if (key === null) throw new ConfigError("etcdPort", 0, "the logins of etcd need a cluster key");
     const { EtcdPort } = await import("../etcd/etcdPort.js");
@@ -328,7 +328,7 @@ export class KvNode {
   }
 
   /** If this node leads, the log gets what the members have reported about themselves in their handshakes. */
-  #logNews(book: MemberBook): void {
+  #logNews(book: PeerDirectory): void {
     const { members } = this.raft;
     if (!this.raft.getState().isLeader || members.index === 0) return;
     const next = withNews(members, (id) => ({
@@ -339,7 +339,7 @@ export class KvNode {
     if (next !== members) this.raft.changeMembers(next);
   }
 
-  #followMembers(book: MemberBook): void {
+  #followMembers(book: PeerDirectory): void {
     const { members, committedMembers } = this.raft;
     book.logHas(members, committedMembers, this.raft.status().commitIndex);
     const ids = new Set(members.members.map(({ id }) => id));
@@ -370,7 +370,7 @@ export class KvNode {
   async #handOver(): Promise<void> {
     const { raft } = this;
     if (!raft.transferLeadership()) return;
-    const until = performance.now() + handoverMsMax;
+    const until = performance.now() + maxHandoverMs;
     while (!raft.followsSettledLeader && performance.now() < until) await sleep(2);
   }
 }
@@ -379,18 +379,18 @@ export class KvNode {
 const ownFiles = 256;
 
 /** How many of `wanted` connections fit. A node that can't open its next file would have to stop. */
-export function connectionsThatFit(wanted: number, filesMax: number): number {
-  const kept = Math.min(ownFiles, Math.ceil(filesMax / 2));
-  return Math.max(1, Math.min(wanted, filesMax - kept));
+export function connectionsThatFit(wanted: number, maxFiles: number): number {
+  const kept = Math.min(ownFiles, Math.ceil(maxFiles / 2));
+  return Math.max(1, Math.min(wanted, maxFiles - kept));
 }
 
 function connectionsMaxOf({ rpc }: Settings, log: Logger): number {
-  const wanted = rpc.connectionsMax ?? rpcDefaults.connectionsMax;
-  const filesMax = platform.openFilesMax();
-  const connectionsMax = connectionsThatFit(wanted, filesMax);
-  if (connectionsMax < wanted)
-    log.warn({ filesMax, connectionsMax }, "ulimit -n leaves room for fewer connections");
-  return connectionsMax;
+  const wanted = rpc.maxConnections ?? rpcDefaults.maxConnections;
+  const maxFiles = platform.maxOpenFiles();
+  const maxConnections = connectionsThatFit(wanted, maxFiles);
+  if (maxConnections < wanted)
+    log.warn({ maxFiles, maxConnections }, "ulimit -n leaves room for fewer connections");
+  return maxConnections;
 }
 
 export function describeNode({ id, host, port }: Place): string {

@@ -6,11 +6,11 @@ import { messageOf } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
 import { isLoopback } from "../../lib/loopback.js";
 import type { PortSecurity } from "../service/serviceParts.js";
-import type { MemberBook } from "../../raft/transport/memberBook.js";
+import type { PeerDirectory } from "../../raft/transport/peerDirectory.js";
 import type { TlsFiles } from "../../rpc/tls/tlsFiles.js";
 import {
   anyNodeName,
-  certificateEnds,
+  getCertificateExpiry,
   clientTlsOf,
   nodeNameOf,
   tlsFolder,
@@ -95,7 +95,7 @@ export class NodeSecurity {
   }
 
   /** For connections to the node `member`, which must have the certificate of this member; null: to any node. */
-  tlsTo(member: number | null, book: MemberBook): ClientTlsOptions | undefined {
+  tlsTo(member: number | null, book: PeerDirectory): ClientTlsOptions | undefined {
     const { certs } = this.#options;
     if (certs === undefined) return undefined;
     const options = { ...clientTlsOf(certs), allowPlain: this.#insecure };
@@ -105,10 +105,10 @@ export class NodeSecurity {
 
   /** For the status of this node. */
   status(): PortSecurity {
-    const ends = this.#files === null ? null : certificateEnds(this.#files);
+    const ends = this.#files === null ? null : getCertificateExpiry(this.#files);
     return {
-      certificateEndsMs: ends?.ownMs ?? 0,
-      authorityEndsMs: ends?.authorityMs ?? 0,
+      certificateExpiresAtMs: ends?.ownMs ?? 0,
+      caExpiresAtMs: ends?.authorityMs ?? 0,
       insecure: ends === null || this.#insecure,
     };
   }

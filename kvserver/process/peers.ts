@@ -1,17 +1,17 @@
 import type { RaftPeer } from "../../raft/raftPeer.js";
 import { RaftRpcUtil, type PeerOptions, type RaftRpcUtilOptions } from "../../raft/raftRpcUtil.js";
-import type { MemberBook } from "../../raft/transport/memberBook.js";
+import type { PeerDirectory } from "../../raft/transport/peerDirectory.js";
 import type { NodeHandshake } from "../../raft/transport/nodeHandshake.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import type { NodeSecurity } from "./nodeSecurity.js";
 
 /** How long this node waits without a leader before it looks for the others. The wait doubles with each attempt. */
-const searchMsMin = 1_000;
-const searchMsMax = 8_000;
+const minSearchMs = 1_000;
+const maxSearchMs = 8_000;
 
 export interface PeersConfig {
-  readonly book: MemberBook;
+  readonly book: PeerDirectory;
   readonly handshake: NodeHandshake;
   readonly security: NodeSecurity;
   readonly options: Omit<PeerOptions, "credentials" | "tls">;
@@ -59,13 +59,13 @@ export class Peers {
    */
   findLeader(seeds: readonly ServerAddress[], isLeaderKnown: () => boolean): void {
     const { book } = this.#config;
-    let ms = searchMsMin;
+    let ms = minSearchMs;
     const look = (): void => {
-      if (isLeaderKnown()) ms = searchMsMin;
+      if (isLeaderKnown()) ms = minSearchMs;
       else {
         for (const seed of seeds) this.#ask(null, () => [seed]);
         for (const id of this.#peers.keys()) this.#ask(id, () => book.addressesOf(id));
-        ms = Math.min(2 * ms, searchMsMax);
+        ms = Math.min(2 * ms, maxSearchMs);
       }
       this.#search = setTimeout(look, ms).unref();
     };

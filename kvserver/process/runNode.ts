@@ -30,7 +30,7 @@ export const noConfigFile = { fileName: "", options: new Map() };
 /** What the flags and the environment say about the nodes to run. */
 export interface RunArguments {
   /** Empty for a node that joins without one. */
-  readonly nodeListFile: string;
+  readonly configPath: string;
   /** The one node to run in this process; null: all nodes, each in its own process. */
   readonly nodeId: number | null;
   /** Addresses of members, beside those of the node list. */
@@ -61,7 +61,7 @@ export interface RunArguments {
  * @throws ConfigError, StorageError or RpcError when it can't start.
  */
 export async function runNode(args: RunArguments, id: number): Promise<RunningNode> {
-  const nodeList = MprpcConfig.loadFile(args.nodeListFile);
+  const nodeList = MprpcConfig.loadFile(args.configPath);
   nodeList.mustHave(id);
   const { clusterKeyFile, seeds } = args;
   const settings = readSettings(nodeList, process.env, args.settings);
@@ -79,8 +79,8 @@ export async function runJoiningNode(
   args: RunArguments,
   options: JoinOptions,
 ): Promise<RunningNode> {
-  const { nodeListFile, certs, dataDir } = args;
-  const config = nodeListFile === "" ? noConfigFile : MprpcConfig.loadFile(nodeListFile);
+  const { configPath, certs, dataDir } = args;
+  const config = configPath === "" ? noConfigFile : MprpcConfig.loadFile(configPath);
   const settings = readSettings(config, process.env, args.settings);
   const log = makeLogger(args.logLevel);
   const keyFile = await FollowedFile.open(args.clusterKeyFile, loadClusterKey);

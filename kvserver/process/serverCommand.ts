@@ -22,7 +22,7 @@ import { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { clientTlsOf } from "../../rpc/tls/tlsFolder.js";
 import { allocatorSettings, nodeFlags } from "./childNode.js";
-import { writeFreeNodeList } from "./freeNodeList.js";
+import { writeConfigWithFreePorts } from "./freeNodeList.js";
 import { launch, type LaunchedStatus, type SignalSource } from "./launcher.js";
 import type { NewNode } from "./node.js";
 import { ScriptSignals, stopWhenParentDies } from "./parentWatch.js";
@@ -142,7 +142,7 @@ export const command: Command<typeof flags> = {
     if (args.newNodes !== null) {
       // Validate first: the corrected command would fail because the file exists.
       readSettings(noConfigFile, terminal.env, args.settings);
-      await writeFreeNodeList(args.nodeListFile, args.newNodes);
+      await writeConfigWithFreePorts(args.configPath, args.newNodes);
     }
     return nodeId === null ? runAll(args, terminal) : runOne(args, () => runNode(args, nodeId));
   },
@@ -164,13 +164,13 @@ function endNow(): void {
 }
 
 async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
-  const nodeList = MprpcConfig.loadFile(args.nodeListFile);
+  const nodeList = MprpcConfig.loadFile(args.configPath);
   readSettings(nodeList, terminal.env, args.settings);
   if (args.certs !== undefined) checkFolderOfAll(args.certs, nodeList.nodes);
   await ClusterKey.loadOrCreate(args.clusterKeyFile);
   for (const warning of nodeList.warnings) terminal.writeErr(`${warning}\n`);
   const script = fileURLToPath(new URL("../main.js", import.meta.url));
-  const { certs, nodeListFile } = args;
+  const { certs, configPath } = args;
   const client = certs === undefined ? "" : ` --certs ${path.join(certs, "me")}`;
   return launch({
     nodes: nodeList.nodes,
@@ -180,8 +180,8 @@ async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
     signals: signalsFor(args),
     hints: [
       ...(certs === undefined ? [] : [`npx mprpc cert client ${certs} me`]),
-      `npx mprpc kv put x 1 -f ${nodeListFile}${client}`,
-      `npx mprpc kv get x -f ${nodeListFile}${client}`,
+      `npx mprpc kv put x 1 -f ${configPath}${client}`,
+      `npx mprpc kv get x -f ${configPath}${client}`,
     ],
     print: (line) => void terminal.writeOut(`${line}\n`),
     printError: (line) => terminal.writeErr(`${line}\n`),
@@ -245,7 +245,7 @@ export function runArguments(values: ServerFlags, env: Terminal["env"]): RunArgu
     );
   const dataDir = dataDirOf(values["data-dir"], env);
   return {
-    nodeListFile: values.file ?? "",
+    configPath: values.file ?? "",
     nodeId,
     seeds: addressesOf("--join", values.join),
     join,
@@ -264,7 +264,7 @@ export function runArguments(values: ServerFlags, env: Terminal["env"]): RunArgu
 /** The arguments that make a child process run one node of the same command. */
 export function nodeArguments(args: RunArguments, nodeId: number): string[] {
   const settings = [...args.settings].flatMap(([key, value]) => ["--set", `${key}=${value}`]);
-  const own = ["-f", args.nodeListFile, "-i", String(nodeId), "--data-dir", args.dataDir];
+  const own = ["-f", args.configPath, "-i", String(nodeId), "--data-dir", args.dataDir];
   const key = ["--cluster-key", args.clusterKeyFile];
   const certs = args.certs === undefined ? [] : ["--certs", nodeFolder(args.certs, nodeId)];
   const newNode = args.newNode === "newCluster" ? ["--new-cluster"] : [];

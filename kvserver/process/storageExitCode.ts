@@ -36,7 +36,7 @@ const ofCode: Readonly<Record<StorageErrorCode, number>> = {
   LOCKED: exitCodes.directory,
   UNUSABLE: exitCodes.directory,
   WRONG_NODE: exitCodes.directory,
-  DAMAGED: exitCodes.damaged,
+  CORRUPT: exitCodes.damaged,
   MISSING: exitCodes.damaged,
   FOREIGN: exitCodes.damaged,
   NEWER_FORMAT: exitCodes.damaged,

@@ -11,10 +11,10 @@ interface Count {
 }
 
 const periodMs = 1_000;
-const keysMax = 1_000;
+const maxKeys = 1_000;
 const keysShown = 20;
 /** Longer keys are told apart by their beginning. */
-const keyBytesMax = 256;
+const maxKeyBytes = 256;
 
 /**
  * Finds the keys with the most requests. It counts for each key only while somebody waits for the answer.
@@ -66,10 +66,10 @@ export class BusyKeys {
 
   #add(what: "reads" | "writes", key: Uint8Array, counts: Map<string, Count>): void {
     const { buffer, byteOffset, length } = key;
-    const name = Buffer.from(buffer, byteOffset, Math.min(length, keyBytesMax)).toString("latin1");
+    const name = Buffer.from(buffer, byteOffset, Math.min(length, maxKeyBytes)).toString("latin1");
     let count = counts.get(name);
     if (count === undefined) {
-      if (counts.size === keysMax) return forgetOne(counts);
+      if (counts.size === maxKeys) return forgetOne(counts);
       counts.set(name, (count = { reads: 0, writes: 0, weight: 0 }));
     }
     count[what]++;

@@ -25,26 +25,26 @@ const memoryShare = 1 / 2;
  */
 export class DataLimit {
   /** This node's own limit. */
-  readonly ownBytesMax: number;
+  readonly maxOwnBytes: number;
   readonly #ofOthers = new Map<number, number>();
   readonly #reserve: LockReserve;
-  #bytesMax: number;
+  #maxBytes: number;
 
-  /** @param setting `KvOptions.dataBytesMax`. */
+  /** @param setting `KvOptions.maxDataBytes`. */
   constructor(setting: number, lastLogIndex: () => number) {
     this.#reserve = new LockReserve(lastLogIndex);
-    this.ownBytesMax = setting > 0 ? setting : Math.floor(platform.memoryBytes() * memoryShare);
-    this.#bytesMax = this.ownBytesMax;
+    this.maxOwnBytes = setting > 0 ? setting : Math.floor(platform.memoryBytes() * memoryShare);
+    this.#maxBytes = this.maxOwnBytes;
   }
 
   /** The smallest limit that this node knows. */
-  get bytesMax(): number {
-    return this.#bytesMax;
+  get maxBytes(): number {
+    return this.#maxBytes;
   }
 
   /** The node `member` has this limit from now on. */
-  memberHas(member: number, bytesMax: number): void {
-    this.#ofOthers.set(member, bytesMax);
+  memberHas(member: number, maxBytes: number): void {
+    this.#ofOthers.set(member, maxBytes);
     this.#count();
   }
 
@@ -55,7 +55,7 @@ export class DataLimit {
   }
 
   #count(): void {
-    this.#bytesMax = Math.min(this.ownBytesMax, ...this.#ofOthers.values());
+    this.#maxBytes = Math.min(this.maxOwnBytes, ...this.#ofOthers.values());
   }
 
   /**
@@ -64,7 +64,7 @@ export class DataLimit {
    */
   refusalOf(state: AppliedState, write: Op | WriteRequest, readable: KeyRanges): string | null {
     const { data, dataBytes } = state.machine;
-    const isFull = dataBytes >= this.#bytesMax;
+    const isFull = dataBytes >= this.#maxBytes;
     if (!isFull && !data.isNearlyFull) {
       this.#reserve.reset();
       return null;
@@ -79,7 +79,7 @@ export class DataLimit {
       !needsRoom(data, write.operation, write.key, write.value)
     )
       return null;
-    return isFull ? dataFullText(dataBytes, this.#bytesMax) : memoryFullText;
+    return isFull ? dataFullText(dataBytes, this.#maxBytes) : memoryFullText;
   }
 }
 
@@ -99,10 +99,10 @@ function addsData(
   }
 }
 
-function dataFullText(bytes: number, bytesMax: number): string {
-  const [has, most] = [bytes, bytesMax].map(formatBytes);
+function dataFullText(bytes: number, maxBytes: number): string {
+  const [has, most] = [bytes, maxBytes].map(formatBytes);
   return (
-    `the cluster has ${has} of data, and takes no more than ${most} (dataBytesMax): delete keys, or ` +
+    `the cluster has ${has} of data, and takes no more than ${most} (maxDataBytes): delete keys, or ` +
     `raise the limit on all nodes`
   );
 }

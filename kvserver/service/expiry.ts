@@ -25,7 +25,7 @@ const tickMs = 1000;
  * When more keys are due than one entry may end, this many entries are on their way at the same time: followers
  * get the next entry while the leader applies the one before.
  */
-const entriesAheadMax = 2;
+const maxEntriesAhead = 2;
 
 /**
  * The leader's side of leases: it decides when they end, and logs that.
@@ -49,7 +49,7 @@ export class LeaseExpiry implements SharedLeaseObserver {
   #leases: Leases | null = null;
   /** The shared leases by the time at which they end, without those that a proposed entry names. */
   readonly #shared = new DeadlineHeap();
-  /** The proposed entries that are not applied yet, at most `entriesAheadMax`. */
+  /** The proposed entries that are not applied yet, at most `maxEntriesAhead`. */
   #proposed: number[] = [];
   /** The time of the last look for due leases. */
   #lookedMs = 0;
@@ -89,7 +89,7 @@ export class LeaseExpiry implements SharedLeaseObserver {
       this.#proposed = this.#proposed.filter((index) => index > this.#state.lastApplied);
       // One entry may end only some of the leases that were due at the last look.
       const arePrivateDue = leases.nextPrivateMs <= this.#lookedMs;
-      const entries = arePrivateDue ? entriesAheadMax : 1;
+      const entries = arePrivateDue ? maxEntriesAhead : 1;
       for (let left = entries - this.#proposed.length; left > 0; left--) this.#expire(leases);
     }
     const hasLeases = leases.privateCount > 0 || this.#shared.size > 0;
@@ -201,7 +201,7 @@ export class LeaseExpiry implements SharedLeaseObserver {
     const untilMs = Math.min(this.#awakeMs(this.#lookedMs), this.#holds[0] ?? Infinity);
     const due: number[] = [];
     let work = 0;
-    while (this.#shared.firstMs <= untilMs && work < replicated.expiredKeysPerEntryMax) {
+    while (this.#shared.firstMs <= untilMs && work < replicated.maxExpiredKeysPerEntry) {
       const lease = this.#shared.first;
       this.#shared.remove(lease);
       due.push(lease);

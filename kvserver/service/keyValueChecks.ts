@@ -22,17 +22,17 @@ import {
   type WriteRequest,
 } from "../../proto/keyValue.js";
 import { equalBytes, latin1Of } from "../../lib/bytes.js";
-import { leaseIdBytesMax } from "../state/sharedLeases.js";
+import { maxLeaseIdBytes } from "../state/sharedLeases.js";
 import { checkClientId, checkKey, checkRequestId, checkValue } from "./refusals.js";
 
-export function checkWrite(request: WriteRequest, keyBytesMax: number): string | null {
+export function checkWrite(request: WriteRequest, maxKeyBytes: number): string | null {
   const { clientId, requestId, firstUnfinished, compares, operations, otherwise } = request;
   return (
     checkRequestId(requestId, firstUnfinished) ??
     checkClientId(clientId) ??
-    firstWrong("compares", compares, checkCompare, keyBytesMax) ??
-    checkOperations("operations", operations, keyBytesMax) ??
-    checkOperations("otherwise", otherwise, keyBytesMax)
+    firstWrong("compares", compares, checkCompare, maxKeyBytes) ??
+    checkOperations("operations", operations, maxKeyBytes) ??
+    checkOperations("otherwise", otherwise, maxKeyBytes)
   );
 }
 
@@ -46,17 +46,17 @@ export function checkVersion(request: WriteRequest, clusterVersion: number): str
   return `there is no ${tooNew.name} until all nodes of the cluster have been updated`;
 }
 
-export function checkRead(request: ReadRequest, keyBytesMax: number): string | null {
+export function checkRead(request: ReadRequest, maxKeyBytes: number): string | null {
   const { reads, revision, maxAgeMs } = request;
   if (revision < 0) return `the revision is ${revision}`;
   if (maxAgeMs < 0) return `max_age_ms is ${maxAgeMs}`;
-  return firstWrong("reads", reads, checkRangeRead, keyBytesMax);
+  return firstWrong("reads", reads, checkRangeRead, maxKeyBytes);
 }
 
-export function checkWatch({ ranges, from }: WatchRequest, keyBytesMax: number): string | null {
+export function checkWatch({ ranges, from }: WatchRequest, maxKeyBytes: number): string | null {
   if (from < 0) return `the revision is ${from}`;
   if (ranges.length === 0) return "there is no range to watch";
-  return firstWrong("ranges", ranges, checkRange, keyBytesMax);
+  return firstWrong("ranges", ranges, checkRange, maxKeyBytes);
 }
 
 export function checkKeepAlive({ leases }: KeepAliveRequest): string | null {
@@ -66,11 +66,11 @@ export function checkKeepAlive({ leases }: KeepAliveRequest): string | null {
 function firstWrong<T>(
   name: string,
   items: readonly T[],
-  check: (item: T, keyBytesMax: number) => string | null,
-  keyBytesMax: number,
+  check: (item: T, maxKeyBytes: number) => string | null,
+  maxKeyBytes: number,
 ): string | null {
   for (let i = 0; i < items.length; i++) {
-    const wrong = check(items[i]!, keyBytesMax);
+    const wrong = check(items[i]!, maxKeyBytes);
     if (wrong !== null) return `${name}[${i}]: ${wrong}`;
   }
   return null;
@@ -78,11 +78,11 @@ function firstWrong<T>(
 
 // --- keys, ranges and leases
 
-function checkRange(range: Range, keyBytesMax: number): string | null {
+function checkRange(range: Range, maxKeyBytes: number): string | null {
   const { key, end } = range;
   // A list goes on after its last key, from that key with one more byte.
-  const boundBytesMax = keyBytesMax + 1;
-  const wrong = checkKey(key, boundBytesMax) ?? checkKey(end, boundBytesMax);
+  const maxBoundBytes = maxKeyBytes + 1;
+  const wrong = checkKey(key, maxBoundBytes) ?? checkKey(end, maxBoundBytes);
   if (wrong !== null || end.length === 0 || isOpen(range)) return wrong;
   return Buffer.compare(end, key) < 0 ? "the end of the range lies before its key" : null;
 }
@@ -96,26 +96,26 @@ function isEmpty(range: Range): boolean {
   return range.end.length > 0 && !isOpen(range) && equalBytes(range.key, range.end);
 }
 
-function checkRangeRead(read: RangeRead, keyBytesMax: number): string | null {
+function checkRangeRead(read: RangeRead, maxKeyBytes: number): string | null {
   if (read.limit < 0) return `the limit is ${read.limit}`;
-  return checkRange(read, keyBytesMax);
+  return checkRange(read, maxKeyBytes);
 }
 
 function checkLeaseId(id: Uint8Array): string | null {
-  if (id.length > 0 && id.length <= leaseIdBytesMax) return null;
-  return `the id of a lease has ${id.length} bytes; it must have 1 to ${leaseIdBytesMax}`;
+  if (id.length > 0 && id.length <= maxLeaseIdBytes) return null;
+  return `the id of a lease has ${id.length} bytes; it must have 1 to ${maxLeaseIdBytes}`;
 }
 
 // --- compares
 
-const targetMax = Math.max(...Object.values(Target));
-const relationMax = Math.max(...Object.values(Relation));
+const maxTarget = Math.max(...Object.values(Target));
+const maxRelation = Math.max(...Object.values(Relation));
 
-function checkCompare(compare: Compare, keyBytesMax: number): string | null {
+function checkCompare(compare: Compare, maxKeyBytes: number): string | null {
   const { target, relation, value } = compare;
-  if (!(target >= 0 && target <= targetMax)) return `there is no target ${target}`;
-  if (!(relation >= 0 && relation <= relationMax)) return `there is no relation ${relation}`;
-  return checkRange(compare, keyBytesMax) ?? checkValue(value);
+  if (!(target >= 0 && target <= maxTarget)) return `there is no target ${target}`;
+  if (!(relation >= 0 && relation <= maxRelation)) return `there is no relation ${relation}`;
+  return checkRange(compare, maxKeyBytes) ?? checkValue(value);
 }
 
 // --- operations
@@ -139,9 +139,9 @@ function fieldsOf(operation: KvOperation): number {
 function checkOperations(
   name: string,
   operations: readonly KvOperation[],
-  keyBytesMax: number,
+  maxKeyBytes: number,
 ): string | null {
-  const wrong = firstWrong(name, operations, checkOperation, keyBytesMax);
+  const wrong = firstWrong(name, operations, checkOperation, maxKeyBytes);
   if (wrong !== null || operations.length < 2) return wrong;
   return (
     checkForget(name, operations) ??
@@ -150,7 +150,7 @@ function checkOperations(
   );
 }
 
-function checkOperation(operation: KvOperation, keyBytesMax: number): string | null {
+function checkOperation(operation: KvOperation, maxKeyBytes: number): string | null {
   const kind = operationKinds[operation.kind] as (typeof operationKinds)[OperationKind] | undefined;
   if (kind === undefined) return `there is no kind ${operation.kind} of operations`;
   const { name, fields, needed = 0 } = kind;
@@ -162,8 +162,8 @@ function checkOperation(operation: KvOperation, keyBytesMax: number): string | n
   return (
     (lease.length > 0 ? checkLeaseId(lease) : null) ??
     (operation.kind === OperationKind.put ? checkLifetime(given) : null) ??
-    (read === null ? null : checkRangeRead(read, keyBytesMax)) ??
-    (end.length > 0 ? checkRange(operation, keyBytesMax) : checkKeyValue(operation, keyBytesMax))
+    (read === null ? null : checkRangeRead(read, maxKeyBytes)) ??
+    (end.length > 0 ? checkRange(operation, maxKeyBytes) : checkKeyValue(operation, maxKeyBytes))
   );
 }
 
@@ -179,8 +179,8 @@ function checkLifetime(given: number): string | null {
   return "PUT takes only one of `lease`, `ttl_ms` and `keep_lease`";
 }
 
-function checkKeyValue({ key, value }: KvOperation, keyBytesMax: number): string | null {
-  return checkKey(key, keyBytesMax) ?? checkValue(value);
+function checkKeyValue({ key, value }: KvOperation, maxKeyBytes: number): string | null {
+  return checkKey(key, maxKeyBytes) ?? checkValue(value);
 }
 
 // --- steps that would disturb each other
@@ -197,12 +197,12 @@ function stepsOf(operations: readonly KvOperation[], ...wanted: readonly Operati
 }
 
 /**
- * After a restart, the history of a node may begin later than it did when the node applied an entry first. A FORGET may
+ * After a restart, the history of a node may begin later than it did when the node applied an entry first. A COMPACT may
  * then be refused that was carried out before, and so would all steps beside it.
  */
 function checkForget(name: string, operations: readonly KvOperation[]): string | null {
   const place = operations.findIndex(({ kind }) => kind === OperationKind.forget);
-  return place < 0 ? null : `${name}[${place}]: FORGET must be the only operation`;
+  return place < 0 ? null : `${name}[${place}]: COMPACT must be the only operation`;
 }
 
 function checkDifferentKeys(name: string, operations: readonly KvOperation[]): string | null {

@@ -43,7 +43,7 @@ import {
   checkWrite,
 } from "./keyValueChecks.js";
 import { PendingWrite, type Done } from "./proposals.js";
-import { requestBytesInFlightMax, type ServiceParts } from "./serviceParts.js";
+import { maxRequestBytesInFlight, type ServiceParts } from "./serviceParts.js";
 import { checkKey } from "./refusals.js";
 import type { SlicedReads } from "./slicedReads.js";
 
@@ -56,7 +56,7 @@ export interface KeyValueServiceConfig extends ServiceParts {
 }
 
 /** Bytes of all results in one reply. A first entry may be larger. */
-const replyBytesMax = 512 * 1024;
+const maxReplyBytes = 512 * 1024;
 const noResults: readonly Result[] = [];
 
 /**
@@ -74,8 +74,8 @@ export class KeyValueService implements RpcService {
     encodedWatchMethod,
     keepAliveMethod,
   ]);
-  readonly lendsBytes = true;
-  readonly requestBytesInFlightMax = requestBytesInFlightMax;
+  readonly borrowsBytes = true;
+  readonly maxRequestBytesInFlight = maxRequestBytesInFlight;
   readonly #config: KeyValueServiceConfig;
 
   constructor(config: KeyValueServiceConfig) {
@@ -107,7 +107,7 @@ export class KeyValueService implements RpcService {
     request: unknown,
   ): StreamSource {
     const { options, watches, access } = this.#config;
-    const wrong = checkWatch(request as WatchRequest, options.keyBytesMax);
+    const wrong = checkWatch(request as WatchRequest, options.maxKeyBytes);
     if (wrong !== null) throw new RpcError(RpcStatus.INVALID_ARGUMENT, wrong);
     const refusal = access.refusalOfWatch(request as WatchRequest, controller);
     if (refusal !== null) throw new RpcError(refusal.status, refusal.text);
@@ -118,7 +118,7 @@ export class KeyValueService implements RpcService {
 
   #Write(request: ReceivedWrite, controller: MprpcController, done: Done): void {
     const { raft, options, state, clock, dataLimit, proposals, access, newLeader } = this.#config;
-    const wrong = checkWrite(request, options.keyBytesMax);
+    const wrong = checkWrite(request, options.maxKeyBytes);
     if (wrong !== null) return refuse(controller, done, RpcStatus.INVALID_ARGUMENT, wrong);
     const { isLeader, term } = raft.getState();
     if (!isLeader) return this.#answerWrongLeader(done);
@@ -177,7 +177,7 @@ export class KeyValueService implements RpcService {
   #Read(request: ReadRequest, controller: MprpcController, done: Done): void {
     const { options, raft, state, reads } = this.#config;
     const isForAnyNode = request.anyNode || request.maxAgeMs > 0;
-    const wrong = checkRead(request, options.keyBytesMax);
+    const wrong = checkRead(request, options.maxKeyBytes);
     if (wrong !== null) return refuse(controller, done, RpcStatus.INVALID_ARGUMENT, wrong);
     // The state is empty until the first entry, also while a snapshot is being installed.
     if (request.stale) return state.whenApplied(1, () => this.#read(request, controller, done));
@@ -214,7 +214,7 @@ export class KeyValueService implements RpcService {
   ): void {
     const { state, access, busyKeys, options, reads } = this.#config;
     const fail = (): void => answer(null);
-    const wrong = checkKey(read.key, options.keyBytesMax);
+    const wrong = checkKey(read.key, options.maxKeyBytes);
     if (wrong !== null) return refuse(controller, fail, RpcStatus.INVALID_ARGUMENT, wrong);
     reads.whenRecent(0, (ageMs) => {
       if (ageMs < 0) return answer(null);
@@ -252,8 +252,8 @@ export class KeyValueService implements RpcService {
     else answer(results);
   }
 
-  get #readOptions(): { bytesMax: number; timeMs: number } {
-    return { bytesMax: replyBytesMax, timeMs: this.#config.clock.estimateMs };
+  get #readOptions(): { maxBytes: number; timeMs: number } {
+    return { maxBytes: maxReplyBytes, timeMs: this.#config.clock.estimateMs };
   }
 
   /** Reads in slices. `answer` gets null when the history no longer reaches back far enough. */

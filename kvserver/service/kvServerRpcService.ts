@@ -14,14 +14,14 @@ import type { MprpcController } from "../../rpc/mprpcController.js";
 import { refuse } from "../../rpc/server/refuse.js";
 import { toSessionRequestId } from "../cpp/incarnations.js";
 import { refuseSession, refusesWrite } from "../cpp/mixedCluster.js";
-import { Revision1Clients } from "../cpp/revision1Clients.js";
+import { V1Clients } from "../cpp/v1Clients.js";
 import { OpCodecError, type Op } from "../op/op.js";
 import { encodeOp } from "../op/opCodec.js";
 import { outcomeOf, type PackedOutcome } from "../state/packedOutcome.js";
 import { PendingWrite, type Done } from "./proposals.js";
 import type { Redirects } from "./redirects.js";
 import { checkClientId, checkKey, checkPutAppend } from "./refusals.js";
-import { requestBytesInFlightMax, type ServiceParts } from "./serviceParts.js";
+import { maxRequestBytesInFlight, type ServiceParts } from "./serviceParts.js";
 import { statusReply, wholeStatus } from "./statusReply.js";
 
 type OpenSessionArgs = raftKVRpcProctoc.OpenSessionArgs;
@@ -33,14 +33,14 @@ type OpenSessionArgs = raftKVRpcProctoc.OpenSessionArgs;
 export class KvServerRpcService implements RpcService {
   readonly descriptor = withMethods(kvServerRpcDescriptor, [putAppendMethod, getMethod]);
   /** A GetReply holds a view of the stored value. */
-  readonly lendsBytes = true;
-  readonly requestBytesInFlightMax = requestBytesInFlightMax;
+  readonly borrowsBytes = true;
+  readonly maxRequestBytesInFlight = maxRequestBytesInFlight;
   readonly #parts: ServiceParts;
   readonly #version: string;
   /** Some nodes of the cluster are C++ nodes, and must reach the same state from the same log. */
   readonly #isMixed: boolean;
   /** Null until the first revision-1 client calls. */
-  #revision1Clients: Revision1Clients | null = null;
+  #v1Clients: V1Clients | null = null;
 
   /** @param version of the program, for Status. */
   constructor(parts: ServiceParts, version: string) {
@@ -78,19 +78,19 @@ export class KvServerRpcService implements RpcService {
 
   /** Log entries were applied. */
   applied(): void {
-    this.#revision1Clients?.applied(this.#parts.state.lastApplied);
+    this.#v1Clients?.applied(this.#parts.state.lastApplied);
   }
 
   leadershipLost(): void {
-    this.#revision1Clients?.leadershipLost();
+    this.#v1Clients?.leadershipLost();
   }
 
   stop(): void {
-    this.#revision1Clients?.stop();
+    this.#v1Clients?.stop();
   }
 
   #PutAppend(args: PutAppendArgs, controller: MprpcController, done: Done): void {
-    const wrong = checkPutAppend(args, this.#parts.options.keyBytesMax);
+    const wrong = checkPutAppend(args, this.#parts.options.maxKeyBytes);
     if (wrong !== null) return refuse(controller, done, RpcStatus.INVALID_ARGUMENT, wrong);
     const { raft, newLeader } = this.#parts;
     const { isLeader, term } = raft.getState();
@@ -112,7 +112,7 @@ export class KvServerRpcService implements RpcService {
     };
     const write = new PendingPutAppend(controller, done, this.#parts.redirects);
     if (controller.revision === 2) this.write(op, write);
-    else this.#revision1.write(op, controller, done);
+    else this.#v1.write(op, controller, done);
   }
 
   /** Answers the write when it has been carried out, now or before. */
@@ -139,7 +139,7 @@ export class KvServerRpcService implements RpcService {
       return newLeader.whenReady(() => this.#OpenSession(args, controller, done));
     const refusal = this.#parts.access.refusalOf("writer", "OpenSession", controller);
     if (refusal !== null) return refuse(controller, done, refusal.status, refusal.text);
-    const answer = controller.revision === 2 ? done : this.#revision1.withDeadline(done);
+    const answer = controller.revision === 2 ? done : this.#v1.withDeadline(done);
     const write = new PendingPutAppend(controller, answer, this.#parts.redirects);
     this.#propose(this.#sessionOp("OpenSession", args.ClientId), write);
   }
@@ -150,9 +150,9 @@ export class KvServerRpcService implements RpcService {
   }
 
   #Get(args: GetArgs, controller: MprpcController, done: Done): void {
-    const wrong = checkKey(args.Key, this.#parts.options.keyBytesMax);
+    const wrong = checkKey(args.Key, this.#parts.options.maxKeyBytes);
     if (wrong !== null) return refuse(controller, done, RpcStatus.INVALID_ARGUMENT, wrong);
-    const answer = controller.revision === 2 ? done : this.#revision1.withSmallReply(done);
+    const answer = controller.revision === 2 ? done : this.#v1.withSmallReply(done);
     const { reads, access, state } = this.#parts;
     reads.whenUpToDate((isLeader) => {
       if (!isLeader) return this.#answerWrongLeader(answer);
@@ -161,7 +161,7 @@ export class KvServerRpcService implements RpcService {
       // A view of the value is enough, because the reply is encoded before `answer` returns.
       const value = state.machine.data.peek(args.Key);
       access.replied(value?.length ?? 0, controller);
-      if (controller.revision === 1) this.#revision1.readServed(controller.origin);
+      if (controller.revision === 1) this.#v1.readServed(controller.origin);
       const err = value === undefined ? Err.noKey : Err.ok;
       answer({ Err: errBytes(err), Value: value ?? noBytes, LeaderHint: 0 });
     });
@@ -208,23 +208,19 @@ export class KvServerRpcService implements RpcService {
     this.#parts.redirects.redirect((leader) => done(wrongLeaderReply(leader)));
   }
 
-  get #revision1(): Revision1Clients {
-    return (this.#revision1Clients ??= new Revision1Clients(
-      this.#parts.environment,
-      this.#parts.options,
-      {
-        leadership: () => this.#parts.raft.getState(),
-        lastLogIndex: () => this.#parts.raft.status().lastLogIndex,
-        lastApplied: () => this.#parts.state.lastApplied,
-        machine: () => this.#parts.state.machine,
-        write: (op, controller, done) =>
-          this.write(op, new PendingPutAppend(controller, done, this.#parts.redirects)),
-        answerWrongLeader: (done) => this.#answerWrongLeader(done),
-        // When this node no longer leads, the session stays until it has been idle for too long.
-        closeSession: (name) =>
-          void this.#parts.raft.start(this.#encode(this.#sessionOp("CloseSession", name))),
-      },
-    ));
+  get #v1(): V1Clients {
+    return (this.#v1Clients ??= new V1Clients(this.#parts.environment, this.#parts.options, {
+      leadership: () => this.#parts.raft.getState(),
+      lastLogIndex: () => this.#parts.raft.status().lastLogIndex,
+      lastApplied: () => this.#parts.state.lastApplied,
+      machine: () => this.#parts.state.machine,
+      write: (op, controller, done) =>
+        this.write(op, new PendingPutAppend(controller, done, this.#parts.redirects)),
+      answerWrongLeader: (done) => this.#answerWrongLeader(done),
+      // When this node no longer leads, the session stays until it has been idle for too long.
+      closeSession: (name) =>
+        void this.#parts.raft.start(this.#encode(this.#sessionOp("CloseSession", name))),
+    }));
   }
 }
 

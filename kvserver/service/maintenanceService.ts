@@ -25,9 +25,9 @@ export interface BackupState {
 /** Between two looks whether the last snapshot or backup has been read. */
 const pollMs = 50;
 /** A backup waits for so long until it can begin. */
-const beginMsMax = 60_000;
+const maxBeginMs = 60_000;
 /** A backup gives way to the next one when its client has taken nothing for so long. */
-const idleMsMax = 30_000;
+const maxIdleMs = 30_000;
 
 export interface MaintenanceServiceConfig extends Pick<
   ServiceParts,
@@ -111,12 +111,12 @@ export class MaintenanceService extends Maintenance implements BackupReport {
     const ageMs = await new Promise<number>((resolve) => reads.whenRecent(0, resolve));
     if (ageMs < 0 && !allowStale)
       throw unavailable("the cluster has no leader, so this node may lack the last writes");
-    const until = environment.now() + beginMsMax;
+    const until = environment.now() + maxBeginMs;
     for (;;) {
       // While a snapshot of another node is being installed, this node has no state.
       const captured = state.lastApplied > 0 ? state.captureForBackup() : null;
       if (captured !== null) return this.#begin(captured);
-      if (environment.now() - this.#readMs > idleMsMax) this.#capture?.close();
+      if (environment.now() - this.#readMs > maxIdleMs) this.#capture?.close();
       if (environment.now() > until || !goOn())
         throw unavailable("this node is busy with a snapshot or another backup");
       await new Promise<void>((resolve) => environment.setTimer(pollMs, resolve));

@@ -62,7 +62,7 @@ export class Proposals {
     const { raft, persister, redirects, waitApplyCh } = this.#config;
     const { index, term, refusal } = raft.start(command);
     if (refusal === "tooLarge") {
-      const text = `the write takes ${command.length} bytes in the log; the limit is ${raft.commandBytesMax}`;
+      const text = `the write takes ${command.length} bytes in the log; the limit is ${raft.maxCommandBytes}`;
       return write.refuse(RpcStatus.INVALID_ARGUMENT, text);
     }
     if (refusal === "handingOver") redirects.handingOver();

@@ -28,7 +28,7 @@ export class Redirects {
 
   /** A hand-over has begun. It has failed when no other node leads after the longest election timeout. */
   handingOver(): void {
-    this.#cancelTimer ??= this.#environment.setTimer(this.#raft.options.electionTimeoutMsMax, () =>
+    this.#cancelTimer ??= this.#environment.setTimer(this.#raft.options.maxElectionTimeoutMs, () =>
       this.release(),
     );
   }

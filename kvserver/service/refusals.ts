@@ -7,34 +7,34 @@ import type { PutAppendArgs } from "../../proto/kvCodecs.js";
 import { writeNamed, writes } from "../../proto/operations.js";
 import type { DiskSpace } from "../../raft/persister/persister.js";
 
-export function checkKey(key: Uint8Array, keyBytesMax: number): string | null {
-  if (key.length <= keyBytesMax) return null;
-  return `the key has ${key.length} bytes; keyBytesMax is ${keyBytesMax}`;
+export function checkKey(key: Uint8Array, maxKeyBytes: number): string | null {
+  if (key.length <= maxKeyBytes) return null;
+  return `the key has ${key.length} bytes; maxKeyBytes is ${maxKeyBytes}`;
 }
 
 export function checkClientId(clientId: Uint8Array): string | null {
-  if (clientId.length <= replicated.clientIdBytesMax) return null;
-  return `the ClientId has ${clientId.length} bytes; the limit is ${replicated.clientIdBytesMax}`;
+  if (clientId.length <= replicated.maxClientIdBytes) return null;
+  return `the ClientId has ${clientId.length} bytes; the limit is ${replicated.maxClientIdBytes}`;
 }
 
 export function checkValue(value: Uint8Array): string | null {
-  if (value.length <= replicated.valueBytesMax) return null;
-  return `the value has ${value.length} bytes; the limit is ${replicated.valueBytesMax}`;
+  if (value.length <= replicated.maxValueBytes) return null;
+  return `the value has ${value.length} bytes; the limit is ${replicated.maxValueBytes}`;
 }
 
 export function checkRequestId(id: number, firstUnfinished: number): string | null {
-  const { sessionWindowMax } = replicated;
+  const { maxSessionWindow } = replicated;
   if (id < 0 || firstUnfinished < 0) return "RequestId or FirstUnfinished is negative";
-  if (firstUnfinished === 0 || id < firstUnfinished + sessionWindowMax) return null;
-  return `RequestId ${id} is ${sessionWindowMax} or more past FirstUnfinished ${firstUnfinished}`;
+  if (firstUnfinished === 0 || id < firstUnfinished + maxSessionWindow) return null;
+  return `RequestId ${id} is ${maxSessionWindow} or more past FirstUnfinished ${firstUnfinished}`;
 }
 
-export function checkPutAppend(args: PutAppendArgs, keyBytesMax: number): string | null {
+export function checkPutAppend(args: PutAppendArgs, maxKeyBytes: number): string | null {
   if (writeNamed(args.Op) === null) return `Op must be one of ${Object.keys(writes).join(", ")}`;
   return (
     checkValue(args.Value) ??
     checkRequestId(args.RequestId, args.FirstUnfinished) ??
-    checkKey(args.Key, keyBytesMax) ??
+    checkKey(args.Key, maxKeyBytes) ??
     checkClientId(args.ClientId)
   );
 }

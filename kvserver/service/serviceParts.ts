@@ -17,8 +17,8 @@ import type { StateChecks } from "./stateChecks.js";
 export type LoadReport = raftKVRpcProctoc.NodeLoad.$Properties;
 
 export interface PortSecurity {
-  readonly certificateEndsMs: number;
-  readonly authorityEndsMs: number;
+  readonly certificateExpiresAtMs: number;
+  readonly caExpiresAtMs: number;
   /** The port also takes connections without TLS. */
   readonly insecure: boolean;
 }
@@ -56,4 +56,4 @@ export interface ServiceParts {
  * The most bytes of unanswered requests on one connection. All clients share the log, where a small
  * write waits for the large ones before it. A disk and a network take 8 MiB in some 50 ms.
  */
-export const requestBytesInFlightMax = 8 * 1024 * 1024;
+export const maxRequestBytesInFlight = 8 * 1024 * 1024;

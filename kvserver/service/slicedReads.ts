@@ -4,18 +4,18 @@ import type { Environment } from "../../lib/environment.js";
 type Slice = (isTimeUp: () => boolean) => boolean;
 
 /** Reads take no more time than this before heartbeats and other calls get a turn of the event loop. */
-const turnMsMax = 4;
+const maxTickMs = 4;
 /**
  * A long read is interrupted when it has taken as long as all other work took before it, but not sooner than this.
  * So single gets wait little on a quiet node. On a busy node long reads get half of the time, and end before the
  * history has lost their revision.
  */
-const sliceMsMin = 0.2;
+const minSliceMs = 0.2;
 /**
  * A read that was interrupted goes on before the others until it has had this much time. Otherwise all reads
  * would hold a half-made reply in memory.
  */
-const shareMsMax = 2;
+const maxShareMs = 2;
 
 /** Runs reads, and long ones in slices. When they have taken enough time, the others wait for the next turn. */
 export class SlicedReads {
@@ -24,7 +24,7 @@ export class SlicedReads {
   readonly #waiting: Slice[] = [];
   /** The time that reads have taken since the last turn that began with `#goOn`. */
   #spentMs = 0;
-  #sliceMs = sliceMsMin;
+  #sliceMs = minSliceMs;
   /** When the running slice must end. */
   #untilMs = 0;
   /** The time that the first of `#waiting` has had in a row. */
@@ -44,14 +44,14 @@ export class SlicedReads {
   /** Runs a slice, and measures its time. */
   #finishes(slice: Slice): boolean {
     const startMs = this.#environment.now();
-    this.#untilMs = startMs + Math.min(this.#sliceMs, turnMsMax - this.#spentMs);
+    this.#untilMs = startMs + Math.min(this.#sliceMs, maxTickMs - this.#spentMs);
     const isDone = slice(this.#isTimeUp);
     this.#spentMs += this.#environment.now() - startMs;
     return isDone;
   }
 
   #setTurn(): void {
-    if (this.#isTurnSet || (this.#waiting.length === 0 && this.#spentMs < turnMsMax)) return;
+    if (this.#isTurnSet || (this.#waiting.length === 0 && this.#spentMs < maxTickMs)) return;
     this.#isTurnSet = true;
     const pausedMs = this.#environment.now();
     this.#environment.setTimer(0, () => this.#goOn(this.#environment.now() - pausedMs));
@@ -59,8 +59,8 @@ export class SlicedReads {
 
   #goOn(otherWorkMs: number): void {
     this.#spentMs = 0;
-    this.#sliceMs = Math.max(otherWorkMs, sliceMsMin);
-    for (let left = this.#waiting.length; left > 0 && this.#spentMs < turnMsMax; left--)
+    this.#sliceMs = Math.max(otherWorkMs, minSliceMs);
+    for (let left = this.#waiting.length; left > 0 && this.#spentMs < maxTickMs; left--)
       if (this.#runFirst() === "interrupted") break;
     this.#isTurnSet = false;
     this.#setTurn();
@@ -73,7 +73,7 @@ export class SlicedReads {
     const isDone = this.#finishes(slice);
     const isInterrupted = !isDone && this.#isTimeUp();
     const shareMs = this.#shareMs + this.#spentMs - spentBeforeMs;
-    const staysFirst = isInterrupted && shareMs < shareMsMax;
+    const staysFirst = isInterrupted && shareMs < maxShareMs;
     this.#shareMs = staysFirst ? shareMs : 0;
     if (staysFirst) this.#waiting.unshift(slice);
     else if (!isDone) this.#waiting.push(slice);

@@ -17,9 +17,9 @@ export interface LogSinceSnapshot {
 const trailingShare = 1 / 2;
 /** From this average size on, replaying the log is as fast as reading a snapshot of as many bytes. */
 const largeEntryBytes = 32_768;
-/** A snapshot holds the history if it has at most this part of `historyBytesMax`. */
+/** A snapshot holds the history if it has at most this part of `maxHistoryBytes`. */
 const writtenHistoryShare = 1 / 4;
-/** How long a snapshot without history may wait, in bytes of the log as a multiple of `historyBytesMax`. */
+/** How long a snapshot without history may wait, in bytes of the log as a multiple of `maxHistoryBytes`. */
 const waitingHistories = 2;
 
 /**
@@ -27,18 +27,18 @@ const waitingHistories = 2;
  * bytes as the state. Otherwise a state of 4 GB would be written for every 16 MiB of log.
  *
  * Large entries keep the disk busy. With them a snapshot waits until the log has twice as many bytes as
- * the state, or `snapshotLogBytesMax`, because the log is also held in memory.
+ * the state, or `maxSnapshotLogBytes`, because the log is also held in memory.
  */
 export function snapshotIsDue(
   log: LogSinceSnapshot,
   stateBytes: number,
   options: KvOptions,
 ): boolean {
-  const { snapshotLogBytes, snapshotLogBytesMax } = options;
+  const { snapshotLogBytes, maxSnapshotLogBytes } = options;
   if (snapshotLogBytes < 0 || log.bytes < snapshotLogBytes) return false;
   if (log.bytes < stateBytes / 2) return false;
   if (log.bytes < log.entries * largeEntryBytes) return true;
-  return log.bytes >= Math.min(stateBytes * 2, snapshotLogBytesMax);
+  return log.bytes >= Math.min(stateBytes * 2, maxSnapshotLogBytes);
 }
 
 /** A backup may hold up the next snapshot until the log has so many times the bytes of the state. */
@@ -91,12 +91,13 @@ export class SnapshotTaker {
     if (this.#isTaking) return;
     const { bytes, historyBytes } = machine.data;
     const hasHistory =
-      this.#hasWaitedInVain || historyBytes <= replicated.historyBytesMax * writtenHistoryShare;
+      this.#hasWaitedInVain || historyBytes <= replicated.maxHistoryBytes * writtenHistoryShare;
     const stateBytes = bytes + (hasHistory ? historyBytes : 0);
     if (!snapshotIsDue(this.#since, stateBytes, this.#config.options)) return;
     if (this.#capture?.isOpen === true && !this.#backupTakesTooLong(stateBytes)) return;
     this.#capture?.close();
-    if (this.#hasRoom(snapshotBytes(machine, hasHistory))) this.#take(index, machine, hasHistory);
+    if (this.#hasCapacity(snapshotBytes(machine, hasHistory)))
+      this.#take(index, machine, hasHistory);
   }
 
   /**
@@ -116,7 +117,7 @@ export class SnapshotTaker {
 
   #check({ revision, settle }: WaitingSnapshot, { data }: KvStateMachine): void {
     if (data.floor >= revision) settle(true);
-    else if (this.#since.bytes > replicated.historyBytesMax * waitingHistories) {
+    else if (this.#since.bytes > replicated.maxHistoryBytes * waitingHistories) {
       this.#hasWaitedInVain = true;
       settle(false);
     }
@@ -127,8 +128,8 @@ export class SnapshotTaker {
     const { raft, log, options } = this.#config;
     const replaces = hasHistory ? undefined : this.#forgottenUpTo(machine.data.revision);
     const trailing = {
-      entriesMax: hasHistory ? options.trailingEntries : 0,
-      bytesMax: options.snapshotLogBytes * trailingShare,
+      maxEntries: hasHistory ? options.trailingEntries : 0,
+      maxBytes: options.snapshotLogBytes * trailingShare,
     };
     this.#isTaking = true;
     this.#hasWaitedInVain = false;
@@ -156,12 +157,12 @@ export class SnapshotTaker {
   }
 
   #backupTakesTooLong(stateBytes: number): boolean {
-    const { snapshotLogBytesMax } = this.#config.options;
-    return this.#since.bytes > Math.max(snapshotLogBytesMax, stateBytes * backupStates);
+    const { maxSnapshotLogBytes } = this.#config.options;
+    return this.#since.bytes > Math.max(maxSnapshotLogBytes, stateBytes * backupStates);
   }
 
   /** A snapshot that fills the disk would stop the node, so the log grows until there is room. */
-  #hasRoom(bytes: number): boolean {
+  #hasCapacity(bytes: number): boolean {
     const space = this.#config.space();
     const fits = snapshotFits(bytes, space);
     if (!fits && !this.#isPutOff)

@@ -53,7 +53,7 @@ export function wholeStatus(parts: ServiceParts, version: string): Reply {
   const { raft, persister, state: applied, dataLimit, security, load, backups, checks } = parts;
   const state = raft.status();
   const { machine, lastApplied } = applied;
-  const { certificateEndsMs, authorityEndsMs, insecure } = security();
+  const { certificateExpiresAtMs, caExpiresAtMs, insecure } = security();
   const { lastBackupMs, backupProblem } = backups();
   const { directory, freeBytes, isLow } = persister.space;
   return {
@@ -74,13 +74,13 @@ export function wholeStatus(parts: ServiceParts, version: string): Reply {
     HistoryFloor: machine.data.floor,
     HistoryBytes: machine.data.historyBytes,
     DataBytes: machine.dataBytes,
-    DataBytesMax: dataLimit.bytesMax,
+    MaxDataBytes: dataLimit.maxBytes,
     Leases: machine.leases.sharedCount,
     KeysWithTtl: machine.leases.privateCount,
     ClusterVersion: raft.clusterVersion,
     KnownVersion: raft.knownVersion,
-    CertificateEndsMs: certificateEndsMs,
-    AuthorityEndsMs: authorityEndsMs,
+    CertificateExpiresAtMs: certificateExpiresAtMs,
+    CaExpiresAtMs: caExpiresAtMs,
     Insecure: insecure,
     LastBackupMs: lastBackupMs,
     BackupProblem: backupProblem,

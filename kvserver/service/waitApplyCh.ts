@@ -7,14 +7,14 @@ export interface Waiter<Result> {
   lost(): void;
 }
 
-const capacityMin = 1024;
+const minCapacity = 1024;
 
 /**
  * The waiting requests by log index. The indexes ascend and lie close together, so a ring buffer does
  * the work of a Map at a fraction of the cost.
  */
 export class WaitApplyCh<Result> {
-  #slots: (Waiter<Result> | undefined)[] = emptySlots(capacityMin);
+  #slots: (Waiter<Result> | undefined)[] = emptySlots(minCapacity);
   /** No waiter has a lower index. */
   #first = 0;
   /** All waiters have a lower index. */

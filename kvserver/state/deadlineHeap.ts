@@ -1,6 +1,6 @@
 import { enlarged } from "../../lib/bytes.js";
 
-const capacityMin = 16;
+const minCapacity = 16;
 
 /**
  * Items with a deadline each, the earliest first. Items are small whole numbers from 1 on. Each may have a
@@ -11,11 +11,11 @@ const capacityMin = 16;
  */
 export class DeadlineHeap {
   #size = 0;
-  #items = new Int32Array(capacityMin);
-  #deadlines = new Float64Array(capacityMin);
-  #orders = new Float64Array(capacityMin);
+  #items = new Int32Array(minCapacity);
+  #deadlines = new Float64Array(minCapacity);
+  #orders = new Float64Array(minCapacity);
   /** By item: its place in the heap plus 1, or 0. */
-  #places = new Int32Array(capacityMin);
+  #places = new Int32Array(minCapacity);
 
   get size(): number {
     return this.#size;

@@ -28,7 +28,7 @@ export interface LeasesCapture {
   referenceTo(lease: number): number;
 }
 
-const capacityMin = 16;
+const minCapacity = 16;
 
 /**
  * The leases of the replicated state. A key has one lease or none, and is deleted when its lease ends.
@@ -44,17 +44,17 @@ const capacityMin = 16;
  */
 export class Leases implements LeaseListener {
   observer: SharedLeaseObserver | null = null;
-  readonly #expiredKeysPerEntryMax: number;
+  readonly #maxExpiredKeysPerEntry: number;
   readonly #shared = new SharedLeases();
   /** Deadlines of the private leases, which are rows of `#nodes`. */
   readonly #deadlines = new DeadlineHeap();
   /** By private lease: the store's node of its key. */
-  #nodes = new Int32Array(capacityMin);
+  #nodes = new Int32Array(minCapacity);
   #rows = 1;
   readonly #rowsFree: number[] = [];
 
-  constructor(expiredKeysPerEntryMax: number = replicated.expiredKeysPerEntryMax) {
-    this.#expiredKeysPerEntryMax = expiredKeysPerEntryMax;
+  constructor(maxExpiredKeysPerEntry: number = replicated.maxExpiredKeysPerEntry) {
+    this.#maxExpiredKeysPerEntry = maxExpiredKeysPerEntry;
   }
 
   get sharedCount(): number {
@@ -154,7 +154,7 @@ export class Leases implements LeaseListener {
       if (lease !== 0 && this.deadlineMs(lease) <= timeMs) this.end(lease, store);
     }
     let count = 0;
-    while (this.#deadlines.firstMs <= timeMs && count < this.#expiredKeysPerEntryMax) {
+    while (this.#deadlines.firstMs <= timeMs && count < this.#maxExpiredKeysPerEntry) {
       const nodes = this.#takeFirst();
       deleteInOrder(nodes, store);
       count += nodes.length;

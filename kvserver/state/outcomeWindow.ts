@@ -1,6 +1,6 @@
 import type { PackedOutcome } from "./packedOutcome.js";
 
-const capacityMin = 16;
+const minCapacity = 16;
 
 /**
  * The outcomes of requests whose ids lie close together: a ring with a place for each id from `floor` on.
@@ -19,7 +19,7 @@ export class OutcomeWindow {
     this.#floor = floor;
     this.#end = floor;
     this.epoch = epoch;
-    this.#ring = new Float64Array(capacityMin);
+    this.#ring = new Float64Array(minCapacity);
   }
 
   clone(epoch: number): OutcomeWindow {
@@ -53,12 +53,12 @@ export class OutcomeWindow {
     for (let id = this.#floor; id < end; id++) this.#ring[id & (this.#ring.length - 1)] = 0;
     this.#floor = floor;
     this.#end = Math.max(floor, this.#end);
-    if (this.#ring.length > Math.max(capacityMin, 8 * this.span)) this.#resize(this.#end);
+    if (this.#ring.length > Math.max(minCapacity, 8 * this.span)) this.#resize(this.#end);
   }
 
   /** Makes a ring with room for ids up to twice the distance to `end`. */
   #resize(end: number): void {
-    let capacity = capacityMin;
+    let capacity = minCapacity;
     while (capacity < 2 * (end - this.#floor)) capacity *= 2;
     const ring = new Float64Array(capacity);
     for (let id = this.#floor; id < this.#end; id++) ring[id & (capacity - 1)] = this.get(id);

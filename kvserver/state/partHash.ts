@@ -11,8 +11,8 @@ export interface PartHash {
 }
 
 /** A part ends after so many keys, or so many bytes. So it takes about a millisecond. */
-const partKeysMax = 1_000;
-const partBytesMax = 256 * 1024;
+const maxPartKeys = 1_000;
+const maxPartBytes = 256 * 1024;
 
 /**
  * A hash of the keys from `from` on, up to the end of the part, and of all numbers that the whole state has. It is
@@ -35,7 +35,7 @@ export function hashPart(machine: KvStateMachine, from: Uint8Array): PartHash {
   let keys = 0;
   let bytes = 0;
   for (const { key, value, createRevision, modRevision, version, lease } of data.entries(from)) {
-    if (keys === partKeysMax || bytes >= partBytesMax)
+    if (keys === maxPartKeys || bytes >= maxPartBytes)
       return { hash: hash.value, next: copyBytes(key) };
     hash.bytes(key);
     hash.bytes(value);
@@ -68,7 +68,7 @@ class Hash {
   /** Only the length and the beginning of a large value go into the hash. */
   bytes(bytes: Uint8Array): void {
     this.#mix(bytes.length);
-    this.#mix(crc32c(bytes, 0, Math.min(bytes.length, partBytesMax)));
+    this.#mix(crc32c(bytes, 0, Math.min(bytes.length, maxPartBytes)));
   }
 
   #mix(word: number): void {

@@ -6,7 +6,7 @@ import { noBytes } from "../../lib/bytes.js";
 import {
   OperationKind,
   Outcome,
-  type Entry,
+  type KvEntry,
   type KvOperation,
   type RangeRead,
   type WriteRequest,
@@ -28,7 +28,7 @@ export interface ReadableState {
 
 export interface ReadOptions {
   /** The size limit for all results together. The first entry may exceed it, or nobody could ever read that entry. */
-  readonly bytesMax: number;
+  readonly maxBytes: number;
   /** The log's time, for `Entry.ttlMs`. */
   readonly timeMs: number;
 }
@@ -44,12 +44,12 @@ interface PlannedRead {
 }
 
 /** Keys that are read in one turn: a few milliseconds. */
-const keysPerTurnMax = 4096;
+const maxKeysPerTick = 4096;
 /** Reading the clock takes as long as reading a key. */
 const keysPerLookAtClock = 64;
 /** So many keys are counted in the time in which one is read. */
 const keysCountedPerRead = 16;
-const keysCountedMax = keysPerTurnMax * keysCountedPerRead;
+const maxCountedKeys = maxKeysPerTick * keysCountedPerRead;
 /** What an entry takes in a reply, beside its key and value. */
 const entryOverheadBytes = 32;
 /** A guess for a range, see `ByteWriter.fork`. */
@@ -143,7 +143,7 @@ export class Reading {
    * @param isTimeUp is asked now and then whether to end this slice early.
    */
   next(isTimeUp?: () => boolean): ByteWriter | null | undefined {
-    let keysLeft = keysPerTurnMax;
+    let keysLeft = maxKeysPerTick;
     let keysRead = 0;
     while (this.#done < this.#reads.length) {
       const planned = this.#reads[this.#done]!;
@@ -184,7 +184,7 @@ export class Reading {
     if (end.length === 0 && age < 2)
       return cursorOf((age === 0 ? data.newest(key) : data.at(key, revision)) ?? null);
     const count =
-      countOnly && revision === data.revision ? data.countNow(read, keysCountedMax) : null;
+      countOnly && revision === data.revision ? data.countNow(read, maxCountedKeys) : null;
     if (count === null) return data.range(read, revision, reverse);
     this.#count = count;
     return cursorOf(null);
@@ -194,22 +194,22 @@ export class Reading {
   #take({ read, counts }: PlannedRead, version: Version): boolean {
     if (counts) this.#count++;
     if (read.countOnly) return true;
-    if (!this.#more && this.#hasRoom(read, version)) {
+    if (!this.#more && this.#hasCapacity(read, version)) {
       this.#results.add(this.#entryOf(read, version));
       this.#entries++;
     } else this.#more = true;
     return counts || !this.#more;
   }
 
-  #hasRoom({ limit, keysOnly }: RangeRead, { key, value }: Version): boolean {
+  #hasCapacity({ limit, keysOnly }: RangeRead, { key, value }: Version): boolean {
     if (limit > 0 && this.#entries >= limit) return false;
     const bytes = entryOverheadBytes + key.length + (keysOnly ? 0 : value.length);
-    if (this.#bytes > 0 && this.#bytes + bytes > this.#options.bytesMax) return false;
+    if (this.#bytes > 0 && this.#bytes + bytes > this.#options.maxBytes) return false;
     this.#bytes += bytes;
     return true;
   }
 
-  #entryOf({ keysOnly }: RangeRead, found: Version): Entry {
+  #entryOf({ keysOnly }: RangeRead, found: Version): KvEntry {
     const { key, createRevision, modRevision, version } = found;
     const lease = found.lease === 0 ? noBytes : this.#state.leases.idIn(found);
     return {

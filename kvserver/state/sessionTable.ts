@@ -2,7 +2,7 @@ import { enlarged, noBytes } from "../../lib/bytes.js";
 import type { OutcomeWindow } from "./outcomeWindow.js";
 import type { PackedOutcome } from "./packedOutcome.js";
 
-const slotsMin = 16;
+const minSlots = 16;
 
 /** One session, as a snapshot holds it. */
 export interface SessionRecord {
@@ -26,12 +26,12 @@ export interface SessionRecord {
  * both ends of the list.
  */
 export class SessionTable {
-  #openedOf = new Uint8Array(slotsMin);
-  #floorOf = new Float64Array(slotsMin);
-  #floorOutcomeOf = new Float64Array(slotsMin);
-  #lastActiveMsOf = new Float64Array(slotsMin);
-  #older = new Int32Array(slotsMin);
-  #newer = new Int32Array(slotsMin);
+  #openedOf = new Uint8Array(minSlots);
+  #floorOf = new Float64Array(minSlots);
+  #floorOutcomeOf = new Float64Array(minSlots);
+  #lastActiveMsOf = new Float64Array(minSlots);
+  #older = new Int32Array(minSlots);
+  #newer = new Int32Array(minSlots);
   #clientIds: Uint8Array[] = [noBytes];
   #laterOutcomesOf: (OutcomeWindow | null)[] = [null];
   #slotsFree: number[] = [];

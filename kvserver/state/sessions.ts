@@ -10,13 +10,13 @@ import { SessionTable, type SessionRecord } from "./sessionTable.js";
 
 /** The limits of `replicated` that sessions obey. */
 export interface SessionLimits {
-  readonly sessionsMax: number;
-  readonly sessionIdleMsMax: number;
-  readonly sessionWindowMax: number;
-  readonly sessionOutcomesMax: number;
-  readonly sessionDropsPerCommandMax: number;
-  readonly clientIdBytesMax: number;
-  readonly sessionNameBytesMax: number;
+  readonly maxSessions: number;
+  readonly maxSessionIdleMs: number;
+  readonly maxSessionWindow: number;
+  readonly maxSessionOutcomes: number;
+  readonly maxSessionDropsPerCommand: number;
+  readonly maxClientIdBytes: number;
+  readonly maxSessionNameBytes: number;
 }
 
 /** The answer to requests that the client has finished already: nobody waits for it. */
@@ -30,7 +30,7 @@ const sessionExpired: PackedOutcome = packOutcome(Outcome.sessionExpired, 0);
  * An opened session may have many requests in flight. With each request the client says which ids it
  * has finished: their outcomes are forgotten.
  *
- *     id    1 2 3 4 | 5* 6* 7 8 9* 10 ...           | floor + sessionWindowMax
+ *     id    1 2 3 4 | 5* 6* 7 8 9* 10 ...           | floor + maxSessionWindow
  *           finished| floor      (* carried out)     \ refused from here
  *
  * A client that opens no session, such as a C++ clerk, has one request at a time. Its `floor` is its last
@@ -67,17 +67,17 @@ export class Sessions {
   advanceClock(logTimeMs: number): void {
     if (logTimeMs <= this.#clockMs) return;
     this.#clockMs = logTimeMs;
-    for (let drops = 0; drops < this.#limits.sessionDropsPerCommandMax; drops++) {
+    for (let drops = 0; drops < this.#limits.maxSessionDropsPerCommand; drops++) {
       const oldest = this.#table.oldest;
       if (oldest === 0) return;
-      if (this.#clockMs - this.#table.lastActiveMs(oldest) <= this.#limits.sessionIdleMsMax) return;
+      if (this.#clockMs - this.#table.lastActiveMs(oldest) <= this.#limits.maxSessionIdleMs) return;
       this.#drop(oldest);
     }
   }
 
   /** Opens a session, or keeps the one that the client has opened before. */
   open(clientId: Uint8Array): Outcome {
-    if (clientId.length === 0 || clientId.length > this.#limits.clientIdBytesMax) {
+    if (clientId.length === 0 || clientId.length > this.#limits.maxClientIdBytes) {
       return Outcome.sessionExpired;
     }
     const slot = this.#find(clientId);
@@ -110,7 +110,7 @@ export class Sessions {
   admit(clientId: Uint8Array, requestId: number, firstUnfinished: number): PackedOutcome | null {
     this.#admittedSlot = 0;
     if (clientId.length === 0 && firstUnfinished === 0) return null;
-    if (clientId.length > this.#limits.sessionNameBytesMax) return sessionExpired;
+    if (clientId.length > this.#limits.maxSessionNameBytes) return sessionExpired;
     const slot = this.#find(clientId);
     if (slot !== 0 && this.#table.isOpened(slot)) {
       return this.#admitOpened(slot, requestId, firstUnfinished);
@@ -138,9 +138,9 @@ export class Sessions {
 
   /** Call this after `record`, once all replicas have this limit. */
   dropExcess(): void {
-    const { sessionOutcomesMax, sessionDropsPerCommandMax } = this.#limits;
-    for (let drops = 0; drops < sessionDropsPerCommandMax; drops++) {
-      if (this.#outcomes <= sessionOutcomesMax) return;
+    const { maxSessionOutcomes, maxSessionDropsPerCommand } = this.#limits;
+    for (let drops = 0; drops < maxSessionDropsPerCommand; drops++) {
+      if (this.#outcomes <= maxSessionOutcomes) return;
       this.#drop(this.#table.oldest);
     }
   }
@@ -176,7 +176,7 @@ export class Sessions {
 
   #admitOpened(slot: number, id: number, firstUnfinished: number): PackedOutcome | null {
     const floor = Math.max(firstUnfinished, this.#table.floor(slot));
-    if (id >= floor + this.#limits.sessionWindowMax) return sessionExpired;
+    if (id >= floor + this.#limits.maxSessionWindow) return sessionExpired;
     this.#table.touch(slot, this.#clockMs);
     if (floor > this.#table.floor(slot)) this.#raiseFloor(slot, floor);
     return this.#outcomeOrAdmit(slot, id);
@@ -234,7 +234,7 @@ export class Sessions {
   }
 
   #create(clientId: Uint8Array, opened: boolean, floor: number): number {
-    if (this.#table.size >= this.#limits.sessionsMax) this.#drop(this.#table.oldest);
+    if (this.#table.size >= this.#limits.maxSessions) this.#drop(this.#table.oldest);
     const slot = this.#table.create(copyBytes(clientId), opened);
     this.#table.setFloor(slot, floor);
     this.#table.touch(slot, this.#clockMs);

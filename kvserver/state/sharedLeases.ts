@@ -3,7 +3,7 @@ import { ByteHash } from "../store/byteHash.js";
 import { HashIndex } from "../store/hashIndex.js";
 
 /** Bytes of a lease's id, which the client chooses. */
-export const leaseIdBytesMax = 16;
+export const maxLeaseIdBytes = 16;
 
 export interface SharedLease {
   readonly id: Uint8Array;
@@ -12,9 +12,9 @@ export interface SharedLease {
   readonly deadlineMs: number;
 }
 
-const capacityMin = 16;
+const minCapacity = 16;
 /** So many of the last leases that have ended are still known, for older versions of their keys. */
-const endedMax = 4096;
+const maxEnded = 4096;
 
 /**
  * The leases that clients have granted, each with its keys. A lease is a row of columns in typed arrays,
@@ -27,16 +27,16 @@ export class SharedLeases {
   readonly #ended = { first: 0, last: 0, count: 0 };
   readonly #index = new HashIndex();
   readonly #hasher = new ByteHash();
-  #ids = new Uint8Array(capacityMin * leaseIdBytesMax);
-  #idLengths = new Uint8Array(capacityMin);
-  #ttls = new Float64Array(capacityMin);
+  #ids = new Uint8Array(minCapacity * maxLeaseIdBytes);
+  #idLengths = new Uint8Array(minCapacity);
+  #ttls = new Float64Array(minCapacity);
   /** The store's revision before the lease was granted. */
-  #since = new Float64Array(capacityMin);
-  #deadlines = new Float64Array(capacityMin);
-  #older = new Int32Array(capacityMin);
-  #newer = new Int32Array(capacityMin);
+  #since = new Float64Array(minCapacity);
+  #deadlines = new Float64Array(minCapacity);
+  #older = new Int32Array(minCapacity);
+  #newer = new Int32Array(minCapacity);
   /** The store's node of the only key. 0: there is none, or there are several, in `#keySets`. */
-  #onlyKeys = new Int32Array(capacityMin);
+  #onlyKeys = new Int32Array(minCapacity);
   readonly #keySets = new Map<number, Set<number>>();
 
   get size(): number {
@@ -52,9 +52,9 @@ export class SharedLeases {
 
   /** Adds a lease, whose id must be new. @param since the store's revision. */
   add({ id, ttlMs, deadlineMs }: SharedLease, since: number): number {
-    const lease = this.#ended.count > endedMax ? this.#takeEnded() : this.#rows++;
+    const lease = this.#ended.count > maxEnded ? this.#takeEnded() : this.#rows++;
     if (lease === this.#ttls.length) this.#grow();
-    this.#ids.set(id, lease * leaseIdBytesMax);
+    this.#ids.set(id, lease * maxLeaseIdBytes);
     this.#idLengths[lease] = id.length;
     this.#ttls[lease] = ttlMs;
     this.#since[lease] = since;
@@ -82,7 +82,7 @@ export class SharedLeases {
 
   /** A view that is valid until the next change. */
   id(lease: number): Uint8Array {
-    const start = lease * leaseIdBytesMax;
+    const start = lease * maxLeaseIdBytes;
     return this.#ids.subarray(start, start + this.#idLengths[lease]!);
   }
 
@@ -150,7 +150,7 @@ export class SharedLeases {
     const rows = this.#rows;
     copy.#size = this.#size;
     copy.#rows = rows;
-    copy.#ids = this.#ids.slice(0, rows * leaseIdBytesMax);
+    copy.#ids = this.#ids.slice(0, rows * maxLeaseIdBytes);
     copy.#idLengths = this.#idLengths.slice(0, rows);
     copy.#ttls = this.#ttls.slice(0, rows);
     copy.#deadlines = this.#deadlines.slice(0, rows);
@@ -175,14 +175,14 @@ export class SharedLeases {
 
   #hasId(lease: number, id: Uint8Array): boolean {
     if (this.#idLengths[lease] !== id.length) return false;
-    const start = lease * leaseIdBytesMax;
+    const start = lease * maxLeaseIdBytes;
     for (let i = 0; i < id.length; i++) if (this.#ids[start + i] !== id[i]) return false;
     return true;
   }
 
   #grow(): void {
     const rows = this.#ttls.length * 2;
-    this.#ids = enlarged(this.#ids, new Uint8Array(rows * leaseIdBytesMax));
+    this.#ids = enlarged(this.#ids, new Uint8Array(rows * maxLeaseIdBytes));
     this.#idLengths = enlarged(this.#idLengths, new Uint8Array(rows));
     this.#ttls = enlarged(this.#ttls, new Float64Array(rows));
     this.#since = enlarged(this.#since, new Float64Array(rows));

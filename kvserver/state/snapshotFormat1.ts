@@ -57,7 +57,7 @@ export function sessionBodyBytes1(bytes: Uint8Array, at: number): number {
   const idBytes = view.getUint16(at, true);
   const ids = view.getUint16(at + 28, true) + view.getUint16(at + 30, true);
   checkClientId(idBytes);
-  check(ids <= 2 * replicated.sessionWindowMax, "a session's count of requests");
+  check(ids <= 2 * replicated.maxSessionWindow, "a session's count of requests");
   return idBytes + 2 * ids;
 }
 
@@ -115,7 +115,7 @@ function requestsOf({ opened, floor, outcomes }: SessionRecord): AppliedRequests
 
 function outcomesOf(floor: number, { through, outOfOrder, tooLarge }: AppliedRequests): number[] {
   const last = outOfOrder.at(-1) ?? through;
-  check(last - floor < replicated.sessionWindowMax, "a session's last request");
+  check(last - floor < replicated.maxSessionWindow, "a session's last request");
   const outcomes = [];
   for (let id = floor; id <= last; id++) outcomes.push(id <= through ? applied : 0);
   for (const id of outOfOrder) outcomes[id - floor] = applied;
@@ -134,7 +134,7 @@ function readIds(bytes: Uint8Array, base: number): number[] {
   const ids = [];
   for (let at = 0; at < bytes.length; at += 2) {
     const offset = bytes[at]! | (bytes[at + 1]! << 8);
-    check(offset < replicated.sessionWindowMax, "a request's id");
+    check(offset < replicated.maxSessionWindow, "a request's id");
     ids.push(base + offset);
   }
   return ids;

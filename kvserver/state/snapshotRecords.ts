@@ -7,7 +7,7 @@ import { freshBytes } from "../store/freshBytes.js";
 import type { Version } from "../store/versionedStore.js";
 import type { AccessRecord } from "./accessRecord.js";
 import type { SessionRecord } from "./sessionTable.js";
-import { leaseIdBytesMax, type SharedLease } from "./sharedLeases.js";
+import { maxLeaseIdBytes, type SharedLease } from "./sharedLeases.js";
 
 /** The bytes are no snapshot, are cut off, or hold values that no state can have. */
 export class SnapshotFormatError extends Error {
@@ -80,7 +80,7 @@ export function formatOf(header: Uint8Array): 1 | 2 | 3 {
 export function decodeHeader(bytes: Uint8Array): SnapshotHeader {
   const sessionCount = getInt64(bytes, 24);
   const keyCount = getInt64(bytes, 32);
-  check(sessionCount >= 0 && sessionCount <= replicated.sessionsMax, "its count of sessions");
+  check(sessionCount >= 0 && sessionCount <= replicated.maxSessions, "its count of sessions");
   check(keyCount >= 0, "its count of keys");
   const history = bytes.length === headerBytes ? null : readHistoryHeader(bytes);
   return { logTimeMs: getInt64(bytes, 16), sessionCount, keyCount, history };
@@ -124,7 +124,7 @@ export function encodeAccessRecord({ revision, document }: AccessRecord): Uint8A
 /** How many bytes follow the head of the record. */
 export function accessBodyBytes(bytes: Uint8Array, at: number): number {
   const length = getU32(bytes, at + 8);
-  check(length <= replicated.accessBytesMax, "the size of all users");
+  check(length <= replicated.maxAccessBytes, "the size of all users");
   return length;
 }
 
@@ -148,7 +148,7 @@ export function encodeLease({ id, ttlMs, deadlineMs }: SharedLease): Uint8Array 
 
 export function decodeLease(record: Uint8Array): SharedLease {
   const length = getU32(record, 0);
-  check(length > 0 && length <= leaseIdBytesMax, "the length of a lease's id");
+  check(length > 0 && length <= maxLeaseIdBytes, "the length of a lease's id");
   const id = record.subarray(8, 8 + length);
   return { id, ttlMs: getInt64(record, 24), deadlineMs: getInt64(record, 32) };
 }
@@ -177,7 +177,7 @@ export function sessionBodyBytes(bytes: Uint8Array, at: number): number {
   const idBytes = getU32(bytes, at);
   const outcomes = getU32(bytes, at + 4);
   checkClientId(idBytes);
-  check(outcomes <= replicated.sessionWindowMax, "a session's count of requests");
+  check(outcomes <= replicated.maxSessionWindow, "a session's count of requests");
   return idBytes + 8 * outcomes;
 }
 
@@ -219,8 +219,8 @@ export function encodeVersion(record: VersionRecord): Uint8Array {
 export function versionBodyBytes(bytes: Uint8Array, at: number): number {
   const keyBytes = getU32(bytes, at);
   const valueBytes = getU32(bytes, at + 4);
-  check(keyBytes <= replicated.keyBytesMax, "a key's length");
-  check(valueBytes <= replicated.valueBytesMax, "a value's length");
+  check(keyBytes <= replicated.maxKeyBytes, "a key's length");
+  check(valueBytes <= replicated.maxValueBytes, "a value's length");
   return keyBytes + valueBytes;
 }
 
@@ -242,7 +242,7 @@ export function readVersion(bytes: Uint8Array, at: number): VersionRecord {
 // --- numbers
 
 export function checkClientId(bytes: number): void {
-  check(bytes > 0 && bytes <= replicated.sessionNameBytesMax, "a client id's length");
+  check(bytes > 0 && bytes <= replicated.maxSessionNameBytes, "a client id's length");
 }
 
 export function check(holds: boolean, what: string): void {

@@ -56,7 +56,7 @@ export class KvStateMachine {
     return this.sessions.size;
   }
 
-  /** What `dataBytesMax` limits: about the memory that the data takes, without the history. */
+  /** What `maxDataBytes` limits: about the memory that the data takes, without the history. */
   get dataBytes(): number {
     return this.data.bytes + itemOverheadBytes * (this.data.size + this.leases.sharedCount);
   }

@@ -28,7 +28,7 @@
  * their order and pairs in the order of the keys, so equal states give equal bytes.
  */
 import { noBytes } from "../../lib/bytes.js";
-import { slabContentBytesMax } from "../store/byteArena.js";
+import { maxSlabContentBytes } from "../store/byteArena.js";
 import { allocateBytes } from "../store/freshBytes.js";
 import type { Change, Cursor, StoreCapture, Version } from "../store/versionedStore.js";
 import type { AccessRecord } from "./accessRecord.js";
@@ -182,7 +182,7 @@ function* versions<Item>(
       continue;
     }
     const record = recordOf(item);
-    if (record.key.length + record.value.length > slabContentBytesMax) {
+    if (record.key.length + record.value.length > maxSlabContentBytes) {
       // The bytes of a version of this size never change.
       yield* unchangingBytes([chunk.headOf(record), record.key, record.value], chunk);
       continue;

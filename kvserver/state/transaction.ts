@@ -32,7 +32,7 @@ const versionWithExactAdd = 7;
 const noLeases: readonly number[] = [];
 const decimalInteger = /^(0|-?[1-9][0-9]{0,15})$/;
 /** The most characters that a safe integer has, with its sign. */
-const digitsMax = 17;
+const maxDigits = 17;
 
 export class Transactions {
   readonly #state: WritableState;
@@ -51,7 +51,7 @@ export class Transactions {
 
   /** Any outcome but `ok` and `comparedFalse` means that nothing has changed. */
   carryOut({ compares, operations, otherwise }: WriteRequest): Outcome {
-    this.#keysLeft = replicated.keysPerWriteMax;
+    this.#keysLeft = replicated.maxKeysPerWrite;
     const holds = this.#allHold(compares);
     const chosen = holds ? operations : otherwise;
     const refusal = this.#check(chosen);
@@ -108,8 +108,8 @@ export class Transactions {
   #refusalOf(operation: KvOperation): Outcome {
     const { kind, key, end, value, lease, keepLease, number } = operation;
     const { data, leases } = this.#state;
-    const { keyBytesMax, valueBytesMax } = replicated;
-    if (key.length > keyBytesMax || value.length > valueBytesMax) return Outcome.valueTooLarge;
+    const { maxKeyBytes, maxValueBytes } = replicated;
+    if (key.length > maxKeyBytes || value.length > maxValueBytes) return Outcome.valueTooLarge;
     if (this.#ended.length > 0 && this.#ended.includes(this.#leaseAfter(operation)))
       return Outcome.leaseNotFound;
     switch (kind) {
@@ -117,7 +117,7 @@ export class Transactions {
         return lease.length === 0 || keepLease ? Outcome.ok : this.#refusalOfLease(operation);
       case OperationKind.append: {
         const length = data.peek(key)?.length ?? 0;
-        return length + value.length <= valueBytesMax ? Outcome.ok : Outcome.valueTooLarge;
+        return length + value.length <= maxValueBytes ? Outcome.ok : Outcome.valueTooLarge;
       }
       case OperationKind.add:
         return this.#canAdd(numberIn(data.peek(key)), number) ? Outcome.ok : Outcome.notANumber;
@@ -166,8 +166,8 @@ export class Transactions {
     const { data, leases } = this.#state;
     const found = leases.find(lease);
     if (found !== 0) {
-      const hasRoom = leases.keyCount(found) < replicated.keysPerLeaseMax;
-      return hasRoom || data.newest(key)?.lease === found ? Outcome.ok : Outcome.tooManyKeys;
+      const hasCapacity = leases.keyCount(found) < replicated.maxKeysPerLease;
+      return hasCapacity || data.newest(key)?.lease === found ? Outcome.ok : Outcome.tooManyKeys;
     }
     // Mostly the last one: a grant stands before the puts of its keys.
     const granted = this.#granted.findLast((id) => equalBytes(id, lease));
@@ -198,7 +198,7 @@ export class Transactions {
       case OperationKind.put:
         return this.#put(operation);
       case OperationKind.append:
-        return void data.append(key, value, replicated.valueBytesMax);
+        return void data.append(key, value, replicated.maxValueBytes);
       case OperationKind.add:
         return this.#add(operation);
       case OperationKind.delete:
@@ -300,6 +300,6 @@ function orderOf(
 /** The decimal integer in a value; a missing value counts as 0, and any other text gives NaN. */
 function numberIn(value: Uint8Array | undefined): number {
   if (value === undefined) return 0;
-  const text = value.length > digitsMax ? "" : latin1Of(value);
+  const text = value.length > maxDigits ? "" : latin1Of(value);
   return decimalInteger.test(text) ? Number(text) : Number.NaN;
 }

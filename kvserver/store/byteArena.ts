@@ -28,11 +28,11 @@ const slabShift = 14;
 const unitMask = (1 << slabShift) - 1;
 const noBlock = 0xffff;
 const ownerBytes = 4;
-const slabBlockBytesMax = 16_384;
+const maxSlabBlockBytes = 16_384;
 /** Longer content gets a large block, which is never moved. */
-export const slabContentBytesMax = slabBlockBytesMax - ownerBytes;
+export const maxSlabContentBytes = maxSlabBlockBytes - ownerBytes;
 /** Empty slabs kept for reuse; the rest goes back to the system. */
-const idleSlabsMax = 16;
+const maxIdleSlabs = 16;
 /** Slabs that handles can name: 32 GiB. */
 const slabsMaxOfHandles = 1 << (31 - slabShift);
 /**
@@ -85,7 +85,7 @@ class Slab implements Memory {
 
 export class ByteArena {
   readonly #onMoved: OnMoved;
-  readonly #slabsMax: number;
+  readonly #maxSlabs: number;
   readonly #slabs: (Slab | null)[] = [];
   readonly #slabIdsFree: number[] = [];
   readonly #idle: Slab[] = [];
@@ -100,10 +100,10 @@ export class ByteArena {
   readonly #largeFree: number[] = [];
   #total = 0;
 
-  /** @param slabsMax most slabs; when all are in use, every new block is a large one. */
-  constructor(onMoved: OnMoved, slabsMax = slabsMaxOfHandles) {
+  /** @param maxSlabs most slabs; when all are in use, every new block is a large one. */
+  constructor(onMoved: OnMoved, maxSlabs = slabsMaxOfHandles) {
     this.#onMoved = onMoved;
-    this.#slabsMax = slabsMax;
+    this.#maxSlabs = maxSlabs;
   }
 
   /** Bytes taken from the system. */
@@ -111,10 +111,10 @@ export class ByteArena {
     return this.#total;
   }
 
-  /** The part of `slabsMax` that is in use, from 0 to 1. */
+  /** The part of `maxSlabs` that is in use, from 0 to 1. */
   get fullness(): number {
     const inUse = this.#slabs.length - this.#slabIdsFree.length - this.#idle.length;
-    return inUse / this.#slabsMax;
+    return inUse / this.#maxSlabs;
   }
 
   /**
@@ -122,14 +122,14 @@ export class ByteArena {
    * @param owner what `onMoved` is told when the block moves, from 0 to 2^31 - 1.
    */
   allocate(size: number, owner: number): number {
-    if (size > slabContentBytesMax) return this.#allocateLarge(size);
+    if (size > maxSlabContentBytes) return this.#allocateLarge(size);
     const sizeClass = sizeClassOf(size + ownerBytes);
     const slab = this.#withRoom[sizeClass] ?? this.#openSlab(sizeClass);
     if (slab === null) return this.#allocateLarge(size);
     const offset = takeBlock(slab);
     this.#blocksUsed[sizeClass]!++;
     slab.words[offset >> 2] = owner;
-    if (!hasRoom(slab)) this.#unlink(slab);
+    if (!hasCapacity(slab)) this.#unlink(slab);
     return (slab.id << slabShift) | (offset >> unitShift);
   }
 
@@ -141,7 +141,7 @@ export class ByteArena {
     }
     const slab = this.#slabs[handle >>> slabShift]!;
     const { sizeClass } = slab;
-    if (slab !== this.#emptied[sizeClass] && !hasRoom(slab)) this.#link(slab);
+    if (slab !== this.#emptied[sizeClass] && !hasCapacity(slab)) this.#link(slab);
     giveBlock(slab, handle & unitMask);
     this.#blocksUsed[sizeClass]!--;
     if (slab.used === 0) this.#closeSlab(slab);
@@ -168,7 +168,7 @@ export class ByteArena {
    * the same size. A large block may not, so that views of it never change.
    */
   isOverwritable(handle: number, size: number): boolean {
-    if (handle < 0 || size > slabContentBytesMax) return false;
+    if (handle < 0 || size > maxSlabContentBytes) return false;
     return this.#slabs[handle >>> slabShift]!.sizeClass === sizeClassOf(size + ownerBytes);
   }
 
@@ -239,7 +239,7 @@ export class ByteArena {
 
   #newSlab(): Slab | null {
     const id = this.#slabIdsFree.pop() ?? this.#slabs.length;
-    if (id === this.#slabsMax) return null;
+    if (id === this.#maxSlabs) return null;
     const slab = new Slab(id);
     this.#slabs[id] = slab;
     this.#total += slabBytes;
@@ -251,7 +251,7 @@ export class ByteArena {
     if (slab === this.#emptied[sizeClass]) this.#emptied[sizeClass] = null;
     else this.#unlink(slab);
     this.#slabCounts[sizeClass]!--;
-    if (this.#idle.length < idleSlabsMax) {
+    if (this.#idle.length < maxIdleSlabs) {
       this.#idle.push(slab);
       return;
     }
@@ -293,7 +293,7 @@ function emptyLists(): (Slab | null)[] {
   return Array.from({ length: sizeClassCount }, () => null);
 }
 
-function hasRoom(slab: Slab): boolean {
+function hasCapacity(slab: Slab): boolean {
   return slab.free !== noBlock || slab.fresh + slab.blockBytes <= slabBytes;
 }
 
@@ -319,7 +319,7 @@ function giveBlock(slab: Slab, unit: number): void {
   slab.free = unit;
 }
 
-/** Sizes 16, 32, ... 128, then eight steps to each doubling up to `slabBlockBytesMax`. */
+/** Sizes 16, 32, ... 128, then eight steps to each doubling up to `maxSlabBlockBytes`. */
 function sizeClassOf(size: number): number {
   if (size <= 128) return size === 0 ? 0 : (size - 1) >> 4;
   const doubling = 31 - Math.clz32(size - 1);
@@ -332,4 +332,4 @@ function blockBytesOf(sizeClass: number): number {
   return ((sizeClass & 7) + 9) << (doubling - 3);
 }
 
-const sizeClassCount = sizeClassOf(slabBlockBytesMax) + 1;
+const sizeClassCount = sizeClassOf(maxSlabBlockBytes) + 1;

@@ -31,15 +31,15 @@ export class DeletedKeys {
     return this.#next === this.#history.end;
   }
 
-  /** Looks for deleted keys from `from` up to `end`. False after `eventsMax` events without an end. */
-  search(from: Uint8Array, end: Uint8Array | null, eventsMax: number): boolean {
+  /** Looks for deleted keys from `from` up to `end`. False after `maxEvents` events without an end. */
+  search(from: Uint8Array, end: Uint8Array | null, maxEvents: number): boolean {
     if (this.#sorted === null && this.#history.isOfNewest(this.#next)) {
       this.#sorted = this.#history.deletions(this.#next, from, end, this.#reverse);
       this.#next = this.#history.end;
       this.#takeSorted();
       return true;
     }
-    const last = Math.min(this.#history.end, this.#next + eventsMax);
+    const last = Math.min(this.#history.end, this.#next + maxEvents);
     for (; this.#next < last; this.#next++) {
       const block = this.#history.deletedBy(this.#next);
       if (block === noBlock || this.#versions.createRevision(block) > this.#revision) continue;

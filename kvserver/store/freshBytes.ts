@@ -4,14 +4,14 @@
  * they don't keep a whole block alive.
  */
 const blockBytes = 65_536;
-const cutBytesMax = 4096;
+const maxCutBytes = 4096;
 
 let block = new ArrayBuffer(0);
 let used = 0;
 
 /** An unused array with arbitrary content. */
 export function freshBytes(length: number): Uint8Array {
-  if (length > cutBytesMax) return allocateBytes(length);
+  if (length > maxCutBytes) return allocateBytes(length);
   if (used + length > block.byteLength) {
     block = allocateBytes(blockBytes).buffer;
     used = 0;

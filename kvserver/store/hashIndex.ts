@@ -1,5 +1,5 @@
 const segmentCount = 256;
-const slotsMin = 8;
+const minSlots = 8;
 
 /** A part of the table: pairs of hash and id, with id 0 for an empty slot. */
 interface Segment {
@@ -22,7 +22,7 @@ export class HashIndex {
 
   constructor() {
     for (let i = 0; i < segmentCount; i++) {
-      this.#segments.push({ pairs: new Int32Array(2 * slotsMin), count: 0 });
+      this.#segments.push({ pairs: new Int32Array(2 * minSlots), count: 0 });
     }
     this.#probeSegment = this.#segments[0]!;
   }

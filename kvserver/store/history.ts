@@ -14,7 +14,7 @@ export const firstEventOwner = 1 << 30;
 /** Dropped versions that each change frees. One large change may drop a hundred thousand small ones. */
 const freedPerChange = 16;
 /** Larger versions are freed when they are dropped, so that only little memory waits. */
-const waitingBytesMax = 1024;
+const maxWaitingBytes = 1024;
 
 /**
  * The versions that were replaced or deleted by the last changes, in the order of the changes.
@@ -26,7 +26,7 @@ const waitingBytesMax = 1024;
  */
 export class History {
   readonly #versions: Versions;
-  readonly #bytesMax: number;
+  readonly #maxBytes: number;
   readonly #events = new EventRing();
   #first = this.#events.begin;
   /** All changes after this revision are there. */
@@ -41,9 +41,9 @@ export class History {
   /** While a snapshot is loaded: the events whose new version is still to come, by key. */
   readonly #unfinished = new Map<string, number>();
 
-  constructor(versions: Versions, bytesMax: number) {
+  constructor(versions: Versions, maxBytes: number) {
     this.#versions = versions;
-    this.#bytesMax = bytesMax;
+    this.#maxBytes = maxBytes;
   }
 
   /** The oldest revision that can be read. */
@@ -55,7 +55,7 @@ export class History {
     return this.#changesFloor;
   }
 
-  /** What `historyBytesMax` limits. */
+  /** What `maxHistoryBytes` limits. */
   get bytes(): number {
     return this.#bytes;
   }
@@ -93,7 +93,7 @@ export class History {
 
   /** Drops the oldest revisions until the rest fits, but never the changes of the newest one. */
   trim(newest: number): void {
-    while (this.#bytes > this.#bytesMax) {
+    while (this.#bytes > this.#maxBytes) {
       const revision = this.#events.revision(this.#first);
       if (revision === newest) return;
       // A revision has few changes. `after` would search the whole history for its end.
@@ -263,7 +263,7 @@ export class History {
     const event = this.#first++;
     const cost = this.#events.cost(event);
     this.#bytes -= cost;
-    if (cost <= waitingBytesMax || event >= this.#held) return;
+    if (cost <= maxWaitingBytes || event >= this.#held) return;
     this.#free(event);
     this.#events.setBefore(event, noBlock);
   }

@@ -8,9 +8,9 @@ import type { Cursor, Version } from "./versionedStore.js";
 import { noBlock, type Versions } from "./versions.js";
 
 /** Most keys or changes that one call of `next` skips. */
-const skippedMax = 4096;
+const maxSkipped = 4096;
 /** Room for the key that was returned last; grows with longer keys. */
-const passedBytesMin = 64;
+const minPassedBytes = 64;
 
 /**
  * The keys of a range as they were at a revision, while the store changes.
@@ -29,7 +29,7 @@ export class RangeCursor implements Cursor<Version> {
   readonly #range: Range;
   readonly #isEmpty: boolean;
   /** The key that was returned last. It is copied, because the store may drop it. */
-  #passed = new Uint8Array(passedBytesMin);
+  #passed = new Uint8Array(minPassedBytes);
   /** The length of the key in `#passed`, or -1 if no key has been returned yet. */
   #passedLength = -1;
 
@@ -57,13 +57,13 @@ export class RangeCursor implements Cursor<Version> {
     if (this.#revision < this.#history.floor)
       throw new RangeError(`the history no longer reaches back to revision ${this.#revision}`);
     if (this.#isEmpty) return null;
-    if (!this.#deleted.isUpToDate && !this.#deleted.search(this.#from(), this.#end(), skippedMax))
+    if (!this.#deleted.isUpToDate && !this.#deleted.search(this.#from(), this.#end(), maxSkipped))
       return undefined;
     for (let skipped = 1; ; skipped++) {
       const newest = this.#takeFirst();
       if (newest === noBlock) return null;
       const version = this.#readAt(newest);
-      if (version === undefined && skipped < skippedMax) continue;
+      if (version === undefined && skipped < maxSkipped) continue;
       this.#pass(newest);
       return version;
     }

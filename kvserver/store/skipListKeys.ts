@@ -1,11 +1,11 @@
 import type { ByteHash } from "./byteHash.js";
 import { HashIndex } from "./hashIndex.js";
 import type { OrderedKeys } from "./keyWalk.js";
-import { levelsMax, prefixBytes, prefixInts, readPrefix, SkipListNodes } from "./skipListNodes.js";
+import { maxLevels, prefixBytes, prefixInts, readPrefix, SkipListNodes } from "./skipListNodes.js";
 import type { Versions } from "./versions.js";
 
 /** Longer keys are compared by native code; calling it costs as much as comparing 100 bytes here. */
-const comparedHereMax = prefixBytes + 100;
+const maxComparedHere = prefixBytes + 100;
 /** `before` goes back to a key on this level: 16 keys on average. */
 const levelOfSteps = 2;
 /** Works on any `Uint8Array`. */
@@ -24,9 +24,9 @@ export class SkipListKeys implements OrderedKeys {
   readonly #index = new HashIndex();
   readonly #hasher: ByteHash;
   /** The last node on each level. */
-  readonly #tails = new Int32Array(levelsMax);
+  readonly #tails = new Int32Array(maxLevels);
   /** On each level the last node before the key that was last searched, added or removed. */
-  readonly #path = new Int32Array(levelsMax);
+  readonly #path = new Int32Array(maxLevels);
   /** The first bytes of the key that the current call is about. */
   readonly #prefix = new Int32Array(prefixInts);
   /** The hash of the key that `find` was last called with. */
@@ -180,7 +180,7 @@ export class SkipListKeys implements OrderedKeys {
       const block = this.nodes.block(node);
       const { bytes } = this.#versions.memoryOf(block);
       const offset = this.#versions.keyOffset(block);
-      if (common > comparedHereMax) {
+      if (common > maxComparedHere) {
         const end = offset + common;
         const order = compareRanges.call(
           bytes,
@@ -211,5 +211,5 @@ export class SkipListKeys implements OrderedKeys {
  */
 function heightOf(hash: number): number {
   const zerosAtEnd = 31 - Math.clz32(hash & -hash);
-  return hash === 0 ? levelsMax : 1 + (zerosAtEnd >> 1);
+  return hash === 0 ? maxLevels : 1 + (zerosAtEnd >> 1);
 }

@@ -18,7 +18,7 @@ const towerPageInts = 1 << towerPageShift;
 const towerMask = towerPageInts - 1;
 
 /** Levels of the head: enough for 4^16 nodes. */
-export const levelsMax = 16;
+export const maxLevels = 16;
 /** The first bytes of a key are stored in the row as this many 32-bit numbers. */
 export const prefixInts = 7;
 export const prefixBytes = 4 * prefixInts;
@@ -35,13 +35,13 @@ export class SkipListNodes {
   readonly #towerPages: Int32Array[] = [];
   readonly #nodesFree: number[] = [];
   /** By number of links: the towers of removed nodes. */
-  readonly #towersFree: number[][] = Array.from({ length: levelsMax }, () => []);
+  readonly #towersFree: number[][] = Array.from({ length: maxLevels }, () => []);
   #nodesUsed = 0;
   /** The first tower starts at 1, because 0 means no tower. */
   #towerEnd = 1;
 
   constructor() {
-    this.create(levelsMax);
+    this.create(maxLevels);
   }
 
   /** Bytes taken from the system. */

@@ -57,7 +57,7 @@ export class SkipListSnapshot implements Cursor<Version> {
     if (!this.#open) return null;
     this.#dropReadPair();
     for (let skipped = 0; this.#cursor !== 0 && !this.#source.isOlder(this.#cursor); skipped++) {
-      if (skipped === skippedMax) return undefined;
+      if (skipped === maxSkipped) return undefined;
       this.#cursor = this.#source.next(this.#cursor);
     }
     const old = this.#oldPairs.first();
@@ -108,4 +108,4 @@ export class SkipListSnapshot implements Cursor<Version> {
 }
 
 /** Most changed nodes that one call of `next` skips. */
-const skippedMax = 4096;
+const maxSkipped = 4096;

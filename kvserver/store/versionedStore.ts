@@ -48,7 +48,7 @@ export interface LeaseListener {
  * holds the replaced and deleted versions of the last revisions. `floor` is the oldest revision that it
  * can still show.
  *
- * The history is bounded by `replicated.historyBytesMax`. Each change counts with its key, the value that
+ * The history is bounded by `replicated.maxHistoryBytes`. Each change counts with its key, the value that
  * it replaced, and `changeOverheadBytes`. `commit` drops the oldest revisions until the rest fits, but
  * never the changes of the newest revision. So replicas with the same log have the same floor.
  */
@@ -74,15 +74,15 @@ export interface VersionedStore {
   at(key: Uint8Array, revision: number): Version | undefined;
   /** The keys of a range as they were at `revision`, in order. May be read while the store changes, as long as `revision >= floor`. */
   range(range: Range, revision: number, reverse?: boolean): Cursor<Version>;
-  /** How many keys a range has now; null if there are more than `keysMax`. */
-  countNow(range: Range, keysMax: number): number | null;
+  /** How many keys a range has now; null if there are more than `maxKeys`. */
+  countNow(range: Range, maxKeys: number): number | null;
   /** The committed changes after `revision`, which must be at least `changesFloor`, in order. May be read while the store changes. */
   changes(revision: number): Cursor<Change>;
 
   /** @param lease the number of the key's lease, 0 for none. */
   put(key: Uint8Array, value: Uint8Array, lease?: number): void;
-  /** False, and nothing has changed, when the value would be longer than `valueBytesMax`. The key keeps its lease. */
-  append(key: Uint8Array, tail: Uint8Array, valueBytesMax: number): boolean;
+  /** False, and nothing has changed, when the value would be longer than `maxValueBytes`. The key keeps its lease. */
+  append(key: Uint8Array, tail: Uint8Array, maxValueBytes: number): boolean;
   /** True when the key was there. */
   delete(key: Uint8Array): boolean;
   /**

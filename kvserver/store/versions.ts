@@ -1,5 +1,5 @@
 import { noBytes } from "../../lib/bytes.js";
-import { ByteArena, type Memory, type OnMoved, slabContentBytesMax } from "./byteArena.js";
+import { ByteArena, type Memory, type OnMoved, maxSlabContentBytes } from "./byteArena.js";
 import { copyBytes } from "./freshBytes.js";
 import { SharedValues } from "./sharedValues.js";
 import type { Version } from "./versionedStore.js";
@@ -293,7 +293,7 @@ export class Versions {
 
 /** Large values are not stored in the version's block. @param bytes of key and value. */
 function isLarge(bytes: number): boolean {
-  return headBytes + bytes > slabContentBytesMax;
+  return headBytes + bytes > maxSlabContentBytes;
 }
 
 function viewOf(bytes: Uint8Array): DataView {

@@ -38,7 +38,7 @@ export class CatchUp<Watcher extends { reached: number }> {
   /** Reads one turn's part. Returns false if there is more to read. */
   read({ data, leases }: State, index: RangeIndex<WatchGroup<Watcher>>): boolean {
     if (this.#at < data.changesFloor) return this.#end(false);
-    let left = watchLimits.changesPerTurn;
+    let left = watchLimits.changesPerTick;
     let event: SharedEvent;
     const collect = (group: WatchGroup<Watcher>): void => {
       this.#bytes += group.collectPast(event);
@@ -58,7 +58,7 @@ export class CatchUp<Watcher extends { reached: number }> {
       left--;
       event = new SharedEvent(change, leases);
       index.find(change.now.key, collect);
-      if (this.#bytes > watchLimits.catchUpBytesMax) return this.#end(false);
+      if (this.#bytes > watchLimits.maxCatchUpBytes) return this.#end(false);
     }
     return this.#end(true);
   }

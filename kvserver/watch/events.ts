@@ -1,7 +1,7 @@
 /** Encodes the changes of the store for watchers. */
 import { watchLimits } from "../../config/options.js";
 import { noBytes } from "../../lib/bytes.js";
-import type { Entry, Outcome, Range, WatchReply } from "../../proto/keyValue.js";
+import type { KvEntry, Outcome, Range, WatchReply } from "../../proto/keyValue.js";
 import {
   watchMethod,
   watchReplyCodec,
@@ -58,7 +58,7 @@ export function nameOf(demand: Demand): string {
 }
 
 /** Grows to the size of the largest event so far, up to this. */
-const writerBytesMax = 1024 * 1024;
+const maxWriterBytes = 1024 * 1024;
 let writer = new ByteWriter();
 
 /** A change, encoded at most once for each form in which watchers want it. */
@@ -85,7 +85,7 @@ export class SharedEvent {
 function encode(change: Change, leases: WatchedState["leases"], previous: boolean): Uint8Array {
   writeChange(change, leases, previous, writer);
   const event = writer.finish();
-  if (writer.capacity > writerBytesMax) writer = new ByteWriter();
+  if (writer.capacity > maxWriterBytes) writer = new ByteWriter();
   else writer.reset();
   return event;
 }
@@ -102,7 +102,7 @@ function writeChange(
   writeEventPart(event, to);
 }
 
-function entryOf(found: Version, leases: WatchedState["leases"]): Init<Entry> {
+function entryOf(found: Version, leases: WatchedState["leases"]): Init<KvEntry> {
   const { key, value, createRevision, modRevision, version } = found;
   const lease = found.lease === 0 ? noBytes : leases.idIn(found);
   return { key, value, createRevision, modRevision, version, lease };
@@ -148,13 +148,13 @@ export function readSlice(
     }
     if (change.now.modRevision > revision) {
       start = events.length;
-      const isFull = start > watchLimits.replyBytes || changeCount > watchLimits.changesPerTurn;
+      const isFull = start > watchLimits.replyBytes || changeCount > watchLimits.changesPerTick;
       if (isFull) return sliceTo(revision);
       revision = change.now.modRevision;
     }
     changeCount++;
     if (watched.includes(change.now.key)) writeChange(change, leases, previous, events);
-    if (events.length - start <= watchLimits.revisionBytesMax) continue;
+    if (events.length - start <= watchLimits.maxRevisionBytes) continue;
     return start > 0 ? sliceTo(revision - 1) : null;
   }
 }

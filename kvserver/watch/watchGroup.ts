@@ -172,11 +172,11 @@ export class WatchGroup<Watcher extends { reached: number }> {
   }
 
   #dropOld(): void {
-    const { recentBytesMax, recentBytesPerWatcher } = watchLimits;
-    const bytesMax = Math.min(recentBytesMax, recentBytesPerWatcher * this.watchers.size);
+    const { maxRecentBytes, recentBytesPerWatcher } = watchLimits;
+    const maxBytes = Math.min(maxRecentBytes, recentBytesPerWatcher * this.watchers.size);
     let dropped = 0;
     // The newest batch is needed in any case.
-    while (this.#bytes > bytesMax && dropped < this.#batches.length - 1)
+    while (this.#bytes > maxBytes && dropped < this.#batches.length - 1)
       this.#bytes -= this.#batches[dropped++]!.events.length;
     if (dropped > 0) this.#batches = this.#batches.slice(dropped);
   }
@@ -203,8 +203,8 @@ class Collected {
     const encoded = event.encoded(previous);
     this.events.push(encoded);
     this.bytes += encoded.length;
-    const { revisionBytesMax, replyBytes } = watchLimits;
-    if (this.bytes > (this.first === this.last ? revisionBytesMax : replyBytes)) this.events = null;
+    const { maxRevisionBytes, replyBytes } = watchLimits;
+    if (this.bytes > (this.first === this.last ? maxRevisionBytes : replyBytes)) this.events = null;
     return isFirst;
   }
 }

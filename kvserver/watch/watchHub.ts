@@ -41,7 +41,7 @@ const ticksPerProgress = watchLimits.progressMs / tickMs;
  * All watches of one node. The changes of the store are read once for all of them, and encoded once for
  * all with the same demand.
  *
- *     waiting ──► up to date ──── the client takes nothing ───► behind ──► REVISION_GONE, if the history
+ *     waiting ──► up to date ──── the client takes nothing ───► behind ──► COMPACTED, if the history
  *                   ▲   each distribution brings new events       │        does not reach back so far
  *                   └──── the last events, or the history ◄───────┘
  *
@@ -257,10 +257,10 @@ export class WatchHub implements WatcherOwner {
     if (!this.#canRead) return;
     const startedMs = this.#environment.now();
     const watcherCount = this.#distribute();
-    const { restWatchersMin, restShare, restMsMax } = watchLimits;
-    if (watcherCount >= restWatchersMin) {
+    const { minRestWatchers, restShare, maxRestMs } = watchLimits;
+    if (watcherCount >= minRestWatchers) {
       const endedMs = this.#environment.now();
-      this.#restUntilMs = endedMs + Math.min(restMsMax, (endedMs - startedMs) * restShare);
+      this.#restUntilMs = endedMs + Math.min(maxRestMs, (endedMs - startedMs) * restShare);
     }
     for (const watcher of this.#waiting.keys()) this.#begin(watcher);
     this.#readHistory();
@@ -325,7 +325,7 @@ export class WatchHub implements WatcherOwner {
     if (!this.#readTogether()) return;
     let changeCount = 0;
     for (const watcher of this.#behind) {
-      if (changeCount > watchLimits.changesPerTurn) return;
+      if (changeCount > watchLimits.changesPerTick) return;
       this.#behind.delete(watcher);
       changeCount += this.#readSlice(watcher, watcher.group!);
     }
@@ -335,7 +335,7 @@ export class WatchHub implements WatcherOwner {
   /** Reads for many groups at once. False if that needs more turns. */
   #readTogether(): boolean {
     const { machine } = this.#state;
-    if (this.#catchUp === null && this.#begunInPast.size >= watchLimits.catchUpGroupsMin) {
+    if (this.#catchUp === null && this.#begunInPast.size >= watchLimits.minCatchUpGroups) {
       this.#catchUp = new CatchUp(this.#begunInPast, machine, this.#revision);
       this.#begunInPast.clear();
     }
@@ -377,10 +377,10 @@ export class WatchHub implements WatcherOwner {
     this.#ticks++;
     const nowMs = this.#environment.now();
     if (hasLeader(this.#raft)) this.#leaderSeenMs = nowMs;
-    else if (nowMs - this.#leaderSeenMs >= watchLimits.leaderlessMsMax)
+    else if (nowMs - this.#leaderSeenMs >= watchLimits.maxLeaderlessMs)
       this.#endAll("the node has lost the cluster's leader");
     for (const [watcher, sinceMs] of this.#waiting)
-      if (nowMs - sinceMs >= watchLimits.beginMsMax) this.#refuse(watcher);
+      if (nowMs - sinceMs >= watchLimits.maxBeginMs) this.#refuse(watcher);
       else this.#begin(watcher);
     // The users of some watchers may have bytes left again.
     for (const group of this.#groups.values())

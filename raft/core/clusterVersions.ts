@@ -1,6 +1,6 @@
 import { getU32, putU32 } from "../../lib/bytes.js";
 import { LoggedValue } from "./loggedValue.js";
-import type { ClusterVersion, Entry, SnapshotMeta } from "./types.js";
+import type { ClusterVersion, LogEntry, SnapshotMeta } from "./types.js";
 
 /** Values of `Entry.type`, also on the wire and on disk. The entries of commands have no type. */
 export const EntryType = {
@@ -24,7 +24,11 @@ export class UnknownVersionError extends Error {
   }
 }
 
-export function versionEntry(index: number, term: number, { version, id }: ClusterVersion): Entry {
+export function versionEntry(
+  index: number,
+  term: number,
+  { version, id }: ClusterVersion,
+): LogEntry {
   const command = new Uint8Array(4 + clusterIdBytes);
   putU32(command, 0, version);
   command.set(id, 4);
@@ -32,7 +36,7 @@ export function versionEntry(index: number, term: number, { version, id }: Clust
 }
 
 /** The version to which this entry raises that of the cluster; undefined for other entries. */
-export function clusterVersionOf({ index, type, command }: Entry): ClusterVersion | undefined {
+export function clusterVersionOf({ index, type, command }: LogEntry): ClusterVersion | undefined {
   if (type === undefined || type === EntryType.members) return undefined;
   if (type !== EntryType.clusterVersion || command.length < 4 + clusterIdBytes)
     throw new UnknownVersionError(`entry ${index} of the log has the unknown type ${type}`);
@@ -64,7 +68,7 @@ export class ClusterVersions {
   }
 
   /** An entry with a type was added to the log. */
-  add(entry: Entry): void {
+  add(entry: LogEntry): void {
     const version = clusterVersionOf(entry);
     if (version !== undefined) this.#versions.set(entry.index, this.mustKnow(version));
   }

@@ -1,21 +1,21 @@
 import type { Configuration } from "./configuration.js";
 import type { PeerPolicy } from "./peerPolicy.js";
 import type { ReplicationLimits } from "./progress.js";
-import type { Entry, HardState, SnapshotMeta } from "./types.js";
+import type { LogEntry, HardState, SnapshotMeta } from "./types.js";
 
 /** The slowest disk sync with which a cluster must still elect a leader, keep it, and commit. */
 export const maxSyncMs = 5_000;
 
 export interface CoreOptions extends ReplicationLimits {
   readonly heartbeatMs: number;
-  readonly electionTimeoutMsMin: number;
-  readonly electionTimeoutMsMax: number;
-  readonly appendEntriesMax: number;
-  readonly uncommittedBytesMax: number;
+  readonly minElectionTimeoutMs: number;
+  readonly maxElectionTimeoutMs: number;
+  readonly maxAppendEntries: number;
+  readonly maxUncommittedBytes: number;
   /** With "lease", `RaftCore.leaseRead` works, and a restarted node upholds the lease it may have granted. */
   readonly readMode: "readIndex" | "lease";
   /** By how much the rates of two nodes' clocks may differ, in millionths. */
-  readonly leaseClockDriftPpmMax: number;
+  readonly maxLeaseClockDriftPpm: number;
   /** The command of the entry that each new leader logs first. */
   readonly noop: Uint8Array;
   /** Uniform in [0, 1); the core's only randomness. */
@@ -33,12 +33,12 @@ export interface CoreStart {
   readonly hardState: HardState;
   /** Index and term 0 where there is none. */
   readonly snapshot: SnapshotMeta;
-  readonly entries: readonly Entry[];
+  readonly entries: readonly LogEntry[];
 }
 
 export type ProposeResult =
   | { readonly outcome: "accepted"; readonly lastIndex: number; readonly term: number }
-  | { readonly outcome: "notLeader" | ProposeRefusal };
+  | { readonly outcome: "notLeader" | ProposeRejection };
 
 /** Why a leader takes no command at the moment. */
-export type ProposeRefusal = "overloaded" | "handingOver" | "diskIsLow";
+export type ProposeRejection = "overloaded" | "handingOver" | "diskIsLow";

@@ -1,5 +1,5 @@
 import type { RaftLog } from "./raftLog.js";
-import type { AppendEntries, Entry } from "./types.js";
+import type { AppendEntries, LogEntry } from "./types.js";
 
 export interface AppendResult {
   readonly success: boolean;
@@ -39,7 +39,7 @@ function matches(log: RaftLog, request: AppendEntries): boolean {
  * Skips entries that the log has, truncates the log at the first conflict, and appends the rest. Returns
  * false, and changes nothing, if the terms in the log would decrease: no correct leader causes that.
  */
-function appendNew(log: RaftLog, entries: readonly Entry[]): boolean {
+function appendNew(log: RaftLog, entries: readonly LogEntry[]): boolean {
   let start = 0;
   while (start < entries.length) {
     const { index, term } = entries[start]!;

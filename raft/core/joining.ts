@@ -3,7 +3,7 @@ import type { RequestVote } from "./types.js";
 /** `AppendEntries.admits` to a node that has lost entries which it had acknowledged. */
 export const lostEntries = -1;
 
-const nonceMax = 2 ** 48;
+const maxNonce = 2 ** 48;
 
 /**
  * The state of a joining node. Its data directory is new. Either the cluster is new as well, or the node
@@ -40,7 +40,7 @@ export class Joining {
   readonly #terms = new Map<number, number>();
 
   constructor(random: () => number, now: number) {
-    this.nonce = 1 + Math.floor(random() * nonceMax);
+    this.nonce = 1 + Math.floor(random() * maxNonce);
     this.askAt = now;
   }
 

@@ -1,6 +1,6 @@
 import { EntryType, firstVersion, versionEntry } from "./clusterVersions.js";
 import { Configuration } from "./configuration.js";
-import { maxSyncMs, type CoreOptions, type ProposeRefusal } from "./coreOptions.js";
+import { maxSyncMs, type CoreOptions, type ProposeRejection } from "./coreOptions.js";
 import {
   beginChange,
   completeChange,
@@ -17,13 +17,13 @@ import type { Outbox } from "./outbox.js";
 import type {
   AppendContext,
   AppendEntriesReply,
-  Entry,
+  LogEntry,
   ProgressState,
   ReadState,
   SnapshotMeta,
 } from "./types.js";
 
-const noEntries: readonly Entry[] = [];
+const noEntries: readonly LogEntry[] = [];
 
 /** What an observer sees of a follower. */
 export interface FollowerStatus {
@@ -52,18 +52,18 @@ interface Transfer {
 
 /**
  * After an attempt to hand over leadership, a leader whose disk is nearly full waits so many times
- * `electionTimeoutMsMax`.
+ * `maxElectionTimeoutMs`.
  */
 const handOverPause = 4;
 
 /**
  * An operator can raise the version of the cluster without a follower that has been silent for so many
- * times `electionTimeoutMsMax`. A pause of its process is shorter.
+ * times `maxElectionTimeoutMs`. A pause of its process is shorter.
  */
 const timeoutsUntilGone = 4;
 
 /**
- * A learner has so many times `electionTimeoutMsMax` to get an entry and to acknowledge it. With less time, one that is
+ * A learner has so many times `maxElectionTimeoutMs` to get an entry and to acknowledge it. With less time, one that is
  * far away or has a slow disk could never catch up while others write.
  */
 const catchUpTimeouts = 2;
@@ -83,7 +83,7 @@ export const membersBusy = {
  * which may run faster than the leader's.
  */
 function leaseMs(options: CoreOptions): number {
-  return options.electionTimeoutMsMin / (1 + options.leaseClockDriftPpmMax / 1_000_000);
+  return options.minElectionTimeoutMs / (1 + options.maxLeaseClockDriftPpm / 1_000_000);
 }
 
 /** The state that a node has only while it leads, for one term. */
@@ -95,7 +95,7 @@ export class Leader {
   #configuration: Configuration;
   readonly #options: CoreOptions;
   /** The newest version of the cluster that this leader may log. */
-  readonly #versionMax: number;
+  readonly #maxVersion: number;
   readonly #log: RaftLog;
   readonly #policy: PeerPolicy;
   #followers: readonly Progress[] = [];
@@ -139,10 +139,10 @@ export class Leader {
     this.#log = log;
     this.#policy = options.peerPolicy ?? plainPolicy;
     const { knownVersion = firstVersion.version } = options;
-    this.#versionMax = this.#policy.raisesVersion ? knownVersion : firstVersion.version;
+    this.#maxVersion = this.#policy.raisesVersion ? knownVersion : firstVersion.version;
     this.#followConfiguration(log.lastIndex + 1, now);
     this.#heartbeatAt = now + options.heartbeatMs;
-    this.#quorumCheckAt = now + options.electionTimeoutMsMax;
+    this.#quorumCheckAt = now + options.maxElectionTimeoutMs;
     this.termStartIndex = log.lastIndex + 1;
     this.#caughtUpIndex = this.termStartIndex;
     this.#catchUpSince = now;
@@ -171,17 +171,17 @@ export class Leader {
    */
   tick(now: number): boolean {
     if (this.#transfer !== null && now >= this.#transfer.until) this.#transfer = null;
-    if (this.#log.versions.newest.version < this.#versionMax) this.#raiseVersion(now);
-    const catchUpMs = catchUpTimeouts * this.#options.electionTimeoutMsMax + this.#diskWaitMs(now);
+    if (this.#log.versions.newest.version < this.#maxVersion) this.#raiseVersion(now);
+    const catchUpMs = catchUpTimeouts * this.#options.maxElectionTimeoutMs + this.#diskWaitMs(now);
     if (now >= this.#catchUpSince + catchUpMs) {
       this.#catchUpSince = now;
       this.#caughtUpIndex = Math.max(this.termStartIndex, this.#log.commitIndex);
     }
     this.continueChange(now);
     if (now >= this.#quorumCheckAt) {
-      this.#quorumCheckAt = now + this.#options.electionTimeoutMsMin / 2;
+      this.#quorumCheckAt = now + this.#options.minElectionTimeoutMs / 2;
       const since = this.#quorumOf(now, (follower) => follower.lastAckAt);
-      if (now - since >= this.#options.electionTimeoutMsMax) return false;
+      if (now - since >= this.#options.maxElectionTimeoutMs) return false;
     }
     return true;
   }
@@ -194,18 +194,18 @@ export class Leader {
   // --- commands and commitment
 
   /** Appends commands as one batch, or refuses them all: see `RaftCore.propose`. */
-  propose(commands: readonly Uint8Array[]): number | ProposeRefusal {
+  propose(commands: readonly Uint8Array[]): number | ProposeRejection {
     if (this.#transfer !== null) return "handingOver";
     if (this.#diskIsLow) return "diskIsLow";
     const first = this.#log.lastIndex + 1;
     const { term } = this;
-    const entries = commands.map((command, i): Entry => ({ index: first + i, term, command }));
+    const entries = commands.map((command, i): LogEntry => ({ index: first + i, term, command }));
     let bytes = 0;
     for (const entry of entries) bytes += entryBytes(entry);
     // A batch above the bound is taken when nothing else waits: otherwise it could never pass.
     if (
       this.#uncommittedBytes > 0 &&
-      this.#uncommittedBytes + bytes > this.#options.uncommittedBytesMax
+      this.#uncommittedBytes + bytes > this.#options.maxUncommittedBytes
     )
       return "overloaded";
     this.#uncommittedBytes += bytes;
@@ -225,8 +225,8 @@ export class Leader {
   insistOnVersion(now: number): string | null {
     const { knownVersion: version = firstVersion.version } = this.#options;
     if (this.#log.versions.newest.version >= version) return null;
-    if (version > this.#versionMax) return "C++ nodes may take part, and know only version 1";
-    const goneSince = now - timeoutsUntilGone * this.#options.electionTimeoutMsMax;
+    if (version > this.#maxVersion) return "C++ nodes may take part, and know only version 1";
+    const goneSince = now - timeoutsUntilGone * this.#options.maxElectionTimeoutMs;
     const old = this.#followers.find(
       ({ knownVersion, lastAckAt }) => knownVersion < version && lastAckAt > goneSince,
     );
@@ -240,8 +240,8 @@ export class Leader {
    * an older program, so all must have answered lately.
    */
   #raiseVersion(now: number): void {
-    const answeredSince = now - this.#options.electionTimeoutMsMax;
-    let version = this.#versionMax;
+    const answeredSince = now - this.#options.maxElectionTimeoutMs;
+    let version = this.#maxVersion;
     for (const { knownVersion, ackedSentAt } of this.#followers)
       version = Math.min(version, ackedSentAt > answeredSince ? knownVersion : 0);
     if (version > this.#log.versions.newest.version) this.#logVersion(version);
@@ -262,7 +262,7 @@ export class Leader {
     this.#append({ index: this.#log.lastIndex + 1, term, command: this.#options.noop });
   }
 
-  #append(entry: Entry): void {
+  #append(entry: LogEntry): void {
     this.#uncommittedBytes += entryBytes(entry);
     this.#log.append([entry]);
   }
@@ -271,7 +271,7 @@ export class Leader {
 
   /** See `RaftCore.changeMembers`. */
   changeMembers(next: Members, now: number): number | string {
-    if (this.#versionMax < versionWithMembers)
+    if (this.#maxVersion < versionWithMembers)
       return "the members of a cluster can't change while C++ nodes may take part";
     if (this.#log.versions.newest.version < versionWithMembers)
       return "the members can't change until all nodes of the cluster have been updated";
@@ -300,7 +300,7 @@ export class Leader {
    */
   continueChange(now: number): void {
     const { record, isJoint, hasCandidates } = this.#configuration;
-    const isFirst = record.index === 0 && this.#versionMax >= versionWithMembers;
+    const isFirst = record.index === 0 && this.#maxVersion >= versionWithMembers;
     if (!isJoint && !hasCandidates && !isFirst) return;
     if (this.#log.versions.newest.version < versionWithMembers || !this.#takesEntries) return;
     if (record.index > this.#log.commitIndex || this.#log.commitIndex < this.termStartIndex) return;
@@ -335,7 +335,7 @@ export class Leader {
     const ready = record.members.filter(({ id, role, becomesVoter }) => {
       const follower = this.#byId.get(id);
       if (role !== "learner" || becomesVoter !== true || follower === undefined) return false;
-      const answers = now - follower.lastAckAt < this.#options.electionTimeoutMsMin;
+      const answers = now - follower.lastAckAt < this.#options.minElectionTimeoutMs;
       return answers && follower.mayVote && follower.matchIndex >= this.#caughtUpIndex;
     });
     if (ready.length === 0) return;
@@ -353,7 +353,7 @@ export class Leader {
     const old = this.#furthest(now, isOld);
     const successor = old === -1 ? this.bestSuccessor(now) : old;
     if (now < this.#handOverAt || !this.beginTransfer(successor, now)) return;
-    this.#handOverAt = now + handOverPause * this.#options.electionTimeoutMsMax;
+    this.#handOverAt = now + handOverPause * this.#options.maxElectionTimeoutMs;
   }
 
   /** Replicates to the members of the newest configuration, and to new ones from `nextIndex` on. */
@@ -488,7 +488,7 @@ export class Leader {
   }
 
   transferTimeoutMs(now: number): number {
-    return this.#options.electionTimeoutMsMax + this.#diskWaitMs(now);
+    return this.#options.maxElectionTimeoutMs + this.#diskWaitMs(now);
   }
 
   /** The follower that TimeoutNow must be sent to now, or -1. */
@@ -521,7 +521,7 @@ export class Leader {
     if (!this.#diskIsLow || this.#transfer !== null || now < this.#handOverAt) return false;
     const successor = this.#successorWithRoom(now);
     if (successor === -1) return false;
-    this.#handOverAt = now + handOverPause * this.#options.electionTimeoutMsMax;
+    this.#handOverAt = now + handOverPause * this.#options.maxElectionTimeoutMs;
     return this.beginTransfer(successor, now, true);
   }
 
@@ -543,7 +543,7 @@ export class Leader {
   #furthest(now: number, suits: (follower: Progress) => boolean): number {
     let best: Progress | undefined;
     for (const follower of this.#followers) {
-      if (now - follower.lastAckAt >= this.#options.electionTimeoutMsMin) continue;
+      if (now - follower.lastAckAt >= this.#options.minElectionTimeoutMs) continue;
       if (follower.joining !== 0 || !suits(follower)) continue;
       if (!this.#configuration.hasVoter(follower.id)) continue;
       if (best === undefined || follower.matchIndex > best.matchIndex) best = follower;
@@ -597,7 +597,7 @@ export class Leader {
    */
   #hasEntriesFor(follower: Progress): boolean {
     const last = Math.min(
-      this.#log.lastSendable(this.#options.inflightBytesMax),
+      this.#log.lastSendable(this.#options.maxInflightBytes),
       this.#lastFor(follower),
     );
     return follower.nextIndex <= last && follower.canSend;
@@ -628,11 +628,11 @@ export class Leader {
       follower.transferring = true;
       return false;
     }
-    const countMax = Math.min(
-      this.#options.appendEntriesMax,
+    const maxCount = Math.min(
+      this.#options.maxAppendEntries,
       this.#lastFor(follower) - prevLogIndex,
     );
-    const entries = this.#log.slice(follower.nextIndex, countMax, follower.batchBytesMax);
+    const entries = this.#log.slice(follower.nextIndex, maxCount, follower.maxBatchBytes);
     this.#send(follower, prevLogIndex, prevLogTerm, entries, outbox, now);
     this.#startTiming(prevLogIndex + entries.length, now);
     return true;
@@ -651,7 +651,7 @@ export class Leader {
     follower: Progress,
     prevLogIndex: number,
     prevLogTerm: number,
-    entries: readonly Entry[],
+    entries: readonly LogEntry[],
     outbox: Outbox,
     now: number,
   ): void {

@@ -1,14 +1,14 @@
-import type { Entry } from "./types.js";
+import type { LogEntry } from "./types.js";
 
 /** Commands are copied together into blocks of this size. */
 const blockBytes = 256 * 1024;
 /** Larger commands are not copied: that would cost more than it saves. */
-const copiedBytesMax = 16 * 1024;
+const maxCopiedBytes = 16 * 1024;
 /**
  * How many empty blocks are kept for later, about as many as one snapshot frees. Each new block would
  * bring the next full garbage collection nearer.
  */
-const spareBlocksMax = 64;
+const maxSpareBlocks = 64;
 
 /** The memory that holds the commands of consecutive entries. */
 interface Block {
@@ -54,12 +54,12 @@ export class PackedEntries {
   }
 
   /** Adds the entry at `nextIndex`. */
-  add({ term, command, type }: Entry): void {
+  add({ term, command, type }: LogEntry): void {
     const run = this.#runs.at(-1);
     if (run?.term !== term || run.type !== type)
       this.#runs.push({ firstIndex: this.#next, term, type });
     const { length } = command;
-    if (length > copiedBytesMax) {
+    if (length > maxCopiedBytes) {
       this.#blocks.push({
         firstIndex: this.#next,
         bytes: command,
@@ -76,13 +76,13 @@ export class PackedEntries {
   }
 
   /** `has(index)` must be true, here and below. The command is a copy. */
-  entry(index: number): Entry {
+  entry(index: number): LogEntry {
     return this.entries(index, index + 1)[0]!;
   }
 
   /** From `from` up to, not including, `end`. */
-  entries(from: number, end: number): Entry[] {
-    const entries: Entry[] = [];
+  entries(from: number, end: number): LogEntry[] {
+    const entries: LogEntry[] = [];
     while (from + entries.length < end) this.#takeFromBlock(from + entries.length, end, entries);
     return entries;
   }
@@ -101,7 +101,7 @@ export class PackedEntries {
   dropBefore(index: number): void {
     const blocks = index < this.#next ? placeOf(this.#blocks, index) : this.#blocks.length;
     for (const { bytes, isReusable } of this.#blocks.splice(0, blocks))
-      if (isReusable && this.#spare.length < spareBlocksMax) this.#spare.push(bytes);
+      if (isReusable && this.#spare.length < maxSpareBlocks) this.#spare.push(bytes);
     if (index < this.#next) this.#runs.splice(0, placeOf(this.#runs, index));
     else {
       this.#runs = [];
@@ -111,7 +111,7 @@ export class PackedEntries {
   }
 
   /** Adds the entries from `from` up to `end` to `entries`, or those that are in the same block. */
-  #takeFromBlock(from: number, end: number, entries: Entry[]): void {
+  #takeFromBlock(from: number, end: number, entries: LogEntry[]): void {
     const block = lastAtOrBefore(this.#blocks, from);
     const first = from - block.firstIndex;
     const last = Math.min(end - block.firstIndex, block.ends.length) - 1;

@@ -5,17 +5,17 @@ import type { AppendContext, AppendEntriesReply, ProgressState } from "./types.j
 /** How much a leader sends to a follower. */
 export interface ReplicationLimits {
   /** Bytes of the entries in one request; a single larger entry goes alone. */
-  readonly appendBytesMax: number;
+  readonly maxAppendBytes: number;
   /** Requests that may be unanswered at one follower, and the bytes of their entries. */
-  readonly inflightMax: number;
-  readonly inflightBytesMax: number;
+  readonly maxInflightAppends: number;
+  readonly maxInflightBytes: number;
 }
 
 /**
  * While no more bytes than these are unanswered, a request with entries also serves as a heartbeat.
  * At 20 Mbit/s they arrive within 26 ms.
  */
-const promptBytesMax = 64 * 1024;
+const maxPromptBytes = 64 * 1024;
 
 /**
  * What a leader knows of one follower, and how it sends to this follower.
@@ -55,7 +55,7 @@ export class Progress {
   joining = 0;
   /** The newest version of the cluster that the follower's program knows, as far as it has shown. */
   knownVersion = 1;
-  /** The follower votes, and its last reply in this term did not say `shouldNotLead`. */
+  /** The follower votes, and its last reply in this term did not say `avoidLeadership`. */
   canTakeOver = false;
   /** Requests that are unanswered, and the bytes of their entries. */
   inflight = 0;
@@ -83,7 +83,7 @@ export class Progress {
    * So many requests may be unanswered while the follower lacks committed entries. It grows with each answer.
    * Otherwise the leader would encode megabytes at once, and all clients would wait meanwhile.
    */
-  #catchUpMax = 1;
+  #maxCatchUp = 1;
   /** After a failure nothing is sent before the next heartbeat. */
   #paused = false;
 
@@ -106,8 +106,8 @@ export class Progress {
   }
 
   /** Bytes of the entries that the next request may hold. */
-  get batchBytesMax(): number {
-    return this.#limits.appendBytesMax;
+  get maxBatchBytes(): number {
+    return this.#limits.maxAppendBytes;
   }
 
   /** Whether entries may be sent now. An old program would take entries for something else. */
@@ -115,9 +115,9 @@ export class Progress {
     if (this.#paused || this.state === "snapshot") return false;
     if (this.knownVersion < this.log.versions.newest.version) return false;
     if (this.state === "probe") return this.#probeSequence === 0;
-    if (this.nextIndex <= this.log.commitIndex && this.inflight >= this.#catchUpMax) return false;
-    const { inflightMax, inflightBytesMax } = this.#limits;
-    return this.inflight < inflightMax && this.inflightBytes < inflightBytesMax;
+    if (this.nextIndex <= this.log.commitIndex && this.inflight >= this.#maxCatchUp) return false;
+    const { maxInflightAppends, maxInflightBytes } = this.#limits;
+    return this.inflight < maxInflightAppends && this.inflightBytes < maxInflightBytes;
   }
 
   /**
@@ -147,7 +147,7 @@ export class Progress {
    * heartbeats have to be sent beside the entries.
    */
   get isPrompt(): boolean {
-    return this.inflightBytes <= promptBytesMax;
+    return this.inflightBytes <= maxPromptBytes;
   }
 
   /** A heartbeat is due: what was paused may try again. */
@@ -198,7 +198,7 @@ export class Progress {
     } else if (!reply.success && this.#wasAcknowledged(context)) {
       this.#startAgain(lostEntries);
     }
-    this.canTakeOver = this.joining === 0 && reply.shouldNotLead !== true;
+    this.canTakeOver = this.joining === 0 && reply.avoidLeadership !== true;
     return true;
   }
 
@@ -215,7 +215,7 @@ export class Progress {
   }
 
   succeeded(context: AppendContext): void {
-    if (context.bytes > 0) this.#catchUpMax++;
+    if (context.bytes > 0) this.#maxCatchUp++;
     if (context.lastIndex > this.matchIndex) this.matchIndex = context.lastIndex;
     if (this.nextIndex <= this.matchIndex) this.nextIndex = this.matchIndex + 1;
     if (this.state === "probe" && this.#isProbe(context)) {
@@ -261,7 +261,7 @@ export class Progress {
 
   becomeProbe(): void {
     this.state = "probe";
-    this.#catchUpMax = 1;
+    this.#maxCatchUp = 1;
     this.nextIndex = this.matchIndex + 1;
     this.#probeSequence = 0;
     this.#abandoned = this.sequence;

@@ -19,7 +19,7 @@ import type {
   Ready,
   RequestVote,
   RequestVoteReply,
-  Role,
+  RaftRole,
   SnapshotMeta,
   SoftState,
   TimeoutNow,
@@ -28,7 +28,7 @@ import type {
 /** `VoteState` of the C++ project, which is on the wire. */
 const voteState = { refused: 1, expired: 2, granted: 3 } as const;
 /** How often a node repeats a pre-vote because others may not have noticed yet that the leader is gone. */
-const quickPreVotesMax = 8;
+const maxQuickPreVotes = 8;
 /** A disk that has made no progress for this long is hung, not just slow. */
 const hungDiskMs = 2 * maxSyncMs;
 /** A leader's disk must lag by this many commit latencies before another node is worth an election. */
@@ -57,7 +57,7 @@ export class RaftCore {
   #now: number;
   #currentTerm: number;
   #votedFor: number;
-  #currentRole: Role = "follower";
+  #currentRole: RaftRole = "follower";
   #leaderId = -1;
   #leader: Leader | null = null;
   /** Not null while this node is a pre-candidate. */
@@ -119,7 +119,7 @@ export class RaftCore {
     return this.#currentTerm;
   }
 
-  get role(): Role {
+  get role(): RaftRole {
     return this.#currentRole;
   }
 
@@ -225,7 +225,7 @@ export class RaftCore {
 
   /** See `Raft.transferTimeoutMs`. */
   get transferTimeoutMs(): number {
-    return this.#leader?.transferTimeoutMs(this.#now) ?? this.#options.electionTimeoutMsMax;
+    return this.#leader?.transferTimeoutMs(this.#now) ?? this.#options.maxElectionTimeoutMs;
   }
 
   /**
@@ -523,9 +523,9 @@ export class RaftCore {
     if (this.#durableSaveId === this.#lastSaveId) return false;
     const stalledMs = this.#now - this.#diskMovedAt;
     const behindMs = Math.min(stalledMs, this.#now - this.#diskKeptPaceAt);
-    const { electionTimeoutMsMax } = this.#options;
-    if (stalledMs < electionTimeoutMsMax || this.#otherVoters.length === 0) return false;
-    const maxLagMs = Math.max(electionTimeoutMsMax, maxLagInCommits * leader.commitMs(this.#now));
+    const { maxElectionTimeoutMs } = this.#options;
+    if (stalledMs < maxElectionTimeoutMs || this.#otherVoters.length === 0) return false;
+    const maxLagMs = Math.max(maxElectionTimeoutMs, maxLagInCommits * leader.commitMs(this.#now));
     return behindMs >= maxLagMs || stalledMs >= hungDiskMs;
   }
 
@@ -676,7 +676,7 @@ export class RaftCore {
 
   #askOthers(joining: Joining): void {
     if (this.#now < joining.askAt) return;
-    joining.askAt = this.#now + this.#options.electionTimeoutMsMin / 2;
+    joining.askAt = this.#now + this.#options.minElectionTimeoutMs / 2;
     for (const peer of joining.unheard(this.#otherVoters))
       this.#outbox.requests.push({ to: peer, request: askForTerm(this.id) });
   }
@@ -743,7 +743,7 @@ export class RaftCore {
    */
   get #hasLiveLeader(): boolean {
     if (this.#leader !== null) return true;
-    return this.#now - this.#leaderHeardAt < this.#options.electionTimeoutMsMin;
+    return this.#now - this.#leaderHeardAt < this.#options.minElectionTimeoutMs;
   }
 
   #decidePreVote(request: RequestVote): boolean {
@@ -793,19 +793,19 @@ export class RaftCore {
       success,
       updateNextIndex,
       joining: this.#joining?.nonce,
-      shouldNotLead: this.#diskIsLow ? true : undefined,
+      avoidLeadership: this.#diskIsLow ? true : undefined,
     };
   }
 
   /** Raft §5.2: each timeout is random, so that votes are rarely split, and not again and again. */
   #resetElectionTimer(): void {
-    const { electionTimeoutMsMin, electionTimeoutMsMax, random } = this.#options;
-    const spread = electionTimeoutMsMax - electionTimeoutMsMin;
-    this.#electionAt = this.#now + electionTimeoutMsMin + random() * spread;
+    const { minElectionTimeoutMs, maxElectionTimeoutMs, random } = this.#options;
+    const spread = maxElectionTimeoutMs - minElectionTimeoutMs;
+    this.#electionAt = this.#now + minElectionTimeoutMs + random() * spread;
   }
 
   #preVoteSoon(): void {
-    this.#quickPreVotesLeft = quickPreVotesMax;
+    this.#quickPreVotesLeft = maxQuickPreVotes;
     this.#hurry(0);
   }
 

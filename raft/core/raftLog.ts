@@ -4,18 +4,18 @@ import { invariant } from "./invariant.js";
 import { LoggedValue } from "./loggedValue.js";
 import { decodeMembers } from "./members.js";
 import { PackedEntries } from "./packedEntries.js";
-import type { Entry, SnapshotMeta } from "./types.js";
+import type { LogEntry, SnapshotMeta } from "./types.js";
 
 /** Estimated bytes of an entry on the wire and on disk, without its command. */
 export const entryOverheadBytes = 16;
 
-export function entryBytes(entry: Entry): number {
+export function entryBytes(entry: LogEntry): number {
   return entry.command.length + entryOverheadBytes;
 }
 
 interface Slice {
   readonly from: number;
-  readonly entries: readonly Entry[];
+  readonly entries: readonly LogEntry[];
 }
 
 const noSlice: Slice = { from: 0, entries: [] };
@@ -44,7 +44,7 @@ export class RaftLog {
   /** Counts until the log or a snapshot names the members. */
   readonly #firstConfiguration: Configuration;
   readonly #packed: PackedEntries;
-  #recent: Entry[];
+  #recent: LogEntry[];
   #first: number;
   /** The term of the last compacted entry. */
   #termBefore: number;
@@ -62,7 +62,7 @@ export class RaftLog {
    */
   constructor(
     snapshot: SnapshotMeta,
-    entries: readonly Entry[],
+    entries: readonly LogEntry[],
     configuration: Configuration,
     knownVersion = firstVersion.version,
   ) {
@@ -140,7 +140,7 @@ export class RaftLog {
     };
   }
 
-  entry(index: number): Entry {
+  entry(index: number): LogEntry {
     if (this.#packed.has(index)) return this.#packed.entry(index);
     const entry = this.#recent[index - this.#recentFrom];
     invariant(entry !== undefined, () => `no entry ${index} in ${this.#first}..${this.lastIndex}`);
@@ -158,8 +158,8 @@ export class RaftLog {
    * Entries from `from` on, within both limits, but at least one if there is one. If the same range is
    * asked for again, for the next follower, the result is the same array.
    */
-  slice(from: number, entriesMax: number, bytesMax: number): readonly Entry[] {
-    const end = this.#endOfSlice(from, entriesMax, bytesMax);
+  slice(from: number, maxEntries: number, maxBytes: number): readonly LogEntry[] {
+    const end = this.#endOfSlice(from, maxEntries, maxBytes);
     const last = this.#lastSlice;
     if (last.from === from && last.entries.length === end - from) return last.entries;
     const entries = this.#range(from, end);
@@ -168,7 +168,7 @@ export class RaftLog {
   }
 
   /** Adds entries at the end. */
-  append(entries: readonly Entry[]): void {
+  append(entries: readonly LogEntry[]): void {
     for (const entry of entries) {
       invariant(
         entry.index === this.lastIndex + 1 && entry.term >= this.lastTerm,
@@ -208,7 +208,7 @@ export class RaftLog {
   }
 
   /** The entries to be saved. `saved` must be called with the same id when they are durable. */
-  takeUnsaved(id: number): readonly Entry[] {
+  takeUnsaved(id: number): readonly LogEntry[] {
     const unsaved = this.#range(this.#saving + 1, this.lastIndex + 1);
     this.#saving = this.lastIndex;
     let bytes = 0;
@@ -229,14 +229,14 @@ export class RaftLog {
 
   /**
    * The last entry that may be sent to followers. Later entries wait as long as the saves up to this one
-   * have more than `bytesMax` bytes.
+   * have more than `maxBytes` bytes.
    */
-  lastSendable(bytesMax: number): number {
-    if (this.#savingBytes <= bytesMax) return this.lastIndex;
+  lastSendable(maxBytes: number): number {
+    if (this.#savingBytes <= maxBytes) return this.lastIndex;
     let bytes = 0;
     for (const save of this.#saves) {
       bytes += save.bytes;
-      if (bytes > bytesMax) return save.lastIndex;
+      if (bytes > maxBytes) return save.lastIndex;
     }
     return this.lastIndex;
   }
@@ -275,7 +275,7 @@ export class RaftLog {
   }
 
   /** @throws UnknownVersionError for an entry that this program does not know. */
-  #addTyped(entry: Entry): void {
+  #addTyped(entry: LogEntry): void {
     this.versions.add(entry);
     if (entry.type !== EntryType.members) return;
     const record = { ...decodeMembers(entry.command), index: entry.index };
@@ -287,17 +287,17 @@ export class RaftLog {
     return this.#packed.nextIndex;
   }
 
-  #endOfSlice(from: number, entriesMax: number, bytesMax: number): number {
-    const endMax = Math.min(from + entriesMax, this.lastIndex + 1);
+  #endOfSlice(from: number, maxEntries: number, maxBytes: number): number {
+    const maxEnd = Math.min(from + maxEntries, this.lastIndex + 1);
     let bytes = 0;
-    for (let index = from; index < endMax; index++) {
+    for (let index = from; index < maxEnd; index++) {
       bytes += this.bytesAt(index);
-      if (bytes > bytesMax && index > from) return index;
+      if (bytes > maxBytes && index > from) return index;
     }
-    return endMax;
+    return maxEnd;
   }
 
-  #range(from: number, end: number): Entry[] {
+  #range(from: number, end: number): LogEntry[] {
     const packed = this.#packed;
     const recentFrom = this.#recentFrom;
     const recent = this.#recent.slice(

@@ -6,7 +6,7 @@
 import type { Members } from "./members.js";
 
 /** One entry of the log. */
-export interface Entry {
+export interface LogEntry {
   readonly index: number;
   readonly term: number;
   readonly command: Uint8Array;
@@ -46,7 +46,7 @@ export interface SnapshotMeta {
   readonly members?: Members;
 }
 
-export type Role = "follower" | "pre-candidate" | "candidate" | "leader";
+export type RaftRole = "follower" | "pre-candidate" | "candidate" | "leader";
 
 /** How a leader sends to one follower: see `Progress`. */
 export type ProgressState = "probe" | "replicate" | "snapshot";
@@ -84,7 +84,7 @@ export interface AppendEntries {
   readonly from: number;
   readonly prevLogIndex: number;
   readonly prevLogTerm: number;
-  readonly entries: readonly Entry[];
+  readonly entries: readonly LogEntry[];
   readonly leaderCommit: number;
   /**
    * To a joining node, its nonce: this node has all entries that it may have acknowledged, and votes
@@ -102,7 +102,7 @@ export interface AppendEntriesReply {
   /** The nonce of a joining node, whose replies count for no majority. */
   readonly joining?: number | undefined;
   /** True when the follower should not be chosen to take over leadership: see `RaftCore.setDiskIsLow`. */
-  readonly shouldNotLead?: boolean | undefined;
+  readonly avoidLeadership?: boolean | undefined;
 }
 
 export interface RequestVote {
@@ -194,7 +194,7 @@ export interface LeaseRead {
 
 /** The state of a node that observers are told of. */
 export interface SoftState {
-  readonly role: Role;
+  readonly role: RaftRole;
   readonly term: number;
   /** Id of the leader of `term`, or -1. */
   readonly leader: number;
@@ -217,7 +217,7 @@ export interface Ready {
    */
   readonly snapshot: SnapshotMeta | null;
   /** To be saved. These replace all entries of the saved log from the first one's index on. */
-  readonly entries: readonly Entry[];
+  readonly entries: readonly LogEntry[];
   /** May leave at once. */
   readonly requests: readonly OutgoingRequest[];
   readonly replies: readonly OutgoingReply[];

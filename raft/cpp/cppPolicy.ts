@@ -52,11 +52,11 @@ class CppProgress extends Progress {
   readonly #batch: BatchSize;
 
   constructor(id: number, log: RaftLog, limits: ReplicationLimits, now: number) {
-    super(id, log, { ...limits, inflightMax: 1 }, now);
-    this.#batch = new BatchSize(Math.min(limits.appendBytesMax, cppNodes.appendBytesMax));
+    super(id, log, { ...limits, maxInflightAppends: 1 }, now);
+    this.#batch = new BatchSize(Math.min(limits.maxAppendBytes, cppNodes.maxAppendBytes));
   }
 
-  override get batchBytesMax(): number {
+  override get maxBatchBytes(): number {
     return this.#batch.bytes;
   }
 
@@ -107,17 +107,17 @@ class CppProgress extends Progress {
  * small steps only.
  */
 class BatchSize {
-  readonly #bytesMax: number;
+  readonly #maxBytes: number;
   #current: number;
   /** Up to this size batches double. */
   #threshold: number;
   /** The largest batch that was taken. */
   #passed = 0;
 
-  constructor(bytesMax: number) {
-    this.#bytesMax = bytesMax;
-    this.#current = Math.min(cppNodes.appendBytesSafe, bytesMax);
-    this.#threshold = bytesMax;
+  constructor(maxBytes: number) {
+    this.#maxBytes = maxBytes;
+    this.#current = Math.min(cppNodes.appendBytesSafe, maxBytes);
+    this.#threshold = maxBytes;
   }
 
   get bytes(): number {
@@ -129,13 +129,13 @@ class BatchSize {
     // A batch that was much smaller than allowed does not show that a larger one passes.
     if (2 * bytes < this.#current) return;
     const step = this.#current < this.#threshold ? this.#current : cppNodes.appendBytesSafe;
-    this.#current = Math.min(this.#current + step, this.#bytesMax);
+    this.#current = Math.min(this.#current + step, this.#maxBytes);
   }
 
   lost(bytes: number): void {
     if (bytes > this.#passed) this.#threshold = Math.max(bytes / 2, cppNodes.appendBytesSafe);
     // Other connections may carry less.
     else this.#passed = 0;
-    this.#current = Math.min(cppNodes.appendBytesSafe, this.#bytesMax);
+    this.#current = Math.min(cppNodes.appendBytesSafe, this.#maxBytes);
   }
 }

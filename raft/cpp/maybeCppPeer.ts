@@ -76,8 +76,8 @@ export class MaybeCppPeer implements RaftPeer {
     this.#peer.onDown = onDown;
   }
 
-  get commandBytesMax(): number | undefined {
-    return this.#peer.commandBytesMax;
+  get maxCommandBytes(): number | undefined {
+    return this.#peer.maxCommandBytes;
   }
 
   AppendEntries(
@@ -90,7 +90,7 @@ export class MaybeCppPeer implements RaftPeer {
       this.#peer.AppendEntries(request, done, inflightBytes);
     else if (request.entries.every(({ command }) => this.#options.cppNodeApplies(command))) {
       const neverLead = (reply: AppendEntriesReply | null): void =>
-        done(reply && { ...reply, shouldNotLead: true });
+        done(reply && { ...reply, avoidLeadership: true });
       this.#peer.AppendEntries(withProvenCommit(request), neverLead, inflightBytes);
     } else {
       this.#complain("it can't apply entries that were written before commandCodec=boost was set");

@@ -3,9 +3,9 @@ import type { ApplyChan } from "../applyChan.js";
 import type { CommandMsg, SnapshotMsg } from "../applyMsg.js";
 import { clusterVersionOf } from "../core/clusterVersions.js";
 import type { RaftLog } from "../core/raftLog.js";
-import type { Entry, SnapshotMeta } from "../core/types.js";
+import type { LogEntry, SnapshotMeta } from "../core/types.js";
 
-function commandMsgOf(entry: Entry): CommandMsg {
+function commandMsgOf(entry: LogEntry): CommandMsg {
   const { index, term, command, type } = entry;
   const message = {
     commandValid: true,
@@ -48,7 +48,7 @@ export class ApplyFeed {
   pump(): void {
     const applyChan = this.#applyChan;
     const log = this.#log;
-    while (this.#next <= this.#commitIndex && applyChan.hasRoom) {
+    while (this.#next <= this.#commitIndex && applyChan.hasCapacity) {
       applyChan.push(commandMsgOf(log.entry(this.#next)));
       this.#next++;
     }

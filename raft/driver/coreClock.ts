@@ -21,9 +21,9 @@ export class CoreClock {
   /** When the timer fires; Infinity without one. */
   #timerAt = Infinity;
 
-  constructor(environment: RaftEnvironment, electionTimeoutMsMin: number, onDeadline: () => void) {
+  constructor(environment: RaftEnvironment, minElectionTimeoutMs: number, onDeadline: () => void) {
     this.#environment = environment;
-    this.#graceMs = electionTimeoutMsMin / 4;
+    this.#graceMs = minElectionTimeoutMs / 4;
     this.#onDeadline = onDeadline;
   }
 

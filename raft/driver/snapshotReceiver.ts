@@ -104,7 +104,7 @@ export class SnapshotReceiver {
 
   async #begin(chunk: InstallSnapshot): Promise<Transfer | null> {
     await this.#drop();
-    if (!this.#hasRoom(chunk.totalSize)) return null;
+    if (!this.#hasCapacity(chunk.totalSize)) return null;
     const meta = snapshotOf(chunk);
     const writer = await this.#persister.createSnapshot(meta, "received");
     const { from, term, totalSize } = chunk;
@@ -113,7 +113,7 @@ export class SnapshotReceiver {
   }
 
   /** A full disk would end the node. The leader can send the snapshot again later. */
-  #hasRoom(bytes: number): boolean {
+  #hasCapacity(bytes: number): boolean {
     const { space } = this.#persister;
     const fits = snapshotFits(bytes, space);
     if (!fits && !this.#complained) this.#log.warn({ ...space, bytes }, "no room for a snapshot");

@@ -11,7 +11,7 @@ export interface TransferOptions {
 }
 
 /** After so many attempts in a row without progress a transfer ends. The leader may begin another. */
-const attemptsMax = 5;
+const maxAttempts = 5;
 
 export interface TransferEvents {
   /** Whether this node still leads in the same term; otherwise the transfer ends. */
@@ -73,7 +73,7 @@ export class SnapshotSender {
   async #stream(transfer: Transfer): Promise<boolean> {
     const { events } = transfer;
     let reached = 0;
-    for (let failures = 0; failures < attemptsMax && events.isCurrent(); failures++) {
+    for (let failures = 0; failures < maxAttempts && events.isCurrent(); failures++) {
       if (failures > 0) await this.#pause(failures);
       const held = await this.#sendChunk(transfer, 0, noBytes, false);
       // A follower that has no chunk and refuses this one has no room on its disk, perhaps later.
@@ -90,13 +90,13 @@ export class SnapshotSender {
   async #sendFrom(transfer: Transfer, start: number): Promise<number | "installed"> {
     const { snapshotChunkBytes, snapshotWindowBytes } = this.#options;
     const { size } = transfer.reader;
-    const chunksMax = Math.max(1, Math.floor(snapshotWindowBytes / snapshotChunkBytes));
+    const maxChunks = Math.max(1, Math.floor(snapshotWindowBytes / snapshotChunkBytes));
     const out: Promise<InstallSnapshotReply | null>[] = [];
     let accepted = start;
     let next = Math.min(start, size);
     let isDone = false;
     while (transfer.events.isCurrent()) {
-      if (!isDone && out.length < chunksMax) {
+      if (!isDone && out.length < maxChunks) {
         const data = await transfer.reader.read(next, snapshotChunkBytes);
         isDone = next + data.length === size;
         const inflightBytes = out.length * snapshotChunkBytes + data.length;

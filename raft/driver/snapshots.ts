@@ -10,12 +10,12 @@ import { SnapshotSender, type TransferEvents, type TransferOptions } from "./sna
 
 /** How much of the log is kept before a snapshot, for followers that are a little behind. */
 export interface TrailingLog {
-  readonly entriesMax: number;
-  readonly bytesMax: number;
+  readonly maxEntries: number;
+  readonly maxBytes: number;
 }
 
 /** The log is kept for slow followers until it is larger than this, and larger than so many snapshots. */
-const followerLogBytesMin = 128 * 1024 * 1024;
+const minFollowerLogBytes = 128 * 1024 * 1024;
 const followerLogSnapshots = 2;
 
 /** What followers need that are being sent a snapshot, and what it costs to keep that. */
@@ -40,13 +40,13 @@ export function compactionPoint(
 ): number {
   let through = Math.min(index, log.commitIndex);
   let bytes = 0;
-  while (through >= log.firstIndex && index - through < trailing.entriesMax) {
+  while (through >= log.firstIndex && index - through < trailing.maxEntries) {
     bytes += log.bytesAt(through);
-    if (bytes > trailing.bytesMax) break;
+    if (bytes > trailing.maxBytes) break;
     through--;
   }
-  const bytesMax = Math.max(followerLogSnapshots * needed.snapshotBytes, followerLogBytesMin);
-  return needed.logBytes <= bytesMax ? Math.min(through, needed.after) : through;
+  const maxBytes = Math.max(followerLogSnapshots * needed.snapshotBytes, minFollowerLogBytes);
+  return needed.logBytes <= maxBytes ? Math.min(through, needed.after) : through;
 }
 
 export interface SnapshotsOptions extends TransferOptions {

@@ -3,7 +3,7 @@
  * stopping at the first.
  */
 import { join } from "node:path";
-import type { Entry, HardState, SnapshotMeta } from "../core/types.js";
+import type { LogEntry, HardState, SnapshotMeta } from "../core/types.js";
 import { StorageError } from "./disk/storageError.js";
 import { readPart, type StorageFs, withFile } from "./disk/storageFs.js";
 import { type Identity, readIdentity } from "./identity.js";
@@ -15,7 +15,7 @@ import { snapshotBlockBytes, snapshotName, snapshotOfName } from "./snapshot/sna
 import { FileSnapshotReader } from "./snapshot/snapshotReader.js";
 
 export interface InspectionOptions {
-  readonly recordBytesMax: number;
+  readonly maxRecordBytes: number;
   /** Read every block of the snapshots, not only header, trailer and checksums. */
   readonly readsSnapshots: boolean;
 }
@@ -37,7 +37,7 @@ export interface SnapshotReport {
 export interface LogReport {
   readonly hardState: HardState;
   readonly last: LogEnd;
-  readonly entries: readonly Entry[];
+  readonly entries: readonly LogEntry[];
 }
 
 /** A last write that a crash cut short. It was never acknowledged, and recovery removes it. */
@@ -159,9 +159,9 @@ class Inspector {
   }
 
   #logReader(storageId: Uint8Array): LogReader {
-    const { recordBytesMax } = this.#options;
+    const { maxRecordBytes } = this.#options;
     const path = (sequence: number): string => this.#path(segmentName(sequence));
-    return new LogReader(this.#fs, { recordBytesMax, storageId, path });
+    return new LogReader(this.#fs, { maxRecordBytes, storageId, path });
   }
 
   #segmentReport({ bytes, ...reading }: SegmentReading): SegmentReport {

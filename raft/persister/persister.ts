@@ -1,6 +1,6 @@
 /** The storage that Raft needs. `WalPersister` implements it on a data directory. */
 import type { Histogram } from "../../lib/measure.js";
-import type { Entry, HardState, SnapshotMeta } from "../core/types.js";
+import type { LogEntry, HardState, SnapshotMeta } from "../core/types.js";
 
 /** What a data directory held when it was opened. */
 export interface RecoveredState {
@@ -8,13 +8,13 @@ export interface RecoveredState {
   /** The newest undamaged snapshot, or null. */
   readonly snapshot: SnapshotMeta | null;
   /** Without a gap: the entries after the snapshot, and those before it that are still in the log. */
-  readonly entries: readonly Entry[];
+  readonly entries: readonly LogEntry[];
 }
 
 export interface SaveBatch {
   readonly hardState: HardState | null;
   /** These replace all entries of the log from the first one's index on. */
-  readonly entries: readonly Entry[];
+  readonly entries: readonly LogEntry[];
 }
 
 /** "local": of this node's own state machine; "received": sent by the leader. */
@@ -64,7 +64,7 @@ export interface DiskSpace {
 export interface Persister {
   readonly recovered: RecoveredState;
   /** Bytes of the largest command that an entry may hold. */
-  readonly commandBytesMax: number;
+  readonly maxCommandBytes: number;
   /** Bytes of the log records that have not been compacted away. */
   readonly logBytes: number;
   /** Syncs of the log since the start. */

@@ -6,7 +6,7 @@
  *     log dropped     |------|                   the log ends before M, or has another term at M
  *     refused                        |-----|     the entries between M and the log are missing
  */
-import type { Entry, SnapshotMeta } from "../core/types.js";
+import type { LogEntry, SnapshotMeta } from "../core/types.js";
 import { damageAdvice, StorageError } from "./disk/storageError.js";
 import type { StorageFs } from "./disk/storageFs.js";
 import { asidePath, type StorageLog } from "./log/logRecovery.js";
@@ -15,7 +15,7 @@ import { snapshotOfName } from "./snapshot/snapshotFormat.js";
 import type { SnapshotStore } from "./snapshot/snapshotStore.js";
 
 export interface RecoveredEntries {
-  readonly entries: readonly Entry[];
+  readonly entries: readonly LogEntry[];
   readonly last: LogEnd;
 }
 
@@ -28,7 +28,7 @@ export interface Reconciliation {
   readonly snapshot: SnapshotMeta | null;
   /** Damaged snapshots that are newer than `snapshot`. The log has everything that they held. */
   readonly bad: readonly DamagedSnapshot[];
-  readonly entries: readonly Entry[];
+  readonly entries: readonly LogEntry[];
   /** The log does not contain the snapshot's last entry, so a new log begins after it. */
   readonly logIsObsolete: boolean;
 }
@@ -59,7 +59,7 @@ export async function reconcile(
 /**
  * Chooses the newest undamaged snapshot, and changes nothing.
  * @param verify reads all of a snapshot, and returns what it says of itself.
- * @throws StorageError when entries are missing, and what `verify` throws except DAMAGED.
+ * @throws StorageError when entries are missing, and what `verify` throws except CORRUPT.
  */
 export async function chooseSnapshot(
   directory: string,
@@ -87,7 +87,7 @@ async function newestWhole(
     try {
       return { snapshot: await verify(meta), bad };
     } catch (error) {
-      if (!(error instanceof StorageError) || error.code !== "DAMAGED") throw error;
+      if (!(error instanceof StorageError) || error.code !== "CORRUPT") throw error;
       bad.push({ meta, error });
     }
   }

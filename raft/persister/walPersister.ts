@@ -106,7 +106,7 @@ export class WalPersister implements Persister {
 
   /**
    * Opens a node's data directory, or creates it, and recovers what it holds.
-   * @throws StorageError LOCKED, UNUSABLE, WRONG_NODE, DAMAGED, MISSING, FOREIGN, NEWER_FORMAT,
+   * @throws StorageError LOCKED, UNUSABLE, WRONG_NODE, CORRUPT, MISSING, FOREIGN, NEWER_FORMAT,
    *   DISK_FULL or IO.
    */
   static async open(directory: string, options: WalPersisterOptions): Promise<WalPersister> {
@@ -144,8 +144,8 @@ export class WalPersister implements Persister {
     return this.#wal.diskSteps;
   }
 
-  get commandBytesMax(): number {
-    return this.#wal.commandBytesMax;
+  get maxCommandBytes(): number {
+    return this.#wal.maxCommandBytes;
   }
 
   get logSyncs(): number {

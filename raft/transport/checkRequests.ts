@@ -12,11 +12,11 @@ import type { AppendEntries, InstallSnapshot, RequestVote } from "../core/types.
  * higher term is broken or forged. If nodes took such terms over, terms could reach the largest safe
  * integer, and no election would be possible any more.
  */
-const termJumpMax = 2 ** 32;
+const maxTermJump = 2 ** 32;
 
 /** Checks the term of a request or a reply. */
 export function checkTerm(term: number, ownTerm: number): string | null {
-  if (term <= ownTerm + termJumpMax) return null;
+  if (term <= ownTerm + maxTermJump) return null;
   return `term ${term} is implausible: this node is in term ${ownTerm}`;
 }
 

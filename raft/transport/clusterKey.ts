@@ -11,7 +11,7 @@ const clusterIdBytes = 16;
 const keyBytes = 32;
 const keyIdBytes = 8;
 /** The largest key file: a hundred keys need much less. */
-const fileBytesMax = 64 * 1024;
+const maxFileBytes = 64 * 1024;
 
 const explanation = `# The key of a cluster. Everybody who has it can read and replace all data of the cluster:
 # keep it secret, and copy this file to each machine of the cluster.
@@ -127,7 +127,7 @@ function idOf(key: Buffer): Buffer {
 
 async function read(file: string): Promise<string> {
   try {
-    return await readSecretFile(file, fileBytesMax);
+    return await readSecretFile(file, maxFileBytes);
   } catch (error) {
     const problem = `the cluster key can't be read: ${messageOf(error)}`;
     throw new ConfigError(file, 0, problem, { cause: error });

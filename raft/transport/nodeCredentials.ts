@@ -63,7 +63,7 @@ export class NodeCredentials implements ChannelCredentials {
     if (tooOld !== null) throw refusal(tooOld);
     // Raft requests leave on this connection only after this call, so they reach no other program.
     raft?.memberKnows(member, knownVersionOf(hello));
-    if (hello.DataBytesMax > 0) dataLimit?.memberHas(member, hello.DataBytesMax);
+    if (hello.MaxDataBytes > 0) dataLimit?.memberHas(member, hello.MaxDataBytes);
     const proof = key.prove("client", key.keyId, hellos);
     const introduction = await callUnary(
       connection,

@@ -20,9 +20,9 @@ import {
 } from "./nodeHello.js";
 
 /** The largest hello. A server keeps the hello of an unknown client until the proof comes. */
-const helloBytesMax = 1024;
+const maxHelloBytes = 1024;
 /** The longest time from the reply to a hello to the proof. */
-const proofMsMax = 5_000;
+const maxProofMs = 5_000;
 
 /** A node that has authenticated on a connection. */
 export class NodeIdentity implements Principal {
@@ -112,14 +112,14 @@ export class NodeHandshake extends nodeHandshake {
     if (this.#challenges.has(origin))
       return this.#refuse(controller, "there was a handshake on this connection before");
     this.#challenges.set(origin, null);
-    if (Hello.length > helloBytesMax)
-      return this.#refuse(controller, `a hello may have at most ${helloBytesMax} bytes`);
+    if (Hello.length > maxHelloBytes)
+      return this.#refuse(controller, `a hello may have at most ${maxHelloBytes} bytes`);
     const key = keyOf(this.#options);
     // `Hello` is a view of the receive buffer, which will be used again.
     const clientHello = Uint8Array.from(Hello);
     const client = this.#readHello(clientHello, key, controller);
     const hellos = [clientHello, encodeHello(this.#options, key)] as const;
-    this.#challenges.set(origin, { key, client, hellos, until: performance.now() + proofMsMax });
+    this.#challenges.set(origin, { key, client, hellos, until: performance.now() + maxProofMs });
     return { Hello: hellos[1], Proof: key.prove("server", client.KeyId, hellos) };
   }
 
@@ -136,7 +136,7 @@ export class NodeHandshake extends nodeHandshake {
     if (!key.isProof(args.Proof, "client", client.KeyId, hellos))
       return this.#refuse(controller, "the proof is wrong");
     const { raft, book } = this.#options;
-    const otherList = book?.whyOtherNodeList(args) ?? null;
+    const otherList = book?.describeConfigMismatch(args) ?? null;
     if (otherList !== null) return this.#refuse(controller, otherList);
     const identity = new NodeIdentity(client, this.#membershipOf(client, origin));
     origin.authenticate?.(identity);

@@ -5,7 +5,7 @@ import { NodeHelloCodec, type raftRpcProctoc } from "../../proto/index.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import type { Raft } from "../raft.js";
 import type { ClusterKey } from "./clusterKey.js";
-import type { Introduction, MemberBook } from "./memberBook.js";
+import type { Introduction, PeerDirectory } from "./peerDirectory.js";
 
 export type NodeHello = raftRpcProctoc.NodeHello;
 
@@ -16,7 +16,7 @@ export interface NodeHandshakeOptions {
   /** A function is called for each handshake, so that the key can change. */
   readonly key: ClusterKey | (() => ClusterKey);
   /** Tells which nodes are members, and learns what other nodes know. Default: every node with the key is one. */
-  readonly book?: MemberBook | undefined;
+  readonly book?: PeerDirectory | undefined;
   /** This node's id; -1 if it is no member yet. */
   readonly me: number;
   /** `WalPersister.storageId`. */
@@ -27,8 +27,8 @@ export interface NodeHandshakeOptions {
   readonly raft?: Pick<Raft, "clusterVersion" | "knownVersion" | "memberKnows" | "nodeConnected">;
   /** Learns how much data the other nodes can hold. */
   readonly dataLimit?: {
-    readonly ownBytesMax: number;
-    memberHas(member: number, bytesMax: number): void;
+    readonly maxOwnBytes: number;
+    memberHas(member: number, maxBytes: number): void;
   };
   readonly log?: Logger;
 }
@@ -72,7 +72,7 @@ export function encodeHello(
     KeyId: keyId ?? noBytes,
     // Without the field, the hello is the same as that of older programs.
     ...(raft !== undefined && raft.knownVersion > 1 && { KnownVersion: raft.knownVersion }),
-    ...(dataLimit !== undefined && { DataBytesMax: dataLimit.ownBytesMax }),
+    ...(dataLimit !== undefined && { MaxDataBytes: dataLimit.maxOwnBytes }),
   };
   NodeHelloCodec.encode(hello, writer);
   return writer.finish();

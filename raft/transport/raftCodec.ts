@@ -4,8 +4,8 @@ import { noBytes } from "../../lib/bytes.js";
 import { handCodec, lendBytes, tag, writeNumber } from "../../rpc/api/handCodec.js";
 import type { Codec } from "../../rpc/api/service.js";
 import type { MessageReader } from "../../rpc/protobuf/messageReader.js";
-import { varintBytes, varintBytesMax } from "../../lib/varint.js";
-import type { AppendEntries, AppendEntriesReply, Entry } from "../core/types.js";
+import { varintBytes, maxVarintBytes } from "../../lib/varint.js";
+import type { AppendEntries, AppendEntriesReply, LogEntry } from "../core/types.js";
 
 /*
  * Hand-written codecs for the messages that replicate each put, AppendEntriesArgs and
@@ -57,16 +57,16 @@ export const appendEntriesReplyCodec = handCodec<AppendEntriesReply>(
     writeNumber(writer, tag.varint3, reply.updateNextIndex);
     if (reply.joining === undefined) writeNumber(writer, tag.varint4, appStateNormal);
     else writeNumber(writer, tag.varint5, reply.joining);
-    if (reply.shouldNotLead === true) writer.uint32(tag.varint6).bool(true);
+    if (reply.avoidLeadership === true) writer.uint32(tag.varint6).bool(true);
   },
   readAppendEntriesReply,
 );
 
 class EntriesEncoder {
-  #entries: readonly Entry[] = [];
+  #entries: readonly LogEntry[] = [];
   #bytes: Uint8Array = noBytes;
 
-  write(entries: readonly Entry[], writer: ByteWriter): void {
+  write(entries: readonly LogEntry[], writer: ByteWriter): void {
     if (entries.length === 0) return;
     if (entries !== this.#entries) {
       if (entries.some(isLarge)) {
@@ -81,20 +81,20 @@ class EntriesEncoder {
 }
 
 /** Large commands are not copied: each request sends them from the memory where they are. */
-function isLarge({ command }: Entry): boolean {
-  return command.length >= rpcLimits.lentBytesMin;
+function isLarge({ command }: LogEntry): boolean {
+  return command.length >= rpcLimits.minZeroCopyBytes;
 }
 
-function encodeEntries(entries: readonly Entry[]): Uint8Array {
+function encodeEntries(entries: readonly LogEntry[]): Uint8Array {
   let size = 0;
   for (const entry of entries) size += withHead(entrySize(entry));
   // The writer needs room for the longest varint before it writes any number.
-  const writer = new ByteWriter(size + varintBytesMax);
+  const writer = new ByteWriter(size + maxVarintBytes);
   for (const entry of entries) writeEntry(writer, entry);
   return writer.take();
 }
 
-function entrySize({ command, term, index, type = 0 }: Entry): number {
+function entrySize({ command, term, index, type = 0 }: LogEntry): number {
   const commandSize = command.length === 0 ? 0 : withHead(command.length);
   return commandSize + numberSize(term) + numberSize(index) + numberSize(type);
 }
@@ -104,7 +104,7 @@ function withHead(size: number): number {
   return 1 + varintBytes(size) + size;
 }
 
-function writeEntry(writer: ByteWriter, entry: Entry): void {
+function writeEntry(writer: ByteWriter, entry: LogEntry): void {
   writer.uint32(tag.bytes5).uint32(entrySize(entry));
   lendBytes(writer, commandTag, entry.command);
   writeNumber(writer, logTermTag, entry.term);
@@ -123,7 +123,7 @@ function readAppendEntries(reader: MessageReader): AppendEntries {
   let prevLogTerm = 0;
   let leaderCommit = 0;
   let admits: number | undefined;
-  const entries: Entry[] = [];
+  const entries: LogEntry[] = [];
   while (reader.pos < reader.len) {
     const field = reader.tag();
     if (field === tag.bytes5) entries.push(readEntry(reader));
@@ -139,7 +139,7 @@ function readAppendEntries(reader: MessageReader): AppendEntries {
   return { type, term, from, prevLogIndex, prevLogTerm, entries, leaderCommit, admits };
 }
 
-function readEntry(reader: MessageReader): Entry {
+function readEntry(reader: MessageReader): LogEntry {
   const end = reader.uint32() + reader.pos;
   if (end > reader.len) throw new RangeError("an entry ends after the message");
   let command: Uint8Array = noBytes;
@@ -164,7 +164,7 @@ function readAppendEntriesReply(reader: MessageReader): AppendEntriesReply {
   let updateNextIndex = 0;
   let appState = 0;
   let joining: number | undefined;
-  let shouldNotLead: boolean | undefined;
+  let avoidLeadership: boolean | undefined;
   while (reader.pos < reader.len) {
     const field = reader.tag();
     if (field === tag.varint1) term = reader.int64();
@@ -172,9 +172,9 @@ function readAppendEntriesReply(reader: MessageReader): AppendEntriesReply {
     else if (field === tag.varint3) updateNextIndex = reader.int64();
     else if (field === tag.varint4) appState = reader.int32();
     else if (field === tag.varint5) joining = reader.int64();
-    else if (field === tag.varint6) shouldNotLead = reader.bool() || undefined;
+    else if (field === tag.varint6) avoidLeadership = reader.bool() || undefined;
     else reader.skipType(field & 7);
   }
   success &&= appState === appStateNormal || joining !== undefined;
-  return { type: "AppendEntriesReply", term, success, updateNextIndex, joining, shouldNotLead };
+  return { type: "AppendEntriesReply", term, success, updateNextIndex, joining, avoidLeadership };
 }

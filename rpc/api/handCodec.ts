@@ -35,7 +35,7 @@ interface HandCodecOptions {
   /** Decoded messages own their bytes: the whole message is copied once. */
   readonly keepsBytes?: boolean;
   /** As in `Codec`. Not needed for messages whose bytes never change. */
-  readonly lendsFields?: boolean;
+  readonly borrowsFields?: boolean;
 }
 
 /** Shared by all codecs, because decoding is synchronous and never nested. */
@@ -46,7 +46,7 @@ export function handCodec<T, Init = T>(
   name: string,
   write: (message: Init, writer: ByteWriter) => void,
   read: (reader: MessageReader) => T,
-  { keepsBytes = false, lendsFields = false }: HandCodecOptions = {},
+  { keepsBytes = false, borrowsFields = false }: HandCodecOptions = {},
 ): Codec<T, Init> {
   const invalid = (cause: unknown): RpcError => {
     const why = messageOf(cause);
@@ -65,7 +65,7 @@ export function handCodec<T, Init = T>(
     }
   };
   return {
-    lendsFields,
+    borrowsFields,
     encode(message, writer) {
       try {
         write(message, writer);
@@ -92,7 +92,7 @@ export function writeBytes(writer: ByteWriter, field: number, value: Uint8Array 
 
 /**
  * As `writeBytes`, but large values may be sent from their own memory. They must never change
- * again, unless the codec has `lendsFields`.
+ * again, unless the codec has `borrowsFields`.
  */
 export function lendBytes(writer: ByteWriter, field: number, value: Uint8Array | undefined): void {
   if (value !== undefined && value.length > 0) writer.uint32(field).lend(value);
@@ -106,7 +106,7 @@ export function lendBytes(writer: ByteWriter, field: number, value: Uint8Array |
 export function keepBytes(bytes: Uint8Array): Uint8Array {
   const { buffer } = bytes;
   const fills = 2 * bytes.length >= buffer.byteLength;
-  if (fills && bytes.length >= rpcLimits.lentBytesMin)
+  if (fills && bytes.length >= rpcLimits.minZeroCopyBytes)
     return new Uint8Array(buffer, bytes.byteOffset, bytes.length);
   return new Uint8Array(bytes);
 }

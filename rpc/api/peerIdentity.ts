@@ -5,7 +5,7 @@ import type { TLSSocket } from "node:tls";
 export interface Principal {
   /**
    * True for a client that the server depends on, such as another node of its cluster. Its requests may
-   * have `peerRequestBytesMax`, and it is exempt from `connectionsMax` and `callsInFlightTotalMax`.
+   * have `maxPeerRequestBytes`, and it is exempt from `maxConnections` and `maxTotalCallsInFlight`.
    */
   readonly privileged: boolean;
 }

@@ -20,7 +20,7 @@ export interface Codec<T, Init = T> {
    * True: the `bytes` fields of a request are not copied but sent from the application's memory,
    * which the application may change as soon as the call has ended.
    */
-  readonly lendsFields?: boolean;
+  readonly borrowsFields?: boolean;
   /**
    * The `bytes` fields of the result may be views of `bytes`: copy those that you keep longer than
    * the call.
@@ -57,7 +57,7 @@ export interface MethodDescriptor<Req = unknown, Res = unknown> {
   readonly kind?: MethodKind;
   /**
    * True: a call may last long because it waits for other clients, as for a lock. A server does not count it for
-   * `callsInFlightMax`.
+   * `maxCallsInFlight`.
    */
   readonly waits?: boolean;
 }
@@ -106,10 +106,10 @@ export interface RpcService {
    * True: a response may hold views of memory that changes after `done` has returned. The response
    * is encoded before that; interceptors, which run later, get a copy.
    */
-  readonly lendsBytes?: boolean;
+  readonly borrowsBytes?: boolean;
   /**
    * True: clients authenticate by calls of this service, see `authentication.ts`. Its calls are
-   * accepted even when `connectionsMax` or `callsInFlightTotalMax` is reached, so its handlers must
+   * accepted even when `maxConnections` or `maxTotalCallsInFlight` is reached, so its handlers must
    * be quick.
    */
   readonly authenticates?: boolean;
@@ -119,7 +119,7 @@ export interface RpcService {
    * reads nothing more from its connection until there is room. A single request that is larger
    * runs alone. Default: no limit.
    */
-  readonly requestBytesInFlightMax?: number;
+  readonly maxRequestBytesInFlight?: number;
   /**
    * Runs one call that has one reply. `request` is the message of the client, or an AsyncIterable of
    * messages if the method `streamsRequests`. Must call `done` exactly once, now or later. If

@@ -1,7 +1,7 @@
 import { rpcLimits } from "../../config/options.js";
 import { listenToAbort, stopListeningToAbort } from "../../lib/abortListeners.js";
 import { backoffMs } from "../../lib/backoff.js";
-import type { MprpcController, RepeatOptions } from "../mprpcController.js";
+import type { MprpcController, RetryOptions } from "../mprpcController.js";
 import {
   streamsRequests,
   type MethodDescriptor,
@@ -89,7 +89,7 @@ class Attempts<Req> {
   readonly request: Req;
   readonly #channel: AttemptingChannel;
   readonly #controller: MprpcController;
-  readonly #options: RepeatOptions;
+  readonly #options: RetryOptions;
   readonly #deadline: number;
   #attempt: () => void = () => {};
   /** Attempts that have failed, without those that only waited for a connection. */
@@ -135,7 +135,7 @@ class Attempts<Req> {
     if (retry === undefined) return false;
     const { maxAttempts, retryableStatusCodes = [RpcStatus.UNAVAILABLE] } = retry;
     if (++this.#failed >= maxAttempts || !retryableStatusCodes.includes(status)) return false;
-    const { initialBackoffMs = rpcLimits.retryMsMin, maxBackoffMs = rpcLimits.retryMsMax } = retry;
+    const { initialBackoffMs = rpcLimits.minRetryMs, maxBackoffMs = rpcLimits.maxRetryMs } = retry;
     const ms = backoffMs(this.#failed - 1, initialBackoffMs, maxBackoffMs, Math.random());
     // Without time for another attempt, this failure says more than a passed deadline.
     if (performance.now() + ms >= this.#deadline) return false;
@@ -145,8 +145,8 @@ class Attempts<Req> {
 
   #wait(): boolean {
     this.#unready = this.#controller.error();
-    const { readyCheckMsMin, readyCheckMsMax } = rpcLimits;
-    const ms = backoffMs(this.#waits++, readyCheckMsMin, readyCheckMsMax, Math.random());
+    const { minReadyCheckMs, maxReadyCheckMs } = rpcLimits;
+    const ms = backoffMs(this.#waits++, minReadyCheckMs, maxReadyCheckMs, Math.random());
     const msLeft = Math.max(0, this.#deadline - performance.now());
     pause(this.#controller, Math.min(ms, msLeft), this.#attempt);
     return true;

@@ -4,7 +4,7 @@ import {
   type AbortListener,
 } from "../../lib/abortListeners.js";
 import { messageOf } from "../../lib/errors.js";
-import { throwLater, turn } from "../../lib/turn.js";
+import { throwLater, turn } from "../../lib/tick.js";
 import {
   decodePart,
   streamsRequests,
@@ -76,7 +76,7 @@ export class ClientCall implements AbortListener {
   repeated = false;
   /** Where the request begins in the output of its connection. */
   outputStart = 0;
-  /** Where the request ends; set only if its codec `lendsFields`. */
+  /** Where the request ends; set only if its codec `borrowsFields`. */
   outputEnd = 0;
   #ended = false;
   readonly #owner: ClientCallOwner;

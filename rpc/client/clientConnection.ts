@@ -5,7 +5,7 @@ import { CallWindow } from "./callWindow.js";
 import type { CallCarrier, ClientCall, ClientStream } from "./clientCall.js";
 import { ClientReplies, type ClientRepliesOwner } from "./clientReplies.js";
 import { RequestSender } from "./requestSender.js";
-import { noStreams } from "../revision1/revision1Replies.js";
+import { noStreams } from "../v1/v1Replies.js";
 import { Connection, type ConnectionOwner } from "../connection/connection.js";
 import {
   notifyFlag,
@@ -29,8 +29,8 @@ export interface ClientConnectionOwner {
   readonly address: string;
   /** Whether the client authenticates on each new connection. */
   readonly hasCredentials: boolean;
-  /** `hasRoom` has become true. */
-  onRoom(): void;
+  /** `hasCapacity` has become true. */
+  onDrain(): void;
   /**
    * The connection takes no more calls, and closes when its calls have ended. `error`: the server's
    * reason; null: the connection was idle for `idleTimeoutMs`.
@@ -45,7 +45,7 @@ export interface ClientConnectionOwner {
 }
 
 /** The longest timeout that fits into a header; longer ones are shortened to it. */
-const timeoutMsMax = 0xffff_ffff;
+const maxTimeoutMs = 0xffff_ffff;
 /** The `call_id` of every one-way call. It need not be unique, because no later frame refers to it. */
 const notifyId = 1;
 /** The `call_id` of pings. No `CallWindow` gives it out. */
@@ -76,9 +76,9 @@ export class ClientConnection
   constructor(socket: Socket, owner: ClientConnectionOwner) {
     this.#owner = owner;
     const { options } = owner;
-    this.#window = new CallWindow(options.callsInFlightMax);
-    const { headerBytesMax, requestBytesMax: bodyBytesMax } = options;
-    this.#requestLimits = { headerBytesMax, bodyBytesMax };
+    this.#window = new CallWindow(options.maxCallsInFlight);
+    const { maxHeaderBytes, maxRequestBytes: maxBodyBytes } = options;
+    this.#requestLimits = { maxHeaderBytes, maxBodyBytes };
     this.#connection = new Connection(socket, this, options);
     this.#connection.needed = false;
     this.#replies = new ClientReplies(this.#connection, this.#window, this);
@@ -109,15 +109,15 @@ export class ClientConnection
   }
 
   /** Whether a call may be sent now. */
-  get hasRoom(): boolean {
+  get hasCapacity(): boolean {
     if (this.#lost !== null || this.#retired || this.#connection.outputFull) return false;
     return this.revision === 2 ? !this.#window.full : this.#window.count === 0;
   }
 
-  /** Only when `hasRoom`. If the request can't be encoded, the call fails. */
+  /** Only when `hasCapacity`. If the request can't be encoded, the call fails. */
   send(call: ClientCall, now: number): void {
     const { controller, stream } = call;
-    const revision1 = this.revision === 1;
+    const v1 = this.revision === 1;
     if (stream !== null) {
       const refusal = this.#streamRefusal();
       if (refusal !== null) {
@@ -137,14 +137,14 @@ export class ClientConnection
       framer.write(
         writer,
         call.request,
-        revision1 ? 0 : call.id,
-        revision1 ? 0 : timeoutMs,
-        revision1 ? [] : controller.metadata,
+        v1 ? 0 : call.id,
+        v1 ? 0 : timeoutMs,
+        v1 ? [] : controller.metadata,
         this.#requestLimits,
         0,
         stream === null ? 0 : stream.window,
       );
-      if (framer.lendsFields) call.outputEnd = this.#connection.position;
+      if (framer.borrowsFields) call.outputEnd = this.#connection.position;
       if (alone) this.#connection.needed = true;
       if (stream !== null && this.revision === 2) this.#beginStream(call, stream);
     } catch (error) {
@@ -153,7 +153,7 @@ export class ClientConnection
     }
   }
 
-  onRevision2(): void {
+  onV2(): void {
     this.#window.forEach((call) => {
       if (call.stream !== null) this.#beginStream(call, call.stream);
     });
@@ -171,20 +171,20 @@ export class ClientConnection
   /** Why no further stream can start, or null. */
   #streamRefusal(): RpcError | null {
     if (this.revision === 1) return noStreams();
-    const { streamsMax } = this.#owner.options;
-    if (this.#window.streams < streamsMax) return null;
-    const text = `${streamsMax} streams are open to ${this.address} already`;
+    const { maxStreams } = this.#owner.options;
+    if (this.#window.streams < maxStreams) return null;
+    const text = `${maxStreams} streams are open to ${this.address} already`;
     return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
   }
 
-  /** Sends a one-way call. Only on a revision-2 connection that `hasRoom`. */
+  /** Sends a one-way call. Only on a revision-2 connection that `hasCapacity`. */
   notify(framer: RequestFramer<unknown>, controller: MprpcController, request: unknown): void {
     const writer = this.#connection.open();
     const { position } = this.#connection;
     const { metadata } = controller;
     const timeoutMs = wireTimeout(controller.timeoutMs ?? Infinity, 0);
     framer.write(writer, request, notifyId, timeoutMs, metadata, this.#requestLimits, notifyFlag);
-    if (framer.lendsFields) this.#connection.copyLent(position, this.#connection.position);
+    if (framer.borrowsFields) this.#connection.copyLent(position, this.#connection.position);
   }
 
   grant(call: ClientCall, bytes: number): void {
@@ -194,8 +194,8 @@ export class ClientConnection
   abandon(call: ClientCall, cancel: boolean): void {
     if (this.#window.find(call.id) !== call) return;
     this.#window.remove(call);
-    const { lendsFields } = call.kind.framer;
-    const released = !lendsFields || this.#connection.copyLent(call.outputStart, call.outputEnd);
+    const { borrowsFields } = call.kind.framer;
+    const released = !borrowsFields || this.#connection.copyLent(call.outputStart, call.outputEnd);
     if (this.revision === 2 && released) {
       if (cancel) writeCancel(this.#connection.open(), call.id);
       this.#onCallsEnded();
@@ -209,7 +209,7 @@ export class ClientConnection
   }
 
   isReceiving(now: number): boolean {
-    return this.#replies.midReply && this.#keepalive.silentMs(now) < rpcLimits.replyPauseMsMax;
+    return this.#replies.midReply && this.#keepalive.silentMs(now) < rpcLimits.maxReplyPauseMs;
   }
 
   forEachCall(visit: (call: ClientCall) => void): void {
@@ -255,7 +255,7 @@ export class ClientConnection
     if (this.#lost !== null || chunk.length === 0) return;
     this.#keepalive.heard();
     this.#replies.push(chunk);
-    if (this.hasRoom) this.#owner.onRoom();
+    if (this.hasCapacity) this.#owner.onDrain();
     this.#onCallsEnded();
   }
 
@@ -270,7 +270,7 @@ export class ClientConnection
   }
 
   onOutputFull(full: boolean): void {
-    if (!full && this.hasRoom) this.#owner.onRoom();
+    if (!full && this.hasCapacity) this.#owner.onDrain();
   }
 
   onGoAway(): void {
@@ -337,5 +337,5 @@ export class ClientConnection
 }
 
 function wireTimeout(deadline: number, now: number): number {
-  return deadline === Infinity ? 0 : Math.min(Math.max(1, Math.ceil(deadline - now)), timeoutMsMax);
+  return deadline === Infinity ? 0 : Math.min(Math.max(1, Math.ceil(deadline - now)), maxTimeoutMs);
 }

@@ -17,7 +17,7 @@ import {
   writeCancel,
   writeControl,
 } from "../frames/framing.js";
-import { Revision1Replies } from "../revision1/revision1Replies.js";
+import { V1Replies } from "../v1/v1Replies.js";
 import { RpcError, RpcStatus, statusFromNumber } from "../api/status.js";
 import { isTlsAlert } from "../tls/tlsError.js";
 
@@ -27,7 +27,7 @@ export interface ClientRepliesOwner {
   /** `host:port`, for error texts. */
   readonly address: string;
   /** The first reply has shown that the server speaks revision 2. */
-  onRevision2(): void;
+  onV2(): void;
   /** The server takes no more calls on this connection. */
   onGoAway(): void;
   /** The server refused a call without running it. Returns true if the call is sent elsewhere. */
@@ -52,7 +52,7 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
   readonly #frames: FrameReader<ReplyHeader>;
   readonly #watch: FrameWatch;
   /** Null unless the server speaks revision 1. */
-  #revision1: Revision1Replies<ClientCall> | null = null;
+  #v1: V1Replies<ClientCall> | null = null;
   #revision: 1 | 2 | undefined = undefined;
   #everReplied = false;
   /** The output position of the last pong. */
@@ -62,8 +62,8 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
     this.#connection = connection;
     this.#window = window;
     this.#owner = owner;
-    const { headerBytesMax, replyBytesMax: bodyBytesMax, frameTimeoutMs } = owner.options;
-    this.#frames = new FrameReader(new ReplyHeader(), true, { headerBytesMax, bodyBytesMax }, this);
+    const { maxHeaderBytes, maxReplyBytes: maxBodyBytes, frameTimeoutMs } = owner.options;
+    this.#frames = new FrameReader(new ReplyHeader(), true, { maxHeaderBytes, maxBodyBytes }, this);
     this.#watch = new FrameWatch(this.#frames, frameTimeoutMs, () => {
       this.#distrust(
         `${owner.address} began a reply, and ${frameTimeoutMs} ms later it was still incomplete`,
@@ -77,7 +77,7 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
 
   /** At least one complete reply has arrived. */
   get everReplied(): boolean {
-    return this.#everReplied || this.#revision1?.everReplied === true;
+    return this.#everReplied || this.#v1?.everReplied === true;
   }
 
   /** A part of a revision-2 reply has arrived. */
@@ -87,8 +87,8 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
 
   push(chunk: Buffer): void {
     if (this.#revision === undefined && !this.#learnRevision(chunk)) return;
-    if (this.#revision1 !== null) {
-      this.#revision1.push(chunk);
+    if (this.#v1 !== null) {
+      this.#v1.push(chunk);
       return;
     }
     this.#frames.push(chunk);
@@ -122,7 +122,7 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
   onOversized(header: ReplyHeader): void {
     const call = this.#window.find(header.callId);
     if (call === null) return;
-    const error = tooLarge("reply", header.bodySize, this.#owner.options.replyBytesMax);
+    const error = tooLarge("reply", header.bodySize, this.#owner.options.maxReplyBytes);
     if ((header.flags & moreFlag) !== 0) {
       this.#giveUp(call, error);
       return;
@@ -147,15 +147,15 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
     }
     if (chunk[0] !== replyMark) {
       this.#revision = 1;
-      const { replyBytesMax } = this.#owner.options;
-      this.#revision1 = new Revision1Replies(this.#window, replyBytesMax, {
+      const { maxReplyBytes } = this.#owner.options;
+      this.#v1 = new V1Replies(this.#window, maxReplyBytes, {
         onGarbage: (reason) => this.onGarbage(reason),
         onUntrusted: (error) => this.#owner.onUntrusted(error),
       });
       return true;
     }
     this.#revision = 2;
-    this.#owner.onRevision2();
+    this.#owner.onV2();
     return true;
   }
 

@@ -16,7 +16,7 @@ import { MprpcController, type CallOptions } from "../mprpcController.js";
 import { callServerStream } from "./messageStream.js";
 import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "../api/service.js";
 import { RpcError, RpcStatus } from "../api/status.js";
-import { throwLater } from "../../lib/turn.js";
+import { throwLater } from "../../lib/tick.js";
 
 /**
  * Returns a channel whose calls pass through `interceptors`, the first one first, before they reach

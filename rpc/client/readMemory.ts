@@ -6,7 +6,7 @@ import { rpcLimits } from "../../config/options.js";
  * a message in several pieces need not be copied.
  */
 class ReadMemory {
-  #size: number = rpcLimits.readMemoryBytesMin;
+  #size: number = rpcLimits.minReadMemoryBytes;
   #bytes = Buffer.allocUnsafeSlow(this.#size);
   #used = 0;
 
@@ -25,7 +25,7 @@ class ReadMemory {
     this.#used += length;
     // More has arrived than there was room for.
     if (this.#used === this.#bytes.length)
-      this.#size = Math.min(this.#size * 2, rpcLimits.readMemoryBytesMax);
+      this.#size = Math.min(this.#size * 2, rpcLimits.maxReadMemoryBytes);
     return this.#bytes.subarray(start, this.#used);
   }
 }

@@ -10,7 +10,7 @@ import {
   type FrameLimits,
 } from "../frames/framing.js";
 import { noMetadata } from "../mprpcController.js";
-import { OutputRoom, type RoomWaiter } from "../streams/outputRoom.js";
+import { OutputBackpressure, type DrainWaiter } from "../streams/outputBackpressure.js";
 import { StreamSender, type StreamSenderOwner } from "../streams/streamSender.js";
 import { IteratedMessages } from "../streams/streamSource.js";
 import type { ClientCall } from "./clientCall.js";
@@ -19,7 +19,7 @@ import type { ClientCall } from "./clientCall.js";
 export class RequestSender implements StreamSenderOwner<ClientCall> {
   readonly #connection: Connection;
   readonly #limits: FrameLimits;
-  readonly #room: OutputRoom;
+  readonly #room: OutputBackpressure;
   readonly #onFailed: (call: ClientCall) => void;
 
   /** `onFailed` is told of calls that have failed because a request can't be read or sent. */
@@ -31,7 +31,7 @@ export class RequestSender implements StreamSenderOwner<ClientCall> {
   ) {
     this.#connection = connection;
     this.#limits = limits;
-    this.#room = new OutputRoom(connection, options);
+    this.#room = new OutputBackpressure(connection, options);
     this.#onFailed = onFailed;
   }
 
@@ -60,7 +60,7 @@ export class RequestSender implements StreamSenderOwner<ClientCall> {
     );
   }
 
-  hasRoom(sender: RoomWaiter): boolean {
+  hasCapacity(sender: DrainWaiter): boolean {
     return this.#room.has(sender);
   }
 
@@ -80,7 +80,7 @@ export class RequestSender implements StreamSenderOwner<ClientCall> {
         messageFlag,
       );
       // The application may change the memory once the next request is asked for.
-      if (messages.lendsFields) this.#connection.copyLent(position, this.#connection.position);
+      if (messages.borrowsFields) this.#connection.copyLent(position, this.#connection.position);
       return size;
     } catch (error) {
       call.failWith(error, false);

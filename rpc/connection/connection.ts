@@ -1,8 +1,8 @@
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
-import { rpcLimits, transferMsMax, type RpcOptions } from "../../config/options.js";
+import { rpcLimits, maxTransferMs, type RpcOptions } from "../../config/options.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
-import { turn } from "../../lib/turn.js";
+import { turn } from "../../lib/tick.js";
 
 export interface ConnectionOwner {
   onData(chunk: Buffer): void;
@@ -32,7 +32,7 @@ type Slice = Uint8Array[];
 export class Connection {
   readonly socket: Socket;
   readonly #owner: ConnectionOwner;
-  readonly #outputBytesMax: number;
+  readonly #maxOutputBytes: number;
   readonly #slowReaderTimeoutMs: number;
 
   #writer: ByteWriter | null = null;
@@ -49,7 +49,7 @@ export class Connection {
   #slowTimer: NodeJS.Timeout | null = null;
   #full = false;
   /** To be called once no more than `#roomBytes` of output wait. */
-  #onRoom: (() => void) | null = null;
+  #onDrain: (() => void) | null = null;
   #roomBytes = 0;
   /** See `needed`. */
   #needed = true;
@@ -62,11 +62,11 @@ export class Connection {
   constructor(
     socket: Socket,
     owner: ConnectionOwner,
-    options: Pick<RpcOptions, "outputBytesMax" | "slowReaderTimeoutMs">,
+    options: Pick<RpcOptions, "maxOutputBytes" | "slowReaderTimeoutMs">,
   ) {
     this.socket = socket;
     this.#owner = owner;
-    this.#outputBytesMax = options.outputBytesMax;
+    this.#maxOutputBytes = options.maxOutputBytes;
     this.#slowReaderTimeoutMs = options.slowReaderTimeoutMs;
     socket.setNoDelay(true);
     socket.setKeepAlive(true, rpcLimits.tcpKeepAliveMs);
@@ -82,14 +82,14 @@ export class Connection {
     return this.#closed;
   }
 
-  /** More output waits than `outputBytesMax`, or will soon, counting `expectedBytes`. */
+  /** More output waits than `maxOutputBytes`, or will soon, counting `expectedBytes`. */
   get outputFull(): boolean {
     return this.#full;
   }
 
-  /** More output waits than `outputBytesMax`, without counting `expectedBytes`. */
+  /** More output waits than `maxOutputBytes`, without counting `expectedBytes`. */
   get outputOverLimit(): boolean {
-    return this.#full && this.outputBytes > this.#outputBytesMax;
+    return this.#full && this.outputBytes > this.#maxOutputBytes;
   }
 
   /** Bytes that were given to the socket. The peer can't have received more. */
@@ -145,10 +145,10 @@ export class Connection {
     else this.socket.unref();
   }
 
-  /** Calls `onRoom` once no more than `bytes` of output wait. A second call replaces the first. */
-  whenRoom(bytes: number, onRoom: () => void): void {
+  /** Calls `onDrain` once no more than `bytes` of output wait. A second call replaces the first. */
+  whenDrained(bytes: number, onDrain: () => void): void {
     this.#roomBytes = bytes;
-    this.#onRoom = onRoom;
+    this.#onDrain = onDrain;
   }
 
   /**
@@ -166,7 +166,7 @@ export class Connection {
     const writer = (this.#writer ??= borrowWriter());
     // Don't leave this to the flush: much more output may follow in this turn.
     const waiting = this.#busy ? this.outputBytes : writer.length;
-    if (!this.#full && waiting > this.#outputBytesMax) this.updateFull();
+    if (!this.#full && waiting > this.#maxOutputBytes) this.updateFull();
     return writer;
   }
 
@@ -227,7 +227,7 @@ export class Connection {
     const writer = this.#writer;
     if (writer === null || writer.length === 0) return;
     this.#writer = null;
-    if (writer.hasLent || writer.length > rpcLimits.socketWriteBytesMax) {
+    if (writer.hasLent || writer.length > rpcLimits.maxSocketWriteBytes) {
       this.#slices = slicesOf(writer.parts());
       this.#slicesBytes = writer.length;
       this.#expectArrival(writer.length);
@@ -245,8 +245,8 @@ export class Connection {
   /** Assumes that all large output goes over the slowest supported link. */
   #expectArrival(bytes: number): void {
     const now = performance.now();
-    const latest = now + transferMsMax(rpcLimits.kernelOutputBytesMax);
-    this.#arrivesBy = Math.min(latest, Math.max(now, this.#arrivesBy) + transferMsMax(bytes));
+    const latest = now + maxTransferMs(rpcLimits.maxKernelOutputBytes);
+    this.#arrivesBy = Math.min(latest, Math.max(now, this.#arrivesBy) + maxTransferMs(bytes));
   }
 
   /** Waits for the kernel after each write, to tell a slow peer from one that reads nothing. */
@@ -305,18 +305,18 @@ export class Connection {
     const slow = this.socket.writableLength > 0;
     const bytes = slow ? waiting + (this.#owner.expectedBytes ?? 0) : waiting;
     // Full until half of the output is gone, so that the owner does not stop and go at every write.
-    const full = this.#full ? bytes > this.#outputBytesMax / 2 : bytes > this.#outputBytesMax;
+    const full = this.#full ? bytes > this.#maxOutputBytes / 2 : bytes > this.#maxOutputBytes;
     if (full !== this.#full) {
       this.#full = full;
       if (!this.#closed) this.#owner.onOutputFull(full);
     }
-    if (this.#onRoom !== null && waiting <= this.#roomBytes) this.#tellRoom();
+    if (this.#onDrain !== null && waiting <= this.#roomBytes) this.#tellRoom();
   }
 
   #tellRoom(): void {
-    const onRoom = this.#onRoom;
-    this.#onRoom = null;
-    onRoom?.();
+    const onDrain = this.#onDrain;
+    this.#onDrain = null;
+    onDrain?.();
   }
 
   #watchSlowReader(watch: boolean): void {
@@ -345,17 +345,17 @@ export class Connection {
   }
 }
 
-/** Cuts output into writes of at most `socketWriteBytesMax`; the last one comes first. */
+/** Cuts output into writes of at most `maxSocketWriteBytes`; the last one comes first. */
 function slicesOf(parts: readonly Uint8Array[]): Slice[] {
-  const { socketWriteBytesMax } = rpcLimits;
+  const { maxSocketWriteBytes } = rpcLimits;
   let slice: Slice = [];
-  let room: number = socketWriteBytesMax;
+  let room: number = maxSocketWriteBytes;
   const slices = [slice];
   for (const part of parts) {
     for (let at = 0; at < part.length;) {
       if (room === 0) {
         slices.push((slice = []));
-        room = socketWriteBytesMax;
+        room = maxSocketWriteBytes;
       }
       const end = Math.min(part.length, at + room);
       slice.push(at === 0 && end === part.length ? part : part.subarray(at, end));
@@ -379,7 +379,7 @@ function borrowWriter(): ByteWriter {
 
 /** Gives back a writer whose bytes nobody reads any more. */
 function returnWriter(writer: ByteWriter): void {
-  if (poolBytes + writer.capacity > rpcLimits.outputPoolBytesMax) return;
+  if (poolBytes + writer.capacity > rpcLimits.maxOutputPoolBytes) return;
   poolBytes += writer.capacity;
   pool.push(writer.reset());
 }

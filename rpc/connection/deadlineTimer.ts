@@ -1,4 +1,4 @@
-import { rpcLimits, timerMsMax } from "../../config/options.js";
+import { rpcLimits, maxTimerMs } from "../../config/options.js";
 
 /**
  * Watches the deadlines of many calls with one timer, because a timer for each call would cost more
@@ -32,7 +32,7 @@ export class DeadlineTimer {
     this.#at = deadline;
     // Rounded up: a timer that fires early would find nothing and fire again.
     const delay = Math.max(Math.ceil(deadline - now), rpcLimits.deadlineScanMs);
-    this.#timer = setTimeout(this.#fire, Math.min(delay, timerMsMax));
+    this.#timer = setTimeout(this.#fire, Math.min(delay, maxTimerMs));
     // A running call keeps the process alive by its socket; the timer must not.
     this.#timer.unref();
   }

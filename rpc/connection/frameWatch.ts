@@ -1,4 +1,4 @@
-import { transferMsMax } from "../../config/options.js";
+import { maxTransferMs } from "../../config/options.js";
 
 /** What a `FrameWatch` asks a `FrameReader`. */
 export interface FrameProgress {
@@ -59,8 +59,8 @@ export class FrameWatch {
     if (!midFrame) return;
     const stuck = framesRead === this.#framesRead && !paused;
     this.#stuckChecks = stuck ? this.#stuckChecks + 1 : 0;
-    const checksMax = checksPerTimeout * (1 + transferMsMax(frameBytes) / this.#timeoutMs);
-    if (this.#stuckChecks < checksMax) this.#wait();
+    const maxChecks = checksPerTimeout * (1 + maxTransferMs(frameBytes) / this.#timeoutMs);
+    if (this.#stuckChecks < maxChecks) this.#wait();
     else this.#onStuck();
   };
 }

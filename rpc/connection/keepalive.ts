@@ -100,4 +100,4 @@ export class Keepalive {
 }
 
 /** The checks of all connections of this process. */
-const checks = new PacedTasks(rpcLimits.pacedTasksPerTurn, "oldest first");
+const checks = new PacedTasks(rpcLimits.pacedTasksPerTick, "oldest first");

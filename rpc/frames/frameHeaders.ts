@@ -42,16 +42,16 @@ export const replyCreditFlag = 16;
 /** A stream's window in bytes when its request names none. */
 export const streamWindowBytesDefault = 65_536;
 /** The most credit that a stream may have, in bytes. */
-export const streamCreditMax = 2 ** 31 - 1;
+export const maxStreamCredit = 2 ** 31 - 1;
 /** Credit that each message costs in addition to its size, so that empty messages are not free. */
 export const streamMessageOverhead = 16;
 
-const uint32Max = 0xffff_ffff;
+const maxUint32 = 0xffff_ffff;
 const found: VarintResult = { value: 0, next: 0 };
 
 export interface FrameLimits {
-  readonly headerBytesMax: number;
-  readonly bodyBytesMax: number;
+  readonly maxHeaderBytes: number;
+  readonly maxBodyBytes: number;
 }
 
 /** The header of a frame. One object is filled again for each frame. */
@@ -136,7 +136,7 @@ export class RequestHeader implements FrameHeader {
   #readInteger(tag: number, position: number, end: number): number {
     readVarint(this.bytes, position + 1, end, found);
     const { value } = found;
-    if (value < 0 || (tag !== 0x20 && value > uint32Max)) return -1;
+    if (value < 0 || (tag !== 0x20 && value > maxUint32)) return -1;
     if (tag === 0x18) this.bodySize = value;
     else if (tag === 0x20) this.callId = value;
     else if (tag === 0x28) this.timeoutMs = value;
@@ -191,7 +191,7 @@ export class ReplyHeader implements FrameHeader {
   #readInteger(bytes: Buffer, tag: number, position: number, end: number): number {
     readVarint(bytes, position + 1, end, found);
     const { value } = found;
-    if (value < 0 || (tag !== 0x08 && value > uint32Max)) return -1;
+    if (value < 0 || (tag !== 0x08 && value > maxUint32)) return -1;
     if (tag === 0x08) this.callId = value;
     else if (tag === 0x10) this.status = value;
     else if (tag === 0x20) this.bodySize = value;
@@ -241,7 +241,7 @@ class EntryFields {
 
   /**
    * Adds the field that begins at `position` and has the content `bytes[start..end)`. Returns false
-   * for an invalid entry, and beyond `headerEntriesMax` entries.
+   * for an invalid entry, and beyond `maxHeaderEntries` entries.
    */
   add(bytes: Buffer, position: number, start: number, end: number): boolean {
     if (this.#count === 0) {
@@ -249,7 +249,7 @@ class EntryFields {
       this.#start = position;
     }
     this.#end = end;
-    return ++this.#count <= rpcLimits.headerEntriesMax && findEntry(bytes, start, end);
+    return ++this.#count <= rpcLimits.maxHeaderEntries && findEntry(bytes, start, end);
   }
 
   decode(): Metadata {

@@ -62,7 +62,7 @@ export class FrameReader<Header extends FrameHeader> {
 
   /** The size of the body that is arriving, but at most the limit; 0 between bodies. */
   get frameBytes(): number {
-    return this.#stage === "head" ? 0 : Math.min(this.#header.bodySize, this.#limits.bodyBytesMax);
+    return this.#stage === "head" ? 0 : Math.min(this.#header.bodySize, this.#limits.maxBodyBytes);
   }
 
   get paused(): boolean {
@@ -132,11 +132,11 @@ export class FrameReader<Header extends FrameHeader> {
       return -1;
     }
     readVarint(bytes, position + this.#markBytes, bytes.length, found);
-    if (found.value >= 0 && found.value <= this.#limits.headerBytesMax) {
+    if (found.value >= 0 && found.value <= this.#limits.maxHeaderBytes) {
       return found.next + found.value;
     }
     if (found.value !== varintIncomplete) {
-      this.#fail(`a header is larger than ${this.#limits.headerBytesMax} bytes`);
+      this.#fail(`a header is larger than ${this.#limits.maxHeaderBytes} bytes`);
     }
     return -1;
   }
@@ -158,11 +158,11 @@ export class FrameReader<Header extends FrameHeader> {
   /** The header is `bytes[start..end)`; the body begins at `position` of `chunk`. */
   #enterBody(bytes: Buffer, start: number, end: number, chunk: Buffer, position: number): number {
     if (!this.#header.decode(bytes, start, end)) {
-      this.#fail(`a header can't be decoded, or has over ${rpcLimits.headerEntriesMax} entries`);
+      this.#fail(`a header can't be decoded, or has over ${rpcLimits.maxHeaderEntries} entries`);
       return chunk.length;
     }
     const { bodySize } = this.#header;
-    if (bodySize > this.#limits.bodyBytesMax) {
+    if (bodySize > this.#limits.maxBodyBytes) {
       this.#stage = "skip";
       this.#skipBytes = bodySize;
       this.#sink.onOversized(this.#header);

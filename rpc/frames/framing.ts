@@ -22,9 +22,9 @@ export * from "./frameHeaders.js";
  */
 function encodeEntries(tag: number, metadata: Metadata): Buffer {
   if (metadata.length === 0) return emptyBuffer;
-  const { headerEntriesMax } = rpcLimits;
-  if (metadata.length > headerEntriesMax) {
-    const text = `a header holds ${headerEntriesMax} entries of metadata; ${metadata.length} were given`;
+  const { maxHeaderEntries } = rpcLimits;
+  if (metadata.length > maxHeaderEntries) {
+    const text = `a header holds ${maxHeaderEntries} entries of metadata; ${metadata.length} were given`;
     throw new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
   }
   const writer = new ByteWriter();
@@ -34,7 +34,7 @@ function encodeEntries(tag: number, metadata: Metadata): Buffer {
 
 /** Encodes an error's details as header fields; encodes none of them if there are too many. */
 function encodeDetails(details: readonly ErrorDetail[]): Buffer {
-  if (details.length === 0 || details.length > rpcLimits.headerEntriesMax) return emptyBuffer;
+  if (details.length === 0 || details.length > rpcLimits.maxHeaderEntries) return emptyBuffer;
   const writer = new ByteWriter();
   for (const { type, value } of details) writeEntry(writer, 0x3a, type, value);
   return writer.view();
@@ -83,14 +83,14 @@ export class RequestFramer<Req> {
   /** The encoded fields `service_name` and `method_name`. */
   readonly #names: Buffer;
   /** As in `Codec`. */
-  readonly lendsFields: boolean;
+  readonly borrowsFields: boolean;
   /** Size of the previous arguments. */
   #argsSize = 0;
 
   /** Without names: for the messages of a stream, which its first frame has named. */
   constructor({ request, serviceName, name }: FramedMethod<Req>) {
     this.#codec = request;
-    this.lendsFields = request.lendsFields === true;
+    this.borrowsFields = request.borrowsFields === true;
     const names = new ByteWriter();
     if (serviceName !== undefined) names.byte(0x0a).string(serviceName);
     if (name !== undefined) names.byte(0x12).string(name);
@@ -144,17 +144,18 @@ function withLength(size: number): number {
 }
 
 function checkSizes(what: Framed, header: number, body: number, limits: FrameLimits): void {
-  if (body > limits.bodyBytesMax) throw tooLarge(what, body, limits.bodyBytesMax);
-  if (header <= limits.headerBytesMax) return;
-  const text = `the header of the ${what} takes ${header} bytes; headerBytesMax is ${limits.headerBytesMax}`;
+  if (body > limits.maxBodyBytes) throw tooLarge(what, body, limits.maxBodyBytes);
+  if (header <= limits.maxHeaderBytes) return;
+  const text = `the header of the ${what} takes ${header} bytes; maxHeaderBytes is ${limits.maxHeaderBytes}`;
   throw new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }
 
 type Framed = "request" | "reply";
 
 /** The error of a message that is over its limit. */
-export function tooLarge(what: Framed, bytes: number, bytesMax: number): RpcError {
-  const text = `the ${what} takes ${bytes} bytes; ${what}BytesMax is ${bytesMax}`;
+export function tooLarge(what: Framed, bytes: number, maxBytes: number): RpcError {
+  const limit = what === "request" ? "maxRequestBytes" : "maxReplyBytes";
+  const text = `the ${what} takes ${bytes} bytes; ${limit} is ${maxBytes}`;
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }
 
@@ -238,7 +239,7 @@ export class ReplyFramer {
 }
 
 /** Characters of an error's text that are sent; the rest is cut off. */
-const errorTextLengthMax = 1024;
+const maxErrorTextLength = 1024;
 
 /** How a call ended, as the client is told. */
 export interface Outcome {
@@ -261,11 +262,11 @@ export function writeStatus(
   limits: FrameLimits,
 ): void {
   const { status, flags = 0 } = outcome;
-  const text = Buffer.from(outcome.errorText.slice(0, errorTextLengthMax));
+  const text = Buffer.from(outcome.errorText.slice(0, maxErrorTextLength));
   const textSize = text.length === 0 ? 0 : 1 + withLength(text.length);
   let size = fieldSize(callId) + fieldSize(status) + textSize + fieldSize(flags);
   const { details: given = noDetails, metadata: wanted = noMetadata } = outcome;
-  const tooMany = status !== RpcStatus.OK && wanted.length > rpcLimits.headerEntriesMax;
+  const tooMany = status !== RpcStatus.OK && wanted.length > rpcLimits.maxHeaderEntries;
   const details = ifFits(encodeDetails(given), size, limits);
   size += details.length;
   const entries = encodeEntries(0x2a, tooMany ? noMetadata : wanted);
@@ -281,5 +282,5 @@ export function writeStatus(
 }
 
 function ifFits(part: Buffer, size: number, limits: FrameLimits): Buffer {
-  return size + part.length > limits.headerBytesMax ? emptyBuffer : part;
+  return size + part.length > limits.maxHeaderBytes ? emptyBuffer : part;
 }

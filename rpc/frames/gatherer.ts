@@ -47,8 +47,8 @@ export class Gatherer {
   }
 
   #grow(length: number, expected: number): void {
-    const { gatherBytesMin, gatherAheadMax } = rpcLimits;
-    const roomy = Math.max(gatherBytesMin, length * (expected > 0 ? gatherAheadMax : 2));
+    const { minGatherBytes, maxGatherAhead } = rpcLimits;
+    const roomy = Math.max(minGatherBytes, length * (expected > 0 ? maxGatherAhead : 2));
     const capacity = expected > 0 ? Math.max(length, Math.min(expected, roomy)) : roomy;
     const grown = Buffer.allocUnsafeSlow(capacity);
     this.#bytes.copy(grown, 0, 0, this.#length);

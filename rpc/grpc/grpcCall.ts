@@ -80,11 +80,11 @@ export class GrpcCall
 
   onData(bytes: Buffer, start: number, end: number): void {
     if (this.answered) return;
-    const { requestBytesMax } = this.#owner.options;
-    if (this.#frames === null && isOneMessage(bytes, start, end, requestBytesMax)) {
+    const { maxRequestBytes } = this.#owner.options;
+    if (this.#frames === null && isOneMessage(bytes, start, end, maxRequestBytes)) {
       this.onMessage(bytes, start + prefixBytes, end);
     } else {
-      this.#frames ??= new MessageFrames(this, requestBytesMax);
+      this.#frames ??= new MessageFrames(this, maxRequestBytes);
       this.#frames.push(bytes, start, end);
       this.#hold();
     }
@@ -153,7 +153,7 @@ export class GrpcCall
   }
 
   onReady(): void {
-    this.stream?.replies?.onRoom();
+    this.stream?.replies?.onDrain();
   }
 
   onReset(): void {
@@ -177,8 +177,8 @@ export class GrpcCall
     try {
       const headers = withMetadata(replyHeaders, controller.replyMetadata);
       const trailers = withMetadata(okTrailers, controller.trailingMetadata);
-      const { replyBytesMax } = this.#owner.options;
-      const body = encodeMessage(offered.method.response, response, replyBytesMax);
+      const { maxReplyBytes } = this.#owner.options;
+      const body = encodeMessage(offered.method.response, response, maxReplyBytes);
       this.#http2.reply(headers, body, trailers);
     } catch (error) {
       this.#setBroken(error);
@@ -186,15 +186,15 @@ export class GrpcCall
     }
   }
 
-  hasRoom(): boolean {
+  hasCapacity(): boolean {
     return this.#http2.ready;
   }
 
   sendMessage(_call: ServerCall, message: unknown): number {
     const { controller, offered, stream } = this;
-    const { replyBytesMax } = this.#owner.options;
+    const { maxReplyBytes } = this.#owner.options;
     try {
-      const body = encodeMessage(offered.method.response, message, replyBytesMax);
+      const body = encodeMessage(offered.method.response, message, maxReplyBytes);
       if (stream?.replies?.begun !== true) {
         this.#http2.respond(withMetadata(replyHeaders, controller.replyMetadata));
       }
@@ -231,7 +231,7 @@ export class GrpcCall
 
   /** The headers that end the reply. They are also the first if there was no message. */
   #lastHeaders(metadata: Metadata): HeaderList {
-    const trailers = statusTrailers(this.controller, this.#owner.options.headerBytesMax);
+    const trailers = statusTrailers(this.controller, this.#owner.options.maxHeaderBytes);
     const begun = this.stream?.replies?.begun === true;
     return withMetadata(begun ? trailers : [...replyHeaders, ...trailers], metadata);
   }

@@ -22,7 +22,7 @@ import {
   readHead,
   replyHeaders,
   statusTrailers,
-  type HttpRefusal,
+  type HttpRejection,
   type RequestHead,
 } from "./grpcHeaders.js";
 import type {
@@ -56,7 +56,7 @@ const ignored: Http2StreamOwner = {
 };
 
 /** Reads a request that is not gRPC to its end, as web servers do, and then tells the client what this port is for. */
-function refusedAtEnd(stream: Http2Stream, { status, text }: HttpRefusal): Http2StreamOwner {
+function refusedAtEnd(stream: Http2Stream, { status, text }: HttpRejection): Http2StreamOwner {
   return {
     ...ignored,
     onData: (_bytes, start, end) => stream.taken(end - start),
@@ -110,7 +110,7 @@ export class GrpcConnection
     this.#idle.start(options.firstRequestTimeoutMs);
     const limits = {
       ...options,
-      streamsMax: options.callsInFlightMax + options.streamsMax + rpcLimits.callsWaitingMax,
+      maxStreams: options.maxCallsInFlight + options.maxStreams + rpcLimits.maxWaitingCalls,
       windowBytes: options.streamWindowBytes,
     };
     this.#http2 = acceptHttp2(socket, this, limits, owner.budget);
@@ -162,7 +162,7 @@ export class GrpcConnection
     const controller = new MprpcController();
     if (offered === null) {
       controller.setFailed(`there is no method ${path}`, RpcStatus.UNIMPLEMENTED);
-      stream.end([...replyHeaders, ...statusTrailers(controller, this.options.headerBytesMax)]);
+      stream.end([...replyHeaders, ...statusTrailers(controller, this.options.maxHeaderBytes)]);
       return ignored;
     }
     controller.metadata = metadata;
@@ -240,7 +240,7 @@ export class GrpcConnection
 
   hold(bytes: number): boolean {
     this.#heldBytes += bytes;
-    return this.#heldBytes <= rpcLimits.waitingRequestBytesMax;
+    return this.#heldBytes <= rpcLimits.maxWaitingRequestBytes;
   }
 
   onDone(call: GrpcCall, response: unknown): void {
@@ -251,7 +251,7 @@ export class GrpcConnection
     return this.#http2.outputFull;
   }
 
-  onRoom(): void {
+  onDrain(): void {
     this.#runner.sendReplies();
   }
 

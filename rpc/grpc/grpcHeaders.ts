@@ -15,16 +15,16 @@ export const replyHeaders: HeaderList = [":status", "200", "content-type", "appl
 export const okTrailers: HeaderList = ["grpc-status", "0"];
 
 /** The response to a request that is not gRPC. */
-export interface HttpRefusal {
+export interface HttpRejection {
   readonly status: string;
   readonly text: string;
 }
 
 const notGrpcText = "This port speaks gRPC: send POST with the content-type application/grpc.\n";
-const unsupportedMediaType: HttpRefusal = { status: "415", text: notGrpcText };
-const methodNotAllowed: HttpRefusal = { status: "405", text: notGrpcText };
+const unsupportedMediaType: HttpRejection = { status: "415", text: notGrpcText };
+const methodNotAllowed: HttpRejection = { status: "405", text: notGrpcText };
 /** A response to HEAD must have no content. */
-const headNotAllowed: HttpRefusal = { status: "405", text: "" };
+const headNotAllowed: HttpRejection = { status: "405", text: "" };
 
 /** What the headers of a request say. */
 export interface RequestHead {
@@ -33,13 +33,13 @@ export interface RequestHead {
   readonly timeoutMs: number;
   readonly metadata: Metadata | ArrivedMetadata;
   /** Null for a request of gRPC. */
-  readonly refusal: HttpRefusal | null;
+  readonly refusal: HttpRejection | null;
 }
 
 export function readHead(headers: HeaderList): RequestHead {
   let path = "";
   let timeoutMs = Infinity;
-  let refusal: HttpRefusal | null = unsupportedMediaType;
+  let refusal: HttpRejection | null = unsupportedMediaType;
   let hasMetadata = false;
   for (let i = 0; i < headers.length; i += 2) {
     const value = headers[i + 1]!;
@@ -124,8 +124,8 @@ function readMetadata(headers: HeaderList): Metadata {
  */
 export function withMetadata(headers: HeaderList, metadata: Metadata): HeaderList {
   if (metadata.length === 0) return headers;
-  if (metadata.length > rpcLimits.headerEntriesMax) {
-    throw badMetadata(`${metadata.length} entries are more than ${rpcLimits.headerEntriesMax}`);
+  if (metadata.length > rpcLimits.maxHeaderEntries) {
+    throw badMetadata(`${metadata.length} entries are more than ${rpcLimits.maxHeaderEntries}`);
   }
   const all = [...headers];
   for (const { key, value } of metadata) {
@@ -152,19 +152,19 @@ function base64(value: Uint8Array): string {
 }
 
 /** Characters of an error's text that are sent; the rest is cut off. */
-const textLengthMax = 1024;
+const maxTextLength = 1024;
 
-/** Says how a call ended. An error's details are left out when they don't fit into `bytesMax`. */
-export function statusTrailers(controller: MprpcController, bytesMax: number): HeaderList {
+/** Says how a call ended. An error's details are left out when they don't fit into `maxBytes`. */
+export function statusTrailers(controller: MprpcController, maxBytes: number): HeaderList {
   const { status, details } = controller;
   if (status === RpcStatus.OK) return okTrailers;
-  const shown = controller.errorText().slice(0, textLengthMax);
+  const shown = controller.errorText().slice(0, maxTextLength);
   const trailers = ["grpc-status", String(status), "grpc-message", percentEncoded(shown)];
   // Tells a client that compresses its requests why they are refused.
   if (status === RpcStatus.UNIMPLEMENTED) trailers.push("grpc-accept-encoding", "identity");
-  if (details.length === 0 || details.length > rpcLimits.headerEntriesMax) return trailers;
+  if (details.length === 0 || details.length > rpcLimits.maxHeaderEntries) return trailers;
   const encoded = base64(encodeStatus(status, shown, details));
-  if (encoded.length <= bytesMax / 2) trailers.push("grpc-status-details-bin", encoded);
+  if (encoded.length <= maxBytes / 2) trailers.push("grpc-status-details-bin", encoded);
   return trailers;
 }
 

@@ -9,7 +9,7 @@ export interface GrpcServerOptions {
   /** Default: as the provider. `null`: plain TCP, which clients must use without asking (h2c). */
   readonly tls?: ServerTlsOptions | null;
   /**
-   * The provider for whose `connectionsMax` the clients count, together with its own. Default: the one whose
+   * The provider for whose `maxConnections` the clients count, together with its own. Default: the one whose
    * services are offered.
    */
   readonly countsWith?: RpcProvider;
@@ -36,7 +36,7 @@ export class GrpcServer {
     };
     this.#listener = new Listener(
       {
-        options: { ...shared.options, connectionsMax: countsWith.connectionsMax },
+        options: { ...shared.options, maxConnections: countsWith.maxConnections },
         group: countsWith.shared.group,
         authenticates: false,
         serve: (socket) => new GrpcConnection(socket, owner),

@@ -16,26 +16,26 @@ export interface MessageFramesOwner {
 }
 
 /** Whether `bytes[start..end)` is exactly one message that can be accepted, as in most requests. */
-export function isOneMessage(bytes: Buffer, start: number, end: number, bytesMax: number): boolean {
+export function isOneMessage(bytes: Buffer, start: number, end: number, maxBytes: number): boolean {
   const size = end - start - prefixBytes;
   return (
-    size >= 0 && size <= bytesMax && bytes[start] === 0 && bytes.readUInt32BE(start + 1) === size
+    size >= 0 && size <= maxBytes && bytes[start] === 0 && bytes.readUInt32BE(start + 1) === size
   );
 }
 
 /** Finds the messages in the data of one request. */
 export class MessageFrames {
   readonly #owner: MessageFramesOwner;
-  readonly #bytesMax: number;
+  readonly #maxBytes: number;
   /** What has arrived of a message, with its prefix. */
   readonly #part = new Gatherer();
   /** The size of that message and its prefix; of the prefix alone until that is complete. */
   #expected = prefixBytes;
   #broken = false;
 
-  constructor(owner: MessageFramesOwner, bytesMax: number) {
+  constructor(owner: MessageFramesOwner, maxBytes: number) {
     this.#owner = owner;
-    this.#bytesMax = bytesMax;
+    this.#maxBytes = maxBytes;
   }
 
   /** Bytes of a message that is incomplete. */
@@ -79,7 +79,7 @@ export class MessageFrames {
   #sizeAt(bytes: Buffer, start: number): number {
     const size = bytes.readUInt32BE(start + 1);
     if (bytes[start] !== 0) return this.#break(compressed());
-    if (size > this.#bytesMax) return this.#break(tooLarge("request", size, this.#bytesMax));
+    if (size > this.#maxBytes) return this.#break(tooLarge("request", size, this.#maxBytes));
     return prefixBytes + size;
   }
 
@@ -96,7 +96,7 @@ function compressed(): RpcError {
 }
 
 /** Larger buffers are not kept for the next message. */
-const keptBytesMax = 256 * 1024;
+const maxKeptBytes = 256 * 1024;
 
 /** Used by all connections, because each message is sent before the next one is encoded. */
 let writer = new ByteWriter(1024, true);
@@ -108,14 +108,14 @@ let writer = new ByteWriter(1024, true);
 export function encodeMessage(
   codec: Codec<unknown>,
   message: unknown,
-  bytesMax: number,
+  maxBytes: number,
 ): ByteWriter {
-  if (writer.capacity > keptBytesMax) writer = new ByteWriter(1024, true);
+  if (writer.capacity > maxKeptBytes) writer = new ByteWriter(1024, true);
   writer.reset().skip(prefixBytes);
   codec.encode(message, writer);
   const end = writer.length;
   const size = end - prefixBytes;
-  if (size > bytesMax) throw tooLarge("reply", size, bytesMax);
+  if (size > maxBytes) throw tooLarge("reply", size, maxBytes);
   writer
     .seek(0)
     .byte(0)

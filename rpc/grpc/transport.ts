@@ -34,14 +34,14 @@ export type Http2Error = (typeof Http2Error)[keyof typeof Http2Error];
 export interface Http2Limits extends Pick<
   RpcOptions,
   | "frameTimeoutMs"
-  | "headerBytesMax"
+  | "maxHeaderBytes"
   | "keepaliveMs"
   | "keepaliveTimeoutMs"
-  | "outputBytesMax"
+  | "maxOutputBytes"
   | "slowReaderTimeoutMs"
 > {
   /** Streams that a client may have open; the client is told so in the first SETTINGS frame. */
-  readonly streamsMax: number;
+  readonly maxStreams: number;
   /** Bytes that a client may send on one stream before `Http2Stream.taken` gives them back. */
   readonly windowBytes: number;
 }
@@ -52,8 +52,8 @@ export interface Http2Limits extends Pick<
  */
 export interface Http2Connection {
   /**
-   * Whether more than `outputBytesMax` waits, because the kernel or the client takes no more.
-   * The server then holds back its replies until `Http2ConnectionOwner.onRoom`.
+   * Whether more than `maxOutputBytes` waits, because the kernel or the client takes no more.
+   * The server then holds back its replies until `Http2ConnectionOwner.onDrain`.
    */
   readonly outputFull: boolean;
   /** Sends GOAWAY, takes no more requests, and closes once all streams have ended. */
@@ -66,7 +66,7 @@ export interface Http2ConnectionOwner {
   /** A request has begun. The stream tells the returned object everything that follows. */
   onRequest(stream: Http2Stream, headers: HeaderList): Http2StreamOwner;
   /** `outputFull` was true and no longer is. */
-  onRoom(): void;
+  onDrain(): void;
   /** Called once, after `onReset` of each open stream. `error` is null for an orderly end. */
   onClosed(error: Error | null): void;
 }

@@ -9,7 +9,7 @@ const periodMs = 1_000;
  * send few of them, and each costs the server more than the client.
  */
 export class FloodGuard {
-  #left: number = rpcLimits.controlFramesPerSecondMax;
+  #left: number = rpcLimits.maxControlFramesPerSecond;
   #since = performance.now();
 
   /** @throws Http2Violation when there are too many. */
@@ -20,6 +20,6 @@ export class FloodGuard {
     if (now - this.#since < periodMs)
       throw new Http2Violation(Http2Error.ENHANCE_YOUR_CALM, "it floods the server with frames");
     this.#since = now;
-    this.#left = rpcLimits.controlFramesPerSecondMax;
+    this.#left = rpcLimits.maxControlFramesPerSecond;
   }
 }

@@ -1,5 +1,5 @@
 import { Gatherer } from "../frames/gatherer.js";
-import { ErrorCode, frameBytesMax, frameHeaderBytes, Http2Violation } from "./frames.js";
+import { ErrorCode, maxFrameBytes, frameHeaderBytes, Http2Violation } from "./frames.js";
 
 /** What each client sends first (RFC 9113, section 3.4). */
 const preface = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "latin1");
@@ -62,7 +62,7 @@ export class FrameSplitter {
   #endOfFrame(bytes: Buffer, at: number): number {
     if (bytes.length - at < frameHeaderBytes) return at + frameHeaderBytes;
     const length = (bytes[at]! << 16) | (bytes[at + 1]! << 8) | bytes[at + 2]!;
-    if (length > frameBytesMax)
+    if (length > maxFrameBytes)
       throw new Http2Violation(ErrorCode.FRAME_SIZE_ERROR, `a frame has ${length} bytes`);
     return at + frameHeaderBytes + length;
   }

@@ -43,16 +43,16 @@ export const ErrorCode = {
 
 export const frameHeaderBytes = 9;
 /** Both sides may send frames of this size without asking, and this server never asks for more. */
-export const frameBytesMax = 16_384;
+export const maxFrameBytes = 16_384;
 /** Each window has this size until a setting or an update changes it. */
 export const windowBytesDefault = 65_535;
-export const windowBytesMax = 2 ** 31 - 1;
+export const maxWindowBytes = 2 ** 31 - 1;
 
 /** For each setting that can be invalid: its smallest and largest value, and the error code for other values. */
 const settingRanges = new Map<number, readonly [min: number, max: number, code: number]>([
   [Setting.ENABLE_PUSH, [0, 1, Http2Error.PROTOCOL_ERROR]],
-  [Setting.INITIAL_WINDOW_SIZE, [0, windowBytesMax, ErrorCode.FLOW_CONTROL_ERROR]],
-  [Setting.MAX_FRAME_SIZE, [frameBytesMax, 2 ** 24 - 1, Http2Error.PROTOCOL_ERROR]],
+  [Setting.INITIAL_WINDOW_SIZE, [0, maxWindowBytes, ErrorCode.FLOW_CONTROL_ERROR]],
+  [Setting.MAX_FRAME_SIZE, [maxFrameBytes, 2 ** 24 - 1, Http2Error.PROTOCOL_ERROR]],
 ]);
 
 /** The client has violated HTTP/2 or a limit, so that the connection must end. */
@@ -97,7 +97,7 @@ export function checkFrame(type: number, streamId: number, length: number): void
 
 /** A stream must not depend on itself (RFC 7540, section 5.3.1); otherwise priorities are ignored. */
 export function checkDependency(id: number, bytes: Buffer, at: number): void {
-  if ((bytes.readUInt32BE(at) & windowBytesMax) === id)
+  if ((bytes.readUInt32BE(at) & maxWindowBytes) === id)
     throw new Http2Violation(Http2Error.PROTOCOL_ERROR, `stream ${id} depends on itself`);
 }
 
@@ -188,14 +188,14 @@ export function writeHeaders(
 ): void {
   const { length } = block;
   const end = endStream ? Flag.END_STREAM : 0;
-  if (length <= frameBytesMax) {
+  if (length <= maxFrameBytes) {
     frameHeader(writer, FrameType.HEADERS, end | Flag.END_HEADERS, streamId, length).raw(block);
     return;
   }
-  for (let at = 0; at < length; at += frameBytesMax) {
-    const part = block.subarray(at, at + frameBytesMax);
+  for (let at = 0; at < length; at += maxFrameBytes) {
+    const part = block.subarray(at, at + maxFrameBytes);
     const type = at === 0 ? FrameType.HEADERS : FrameType.CONTINUATION;
-    const flags = (at === 0 ? end : 0) | (at + frameBytesMax < length ? 0 : Flag.END_HEADERS);
+    const flags = (at === 0 ? end : 0) | (at + maxFrameBytes < length ? 0 : Flag.END_HEADERS);
     frameHeader(writer, type, flags, streamId, part.length).raw(part);
   }
 }

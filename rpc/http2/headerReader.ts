@@ -13,7 +13,7 @@ export interface HeaderReaderOwner {
 export class HeaderReader {
   readonly #owner: HeaderReaderOwner;
   readonly #decoder: HpackDecoder;
-  readonly #bytesMax: number;
+  readonly #maxBytes: number;
   /**
    * The next three fields describe the header list that is still incomplete: its stream, whether the request ends
    * with the list, and the bytes that have arrived so far.
@@ -22,10 +22,10 @@ export class HeaderReader {
   #endStream = false;
   readonly #bytes = new Gatherer();
 
-  constructor(headerBytesMax: number, owner: HeaderReaderOwner) {
+  constructor(maxHeaderBytes: number, owner: HeaderReaderOwner) {
     this.#owner = owner;
-    this.#decoder = new HpackDecoder(headerBytesMax);
-    this.#bytesMax = headerBytesMax * rpcLimits.headerBlockFactorMax;
+    this.#decoder = new HpackDecoder(maxHeaderBytes);
+    this.#maxBytes = maxHeaderBytes * rpcLimits.maxHeaderBlockFactor;
   }
 
   /** The stream whose list is incomplete, or 0. No other frames may come until it is complete. */
@@ -62,7 +62,7 @@ export class HeaderReader {
     if (streamId === 0)
       throw new Http2Violation(Http2Error.PROTOCOL_ERROR, "there is no header list to go on with");
     this.#bytes.append(bytes, start, end, 0);
-    if (this.#bytes.length > this.#bytesMax)
+    if (this.#bytes.length > this.#maxBytes)
       throw new Http2Violation(Http2Error.ENHANCE_YOUR_CALM, "a header list is far too large");
     if ((flags & Flag.END_HEADERS) === 0) return;
     this.#streamId = 0;

@@ -5,22 +5,22 @@ import { ErrorCode, Http2Violation } from "./frames.js";
 import { decodeHuffman } from "./huffman.js";
 
 /** The size of the table of each connection; a client may ask for a smaller one. */
-const tableBytesMax = 4096;
+const maxTableBytes = 4096;
 /** As many fields as such a table can hold, because each counts for 32 bytes at least. */
-const tableFieldsMax = tableBytesMax / 32;
+const maxTableFields = maxTableBytes / 32;
 /** The last header list is kept if its encoded form has at most this size. */
-const repeatedBytesMax = 256;
+const maxRepeatedBytes = 256;
 /** Far larger than any length or index of a valid header list. */
-const integerMax = 2 ** 28;
+const maxInteger = 2 ** 28;
 
 /** The fields that a client has sent last, to which it refers by their index. */
 class FieldTable {
   readonly #fields: (Field | undefined)[] = [];
-  /** Counts all fields that were ever added; field n lies at n % tableFieldsMax. */
+  /** Counts all fields that were ever added; field n lies at n % maxTableFields. */
   #added = 0;
   #count = 0;
   #bytes = 0;
-  #bytesMax = tableBytesMax;
+  #maxBytes = maxTableBytes;
   #changes = 0;
 
   /** Grows whenever an index may get another meaning. */
@@ -31,26 +31,26 @@ class FieldTable {
   add(field: Field): void {
     this.#changes++;
     this.#makeRoom(field.size);
-    if (field.size > this.#bytesMax) return;
-    this.#fields[this.#added++ % tableFieldsMax] = field;
+    if (field.size > this.#maxBytes) return;
+    this.#fields[this.#added++ % maxTableFields] = field;
     this.#count++;
     this.#bytes += field.size;
   }
 
   /** `age` 0 is the field that was added last. */
   get(age: number): Field | undefined {
-    return age < this.#count ? this.#fields[(this.#added - 1 - age) % tableFieldsMax] : undefined;
+    return age < this.#count ? this.#fields[(this.#added - 1 - age) % maxTableFields] : undefined;
   }
 
-  resize(bytesMax: number): void {
+  resize(maxBytes: number): void {
     this.#changes++;
-    this.#bytesMax = bytesMax;
+    this.#maxBytes = maxBytes;
     this.#makeRoom(0);
   }
 
   #makeRoom(bytes: number): void {
-    while (this.#count > 0 && this.#bytes + bytes > this.#bytesMax) {
-      const oldest = (this.#added - this.#count--) % tableFieldsMax;
+    while (this.#count > 0 && this.#bytes + bytes > this.#maxBytes) {
+      const oldest = (this.#added - this.#count--) % maxTableFields;
       this.#bytes -= this.#fields[oldest]!.size;
       this.#fields[oldest] = undefined;
     }
@@ -59,7 +59,7 @@ class FieldTable {
 
 /** Decodes the header lists of one client (RFC 7541), in the order in which they arrive. */
 export class HpackDecoder {
-  readonly #listBytesMax: number;
+  readonly #maxListBytes: number;
   readonly #table = new FieldTable();
   #bytes = emptyBuffer;
   #at = 0;
@@ -67,12 +67,12 @@ export class HpackDecoder {
   #rules = 0;
   /** The last list and its encoded form, which many clients repeat. */
   #last: HeaderList | null = null;
-  readonly #lastBytes = Buffer.alloc(repeatedBytesMax);
+  readonly #lastBytes = Buffer.alloc(maxRepeatedBytes);
   /** -1 if the same bytes may mean something else the next time. */
   #lastLength = -1;
 
-  constructor(listBytesMax: number) {
-    this.#listBytesMax = listBytesMax;
+  constructor(maxListBytes: number) {
+    this.#maxListBytes = maxListBytes;
   }
 
   /** Bits of `FieldRule` for the last list: those of all its fields. */
@@ -81,7 +81,7 @@ export class HpackDecoder {
   }
 
   /**
-   * Returns null for a list of more than `listBytesMax`. It is read to its end nevertheless, because
+   * Returns null for a list of more than `maxListBytes`. It is read to its end nevertheless, because
    * later lists may refer to its fields.
    * @throws Http2Violation
    */
@@ -92,7 +92,7 @@ export class HpackDecoder {
     this.#last = this.#decode(bytes, start, end);
     // An idle connection must not hold the memory of its last request.
     this.#bytes = emptyBuffer;
-    const repeats = length <= repeatedBytesMax && this.#table.changes === changes;
+    const repeats = length <= maxRepeatedBytes && this.#table.changes === changes;
     this.#lastLength = repeats ? bytes.copy(this.#lastBytes, 0, start, end) : -1;
     return this.#last;
   }
@@ -119,10 +119,10 @@ export class HpackDecoder {
       else if (!pseudoAllowed || (rules & rule) !== 0) rules |= FieldRule.INVALID;
       rules |= rule;
       listBytes += field.size;
-      if (listBytes <= this.#listBytesMax) list.push(field.name, field.value);
+      if (listBytes <= this.#maxListBytes) list.push(field.name, field.value);
     }
     this.#rules = rules;
-    return listBytes <= this.#listBytesMax ? list : null;
+    return listBytes <= this.#maxListBytes ? list : null;
   }
 
   /** The first bits of each entry tell its kind (RFC 7541, section 6). Returns null if it is no field. */
@@ -135,9 +135,9 @@ export class HpackDecoder {
       return field;
     }
     if (kind < 0x20) return this.#literal(4);
-    const bytesMax = this.#integer(5);
-    if (!isFirst || bytesMax > tableBytesMax) throw broken("the size of its table is misplaced");
-    this.#table.resize(bytesMax);
+    const maxBytes = this.#integer(5);
+    if (!isFirst || maxBytes > maxTableBytes) throw broken("the size of its table is misplaced");
+    this.#table.resize(maxBytes);
     return null;
   }
 
@@ -156,13 +156,13 @@ export class HpackDecoder {
 
   /** RFC 7541, section 5.1. */
   #integer(prefixBits: number): number {
-    const prefixMax = (1 << prefixBits) - 1;
-    let value = this.#byte() & prefixMax;
-    if (value < prefixMax) return value;
+    const maxPrefix = (1 << prefixBits) - 1;
+    let value = this.#byte() & maxPrefix;
+    if (value < maxPrefix) return value;
     for (let factor = 1; ; factor *= 128) {
       const byte = this.#byte();
       value += (byte & 0x7f) * factor;
-      if (value > integerMax || factor > integerMax) throw broken("an integer is too large");
+      if (value > maxInteger || factor > maxInteger) throw broken("an integer is too large");
       if (byte < 0x80) return value;
     }
   }

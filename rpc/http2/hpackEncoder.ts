@@ -48,8 +48,8 @@ function writeText(text: string): void {
 
 /** RFC 7541, section 5.1. `kind` is what the bits before the integer say. */
 function writeInteger(kind: number, prefixBits: number, value: number): void {
-  const prefixMax = (1 << prefixBits) - 1;
-  if (value < prefixMax) writer.byte(kind | value);
+  const maxPrefix = (1 << prefixBits) - 1;
+  if (value < maxPrefix) writer.byte(kind | value);
   // The rest has the form of a varint.
-  else writer.byte(kind | prefixMax).uint32(value - prefixMax);
+  else writer.byte(kind | maxPrefix).uint32(value - maxPrefix);
 }

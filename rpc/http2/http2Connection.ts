@@ -9,14 +9,14 @@ import {
   type Http2ConnectionOwner,
   type Http2Limits,
 } from "../grpc/transport.js";
-import type { TurnBudget } from "../server/turnBudget.js";
+import type { TickBudget } from "../server/tickBudget.js";
 import { isTlsHello } from "../tls/tlsError.js";
 import {
-  frameBytesMax,
+  maxFrameBytes,
   Http2Violation,
   Setting,
   windowBytesDefault,
-  windowBytesMax,
+  maxWindowBytes,
   writeGoAway,
   writePing,
   writeSettings,
@@ -31,7 +31,7 @@ export function acceptHttp2(
   socket: Socket,
   owner: Http2ConnectionOwner,
   limits: Http2Limits,
-  budget: TurnBudget,
+  budget: TickBudget,
 ): Http2Connection {
   return new ServerSession(socket, owner, limits, budget);
 }
@@ -52,7 +52,7 @@ class ServerSession
 {
   readonly #owner: Http2ConnectionOwner;
   readonly #limits: Http2Limits;
-  readonly #budget: TurnBudget;
+  readonly #budget: TickBudget;
   readonly #connection: Connection;
   readonly #sender: Sender;
   readonly #streams: ServerStreams;
@@ -72,7 +72,7 @@ class ServerSession
     socket: Socket,
     owner: Http2ConnectionOwner,
     limits: Http2Limits,
-    budget: TurnBudget,
+    budget: TickBudget,
   ) {
     this.#owner = owner;
     this.#budget = budget;
@@ -90,12 +90,12 @@ class ServerSession
     this.#keepalive.start();
     const writer = this.#connection.open();
     writeSettings(writer, [
-      [Setting.MAX_CONCURRENT_STREAMS, limits.streamsMax],
+      [Setting.MAX_CONCURRENT_STREAMS, limits.maxStreams],
       [Setting.INITIAL_WINDOW_SIZE, limits.windowBytes],
-      [Setting.MAX_HEADER_LIST_SIZE, limits.headerBytesMax],
+      [Setting.MAX_HEADER_LIST_SIZE, limits.maxHeaderBytes],
     ]);
     // The windows of the streams bound what arrives, so the one of the connection is as wide as it can be.
-    writeWindowUpdate(writer, 0, windowBytesMax - windowBytesDefault);
+    writeWindowUpdate(writer, 0, maxWindowBytes - windowBytesDefault);
   }
 
   get outputFull(): boolean {
@@ -118,8 +118,8 @@ class ServerSession
     return this.#streams.count;
   }
 
-  onRoom(): void {
-    this.#owner.onRoom();
+  onDrain(): void {
+    this.#owner.onDrain();
   }
 
   onStuck(): void {
@@ -136,7 +136,7 @@ class ServerSession
   }
 
   get frameBytes(): number {
-    return frameBytesMax;
+    return maxFrameBytes;
   }
 
   get paused(): boolean {

@@ -10,19 +10,19 @@ const codeBits =
   "qqkjmnmpqqqrrqopjlqrrqrollqqsrrrkoklmllnmmppooqnqrqqrrrrrsrrrrrq" +
   "u";
 
-const bitsMax = 30;
+const maxBits = 30;
 const endOfString = 256;
 /** Symbols in the order of their codes. */
 const symbols: number[] = [];
 /** For each length: the first number that is no code of this length, but the begin of a longer one. */
-const limits = new Uint32Array(bitsMax + 1);
+const limits = new Uint32Array(maxBits + 1);
 /** For each length: what to add to a code to get its place in `symbols`. */
-const places = new Int32Array(bitsMax + 1);
+const places = new Int32Array(maxBits + 1);
 /** For each value of the next eight bits: length and symbol of their first code; 0 for a longer code. */
 const shortCodes = new Uint16Array(256);
 
 let code = 0;
-for (let bits = 1; bits <= bitsMax; bits++) {
+for (let bits = 1; bits <= maxBits; bits++) {
   code *= 2;
   places[bits] = symbols.length - code;
   for (let symbol = 0; symbol <= endOfString; symbol++) {

@@ -4,11 +4,11 @@ import { Fifo } from "../connection/fifo.js";
 import type { HeaderList, Http2Limits } from "../grpc/transport.js";
 import type { ByteWriter } from "../protobuf/byteWriter.js";
 import {
-  frameBytesMax,
+  maxFrameBytes,
   frameHeader,
   FrameType,
   windowBytesDefault,
-  windowBytesMax,
+  maxWindowBytes,
   writeHeaders,
 } from "./frames.js";
 import { encodedHeaders } from "./hpackEncoder.js";
@@ -26,7 +26,7 @@ export interface Response {
   wantsRoom: boolean;
   /** Whether it is in the queue of the sender, and will be served there. */
   queued: boolean;
-  onRoom(): void;
+  onDrain(): void;
   /** The trailers are written. */
   onSent(): void;
 }
@@ -35,7 +35,7 @@ export interface SenderOwner {
   /** How many responses may be on their way. */
   readonly streams: number;
   /** `outputFull` was true and no longer is. */
-  onRoom(): void;
+  onDrain(): void;
   /** The client has let nothing be sent for `slowReaderTimeoutMs`, although complete responses wait. */
   onStuck(): void;
 }
@@ -52,7 +52,7 @@ export interface SenderOwner {
 export class Sender {
   readonly #connection: Connection;
   readonly #owner: SenderOwner;
-  readonly #limits: Pick<Http2Limits, "outputBytesMax" | "slowReaderTimeoutMs">;
+  readonly #limits: Pick<Http2Limits, "maxOutputBytes" | "slowReaderTimeoutMs">;
   readonly #queue = new Fifo<Response>();
   /** Responses that want to send a message, once less output waits for windows. */
   readonly #waitForLess = new Set<Response>();
@@ -69,7 +69,7 @@ export class Sender {
 
   constructor(
     connection: Connection,
-    limits: Pick<Http2Limits, "outputBytesMax" | "slowReaderTimeoutMs">,
+    limits: Pick<Http2Limits, "maxOutputBytes" | "slowReaderTimeoutMs">,
     owner: SenderOwner,
   ) {
     this.#connection = connection;
@@ -84,21 +84,21 @@ export class Sender {
   }
 
   get #isFull(): boolean {
-    const { outputBytesMax } = this.#limits;
+    const { maxOutputBytes } = this.#limits;
     // As in `Connection`, it stays full until half of the output is gone.
-    const waitingBytesMax = this.#toldFull ? outputBytesMax / 2 : outputBytesMax;
-    return this.#connection.outputFull || this.#waitingBytes > waitingBytesMax;
+    const maxWaitingBytes = this.#toldFull ? maxOutputBytes / 2 : maxOutputBytes;
+    return this.#connection.outputFull || this.#waitingBytes > maxWaitingBytes;
   }
 
   /** With small windows, a client could make the server hold a large message for each of its streams. */
   get #holdsTooMuch(): boolean {
-    return this.#waitingBytes > this.#limits.outputBytesMax;
+    return this.#waitingBytes > this.#limits.maxOutputBytes;
   }
 
-  /** Returns false if a message would have to wait; `response.onRoom` is then called once it need not. */
+  /** Returns false if a message would have to wait; `response.onDrain` is then called once it need not. */
   isReady(response: Response): boolean {
     const { outputBytes } = this.#connection;
-    const isFull = outputBytes > rpcLimits.streamOutputBytesMax || this.#holdsTooMuch;
+    const isFull = outputBytes > rpcLimits.maxStreamOutputBytes || this.#holdsTooMuch;
     if (!isFull && this.#window > 0 && response.window > 0 && response.waiting.length === 0)
       return true;
     response.wantsRoom = true;
@@ -121,7 +121,7 @@ export class Sender {
   data(response: Response, body: ByteWriter): void {
     const { length } = body;
     const isOpen = length <= response.window && length <= this.#window;
-    if (isOpen && length <= frameBytesMax && response.waiting.length === 0) {
+    if (isOpen && length <= maxFrameBytes && response.waiting.length === 0) {
       this.#frame(response, length).append(body);
       return;
     }
@@ -157,7 +157,7 @@ export class Sender {
   /** Returns false if the window becomes larger than HTTP/2 allows. */
   grant(bytes: number): boolean {
     this.#window += bytes;
-    return this.#window <= windowBytesMax;
+    return this.#window <= maxWindowBytes;
   }
 
   /** To be called when the window of a response has grown. */
@@ -174,7 +174,7 @@ export class Sender {
     if (this.#running) return;
     this.#running = true;
     while (this.#window > 0 && this.#queue.length > 0) {
-      if (this.#connection.outputBytes > rpcLimits.streamOutputBytesMax) {
+      if (this.#connection.outputBytes > rpcLimits.maxStreamOutputBytes) {
         this.#waitForKernel();
         break;
       }
@@ -183,7 +183,7 @@ export class Sender {
     this.#running = false;
     if (!this.#toldFull || this.#isFull) return;
     this.#toldFull = false;
-    this.#owner.onRoom();
+    this.#owner.onDrain();
   };
 
   stop(): void {
@@ -204,7 +204,7 @@ export class Sender {
   }
 
   #waitForKernel(): void {
-    this.#connection.whenRoom(rpcLimits.streamOutputBytesMax, this.run);
+    this.#connection.whenDrained(rpcLimits.maxStreamOutputBytes, this.run);
   }
 
   #serve(response: Response): void {
@@ -214,14 +214,14 @@ export class Sender {
     else if (response.wantsRoom && this.#holdsTooMuch) this.#waitForLess.add(response);
     else if (response.wantsRoom) {
       response.wantsRoom = false;
-      response.onRoom();
+      response.onDrain();
     }
   }
 
   #sendWaiting(response: Response): void {
     const { waiting } = response;
     const first = waiting[0]!;
-    const length = Math.min(first.length, frameBytesMax, response.window, this.#window);
+    const length = Math.min(first.length, maxFrameBytes, response.window, this.#window);
     this.#frame(response, length).raw(first.subarray(0, length));
     this.#waitsNoMore(length);
     if (length < first.length) waiting[0] = first.subarray(length);

@@ -79,7 +79,7 @@ export class ServerStream implements Http2Stream, Response {
     this.#host.reset(this, code);
   }
 
-  onRoom(): void {
+  onDrain(): void {
     if (!this.ended) this.owner?.onReady();
   }
 

@@ -17,7 +17,7 @@ import {
   Http2Violation,
   readSettings,
   windowBytesDefault,
-  windowBytesMax,
+  maxWindowBytes,
   writePing,
   writeReset,
   writeSettingsAck,
@@ -63,7 +63,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
     this.#limits = limits;
     this.#owner = owner;
     this.#onStreamEnded = onStreamEnded;
-    this.#headers = new HeaderReader(limits.headerBytesMax, this);
+    this.#headers = new HeaderReader(limits.maxHeaderBytes, this);
   }
 
   get windowBytes(): number {
@@ -155,7 +155,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
   /** Data leaves the connection's window at once: the windows of the streams bound the memory. */
   #countArrived(length: number): void {
     this.#arrivedBytes += length;
-    if (this.#arrivedBytes <= windowBytesMax / 2) return;
+    if (this.#arrivedBytes <= maxWindowBytes / 2) return;
     writeWindowUpdate(this.#connection.open(), 0, this.#arrivedBytes);
     this.#arrivedBytes = 0;
   }
@@ -202,7 +202,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
   #refusal(rules: number): Http2Error | null {
     if ((rules & FieldRule.INVALID) !== 0 || (rules & requiredFields) !== requiredFields)
       return Http2Error.PROTOCOL_ERROR;
-    const isFull = this.#streams.size >= this.#limits.streamsMax;
+    const isFull = this.#streams.size >= this.#limits.maxStreams;
     return isFull || this.refusing ? Http2Error.REFUSED_STREAM : null;
   }
 
@@ -237,7 +237,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
   }
 
   #onWindowUpdate(id: number, increment: number): void {
-    const bytes = increment & windowBytesMax;
+    const bytes = increment & maxWindowBytes;
     if (bytes === 0) throw violation("a window grows by nothing");
     const stream = this.#streams.get(id);
     if (stream !== undefined) {
@@ -250,7 +250,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
   #widen(stream: ServerStream, bytes: number): boolean {
     stream.window += bytes;
     this.sender.enqueue(stream);
-    return stream.window <= windowBytesMax;
+    return stream.window <= maxWindowBytes;
   }
 
   grant(stream: ServerStream, bytes: number): void {

@@ -1,5 +1,5 @@
 /** More places than clients have calls in flight on one connection. */
-const placesMax = 1024;
+const maxSlots = 1024;
 
 /**
  * The open streams of one connection, by id.
@@ -24,7 +24,7 @@ export class StreamTable<Stream extends { readonly id: number }> {
   }
 
   add(stream: Stream): void {
-    if (this.#inRing === this.#ring.length && this.#inRing < placesMax) this.#grow();
+    if (this.#inRing === this.#ring.length && this.#inRing < maxSlots) this.#grow();
     const place = this.#placeOf(stream.id);
     const before = this.#ring[place]!;
     if (before === null) this.#inRing++;

@@ -1,12 +1,12 @@
 import { isUint8Array } from "node:util/types";
 import { rpcLimits } from "../../config/options.js";
 import { bigHigh32, bigLow32, signed64, unsigned64 } from "./bigIntegers.js";
-import { high32, low32, varintBytes, varintBytesMax } from "../../lib/varint.js";
+import { high32, low32, varintBytes, maxVarintBytes } from "../../lib/varint.js";
 
 const capacityDefault = 1024;
-const uint32Max = 0xffff_ffff;
+const maxUint32 = 0xffff_ffff;
 /** Up to this size a loop is faster than `set`, which calls native code. */
-const copiedHereMax = 8;
+const maxCopiedHere = 8;
 
 function copyShort(from: Uint8Array, to: Uint8Array, position: number): void {
   for (let i = 0; i < from.length; i++) to[position + i] = from[i]!;
@@ -184,7 +184,7 @@ export class ByteWriter {
   raw(value: Uint8Array): this {
     const { length } = value;
     this.#reserve(length);
-    if (length > copiedHereMax) this.#bytes.set(value, this.#length);
+    if (length > maxCopiedHere) this.#bytes.set(value, this.#length);
     else copyShort(value, this.#bytes, this.#length);
     this.#length += length;
     return this;
@@ -193,9 +193,9 @@ export class ByteWriter {
   /** Writes a varint field with a tag of one byte; nothing for 0. `value` is a safe integer >= 0. */
   field(tag: number, value: number): this {
     if (value === 0) return this;
-    this.#reserve(1 + varintBytesMax);
+    this.#reserve(1 + maxVarintBytes);
     this.#bytes[this.#length++] = tag;
-    if (value <= uint32Max) this.#varint32(value);
+    if (value <= maxUint32) this.#varint32(value);
     else this.#varint64(low32(value), high32(value));
     return this;
   }
@@ -209,13 +209,13 @@ export class ByteWriter {
 
   /** As `bytes`, for a value that never changes again. If the writer borrows, a large value is not copied. */
   lend(value: Uint8Array): this {
-    if (!this.#borrows || value.length < rpcLimits.lentBytesMin) return this.bytes(value);
+    if (!this.#borrows || value.length < rpcLimits.minZeroCopyBytes) return this.bytes(value);
     return this.uint32(value.length).lendRaw(value);
   }
 
   /** As `lend`, without the length. */
   lendRaw(value: Uint8Array): this {
-    if (!this.#borrows || value.length < rpcLimits.lentBytesMin) return this.raw(value);
+    if (!this.#borrows || value.length < rpcLimits.minZeroCopyBytes) return this.raw(value);
     this.#lent.push({ at: this.#length, bytes: value });
     this.#lentBytes += value.length;
     return this;
@@ -251,14 +251,14 @@ export class ByteWriter {
 
   uint32(value: number): this {
     if (value >>> 0 !== value) throw new RangeError(`${value} is no unsigned 32-bit integer`);
-    this.#reserve(varintBytesMax);
+    this.#reserve(maxVarintBytes);
     this.#varint32(value);
     return this;
   }
 
   int32(value: number): this {
     if ((value | 0) !== value) throw new RangeError(`${value} is no 32-bit integer`);
-    this.#reserve(varintBytesMax);
+    this.#reserve(maxVarintBytes);
     if (value >= 0) this.#varint32(value);
     else this.#varint64(low32(value), high32(value));
     return this;
@@ -272,7 +272,7 @@ export class ByteWriter {
   /** Writes a safe integer as a varint; a negative one takes ten bytes. */
   int64(value: number): this {
     if (!Number.isSafeInteger(value)) throw new RangeError(`${value} is no safe integer`);
-    this.#reserve(varintBytesMax);
+    this.#reserve(maxVarintBytes);
     if (value >>> 0 === value) this.#varint32(value);
     else this.#varint64(low32(value), high32(value));
     return this;
@@ -285,7 +285,7 @@ export class ByteWriter {
 
   sint64(value: number): this {
     if (!Number.isSafeInteger(value)) throw new RangeError(`${value} is no safe integer`);
-    this.#reserve(varintBytesMax);
+    this.#reserve(maxVarintBytes);
     const sign = value < 0 ? 0xffff_ffff : 0;
     const low = low32(value);
     const high = high32(value);
@@ -342,7 +342,7 @@ export class ByteWriter {
   }
 
   #bigVarint(value: bigint): this {
-    this.#reserve(varintBytesMax);
+    this.#reserve(maxVarintBytes);
     this.#varint64(bigLow32(value), bigHigh32(value));
     return this;
   }

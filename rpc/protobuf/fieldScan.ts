@@ -6,7 +6,7 @@ import {
 } from "../../lib/varint.js";
 
 /** How deep groups may be nested. Protobuf has the same limit. */
-export const groupDepthMax = 100;
+export const maxGroupDepth = 100;
 
 const found: VarintResult = { value: 0, next: 0 };
 
@@ -71,7 +71,7 @@ function skipGroup(
   tag: number,
   depth: number,
 ): number {
-  if (depth >= groupDepthMax) return varintInvalid;
+  if (depth >= maxGroupDepth) return varintInvalid;
   let position = start;
   for (;;) {
     readVarint(bytes, position, end, found);

@@ -29,14 +29,14 @@ import {
   tooMuchMemory,
   type ServerErrorContext,
 } from "./serverErrors.js";
-import type { TurnBudget } from "./turnBudget.js";
+import type { TickBudget } from "./tickBudget.js";
 
 /** What all connections of a provider share. */
 export interface ProviderContext {
   readonly options: RpcOptions;
   readonly methods: MethodTable;
   readonly load: CallLoad;
-  readonly budget: TurnBudget;
+  readonly budget: TickBudget;
   readonly onError: (error: Error, context: ServerErrorContext) => void;
 }
 
@@ -109,7 +109,7 @@ export class CallRunner implements ServerCallOwner {
   }
 
   /**
-   * The calls that count for `callsInFlightMax`: all but abandoned ones and those that last long. Streams wait
+   * The calls that count for `maxCallsInFlight`: all but abandoned ones and those that last long. Streams wait
    * for credit from the client, and a lock for its holder, so they must not keep the server from reading.
    */
   get inFlight(): number {
@@ -125,11 +125,11 @@ export class CallRunner implements ServerCallOwner {
   refusal(offered: OfferedMethod): RpcError | null {
     const { options } = this.#context;
     if (this.#load.isFull(offered.lasts) && offered.service.authenticates !== true) {
-      return overloaded(options.callsInFlightTotalMax);
+      return overloaded(options.maxTotalCallsInFlight);
     }
-    if (offered.method.waits === true && this.#waiting >= rpcLimits.callsWaitingMax)
+    if (offered.method.waits === true && this.#waiting >= rpcLimits.maxWaitingCalls)
       return tooManyWaiting(this.#waiting);
-    return this.#abandoned < options.callsInFlightMax ? null : tooManyAbandoned(this.#abandoned);
+    return this.#abandoned < options.maxCallsInFlight ? null : tooManyAbandoned(this.#abandoned);
   }
 
   /** Why no stream of this method may begin with a request of so many bytes, or null. */
@@ -137,9 +137,9 @@ export class CallRunner implements ServerCallOwner {
     if (streamsReplies(method) && service.callStream === undefined) {
       return notImplemented(`${method.serviceName}.${method.name}`);
     }
-    const { streamsMax } = this.#context.options;
-    if (this.#streams >= streamsMax) return tooManyStreams(streamsMax);
-    const isFull = this.#streamBytes + requestBytes > rpcLimits.waitingRequestBytesMax;
+    const { maxStreams } = this.#context.options;
+    if (this.#streams >= maxStreams) return tooManyStreams(maxStreams);
+    const isFull = this.#streamBytes + requestBytes > rpcLimits.maxWaitingRequestBytes;
     return isFull ? tooMuchMemory() : null;
   }
 
@@ -150,7 +150,7 @@ export class CallRunner implements ServerCallOwner {
   hold(call: ServerCall, bytes: number): RpcError | null {
     this.#calls.hold(call, bytes);
     this.#streamBytes += bytes;
-    const isFull = bytes > 0 && this.#streamBytes > rpcLimits.waitingRequestBytesMax;
+    const isFull = bytes > 0 && this.#streamBytes > rpcLimits.maxWaitingRequestBytes;
     return isFull ? tooMuchMemory() : null;
   }
 
@@ -213,15 +213,15 @@ export class CallRunner implements ServerCallOwner {
   /** Whether the other calls leave no room for `call`, which is counted already. */
   #mustWait({ offered }: ServerCall): boolean {
     if (offered.lasts) return false;
-    if (this.inFlight > this.#context.options.callsInFlightMax) return true;
+    if (this.inFlight > this.#context.options.maxCallsInFlight) return true;
     // Abandoned calls count here, because their requests may still wait in the service's queue.
     const isAlone = this.#calls.count - this.#streams - this.#waiting === 1;
-    return this.#calls.requestBytes > offered.requestBytesInFlightMax && !isAlone;
+    return this.#calls.requestBytes > offered.maxRequestBytesInFlight && !isAlone;
   }
 
   /**
    * Keeps a call until there is room for it; meanwhile no requests are read. Clients that respect
-   * `callsInFlightMax` get here only because of a service's `requestBytesInFlightMax`.
+   * `maxCallsInFlight` get here only because of a service's `maxRequestBytesInFlight`.
    */
   #park(call: ServerCall, request: unknown): void {
     this.#parked = { call, request };
@@ -255,7 +255,7 @@ export class CallRunner implements ServerCallOwner {
   #refuseStuck(call: ServerCall): void {
     call.answered = true;
     this.#context.load.refused++;
-    this.#owner.refuseBegun(call, noCallEnds(this.#context.options.callsInFlightMax));
+    this.#owner.refuseBegun(call, noCallEnds(this.#context.options.maxCallsInFlight));
     this.#stuck = true;
   }
 
@@ -415,7 +415,7 @@ export class CallRunner implements ServerCallOwner {
 
 /** A response that may change after `done` has returned must be encoded at once. */
 function mayWait(call: ServerCall): boolean {
-  return !call.answered && !call.streamsReplies && call.offered.service.lendsBytes !== true;
+  return !call.answered && !call.streamsReplies && call.offered.service.borrowsBytes !== true;
 }
 
 /** What is known of a client before its first request. */

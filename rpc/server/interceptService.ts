@@ -24,7 +24,7 @@ export function interceptService(
 class InterceptedService implements RpcService {
   readonly descriptor: ServiceDescriptor;
   readonly authenticates: boolean;
-  readonly requestBytesInFlightMax: number;
+  readonly maxRequestBytesInFlight: number;
   /** Absent when the service has no streams, so that the provider still answers UNIMPLEMENTED. */
   readonly callStream?: NonNullable<RpcService["callStream"]>;
   readonly #unary: CallNext;
@@ -32,7 +32,7 @@ class InterceptedService implements RpcService {
   constructor(service: RpcService, interceptors: readonly Interceptor[]) {
     this.descriptor = service.descriptor;
     this.authenticates = service.authenticates === true;
-    this.requestBytesInFlightMax = service.requestBytesInFlightMax ?? Infinity;
+    this.maxRequestBytesInFlight = service.maxRequestBytesInFlight ?? Infinity;
     this.#unary = chainInterceptors(interceptors, (call) => runHandler(service, call));
     if (service.callStream === undefined) return;
     const stream = chainInterceptors(interceptors, (call) => startStream(service, call));
@@ -69,7 +69,7 @@ function runHandler(
   return new Promise((resolve, reject) => {
     try {
       service.callMethod(method, controller, request, (message) => {
-        if (service.lendsBytes === true) message = ownCopy(method, controller, message);
+        if (service.borrowsBytes === true) message = ownCopy(method, controller, message);
         if (controller.failed()) reject(controller.error());
         else resolve({ kind: "unary", message });
       });

@@ -47,7 +47,7 @@ export interface Counted {
 
 export interface ListenerOwner<C extends AcceptedConnection> {
   readonly options: RpcOptions;
-  /** All listeners whose clients count together for `connectionsMax`. A new listener adds itself. */
+  /** All listeners whose clients count together for `maxConnections`. A new listener adds itself. */
   readonly group: Counted[];
   /** Whether clients can authenticate as privileged ones. */
   readonly authenticates: boolean;
@@ -56,7 +56,7 @@ export interface ListenerOwner<C extends AcceptedConnection> {
   readonly onError: (error: Error, context: ServerErrorContext) => void;
 }
 
-/** Accepts connections on one port, within `connectionsMax`, with or without TLS. */
+/** Accepts connections on one port, within `maxConnections`, with or without TLS. */
 export class Listener<C extends AcceptedConnection> {
   readonly #owner: ListenerOwner<C>;
   readonly #connections = new Set<C>();
@@ -64,7 +64,7 @@ export class Listener<C extends AcceptedConnection> {
   readonly #closed = { receivedBytes: 0, sentBytes: 0 };
   /** Connections over the limit that have not authenticated yet, oldest first, and their timers. */
   readonly #surplus = new Map<C, NodeJS.Timeout>();
-  /** How many of `#connections` are privileged, and so don't count for `connectionsMax`. */
+  /** How many of `#connections` are privileged, and so don't count for `maxConnections`. */
   #privileged = 0;
   readonly #tls: TlsAcceptor | null;
   #server: Server | null = null;
@@ -91,7 +91,7 @@ export class Listener<C extends AcceptedConnection> {
     return this.#connections;
   }
 
-  /** Clients that count for `connectionsMax`. */
+  /** Clients that count for `maxConnections`. */
   get clients(): number {
     return this.#connections.size - this.#privileged;
   }
@@ -187,7 +187,7 @@ export class Listener<C extends AcceptedConnection> {
     }
   }
 
-  /** The connections that count for `connectionsMax`, also before the end of their TLS handshake. */
+  /** The connections that count for `maxConnections`, also before the end of their TLS handshake. */
   get #counted(): number {
     return this.#owner.group.reduce(
       (sum, { clients, handshakes }) => sum + clients + handshakes,
@@ -196,7 +196,7 @@ export class Listener<C extends AcceptedConnection> {
   }
 
   get #isFull(): boolean {
-    return this.#counted >= this.#owner.options.connectionsMax;
+    return this.#counted >= this.#owner.options.maxConnections;
   }
 
   /**
@@ -206,8 +206,8 @@ export class Listener<C extends AcceptedConnection> {
    */
   #makeRoomForSurplus(): boolean {
     if (!this.#owner.authenticates) return false;
-    const { connectionsMax } = this.#owner.options;
-    if (this.#counted < connectionsMax + rpcLimits.surplusConnectionsMax) return true;
+    const { maxConnections } = this.#owner.options;
+    if (this.#counted < maxConnections + rpcLimits.maxSurplusConnections) return true;
     const [oldest] = this.#surplus.keys();
     if (oldest === undefined) return this.#tls?.destroyOldest(0) === true;
     oldest.reset();
@@ -260,7 +260,7 @@ export class Listener<C extends AcceptedConnection> {
 function listening(server: Server, host: string, port: number): Promise<void> {
   return new Promise((resolve, reject) => {
     server.once("error", reject);
-    server.listen({ host, port, backlog: rpcLimits.backlogConnectionsMax }, () => {
+    server.listen({ host, port, backlog: rpcLimits.maxBacklogConnections }, () => {
       server.off("error", reject);
       resolve();
     });

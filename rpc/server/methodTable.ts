@@ -20,7 +20,7 @@ export interface OfferedMethod {
   /** Whether a call lasts long: a stream, or one that waits for other clients. */
   readonly lasts: boolean;
   /** See `RpcService`. */
-  readonly requestBytesInFlightMax: number;
+  readonly maxRequestBytesInFlight: number;
   readonly serviceName: Buffer;
   readonly methodName: Buffer;
   /** How many calls have ended with each `RpcStatus`. */
@@ -62,7 +62,7 @@ export class MethodTable {
         framer,
         streams,
         lasts: streams || method.waits === true,
-        requestBytesInFlightMax: service.requestBytesInFlightMax ?? Infinity,
+        maxRequestBytesInFlight: service.maxRequestBytesInFlight ?? Infinity,
         serviceName,
         methodName,
         ended: new Float64Array(Object.keys(RpcStatus).length),

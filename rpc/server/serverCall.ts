@@ -18,12 +18,12 @@ export interface CallStream {
 
 // The `callId` of calls that have no id from the client. The client can't cancel them.
 export const oneWayId = -1;
-export const revision1Id = -2;
+export const v1Id = -2;
 
 /** One call in a provider, from the arrival of its request until its reply was sent. */
 export class ServerCall {
   readonly offered: OfferedMethod;
-  /** The client's id for the call, `oneWayId` or `revision1Id`. */
+  /** The client's id for the call, `oneWayId` or `v1Id`. */
   readonly callId: number;
   readonly controller: MprpcController;
   requestBytes: number;
@@ -75,18 +75,18 @@ export class ServerCall {
  * their own, because they last long: they must not keep out others.
  */
 export class CallLoad {
-  readonly callsMax: number;
+  readonly maxCalls: number;
   /** Calls that a limit of the provider has refused. Those that a service refuses do not count. */
   refused = 0;
   #quick = 0;
   #lasting = 0;
 
-  constructor(callsMax: number) {
-    this.callsMax = callsMax;
+  constructor(maxCalls: number) {
+    this.maxCalls = maxCalls;
   }
 
   isFull(lasts: boolean): boolean {
-    return (lasts ? this.#lasting : this.#quick) >= this.callsMax;
+    return (lasts ? this.#lasting : this.#quick) >= this.maxCalls;
   }
 
   add(lasts: boolean, count: number): void {

@@ -27,7 +27,7 @@ import { shuttingDown } from "./serverErrors.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 import { isSystemError } from "../connection/systemError.js";
 import { isTlsHello } from "../tls/tlsError.js";
-import { turn } from "../../lib/turn.js";
+import { turn } from "../../lib/tick.js";
 
 export interface ServerConnectionOwner extends ProviderContext {
   /** The client has authenticated as one that the server depends on: see `Principal.privileged`. */
@@ -65,7 +65,7 @@ export class ServerConnection
   readonly #idle: IdleTimer;
   readonly #peer: string;
   /** Shared with the reader, which checks each request against them. */
-  readonly #limits: { readonly headerBytesMax: number; bodyBytesMax: number };
+  readonly #limits: { readonly maxHeaderBytes: number; maxBodyBytes: number };
   #privileged = false;
   /** The revision that the client speaks; 0 until its first request. */
   #revision: 0 | 1 | 2 = 0;
@@ -73,7 +73,7 @@ export class ServerConnection
   #pauses = 0;
   /** The turn of the event loop in which the last request came, and how many more it may bring. */
   #turn = 0;
-  #requestsLeft: number = rpcLimits.requestsPerTurnMax;
+  #requestsLeft: number = rpcLimits.maxRequestsPerTick;
   #ending = false;
   #lingerTimer: NodeJS.Timeout | null = null;
   /** True for a connection over the limit, which is reset unless it turns out privileged. */
@@ -84,8 +84,8 @@ export class ServerConnection
     this.#surplus = surplus;
     const { options } = owner;
     this.#peer = `${socket.remoteAddress ?? "?"}:${socket.remotePort ?? 0}`;
-    const { headerBytesMax, requestBytesMax: bodyBytesMax } = options;
-    this.#limits = { headerBytesMax, bodyBytesMax };
+    const { maxHeaderBytes, maxRequestBytes: maxBodyBytes } = options;
+    this.#limits = { maxHeaderBytes, maxBodyBytes };
     this.#reader = new FrameReader(new RequestHeader(), false, this.#limits, this);
     this.#connection = new Connection(socket, this, options);
     this.#dispatch = new ServerDispatch(this.#connection, this.#peer, owner, this);
@@ -139,7 +139,7 @@ export class ServerConnection
     if (!privileged || this.#privileged || this.#connection.closed) return;
     this.#privileged = true;
     this.#surplus = false;
-    this.#limits.bodyBytesMax = this.#owner.options.peerRequestBytesMax;
+    this.#limits.maxBodyBytes = this.#owner.options.maxPeerRequestBytes;
     this.#owner.onPrivileged(this);
   }
 
@@ -235,7 +235,7 @@ export class ServerConnection
 
   onOversized(header: RequestHeader): void {
     if (this.#revision !== 2) this.#learnRevision(header.callId);
-    const error = tooLarge("request", header.bodySize, this.#limits.bodyBytesMax);
+    const error = tooLarge("request", header.bodySize, this.#limits.maxBodyBytes);
     if ((header.flags & messageFlag) !== 0) {
       this.#dispatch.receiveOversized(header.callId, error);
       return;
@@ -264,8 +264,8 @@ export class ServerConnection
    */
   #countRequest(): void {
     if (this.#turn !== turn.count) this.#beginTurn();
-    const hasRoom = this.#privileged || this.#owner.budget.spend(1);
-    if (--this.#requestsLeft <= 0 || !hasRoom) this.#waitForTurn();
+    const hasCapacity = this.#privileged || this.#owner.budget.spend(1);
+    if (--this.#requestsLeft <= 0 || !hasCapacity) this.#waitForTurn();
   }
 
   #waitForTurn(): void {
@@ -281,8 +281,8 @@ export class ServerConnection
   #beginTurn(): void {
     this.#turn = turn.count;
     // With large replies the limit is lower, because the client may not read them.
-    const replyShare = this.#dispatch.replyBytes / this.#owner.options.outputBytesMax;
-    this.#requestsLeft = Math.ceil(1 / (1 / rpcLimits.requestsPerTurnMax + replyShare));
+    const replyShare = this.#dispatch.replyBytes / this.#owner.options.maxOutputBytes;
+    this.#requestsLeft = Math.ceil(1 / (1 / rpcLimits.maxRequestsPerTick + replyShare));
     // The replies of running calls may be larger than a slow client leaves room for.
     this.#connection.updateFull();
   }
@@ -308,8 +308,8 @@ export class ServerConnection
     const revision = callId === 0 ? 1 : 2;
     if (revision === this.#revision) return;
     this.#revision = revision;
-    const { clientIdleTimeoutMs, revision1IdleTimeoutMs } = this.#owner.options;
-    this.#idle.start(revision === 2 ? clientIdleTimeoutMs : revision1IdleTimeoutMs);
+    const { clientIdleTimeoutMs, v1IdleTimeoutMs } = this.#owner.options;
+    this.#idle.start(revision === 2 ? clientIdleTimeoutMs : v1IdleTimeoutMs);
     if (revision === 1) return;
     this.#keepalive.start();
     if (this.#ending) this.#goAway();

@@ -6,12 +6,12 @@ import {
   refusedFlag,
   type RequestHeader,
 } from "../frames/framing.js";
-import { Revision1Connection } from "../revision1/revision1Connection.js";
+import { V1Connection } from "../v1/v1Connection.js";
 import type { OfferedMethod } from "./methodTable.js";
 import { MprpcController, type CallOrigin } from "../mprpcController.js";
 import type { Principal } from "../api/peerIdentity.js";
 import { CallRunner, originOf, type CallRunnerOwner, type ProviderContext } from "./callRunner.js";
-import { oneWayId, revision1Id, ServerCall, type ServerCallOwner } from "./serverCall.js";
+import { oneWayId, v1Id, ServerCall, type ServerCallOwner } from "./serverCall.js";
 import { undecodable } from "./serverErrors.js";
 import { ServerReplies } from "./serverReplies.js";
 import { creditOverflow, ServerStreams } from "./serverStreams.js";
@@ -43,7 +43,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
   readonly #streams: ServerStreams;
   readonly #replies: ServerReplies;
   /** Null until a revision-1 request has arrived. */
-  #revision1: Revision1Connection<ServerCall> | null = null;
+  #v1: V1Connection<ServerCall> | null = null;
 
   /** `peer`: address and port of the client. */
   constructor(
@@ -63,8 +63,8 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     this.#runner = new CallRunner(peer, context, this);
     const { options } = context;
     const replyLimits = {
-      headerBytesMax: options.headerBytesMax,
-      bodyBytesMax: options.replyBytesMax,
+      maxHeaderBytes: options.maxHeaderBytes,
+      maxBodyBytes: options.maxReplyBytes,
     };
     this.#replies = new ServerReplies(connection, replyLimits, (call, error) => {
       this.#runner.report(call, error);
@@ -104,7 +104,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
 
   /** True when no call runs and no request is unanswered. */
   get idle(): boolean {
-    return this.#runner.count === 0 && this.#revision1?.idle !== false;
+    return this.#runner.count === 0 && this.#v1?.idle !== false;
   }
 
   get outputOverLimit(): boolean {
@@ -176,22 +176,22 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
 
   /** The client has sent a FIN, but may still read replies. */
   onHalfClosed(): void {
-    this.#revision1?.onHalfClosed();
+    this.#v1?.onHalfClosed();
   }
 
   /** The connection is closed, `orderly` when without an error: cancels all calls. */
   onClosed(orderly: boolean): void {
-    this.#revision1?.onClosed(orderly);
+    this.#v1?.onClosed(orderly);
     this.#runner.onClosed();
   }
 
   onDone(call: ServerCall, response: unknown): void {
-    if (call.callId !== revision1Id) {
+    if (call.callId !== v1Id) {
       this.#runner.onDone(call, response);
       return;
     }
     this.#runner.reportFault(call);
-    this.#revision1?.answer(call, response);
+    this.#v1?.answer(call, response);
   }
 
   answer(call: ServerCall, response: unknown): void {
@@ -203,8 +203,8 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
   }
 
   refuseBegun(call: ServerCall, error: RpcError): void {
-    if (call.callId === revision1Id) {
-      this.#revision1?.refuse(call);
+    if (call.callId === v1Id) {
+      this.#v1?.refuse(call);
       return;
     }
     this.#refuse(call.callId, error, refusedFlag);
@@ -274,8 +274,8 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     controller.metadata = header.metadata.keep();
     const call = new ServerCall(this, offered, callId, controller, header.bodySize);
     this.#runner.add(call);
-    if (callId === revision1Id) {
-      this.#revision1Connection().begin(call);
+    if (callId === v1Id) {
+      this.#v1Connection().begin(call);
       return call;
     }
     controller.origin = this.#origin;
@@ -284,8 +284,8 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     return call;
   }
 
-  #revision1Connection(): Revision1Connection<ServerCall> {
-    this.#revision1 ??= new Revision1Connection(
+  #v1Connection(): V1Connection<ServerCall> {
+    this.#v1 ??= new V1Connection(
       this.#connection,
       { ...this.#origin, revision: 1, principal: undefined, authenticate: undefined },
       this.#context.options,
@@ -296,11 +296,11 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
         onReplyBroken: (call, error) => this.#replies.setBroken(call, error),
       },
     );
-    return this.#revision1;
+    return this.#v1;
   }
 
   #refuse(callId: number, error: RpcError, flags = 0): void {
-    if (callId === revision1Id) this.#revision1Connection().refuse();
+    if (callId === v1Id) this.#v1Connection().refuse();
     else if (callId === oneWayId) this.#context.onError(error, { peer: this.#peer, method: "" });
     else this.#replies.refuse(callId, error, flags);
   }
@@ -313,6 +313,6 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
 }
 
 function callIdOf({ callId, flags }: RequestHeader): number {
-  if (callId === 0) return revision1Id;
+  if (callId === 0) return v1Id;
   return (flags & notifyFlag) === 0 ? callId : oneWayId;
 }

@@ -15,8 +15,8 @@ export function shuttingDown(): RpcError {
   return new RpcError(RpcStatus.UNAVAILABLE, "the server is shutting down");
 }
 
-export function overloaded(callsMax: number): RpcError {
-  const text = `the server has ${callsMax} calls in flight; callsInFlightTotalMax allows no more`;
+export function overloaded(maxCalls: number): RpcError {
+  const text = `the server has ${maxCalls} calls in flight; maxTotalCallsInFlight allows no more`;
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }
 
@@ -24,8 +24,8 @@ export function notImplemented(method: string): RpcError {
   return new RpcError(RpcStatus.UNIMPLEMENTED, `${method} is not implemented`);
 }
 
-export function tooManyStreams(streamsMax: number): RpcError {
-  const text = `${streamsMax} streams are open on this connection`;
+export function tooManyStreams(maxStreams: number): RpcError {
+  const text = `${maxStreams} streams are open on this connection`;
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }
 
@@ -44,8 +44,8 @@ export function tooManyAbandoned(calls: number): RpcError {
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }
 
-export function noCallEnds(callsMax: number): RpcError {
-  const text = `the calls of this connection fill callsInFlightMax (${callsMax}) or their service's requestBytesInFlightMax, and none ends`;
+export function noCallEnds(maxCalls: number): RpcError {
+  const text = `the calls of this connection fill maxCallsInFlight (${maxCalls}) or their service's maxRequestBytesInFlight, and none ends`;
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }
 

@@ -3,7 +3,7 @@ import type { Connection } from "../connection/connection.js";
 import {
   moreFlag,
   replyCreditFlag,
-  streamCreditMax,
+  maxStreamCredit,
   streamWindowBytesDefault,
   writeReplyControl,
   type FrameLimits,
@@ -11,11 +11,11 @@ import {
 import { IncomingRequests } from "./incomingRequests.js";
 import type { OfferedMethod } from "./methodTable.js";
 import { noMetadata } from "../mprpcController.js";
-import { oneWayId, revision1Id, type ServerCall } from "./serverCall.js";
+import { oneWayId, v1Id, type ServerCall } from "./serverCall.js";
 import { streamsReplies, streamsRequests } from "../api/service.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 import { ReceiveWindow } from "../streams/receiveWindow.js";
-import { OutputRoom, type RoomWaiter } from "../streams/outputRoom.js";
+import { OutputBackpressure, type DrainWaiter } from "../streams/outputBackpressure.js";
 import { StreamSender, type StreamSenderOwner } from "../streams/streamSender.js";
 
 export interface ServerStreamsOwner {
@@ -31,22 +31,22 @@ export interface ServerStreamsOwner {
 export class ServerStreams implements StreamSenderOwner<ServerCall> {
   readonly #connection: Connection;
   readonly #owner: ServerStreamsOwner;
-  readonly #room: OutputRoom;
+  readonly #room: OutputBackpressure;
   readonly #calls = new Map<number, ServerCall>();
 
   constructor(connection: Connection, owner: ServerStreamsOwner) {
     this.#connection = connection;
     this.#owner = owner;
-    this.#room = new OutputRoom(connection, owner.options);
+    this.#room = new OutputBackpressure(connection, owner.options);
   }
 
   /** Why a stream can't be started, or null. `credit` is what its request grants. */
   refusal(offered: OfferedMethod, callId: number, credit: number): RpcError | null {
     const { serviceName, name } = offered.method;
     const method = `${serviceName}.${name}`;
-    if (callId === revision1Id) return streamError("UNIMPLEMENTED", `${method} needs revision 2`);
+    if (callId === v1Id) return streamError("UNIMPLEMENTED", `${method} needs revision 2`);
     if (callId === oneWayId) return streamError("INVALID_ARGUMENT", `${method} is never one-way`);
-    return credit > streamCreditMax ? creditOverflow() : null;
+    return credit > maxStreamCredit ? creditOverflow() : null;
   }
 
   /** Gives `call` its stream. `credit` is what its request grants for the replies. */
@@ -98,7 +98,7 @@ export class ServerStreams implements StreamSenderOwner<ServerCall> {
     return this.#calls.get(callId) ?? null;
   }
 
-  hasRoom(sender: RoomWaiter): boolean {
+  hasCapacity(sender: DrainWaiter): boolean {
     return this.#room.has(sender);
   }
 
@@ -122,7 +122,7 @@ export class ServerStreams implements StreamSenderOwner<ServerCall> {
 
 /** The error of a stream whose client grants more credit than can be counted. */
 export function creditOverflow(): RpcError {
-  return streamError("INVALID_ARGUMENT", `a stream's credit is beyond ${streamCreditMax} bytes`);
+  return streamError("INVALID_ARGUMENT", `a stream's credit is beyond ${maxStreamCredit} bytes`);
 }
 
 function streamError(status: keyof typeof RpcStatus, text: string): RpcError {

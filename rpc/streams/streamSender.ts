@@ -1,10 +1,10 @@
-import { streamCreditMax, streamMessageOverhead } from "../frames/framing.js";
+import { maxStreamCredit, streamMessageOverhead } from "../frames/framing.js";
 import type { StreamOutput, StreamSource } from "../api/service.js";
-import type { RoomWaiter } from "./outputRoom.js";
+import type { DrainWaiter } from "./outputBackpressure.js";
 
 export interface StreamSenderOwner<Call> {
-  /** Whether output may be added now. If not, the owner calls `onRoom` once there is room. */
-  hasRoom(sender: RoomWaiter): boolean;
+  /** Whether output may be added now. If not, the owner calls `onDrain` once there is room. */
+  hasCapacity(sender: DrainWaiter): boolean;
   /** Writes one message and returns its size; after an error it ends the call and returns -1. */
   sendMessage(call: Call, message: unknown): number;
   /** The source has ended, by itself or because it was stopped. */
@@ -16,7 +16,7 @@ export interface StreamSenderOwner<Call> {
  * requests. The source of its messages sends them while the receiver has granted credit and the
  * output has room.
  */
-export class StreamSender<Call> implements StreamOutput, RoomWaiter {
+export class StreamSender<Call> implements StreamOutput, DrainWaiter {
   readonly #owner: StreamSenderOwner<Call>;
   readonly #call: Call;
   /** Bytes that may be sent. The last message may go beyond it: the credit is then negative. */
@@ -46,7 +46,7 @@ export class StreamSender<Call> implements StreamOutput, RoomWaiter {
 
   get ready(): boolean {
     if (this.#stopped || this.#ended) return false;
-    if (this.#credit > 0) return this.#owner.hasRoom(this);
+    if (this.#credit > 0) return this.#owner.hasCapacity(this);
     this.#waits = true;
     return false;
   }
@@ -69,15 +69,15 @@ export class StreamSender<Call> implements StreamOutput, RoomWaiter {
   /** The receiver allows `bytes` more. Returns false when the total is more than can be counted. */
   grant(bytes: number): boolean {
     this.#credit += bytes;
-    if (this.#credit > streamCreditMax) return false;
+    if (this.#credit > maxStreamCredit) return false;
     if (this.#waits && this.#credit > 0) {
       this.#waits = false;
-      this.onRoom();
+      this.onDrain();
     }
     return true;
   }
 
-  onRoom(): void {
+  onDrain(): void {
     if (!this.#stopped && !this.#ended) this.#source?.onReady();
   }
 

@@ -91,7 +91,7 @@ export class IteratedMessages implements StreamSource {
         await new Promise<void>((resolve) => (this.#wake = resolve));
       }
       // An iterator that always has a message ready would otherwise block the event loop.
-      if (inTurn++ === rpcLimits.streamMessagesPerTurn) {
+      if (inTurn++ === rpcLimits.streamMessagesPerTick) {
         inTurn = 0;
         await new Promise<void>((resolve) => setImmediate(resolve));
       }

@@ -2,7 +2,7 @@ import type { Socket } from "node:net";
 import { emptyBuffer } from "../../lib/bytes.js";
 
 /** More than a ClientHello has. A client that sends this much is no longer watched. */
-const watchedBytesMax = 16_384;
+const maxWatchedBytes = 16_384;
 
 /**
  * Waits for the first bytes of a connection, at least two, and keeps them until it is known who reads the
@@ -31,7 +31,7 @@ export class FirstBytes {
 
   readonly #onReadable = (): void => {
     const before = this.#bytes.length;
-    if (before > watchedBytesMax) return;
+    if (before > maxWatchedBytes) return;
     const chunk = this.#socket.read() as Buffer | null;
     if (chunk === null) return;
     this.#bytes = Buffer.concat([this.#bytes, chunk]);

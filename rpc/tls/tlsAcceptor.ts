@@ -28,7 +28,7 @@ type TimeLimits = Pick<RpcOptions, "tlsHandshakeTimeoutMs" | "firstRequestTimeou
  * The handshakes that all providers of this process have to begin. When there are too many, the clients that
  * have waited longest are about to give up, so a handshake with them would be in vain.
  */
-const handshakes = new PacedTasks(rpcLimits.tlsHandshakesPerTurn, "newest first");
+const handshakes = new PacedTasks(rpcLimits.tlsHandshakesPerTick, "newest first");
 
 /**
  * The server's side of TLS handshakes. A handshake uses the credentials that are current when it
@@ -40,7 +40,7 @@ const handshakes = new PacedTasks(rpcLimits.tlsHandshakesPerTurn, "newest first"
 export class TlsAcceptor {
   readonly #owner: TlsAcceptorOwner;
   readonly #allowPlain: boolean;
-  readonly #silenceMsMax: number;
+  readonly #maxSilenceMs: number;
   readonly #server: MadeOfCredentials<Server>;
   /** Connections before the end of their handshake, by both their addresses: see `endsOf`. */
   readonly #pending = new Map<string, PendingSocket>();
@@ -61,7 +61,7 @@ export class TlsAcceptor {
     this.#owner = owner;
     this.#allowPlain = options.allowPlain ?? false;
     // A client without TLS may be silent before its first request.
-    this.#silenceMsMax = this.#allowPlain ? firstRequestTimeoutMs : tlsHandshakeTimeoutMs;
+    this.#maxSilenceMs = this.#allowPlain ? firstRequestTimeoutMs : tlsHandshakeTimeoutMs;
     this.#server = new MadeOfCredentials(options.credentials, (credentials) =>
       this.#makeServer(options, protocols, credentials, tlsHandshakeTimeoutMs),
     );
@@ -82,7 +82,7 @@ export class TlsAcceptor {
     }
     this.#pending.set(ends, { socket, since: performance.now() });
     socket.on("close", () => this.#forget(ends, socket));
-    const first = new FirstBytes(socket, this.#silenceMsMax, (bytes) => {
+    const first = new FirstBytes(socket, this.#maxSilenceMs, (bytes) => {
       if (!this.#allowPlain || isTlsHello(bytes)) {
         handshakes.run(() => this.#beginHandshake(socket, first));
       } else {

@@ -68,8 +68,8 @@ function versionOf(path: string | undefined): string {
     throw new Error(`${path} is ${found.isDirectory() ? "a directory" : "no regular file"}`);
   }
   const { ino, size, mtimeNs, ctimeNs } = found;
-  if (size > rpcLimits.tlsFileBytesMax) {
-    throw new RangeError(`${path} is larger than ${rpcLimits.tlsFileBytesMax} bytes`);
+  if (size > rpcLimits.maxTlsFileBytes) {
+    throw new RangeError(`${path} is larger than ${rpcLimits.maxTlsFileBytes} bytes`);
   }
   return `${ino}:${size}:${mtimeNs}:${ctimeNs}`;
 }

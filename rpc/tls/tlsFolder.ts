@@ -44,7 +44,7 @@ export function clientTlsOf(folder: string): ClientTlsOptions {
  * When this side's own certificate ends, and the first of the authorities, in ms since 1970; 0 for one
  * that is missing or can't be read.
  */
-export function certificateEnds(source: TlsSource): {
+export function getCertificateExpiry(source: TlsSource): {
   readonly ownMs: number;
   readonly authorityMs: number;
 } {

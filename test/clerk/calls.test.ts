@@ -85,7 +85,7 @@ describe("a deadline", () => {
   });
 
   it("includes the wait in the queue, where a call ends without being sent", async () => {
-    const { clerk, nodes, clock } = await openedHarness(1, { callsInFlightMax: 1 });
+    const { clerk, nodes, clock } = await openedHarness(1, { maxCallsInFlight: 1 });
     const first = failureOf(clerk.put("a", "1", { timeoutMs: 200 }));
     const second = failureOf(clerk.put("b", "1", { timeoutMs: 100 }));
     await clock.advance(200);
@@ -95,7 +95,7 @@ describe("a deadline", () => {
   });
 
   it("of thousands of calls at once sends none of the waiting ones", async () => {
-    const { clerk, nodes, clock } = await openedHarness(1, { callsInFlightMax: 2 });
+    const { clerk, nodes, clock } = await openedHarness(1, { maxCallsInFlight: 2 });
     const puts = Array.from({ length: 5_000 }, () => failureOf(clerk.put("a", "1")));
     await clock.advance(30_000);
     const errors = await Promise.all(puts);
@@ -165,8 +165,8 @@ describe("an option that is undefined", () => {
   it("has its default", async () => {
     const { clerk, nodes, clock } = await openedHarness(1, {
       timeoutMs: undefined,
-      callsInFlightMax: undefined,
-      rpc: { requestBytesMax: undefined },
+      maxCallsInFlight: undefined,
+      rpc: { maxRequestBytes: undefined },
     });
     const large = new Uint8Array(5 * 1024 * 1024);
     expect((await failureOf(clerk.put("a", large))).code).toBe("TOO_LARGE");
@@ -178,7 +178,7 @@ describe("an option that is undefined", () => {
   });
 
   it("does not keep the others from being checked", () => {
-    const bad = [{ timeoutMs: 0 }, { silenceMs: Number.NaN }, { rpc: { requestBytesMax: -1 } }];
+    const bad = [{ timeoutMs: 0 }, { silenceMs: Number.NaN }, { rpc: { maxRequestBytes: -1 } }];
     for (const settings of bad) {
       expect(() => knownHarness(1, settings)).toThrow(/invalid argument: (\w+)/);
     }
@@ -217,7 +217,7 @@ describe("an AbortSignal", () => {
   });
 
   it("that is aborted before the call is sent means that the write did not happen", async () => {
-    const { clerk, nodes } = await openedHarness(1, { callsInFlightMax: 1 });
+    const { clerk, nodes } = await openedHarness(1, { maxCallsInFlight: 1 });
     void clerk.put("a", "1").catch(() => {});
     const early = await failureOf(clerk.put("b", "1", { signal: AbortSignal.abort() }));
     expect(early).toMatchObject({ code: "CANCELLED", mayHaveHappened: false });
@@ -254,7 +254,7 @@ describe("an AbortSignal", () => {
 
 describe("close", () => {
   it("rejects running, waiting and later calls", async () => {
-    const { clerk, nodes, clock } = await openedHarness(1, { callsInFlightMax: 1 });
+    const { clerk, nodes, clock } = await openedHarness(1, { maxCallsInFlight: 1 });
     const flying = failureOf(clerk.put("a", "1"));
     const waiting = failureOf(clerk.put("b", "1"));
     await clerk.close();
@@ -286,8 +286,8 @@ describe("close", () => {
 });
 
 describe("the limits of a Clerk", () => {
-  it("sends callsInFlightMax calls at once and the others in order", async () => {
-    const { clerk, nodes } = await openedHarness(1, { callsInFlightMax: 2 });
+  it("sends maxCallsInFlight calls at once and the others in order", async () => {
+    const { clerk, nodes } = await openedHarness(1, { maxCallsInFlight: 2 });
     const calls = ["a", "b", "c", "d"].map((key) =>
       key === "c" ? clerk.get(key) : clerk.put(key, "1"),
     );
@@ -299,8 +299,8 @@ describe("the limits of a Clerk", () => {
     expect(nodes[0]!.requests.map((request) => request.key)).toEqual(["a", "b", "c", "d"]);
   });
 
-  it("refuses calls beyond callsQueuedMax", async () => {
-    const { clerk, nodes } = await openedHarness(1, { callsInFlightMax: 1, callsQueuedMax: 2 });
+  it("refuses calls beyond maxQueuedCalls", async () => {
+    const { clerk, nodes } = await openedHarness(1, { maxCallsInFlight: 1, maxQueuedCalls: 2 });
     const calls = ["a", "b", "c"].map((key) => clerk.put(key, "1"));
     const failure = await failureOf(clerk.put("d", "1"));
     expect(failure).toMatchObject({ code: "QUEUE_FULL", mayHaveHappened: false });
@@ -309,7 +309,7 @@ describe("the limits of a Clerk", () => {
   });
 
   it("lets reads overtake writes that wait for a session", async () => {
-    const { clerk, nodes } = knownHarness(1, { callsInFlightMax: 2, callsQueuedMax: 2 });
+    const { clerk, nodes } = knownHarness(1, { maxCallsInFlight: 2, maxQueuedCalls: 2 });
     const puts = [clerk.put("a", "1"), clerk.put("b", "1")];
     const get = clerk.get("c");
     nodes[0]!.open[1]!.reply("ErrNoKey");
@@ -320,7 +320,7 @@ describe("the limits of a Clerk", () => {
   });
 
   it("must be above 0", () => {
-    expect(() => knownHarness(1, { callsInFlightMax: 0 })).toThrow(/callsInFlightMax/);
+    expect(() => knownHarness(1, { maxCallsInFlight: 0 })).toThrow(/maxCallsInFlight/);
     expect(() => knownHarness(1, { timeoutMs: Number.NaN })).toThrow(/timeoutMs/);
     expect(() => knownHarness(1, { timeoutMs: "500" as never })).toThrow(/not "500"/);
   });

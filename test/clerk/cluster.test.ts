@@ -169,7 +169,7 @@ it("applies each write once when the leader fails between the commit and the res
 });
 
 it.each<[string, string, (store: Namespace) => Promise<unknown>]>([
-  ["INVALID_ARGUMENT", "keyBytesMax", (store) => store.put("k".repeat(70_000), "1")],
+  ["INVALID_ARGUMENT", "maxKeyBytes", (store) => store.put("k".repeat(70_000), "1")],
   [
     "INVALID_ARGUMENT",
     "the same key",
@@ -177,7 +177,7 @@ it.each<[string, string, (store: Namespace) => Promise<unknown>]>([
   ],
   ["NOT_A_NUMBER", "add", (store) => store.add("text", 1)],
   ["LEASE_NOT_FOUND", "put", (store) => store.put("a", "1", { lease: Uint8Array.of(1) })],
-  ["REVISION_AHEAD", "get", (store) => store.get("a", { revision: 1_000_000 })],
+  ["FUTURE_REVISION", "get", (store) => store.get("a", { revision: 1_000_000 })],
 ])("fails with %s and says why: %s", async (code, why, call) => {
   const store = clerk.namespace("errors/");
   await store.put("text", "x");
@@ -219,7 +219,7 @@ describe("a watch", () => {
   });
 
   it("begins however many others the Clerk has, also while clients wait for locks", async () => {
-    const store = cluster.clerk({ rpc: { streamsMax: 1 } }).namespace("many/");
+    const store = cluster.clerk({ rpc: { maxStreams: 1 } }).namespace("many/");
     const holder = await clerk.namespace("many/").lock("held");
     const waiting = Array.from({ length: 4 }, () => store.lock("held"));
     const watches = Array.from({ length: 4 }, () => store.watch("a", { initial: true }));

@@ -107,8 +107,8 @@ describe("a read of a past revision", () => {
     }));
 
   it.each<[number, ClerkErrorCode]>([
-    [2, "REVISION_GONE"],
-    [9, "REVISION_AHEAD"],
+    [2, "COMPACTED"],
+    [9, "FUTURE_REVISION"],
   ])("fails when the store has no revision %i: %s", (revision, code) =>
     withStore(async ({ clerk, model }) => {
       for (let value = 0; value < 3; value++) await clerk.put("x", "1");
@@ -123,7 +123,7 @@ describe("list", () => {
 
   it("reads page after page, in both directions, up to the limit", () =>
     withStore(async ({ clerk, model }) => {
-      model.pageMax = 10;
+      model.maxPage = 10;
       for (const key of [...keys, "z"]) await clerk.put(key, `v${key}`);
       const all = await clerk.list({ prefix: "k" }).toArray();
       expect(all.map(({ key }) => key)).toEqual(keys);
@@ -138,7 +138,7 @@ describe("list", () => {
 
   it("shows one revision, though keys change while it runs", () =>
     withStore(async ({ clerk, model }) => {
-      model.pageMax = 5;
+      model.maxPage = 5;
       for (const key of keys) await clerk.put(key, "before");
       const seen: string[] = [];
       for await (const { key, value } of clerk.list({ prefix: "" })) {
@@ -152,7 +152,7 @@ describe("list", () => {
 
   it("asks for the next page while the loop is busy with this one", () =>
     withStore(async ({ clerk, model, nodes, clock }) => {
-      model.pageMax = 10;
+      model.maxPage = 10;
       for (const key of keys) await clerk.put(key, "1");
       const reads = (): number =>
         nodes[0]!.requests.filter(({ reading }) => reading !== null).length;
@@ -178,12 +178,12 @@ describe("list", () => {
 
   it("throws when the history has lost its revision", () =>
     withStore(async ({ clerk, model }) => {
-      model.pageMax = 10;
+      model.maxPage = 10;
       for (const key of keys) await clerk.put(key, "1");
       const loop = clerk.list({ prefix: "" });
       await loop.next();
       model.store.changesFloor = 100;
-      expect((await failureOf(loop.toArray())).code).toBe("REVISION_GONE");
+      expect((await failureOf(loop.toArray())).code).toBe("COMPACTED");
     }));
 });
 

@@ -9,7 +9,7 @@ it("a deletion in steps says that something has happened when only a later step 
   withStore(async ({ clerk, model, nodes }) => {
     for (let key = 0; key < 5_001; key++) model.store.put(Buffer.from(`${key}`), Buffer.from("1"));
     model.store.commit();
-    model.pageMax = 10_000;
+    model.maxPage = 10_000;
     let deletions = 0;
     nodes[0]!.onRequest = (request) => {
       const isDeletion = request.write?.operations[0]?.kind === OperationKind.delete;

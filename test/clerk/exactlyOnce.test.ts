@@ -27,7 +27,7 @@ async function outcomeOf(token: string, append: Promise<unknown>): Promise<Outco
 }
 
 async function run(seed: number, faults: Faults, inFlight: number, revisions: Revision[]) {
-  const settings = { timeoutMs: 3_000, attemptTimeoutMs: 300, callsInFlightMax: inFlight };
+  const settings = { timeoutMs: 3_000, attemptTimeoutMs: 300, maxCallsInFlight: inFlight };
   const { clerk, clock, nodes } = harness(revisions.length, settings, seed);
   nodes.forEach((node, id) => (node.speaks = revisions[id]!));
   const cluster = new FaultyCluster(clock, nodes, faults);

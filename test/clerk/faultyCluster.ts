@@ -81,8 +81,8 @@ export class FaultyCluster {
     return "OK";
   }
 
-  #later(msMax: number, task: () => void): void {
-    this.#clock.setTimer(this.#clock.random() * msMax, task);
+  #later(maxMs: number, task: () => void): void {
+    this.#clock.setTimer(this.#clock.random() * maxMs, task);
   }
 
   #chance(probability: number): boolean {

@@ -54,7 +54,7 @@ export async function failureOf(promise: Promise<unknown>): Promise<ClerkError> 
   throw new Error("it did not fail");
 }
 
-const virtualMsMax = 100_000;
+const maxVirtualMs = 100_000;
 
 /** Runs `body` while the virtual time passes. Fails when that takes very long. */
 export async function whileTimePasses<Result>(
@@ -66,7 +66,7 @@ export async function whileTimePasses<Result>(
   // The error is thrown below.
   result.catch(() => {});
   for (let ms = 0; !over.signal.aborted; ms++) {
-    if (ms === virtualMsMax) throw new Error(`the test does not end within ${ms} ms`);
+    if (ms === maxVirtualMs) throw new Error(`the test does not end within ${ms} ms`);
     await clock.advance(1);
   }
   return result;

@@ -66,7 +66,7 @@ describe("finding the leader", () => {
   });
 
   it("asks each node once in a round, and waits longer after each round", async () => {
-    const { clerk, nodes, clock } = knownHarness(2, { backoffMsMin: 10, backoffMsMax: 80 });
+    const { clerk, nodes, clock } = knownHarness(2, { minBackoffMs: 10, maxBackoffMs: 80 });
     for (const node of nodes) node.onRequest = (request) => request.reply("ErrWrongLeader");
     const times: number[] = [];
     nodes[0]!.onRequest = (request) => {
@@ -85,7 +85,7 @@ describe("finding the leader", () => {
   });
 
   it("backs off when hints form a circle", async () => {
-    const { clerk, nodes, clock } = knownHarness(2, { backoffMsMin: 10 });
+    const { clerk, nodes, clock } = knownHarness(2, { minBackoffMs: 10 });
     nodes[0]!.onRequest = (request) => request.reply("ErrWrongLeader", 2);
     nodes[1]!.onRequest = (request) => request.reply("ErrWrongLeader", 1);
     const failure = failureOf(clerk.get("x", { timeoutMs: 100 }));
@@ -95,7 +95,7 @@ describe("finding the leader", () => {
   });
 
   it("repeats waiting calls as soon as one call has found a leader", async () => {
-    const { clerk, nodes, clock } = knownHarness(1, { backoffMsMin: 100, backoffMsMax: 100 });
+    const { clerk, nodes, clock } = knownHarness(1, { minBackoffMs: 100, maxBackoffMs: 100 });
     const sleeping = clerk.getString("x");
     nodes[0]!.only.reply("ErrWrongLeader");
     expect(nodes[0]!.open).toHaveLength(0);

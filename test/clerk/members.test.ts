@@ -22,9 +22,9 @@ describe("a Clerk", () => {
     const clerk = cluster.clerk([1, 2, 3]);
     expect(await valueOf(cluster, clerk)).toBe("from 0");
     cluster.change({ 2: 3, 3: 4, 4: 5 }, 2);
-    await cluster.clock.advance(clerkLimits.membersAskedMs);
+    await cluster.clock.advance(clerkLimits.memberRefreshMs);
     cluster.change({ 4: 5, 5: 6, 6: 7 }, 6);
-    await cluster.clock.advance(clerkLimits.membersAskedMs);
+    await cluster.clock.advance(clerkLimits.memberRefreshMs);
     cluster.change({ 6: 7 }, 6);
     expect(await valueOf(cluster, clerk)).toBe("from 6");
     expect(Array.from(cluster.nodes.values(), ({ closed }) => closed)).toContain(true);
@@ -38,7 +38,7 @@ describe("a Clerk", () => {
     cluster.change({ 0: 1 }, 0);
     expect(await whileTimePasses(cluster.clock, () => first)).toBe("from 0");
     cluster.change({ 0: 1, 1: 2 }, 1);
-    await cluster.clock.advance(clerkLimits.membersAskedMs);
+    await cluster.clock.advance(clerkLimits.memberRefreshMs);
     cluster.change({ 1: 2 }, 1);
     expect(await valueOf(cluster, clerk)).toBe("from 1");
   });
@@ -84,7 +84,7 @@ describe("a Clerk", () => {
     const clerk = cluster.clerk([1, 2]);
     await valueOf(cluster, clerk).catch(() => {});
     expect(cluster.takeAsked()).toBeLessThanOrEqual(7);
-    await cluster.clock.advance(10 * clerkLimits.membersAskedMs);
+    await cluster.clock.advance(10 * clerkLimits.memberRefreshMs);
     expect(cluster.takeAsked()).toBeLessThanOrEqual(11);
   });
 
@@ -100,7 +100,7 @@ describe("a Clerk", () => {
     expect(await valueOf(cluster, clerk)).toBe("from 1");
     cluster.change({ 0: 1, 1: 2 }, 0);
     expect(await valueOf(cluster, clerk)).toBe("from 0");
-    await cluster.clock.advance(clerkLimits.membersAskedMs);
+    await cluster.clock.advance(clerkLimits.memberRefreshMs);
     expect(cluster.clock.timerCount).toBe(0);
   });
 
@@ -127,7 +127,7 @@ describe("when a member leaves", () => {
     old.onRequest = null;
     const put = clerk.append("x", "2", { timeoutMs: 1e6 });
     cluster.change({ 1: 2 }, 1);
-    await cluster.clock.advance(clerkLimits.membersAskedMs);
+    await cluster.clock.advance(clerkLimits.memberRefreshMs);
     await whileTimePasses(cluster.clock, () => put);
     expect(old.closed).toBe(true);
     const [given, taken] = [old, next].map(({ requests }) => requests.at(-1)!.write);
@@ -182,7 +182,7 @@ describe("clerk.members", () => {
     const text = "node 1 is the last voter: add another one first";
     cluster.refusal = { status: RpcStatus.FAILED_PRECONDITION, text, sent: true };
     const failure = await whileTimePasses(cluster.clock, () => failureOf(members.remove(1)));
-    expect(failure).toMatchObject({ code: "REFUSED", message: `the node refused: ${text}` });
+    expect(failure).toMatchObject({ code: "REJECTED", message: `the node refused: ${text}` });
   });
 
   it("says that a change may have happened when its answer is lost", async () => {

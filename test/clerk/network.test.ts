@@ -3,7 +3,7 @@ import { Clerk } from "../../clerk/clerk.js";
 import { formatStatus, jsonLines } from "../../cli/status.js";
 import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
 import { failureOf } from "./harness.js";
-import { Revision1Server, ServiceCluster } from "../support/kvServices.js";
+import { V1Server, ServiceCluster } from "../support/kvServices.js";
 
 describe("over TCP", () => {
   let model: ExactlyOnceModel;
@@ -97,7 +97,7 @@ describe("over TCP", () => {
     const table = formatStatus([first!, second!, third!]).split("\n");
     expect(table[1]).toMatch(/^0 +127\.0\.0\.1:[0-9]+ +leader +7 +0 +0 +0 +0 +1 +0 B +0 +\S+ +1$/);
     const [week, years] = [7.5, 3000.5].map((days) => Date.now() + days * 24 * 3600 * 1000);
-    const ends = { CertificateEndsMs: week!, AuthorityEndsMs: years!, Insecure: true };
+    const ends = { CertificateExpiresAtMs: week!, CaExpiresAtMs: years!, Insecure: true };
     expect(formatStatus([{ ...first!, status: { ...first!.status!, ...ends } }])).toMatch(
       / 7\/3000 d, plain {2}The certificate of node 0 ends in 7 days\n/,
     );
@@ -115,8 +115,8 @@ describe("over TCP", () => {
 describe("over TCP, with a limit on one side only", () => {
   it("fails at once when a frame is too large for the node or for this process", async () => {
     const model = new ExactlyOnceModel();
-    const cluster = await ServiceCluster.start(1, model, { requestBytesMax: 1_000 });
-    const clerk = new Clerk(cluster.nodes, { rpc: { replyBytesMax: 500 } });
+    const cluster = await ServiceCluster.start(1, model, { maxRequestBytes: 1_000 });
+    const clerk = new Clerk(cluster.nodes, { rpc: { maxReplyBytes: 500 } });
     try {
       await clerk.put("x", "1");
       const put = await failureOf(clerk.put("x", "v".repeat(2_000)));
@@ -135,7 +135,7 @@ describe("over TCP, with a limit on one side only", () => {
 describe("over TCP, with a revision-1 server", () => {
   it("sends one request at a time, and only PutAppend and Get", async () => {
     const model = new ExactlyOnceModel();
-    const server = await Revision1Server.start(model);
+    const server = await V1Server.start(model);
     const clerk = new Clerk([{ host: "127.0.0.1", port: server.port }]);
     try {
       const writes = ["1", "2", "3"].map((digit) => clerk.append("x", digit));

@@ -5,7 +5,7 @@ import {
   Outcome,
   promisedMs,
   type Compare,
-  type Entry,
+  type KvEntry,
   type KeepAliveReply,
   type KvOperation,
   type KvReply,
@@ -27,7 +27,7 @@ interface Session {
   readonly outcomes: Map<number, Pick<KvReply, "outcome" | "revision">>;
 }
 
-const valueBytesMax = 1_000;
+const maxValueBytes = 1_000;
 
 /** A small model of how a cluster answers the service `KeyValue`, see keyValue.proto. */
 export class StoreModel {
@@ -38,15 +38,15 @@ export class StoreModel {
   /** See `ReadReply`. */
   history = noBytes;
   /** Entries of all results of a read, and of each result of a write. */
-  pageMax = 100;
+  maxPage = 100;
   /** Called after each write, and when a lease has ended. */
   onChange: () => void = () => {};
   readonly #sessions = new Map<string, Session>();
   readonly #clock: VirtualEnvironment;
 
-  constructor(clock: VirtualEnvironment, historyBytesMax?: number) {
+  constructor(clock: VirtualEnvironment, maxHistoryBytes?: number) {
     this.#clock = clock;
-    this.store = new ModelStore(this.#leases, historyBytesMax);
+    this.store = new ModelStore(this.#leases, maxHistoryBytes);
     this.store.countRevisions();
   }
 
@@ -126,7 +126,7 @@ export class StoreModel {
     granted: readonly KvOperation[],
   ): Outcome | null {
     const before = this.store.peek(key) ?? noBytes;
-    if (kind === OperationKind.append && before.length + value.length > valueBytesMax)
+    if (kind === OperationKind.append && before.length + value.length > maxValueBytes)
       return Outcome.valueTooLarge;
     const hasLease =
       this.#leases.find(lease) !== 0 || granted.some((grant) => equalBytes(grant.lease, lease));
@@ -142,7 +142,7 @@ export class StoreModel {
       this.#renew(lease);
     }
     if (kind === OperationKind.put) store.put(key, value, this.#leases.find(lease));
-    if (kind === OperationKind.append) store.append(key, value, valueBytesMax);
+    if (kind === OperationKind.append) store.append(key, value, maxValueBytes);
     if (kind === OperationKind.add)
       store.put(key, Buffer.from(String(Number(textOf(store.peek(key) ?? noBytes)) + number)));
     if (kind === OperationKind.delete)
@@ -200,7 +200,7 @@ export class StoreModel {
     if (revision > store.revision) return replyOf(Outcome.revisionAhead, store.revision);
     if (revision !== 0 && revision < store.floor) return replyOf(Outcome.revisionGone, store.floor);
     const at = revision === 0 ? store.revision : revision;
-    let room = this.pageMax;
+    let room = this.maxPage;
     const results = reads.map((read) => {
       const result = this.#readRange(read, at, room);
       room -= result.entries.length;
@@ -209,7 +209,7 @@ export class StoreModel {
     return { ...replyOf(Outcome.ok, at, results), history: this.history };
   }
 
-  #readRange(read: RangeRead, revision: number, room = this.pageMax): Result {
+  #readRange(read: RangeRead, revision: number, room = this.maxPage): Result {
     const versions = itemsOf(this.store.range(read, revision, read.reverse));
     const limit = Math.min(room, read.limit === 0 ? Infinity : read.limit);
     if (read.countOnly) return { ...noResult, count: versions.length };
@@ -224,7 +224,7 @@ function replyOf(outcome: Outcome, revision: number, results: readonly Result[] 
   return { outcome, leader: 0, revision, results };
 }
 
-export function entryOf(version: Version, keysOnly = false): Entry {
+export function entryOf(version: Version, keysOnly = false): KvEntry {
   return { ...version, value: keysOnly ? noBytes : version.value, lease: noBytes, ttlMs: 0 };
 }
 

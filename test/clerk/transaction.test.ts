@@ -75,7 +75,7 @@ describe("a transaction", () => {
   it("reads the rest of a range that is too large for one reply, at the same revision", () =>
     withStore(async ({ clerk, model, nodes }) => {
       for (const key of ["a", "b", "c", "d", "e"]) await clerk.put(key, "1");
-      model.pageMax = 2;
+      model.maxPage = 2;
       const node = nodes[0]!;
       node.onRequest = (request) => {
         model.answer(request);
@@ -97,7 +97,7 @@ describe("a transaction", () => {
   it("has one deadline for all of its pages", () =>
     withStore(async ({ clerk, model, nodes, clock }) => {
       for (const key of ["a", "b", "c", "d", "e"]) await clerk.put(key, "1");
-      model.pageMax = 2;
+      model.maxPage = 2;
       const startMs = clock.now();
       nodes[0]!.onRequest = (request) => {
         clock.setTimer(600, () => model.answer(request));
@@ -139,16 +139,16 @@ describe("a transaction", () => {
       await clerk.put("a", "1");
       nodes[0]!.onRequest = (request) => request.answer({ outcome: Outcome.ok, revision: 9 });
       const failure = await failureOf(clerk.transaction().put("a", "2").read("a").commit());
-      expect(failure).toMatchObject({ code: "REVISION_GONE", mayHaveHappened: true });
+      expect(failure).toMatchObject({ code: "COMPACTED", mayHaveHappened: true });
     }));
 
   it.each([
     ["the rest of a range can't be read", "PERMISSION_DENIED", "1", 2],
     ["a value can't be decoded", "UNDECODABLE", "no JSON", 3],
-  ])("says so when it has happened, but %s", (_why, code, value, pageMax) =>
+  ])("says so when it has happened, but %s", (_why, code, value, maxPage) =>
     withStore(async ({ clerk, model, nodes }) => {
       for (const key of ["a", "b", "c"]) await clerk.put(key, value);
-      model.pageMax = pageMax;
+      model.maxPage = maxPage;
       nodes[0]!.onRequest = (request) => {
         if (request.reading === null) model.answer(request);
         else request.fail(RpcStatus.PERMISSION_DENIED, "the user has lost its rights");

@@ -22,14 +22,14 @@ interface Watched extends Harness {
 /** Runs `test` with a Clerk of three nodes that share a store. */
 async function withWatches(
   test: (made: Watched) => Promise<void>,
-  historyBytesMax?: number,
+  maxHistoryBytes?: number,
   settings: ClerkSettings = {},
 ): Promise<void> {
   const made = harness(3, settings);
   const streams: WatchModel[] = [];
   let histories = 0;
   const restore = (): StoreModel => {
-    const model = new StoreModel(made.clock, historyBytesMax);
+    const model = new StoreModel(made.clock, maxHistoryBytes);
     model.history = Uint8Array.of(++histories);
     for (const node of made.nodes) {
       node.onRequest = (request) => model.answer(request);
@@ -133,7 +133,7 @@ describe("a watch", () => {
       await clerk.delete("a");
       expect(await next).toEqual(["delete a@5"]);
       const later = clerk.watch("a", { fromRevision: 7 });
-      expect((await failureOf(later.next())).code).toBe("REVISION_AHEAD");
+      expect((await failureOf(later.next())).code).toBe("FUTURE_REVISION");
       await Promise.all([past, all].map((events) => events.return()));
     }));
 
@@ -253,7 +253,7 @@ describe("a watch", () => {
     }
     const clerk = cluster.clerk([1]);
     const next = take(clerk.watch("a"), 1);
-    await cluster.clock.advance(clerkLimits.membersAskedMsMin + 100);
+    await cluster.clock.advance(clerkLimits.minMemberRefreshMs + 100);
     cluster.change({ 0: 1, 1: 2 }, 1);
     streams.get(1)!.fail(RpcStatus.UNAVAILABLE);
     await cluster.clock.advance(100);
@@ -277,7 +277,7 @@ describe("a watch", () => {
         expect((await closed).code).toBe("CLOSED");
       },
       undefined,
-      { callsInFlightMax: 1 },
+      { maxCallsInFlight: 1 },
     ));
 
   it("without a range is refused", () =>

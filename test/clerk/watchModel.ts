@@ -1,6 +1,6 @@
 import type { WatchStream } from "../../clerk/calls/serverNode.js";
 import { equalBytes } from "../../lib/bytes.js";
-import { Outcome, type Entry, type WatchReply, type WatchRequest } from "../../proto/keyValue.js";
+import { Outcome, type KvEntry, type WatchReply, type WatchRequest } from "../../proto/keyValue.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { isInRange, itemsOf, type ModelStore } from "../support/modelStore.js";
 import { entryOf, type StoreModel } from "./storeModel.js";
@@ -64,7 +64,7 @@ export class WatchModel implements WatchStream {
     return { outcome: Outcome.ok, revision, events, history };
   }
 
-  #previous(before: Parameters<typeof entryOf>[0] | null): Entry | null {
+  #previous(before: Parameters<typeof entryOf>[0] | null): KvEntry | null {
     return before !== null && this.request.previous ? entryOf(before) : null;
   }
 }

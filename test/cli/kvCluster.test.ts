@@ -7,7 +7,7 @@ import { Readable } from "node:stream";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { command } from "../../cli/kv.js";
 import type { Clerk } from "../../clerk/index.js";
-import { formatNodeList } from "../../config/mprpcConfig.js";
+import { formatConfigFile } from "../../config/mprpcConfig.js";
 import { startTestCluster, type TestCluster } from "../../testing/index.js";
 import { eventually } from "../support/eventually.js";
 import { mprpcScript } from "../support/processCluster.js";
@@ -25,7 +25,7 @@ beforeAll(async () => {
   clerk = cluster.clerk();
   folder = await mkdtemp(path.join(tmpdir(), "kv-cli-"));
   env = { KV_NODES: path.join(folder, "nodes.conf") };
-  await writeFile(env["KV_NODES"]!, formatNodeList(cluster.nodes));
+  await writeFile(env["KV_NODES"]!, formatConfigFile(cluster.nodes));
 });
 afterAll(async () => {
   await cluster.close();

@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { Authority } from "../../cli/cert/authority.js";
 import { writeIdentity } from "../../cli/cert/identityFolder.js";
 import { command } from "../../cli/kv.js";
-import { formatNodeList } from "../../config/mprpcConfig.js";
+import { formatConfigFile } from "../../config/mprpcConfig.js";
 import { tlsFolder } from "../../rpc/tls/tlsFolder.js";
 import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
 import { ServiceCluster } from "../support/kvServices.js";
@@ -23,7 +23,7 @@ describe("the credentials of a command", () => {
     await writeIdentity(folder, authority.ca, await authority.issueNode("a".repeat(32)));
     const tls = { credentials: tlsFolder(folder) };
     cluster = await ServiceCluster.start(1, new ExactlyOnceModel(), { tls }, [access]);
-    writeFileSync(join(folder, "nodes.conf"), formatNodeList(cluster.nodes));
+    writeFileSync(join(folder, "nodes.conf"), formatConfigFile(cluster.nodes));
   });
   afterAll(async () => {
     await cluster.stop();

@@ -3,7 +3,7 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { formatNodeList } from "../../config/mprpcConfig.js";
+import { formatConfigFile } from "../../config/mprpcConfig.js";
 import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
 import { ServiceCluster } from "../support/kvServices.js";
 import { mprpcScript } from "../support/processCluster.js";
@@ -22,7 +22,7 @@ describe("mprpc kv as a process", () => {
   beforeAll(async () => {
     cluster = await ServiceCluster.start(2, model);
     folder = await mkdtemp(path.join(tmpdir(), "clerk-cli-"));
-    await writeFile(path.join(folder, "nodes.conf"), formatNodeList(cluster.nodes));
+    await writeFile(path.join(folder, "nodes.conf"), formatConfigFile(cluster.nodes));
   });
 
   afterAll(async () => {

@@ -11,7 +11,7 @@ import { command as kv } from "../../cli/kv.js";
 import { command as role } from "../../cli/role.js";
 import { command as status } from "../../cli/status.js";
 import { command as user } from "../../cli/user.js";
-import { formatNodeList } from "../../config/mprpcConfig.js";
+import { formatConfigFile } from "../../config/mprpcConfig.js";
 import type { Command } from "../../lib/commandLine.js";
 import { endOfKeys } from "../../proto/keyValue.js";
 import { startTestCluster, type TestCluster } from "../../testing/index.js";
@@ -24,7 +24,7 @@ let cluster: TestCluster;
 
 beforeAll(async () => {
   cluster = await startTestCluster();
-  writeFileSync(nodeList, formatNodeList(cluster.nodes));
+  writeFileSync(nodeList, formatConfigFile(cluster.nodes));
 });
 afterAll(async () => {
   await cluster.close();

@@ -3,9 +3,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import * as fc from "fast-check";
 import { afterAll, describe, expect, test } from "vitest";
-import { ConfigError, formatNodeList, MprpcConfig } from "../../config/index.js";
+import { ConfigError, formatConfigFile, MprpcConfig } from "../../config/index.js";
 import { canonicalAddress, formatAddress, parseAddress } from "../../config/nodeAddress.js";
-import { nodeListBytesMax } from "../../config/options.js";
+import { maxConfigFileBytes } from "../../config/options.js";
 
 const two = "node0ip=127.0.0.1\nnode0port=29016\nnode1ip=127.0.0.1\nnode1port=29017\n";
 
@@ -86,7 +86,7 @@ describe("a node list", () => {
     expect(parse(`node0ip=${text}\nnode0port=65535`).nodes[0]).toMatchObject({ host, port: 65535 });
   });
 
-  test("reads back what formatNodeList wrote", () => {
+  test("reads back what formatConfigFile wrote", () => {
     const port = fc.integer({ min: 1, max: 65_535 });
     const host = fc.oneof(fc.ipV4(), fc.ipV6(), fc.domain());
     const ports = fc.uniqueArray(fc.tuple(host, port), {
@@ -96,7 +96,7 @@ describe("a node list", () => {
     fc.assert(
       fc.property(ports, (pairs) => {
         const nodes = pairs.map(([name, number]) => ({ host: name, port: number }));
-        expect(parse(formatNodeList(nodes)).nodes).toMatchObject(nodes);
+        expect(parse(formatConfigFile(nodes)).nodes).toMatchObject(nodes);
       }),
     );
   });
@@ -179,7 +179,7 @@ describe("loadFile", () => {
     expect(() => MprpcConfig.loadFile(missing)).toThrow(`${missing}: no such file`);
     expect(() => MprpcConfig.loadFile(folder)).toThrow(`${folder}: is a directory`);
     const large = join(folder, "large.conf");
-    writeFileSync(large, Buffer.alloc(nodeListBytesMax + 1));
+    writeFileSync(large, Buffer.alloc(maxConfigFileBytes + 1));
     expect(() => MprpcConfig.loadFile(large)).toThrow(/larger than/);
   });
 

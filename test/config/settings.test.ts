@@ -27,17 +27,17 @@ describe("settings", () => {
   test("are read from the node list into their groups", () => {
     const config = list(
       "heartbeatMs=100",
-      "electionTimeoutMsMin=1000",
-      "electionTimeoutMsMax=2000",
+      "minElectionTimeoutMs=1000",
+      "maxElectionTimeoutMs=2000",
       "commandCodec=boost",
       "snapshotLogBytes=-1",
       "trailingEntries=0",
       "segmentBytes=1048576",
-      "connectionsMax=5",
+      "maxConnections=5",
     );
     expect(readSettings(config)).toEqual({
-      rpc: { connectionsMax: 5 },
-      raft: { heartbeatMs: 100, electionTimeoutMsMin: 1000, electionTimeoutMsMax: 2000 },
+      rpc: { maxConnections: 5 },
+      raft: { heartbeatMs: 100, minElectionTimeoutMs: 1000, maxElectionTimeoutMs: 2000 },
       storage: { segmentBytes: 1_048_576 },
       kv: { commandCodec: "boost", snapshotLogBytes: -1, trailingEntries: 0 },
       node: {},
@@ -45,8 +45,8 @@ describe("settings", () => {
   });
 
   test("may be true or false, or a text", () => {
-    const { kv, node } = readSettings(list("insecure=true", "revision1User=old"));
-    expect([kv.revision1User, node.insecure]).toEqual(["old", true]);
+    const { kv, node } = readSettings(list("insecure=true", "v1User=old"));
+    expect([kv.v1User, node.insecure]).toEqual(["old", true]);
     expect(readSettings(list("insecure=false")).node.insecure).toBe(false);
   });
 
@@ -58,7 +58,7 @@ describe("settings", () => {
     expect(readSettings(config, environment).raft.heartbeatMs).toBe(20);
     expect(readSettings(config, environment, flags).raft.heartbeatMs).toBe(30);
     expect(readSettings(config, { KV_HEARTBEAT_MS: "" }).raft.heartbeatMs).toBe(10);
-    expect(environmentName("electionTimeoutMsMin")).toBe("KV_ELECTION_TIMEOUT_MS_MIN");
+    expect(environmentName("minElectionTimeoutMs")).toBe("KV_MIN_ELECTION_TIMEOUT_MS");
   });
 
   test("are about 20, accept their defaults, and are explained", () => {
@@ -68,7 +68,7 @@ describe("settings", () => {
       ...storageDefaults,
       ...kvDefaults,
       ...nodeDefaults,
-      revision1User: "somebody",
+      v1User: "somebody",
       backupDir: "backups",
       cppSourceAddresses: "10.0.0.0/8",
     };
@@ -90,15 +90,15 @@ describe("settings", () => {
     ["heartbeatMs=1e3", 'heartbeatMs is "1e3"; it must be'],
     ["snapshotLogBytes=-2", "it must be a whole number from 1 to 1099511627776, or -1"],
     ["commandCodec=json", 'commandCodec is "json"; it must be one of compact, boost'],
-    ["electionTimeoutMsMin=50", "nodes.conf:3: electionTimeoutMsMin (50) must be more than twice"],
-    ["heartbeatMs=150", "nodes.conf:3: electionTimeoutMsMin (300) must be more than twice"],
-    ["electionTimeoutMsMax=300", "nodes.conf:3: electionTimeoutMsMax (300) must be more than"],
-    ["requestBytesMax=60000", "nodes.conf:3: requestBytesMax (60000) must be from 66048"],
-    ["requestBytesMax=33554432", "requestBytesMax (33554432) must be from 66048"],
+    ["minElectionTimeoutMs=50", "nodes.conf:3: minElectionTimeoutMs (50) must be more than twice"],
+    ["heartbeatMs=150", "nodes.conf:3: minElectionTimeoutMs (300) must be more than twice"],
+    ["maxElectionTimeoutMs=300", "nodes.conf:3: maxElectionTimeoutMs (300) must be more than"],
+    ["maxRequestBytes=60000", "nodes.conf:3: maxRequestBytes (60000) must be from 66048"],
+    ["maxRequestBytes=33554432", "maxRequestBytes (33554432) must be from 66048"],
     ["diskReserveBytes=65536", "must be 0 or at least twice segmentBytes (16777216)"],
     ["insecure=yes", 'nodes.conf:3: insecure is "yes"; it must be one of true, false'],
     ["colour=red", "nodes.conf:3: there is no setting colour: remove it, or correct its name"],
-    ["inflightMax=9", "nodes.conf:3: inflightMax can no longer be set: remove it"],
+    ["maxInflightAppends=9", "nodes.conf:3: maxInflightAppends can no longer be set: remove it"],
   ])("that are wrong are refused with file and line: %s", (option, message) => {
     expect(() => readSettings(list(option))).toThrow(ConfigError);
     expect(() => readSettings(list(option))).toThrow(message);

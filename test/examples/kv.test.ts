@@ -19,13 +19,13 @@ afterAll(() => cluster.close());
 describe("examples/kv", () => {
   it("rateLimiter.ts allows so many requests in a window, in all processes together", async () => {
     const clerks = [cluster.clerk(), cluster.clerk()];
-    const limit = { requestsMax: 5, windowMs: 600_000 };
+    const limit = { maxRequests: 5, windowMs: 600_000 };
     const answers = await Promise.all(
       Array.from({ length: 8 }, (_, i) => isAllowed(clerks[i % 2]!, "10.0.0.1", limit)),
     );
     expect(answers.filter((isFine) => isFine)).toHaveLength(5);
     expect(await isAllowed(clerks[0]!, "10.0.0.2", limit)).toBe(true);
-    const short = { requestsMax: 1, windowMs: 50 };
+    const short = { maxRequests: 1, windowMs: 50 };
     expect(await isAllowed(clerks[0]!, "10.0.0.3", short)).toBe(true);
     await eventually("a new window", () => isAllowed(clerks[1]!, "10.0.0.3", short));
   });

@@ -125,7 +125,7 @@ describe("a C++ clerk", () => {
   });
 
   it("survives that nodes close its idle connections", async () => {
-    const cppClerk = await start(["revision1IdleTimeoutMs=100"]);
+    const cppClerk = await start(["v1IdleTimeoutMs=100"]);
     for (let i = 0; i < 3; i++) {
       await cppClerk.put("x", `${i}`);
       const idleSince = performance.now();

@@ -38,9 +38,9 @@ afterEach(async () => {
 });
 
 /** Node 0 of three; the other two don't run. */
-async function startLoneNode(stateBytesMax = -1): Promise<{ node: CppNode; ask: Ask }> {
+async function startLoneNode(maxStateBytes = -1): Promise<{ node: CppNode; ask: Ask }> {
   const cluster = await ProcessCluster.create(3, [], cppHost);
-  const node = new CppNode(cluster.nodesFile, 0, { ...readySoon, stateBytesMax });
+  const node = new CppNode(cluster.nodesFile, 0, { ...readySoon, maxStateBytes });
   const sockets: Socket[] = [];
   started.push({ cluster, node, sockets });
   await node.ready();

@@ -27,11 +27,11 @@ export interface CppNodeOptions {
   readonly listMs?: number;
   readonly peerMs?: number;
   /** Takes a snapshot at a tenth of so many bytes of Raft state; -1: never. */
-  readonly stateBytesMax?: number;
+  readonly maxStateBytes?: number;
 }
 
 /** A short start and no snapshots, for tests that are not about these. */
-export const readySoon: CppNodeOptions = { listMs: 200, peerMs: 50, stateBytesMax: -1 };
+export const readySoon: CppNodeOptions = { listMs: 200, peerMs: 50, maxStateBytes: -1 };
 
 class CppProcess {
   readonly child: ChildProcess;
@@ -76,11 +76,11 @@ export class CppNode extends CppProcess {
 
   /** By default the node starts as slowly as the original, and takes as many snapshots. */
   constructor(nodesFile: string, id: number, options: CppNodeOptions = {}) {
-    const { listMs, peerMs, stateBytesMax } = options;
+    const { listMs, peerMs, maxStateBytes } = options;
     const args = ["node", "-i", `${id}`, "-f", nodesFile];
     if (listMs !== undefined) args.push("-l", `${listMs}`);
     if (peerMs !== undefined) args.push("-p", `${peerMs}`);
-    if (stateBytesMax !== undefined) args.push("-s", `${stateBytesMax}`);
+    if (maxStateBytes !== undefined) args.push("-s", `${maxStateBytes}`);
     super(args);
     this.id = id;
   }

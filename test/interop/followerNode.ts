@@ -21,7 +21,7 @@ export class FollowerNode {
   port = 0;
   readonly #dir: string;
   readonly #persister: WalPersister;
-  readonly #applyChan = new ApplyChan({ applyEntriesMax: 64, applyBytesMax: 1 << 20 });
+  readonly #applyChan = new ApplyChan({ maxApplyEntries: 64, maxApplyBytes: 1 << 20 });
   readonly #provider = new RpcProvider({});
   readonly #raft: Raft;
   #now = 1_000;

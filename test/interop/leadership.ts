@@ -4,7 +4,7 @@ import type { MixedProcessCluster } from "./mixedProcessCluster.js";
 
 /** After so many puts, the nodes that acknowledged them have all earlier puts, too. */
 const catchUpPuts = 20;
-const attemptsMax = 10;
+const maxAttempts = 10;
 
 /**
  * Waits until a JS node leads and all other nodes have its log up to the start of its leadership.
@@ -43,7 +43,7 @@ async function endLeader(cluster: MixedProcessCluster, leader: number): Promise<
 
 /** Pauses JS leaders until a C++ node leads. */
 export async function cppNodeLeads(cluster: MixedProcessCluster, load: Load): Promise<number> {
-  for (let attempt = 0; attempt < attemptsMax; attempt++) {
+  for (let attempt = 0; attempt < maxAttempts; attempt++) {
     // A C++ node that ended because of a late put can't lead.
     if (cluster.missing.length > 0) await jsNodeLeads(cluster);
     const leader = await cluster.leader();
@@ -53,7 +53,7 @@ export async function cppNodeLeads(cluster: MixedProcessCluster, load: Load): Pr
     cluster.thaw(leader);
     await load.more(catchUpPuts);
   }
-  throw new Error(`no C++ node led after ${attemptsMax} attempts`);
+  throw new Error(`no C++ node led after ${maxAttempts} attempts`);
 }
 
 /**

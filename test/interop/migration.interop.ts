@@ -243,7 +243,7 @@ it("stops where the C++ leader serves other values than the log gives, and repai
 });
 
 it("copies the keys of C++ nodes that take snapshots, as those of raftCoreRun do", async () => {
-  await startCppNodes({ ...readySoon, stateBytesMax: 500 });
+  await startCppNodes({ ...readySoon, maxStateBytes: 500 });
   const leader = await cppLeaderOf(cppNodes);
   // With one follower, every commit waits for it. A second one could lag, and crash on a snapshot.
   const follower = cppNodes.find((cppNode) => cppNode !== leader)!;

@@ -18,8 +18,8 @@ const mixtures: readonly (readonly Kind[])[] = [
   ["cpp", "cpp", "js"],
 ];
 /** For one cluster, because its logs are never compacted. */
-const faultsMax = 25;
-const pauseMsMax = 1_500;
+const maxFaults = 25;
+const maxPauseMs = 1_500;
 
 let cluster: MixedProcessCluster | null = null;
 let load: Load | null = null;
@@ -61,7 +61,7 @@ class Soak {
       ...ClerkWriter.together(["a", "b", "c"], current.nodes),
       ...ClerkWriter.together(["d"], current.nodes),
     ]);
-    for (let faults = 0; faults < faultsMax && !this.isOver; faults++) {
+    for (let faults = 0; faults < maxFaults && !this.isOver; faults++) {
       await load.more(this.#prng.int(1, 100));
       await this.#fault(current, load);
       this.#check(current, current.unwantedEnds);
@@ -103,7 +103,7 @@ class Soak {
         const id = this.#prng.int(0, current.kinds.length - 1);
         if (current.missing.includes(id)) return;
         current.freeze(id);
-        await new Promise((resolve) => setTimeout(resolve, this.#prng.between(10, pauseMsMax)));
+        await new Promise((resolve) => setTimeout(resolve, this.#prng.between(10, maxPauseMs)));
         current.thaw(id);
         // The pause may have ended a C++ leader.
         await jsNodeLeads(current);

@@ -51,9 +51,9 @@ function encode(codec: Codec<unknown>, message: unknown): string {
 }
 
 function readRequest(hex: string): { method: MethodDescriptor; request: unknown } {
-  const { headerBytesMax, requestBytesMax } = rpcDefaults;
+  const { maxHeaderBytes, maxRequestBytes } = rpcDefaults;
   const taken: { method: MethodDescriptor; request: unknown }[] = [];
-  const limits = { headerBytesMax, bodyBytesMax: requestBytesMax };
+  const limits = { maxHeaderBytes, maxBodyBytes: maxRequestBytes };
   const reader = new FrameReader(new RequestHeader(), false, limits, {
     onFrame({ serviceName, methodName, callId }, bytes, start, end) {
       expect(callId).toBe(0);
@@ -73,9 +73,9 @@ function readRequest(hex: string): { method: MethodDescriptor; request: unknown 
 }
 
 function writeRequest({ method, request }: ReturnType<typeof readRequest>): string {
-  const { headerBytesMax, requestBytesMax } = rpcDefaults;
+  const { maxHeaderBytes, maxRequestBytes } = rpcDefaults;
   const writer = new ByteWriter();
-  const limits = { headerBytesMax, bodyBytesMax: requestBytesMax };
+  const limits = { maxHeaderBytes, maxBodyBytes: maxRequestBytes };
   new RequestFramer(method).write(writer, request, 0, 0, [], limits);
   return toHex(writer.finish());
 }

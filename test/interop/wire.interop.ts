@@ -42,7 +42,7 @@ function wrongWith({ method, append, vote, bytes }: SeenRequest): string[] {
 describe("a JS node", () => {
   it("sends no Raft request to a C++ node before that is ready", async () => {
     // With the default times, and a C++ node that starts as slowly as the original.
-    cluster = await MixedProcessCluster.of(["cpp", "js", "js"], [], { stateBytesMax: -1 });
+    cluster = await MixedProcessCluster.of(["cpp", "js", "js"], [], { maxStateBytes: -1 });
     const tap = await cluster.tapAll([]);
     const raftRequests: string[] = [];
     let hellos = 0;
@@ -157,7 +157,7 @@ describe("a JS follower of a C++ leader", () => {
   it("accepts a log that comes in one request of several MiB", async () => {
     const count = 600;
     const value = Buffer.alloc(9_000, "v");
-    expect(count * value.length).toBeGreaterThan(rpcDefaults.requestBytesMax);
+    expect(count * value.length).toBeGreaterThan(rpcDefaults.maxRequestBytes);
     while (!(await startCppNodesWith(count, value))) await cluster.destroy();
     cluster.boot(2);
     await eventually("the follower to have all keys", async () => {

@@ -19,23 +19,15 @@ import type { RaftPeer } from "../../raft/raftPeer.js";
 import { interceptService } from "../../rpc/server/interceptService.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { eventually } from "../support/eventually.js";
-import {
-  errOf,
-  revision1,
-  revision2,
-  TestServer,
-  textOf,
-  type Outcome,
-  type Write,
-} from "./testServer.js";
+import { errOf, v1, v2, TestServer, textOf, type Outcome, type Write } from "./testServer.js";
 
 /** One KvServer on a real data directory, called without a network. */
 
 const raftOptions: Partial<RaftOptions> = {
   heartbeatMs: 20,
-  electionTimeoutMsMin: 100,
+  minElectionTimeoutMs: 100,
   // A leader steps down when its disk does nothing for so long, and a busy disk is slow.
-  electionTimeoutMsMax: 2_000,
+  maxElectionTimeoutMs: 2_000,
 };
 /** Elections begin after the shortest timeout. */
 const environment = { ...realEnvironment, random: () => 0 };
@@ -80,19 +72,16 @@ function putLetters(letter: string): Promise<Outcome> {
 }
 
 describe("KvServer", () => {
-  it.each([revision1, revision2])(
-    "refuses what the log can't store, revision $revision",
-    async (origin) => {
-      await lead({}, [null], { recordBytesMax: 1_000 });
-      const Key = "x";
-      const { controller } = await server.putAppend({ Key, Value: Buffer.alloc(1_000) }, origin);
-      expect(controller.status).toBe(RpcStatus.INVALID_ARGUMENT);
-      expect(controller.errorText()).toMatch(
-        /^the write takes 10\d\d bytes in the log; the limit is 9\d\d$/,
-      );
-      expect(await errOf(server.putAppend({ Key, Value: Buffer.alloc(900) }, origin))).toBe("OK");
-    },
-  );
+  it.each([v1, v2])("refuses what the log can't store, revision $revision", async (origin) => {
+    await lead({}, [null], { maxRecordBytes: 1_000 });
+    const Key = "x";
+    const { controller } = await server.putAppend({ Key, Value: Buffer.alloc(1_000) }, origin);
+    expect(controller.status).toBe(RpcStatus.INVALID_ARGUMENT);
+    expect(controller.errorText()).toMatch(
+      /^the write takes 10\d\d bytes in the log; the limit is 9\d\d$/,
+    );
+    expect(await errOf(server.putAppend({ Key, Value: Buffer.alloc(900) }, origin))).toBe("OK");
+  });
 
   it("puts, appends and gets", async () => {
     await lead();
@@ -116,9 +105,7 @@ describe("KvServer", () => {
         return reply;
       },
     ]);
-    expect(textOf((await server.get("x", revision2, slowed)).response["Value"])).toBe(
-      "a".repeat(64),
-    );
+    expect(textOf((await server.get("x", v2, slowed)).response["Value"])).toBe("a".repeat(64));
   });
 
   it("tells an empty value from a missing key", async () => {
@@ -164,7 +151,7 @@ describe("KvServer", () => {
     await lead();
     const wrong: [Write, string][] = [
       [{ Op: "NoSuchOperation" }, "Op"],
-      [{ Key: "k".repeat(65_537) }, "keyBytesMax"],
+      [{ Key: "k".repeat(65_537) }, "maxKeyBytes"],
       [{ ClientId: "c".repeat(257) }, "ClientId"],
       [{ RequestId: -1 }, "RequestId"],
       [{ RequestId: 9000, FirstUnfinished: 1 }, "FirstUnfinished"],
@@ -254,7 +241,7 @@ describe("a revision-1 client whose put finds no majority", () => {
   it("gets ErrWrongLeader after consensusTimeoutMs", async () => {
     const peers = [null, votingPeer(), silentPeer()];
     await lead({ consensusTimeoutMs: 50 }, peers);
-    expect(await errOf(server.putAppend({ Key: "k" }, revision1))).toBe("ErrWrongLeader");
+    expect(await errOf(server.putAppend({ Key: "k" }, v1))).toBe("ErrWrongLeader");
   });
 
   it("while a revision-2 client gets UNAVAILABLE, because the write may still happen", async () => {
@@ -273,14 +260,14 @@ describe("a revision-1 client that reads a long value", () => {
   ])("of %i bytes gets %s", async (length, expected) => {
     await lead({ consensusTimeoutMs: 50 });
     await server.putAppend({ Key: "k", Value: "v".repeat(length) });
-    expect(await errOf(server.get("k", revision1))).toBe(expected);
+    expect(await errOf(server.get("k", v1))).toBe(expected);
     expect(await errOf(server.get("k"))).toBe("OK");
   });
 
-  it("gets the value when revision1ReplyBytesMax is larger", async () => {
-    await lead({ revision1ReplyBytesMax: 2_000 });
+  it("gets the value when maxV1ReplyBytes is larger", async () => {
+    await lead({ maxV1ReplyBytes: 2_000 });
     await server.putAppend({ Key: "k", Value: "v".repeat(1_500) });
-    expect((await server.get("k", revision1)).response["Value"]).toHaveLength(1_500);
+    expect((await server.get("k", v1)).response["Value"]).toHaveLength(1_500);
   });
 });
 
@@ -288,7 +275,7 @@ describe("a leader that hands over", () => {
   it("answers writes only when it can name the next leader", async () => {
     await handingOver();
     const answers: unknown[] = [];
-    const calls = [putLetters("b"), server.putAppend({ Key: "x" }, revision1)];
+    const calls = [putLetters("b"), server.putAppend({ Key: "x" }, v1)];
     for (const each of calls)
       void each.then(({ response }) => answers.push(response["LeaderHint"]));
     await new Promise(setImmediate);
@@ -349,12 +336,7 @@ it("serves strangers after a restart when the users in its log were never commit
   const other = [{ ...empty, index: 1, term: 2 }];
   await appended({ ...fromStart, term: 2, from: 2, entries: other, leaderCommit: 1 });
   const read = { stale: true, reads: [{ key: Buffer.from("x"), end: new Uint8Array(0) }] };
-  const { controller } = await server.call(
-    readMethod,
-    read,
-    revision2,
-    server.kvServer.services[1],
-  );
+  const { controller } = await server.call(readMethod, read, v2, server.kvServer.services[1]);
   expect(controller.errorText()).toBe("");
 });
 

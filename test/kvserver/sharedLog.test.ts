@@ -21,7 +21,7 @@ test("one client's large puts leave room in the log for another's small one", as
   const persister = await WalPersister.open(dir, { nodeId: 0, newNodeVotes: true });
   // The node is elected at once, and does not step down when this test stops its disk.
   const server = new TestServer(persister, {
-    raftOptions: { electionTimeoutMsMax: 600_000 },
+    raftOptions: { maxElectionTimeoutMs: 600_000 },
     environment: { ...realEnvironment, random: () => 0 },
   });
   const provider = new RpcProvider();

@@ -31,8 +31,8 @@ export interface Outcome {
   readonly response: Record<string, unknown>;
 }
 
-export const revision1: CallOrigin = { revision: 1, peer: "test" };
-export const revision2: CallOrigin = { revision: 2, peer: "test" };
+export const v1: CallOrigin = { revision: 1, peer: "test" };
+export const v2: CallOrigin = { revision: 2, peer: "test" };
 
 /** Node 0 with its Raft and KvServer, called without a network. */
 export class TestServer {
@@ -61,7 +61,7 @@ export class TestServer {
   call(
     method: MethodDescriptor,
     request: unknown,
-    origin = revision2,
+    origin = v2,
     service: RpcService = this.plain,
   ): Promise<Outcome> {
     const controller = new MprpcController();

@@ -7,9 +7,9 @@ import { describe, expect, test } from "vitest";
 import { Platform } from "../../lib/platform.js";
 
 test("the limit of open files is known on Linux alone", () => {
-  expect(new Platform("linux").openFilesMax()).toBeGreaterThan(64);
-  expect(new Platform("linux").openFilesMax()).toBeLessThan(Infinity);
-  expect(new Platform("darwin").openFilesMax()).toBe(Infinity);
+  expect(new Platform("linux").maxOpenFiles()).toBeGreaterThan(64);
+  expect(new Platform("linux").maxOpenFiles()).toBeLessThan(Infinity);
+  expect(new Platform("darwin").maxOpenFiles()).toBe(Infinity);
 });
 
 test("a key file's mode means nothing on Windows", () => {

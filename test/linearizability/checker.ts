@@ -78,19 +78,19 @@ class Budget {
   constructor(limits: CheckLimits, now: () => number) {
     this.#limits = limits;
     this.#now = now;
-    this.#deadline = now() + limits.checkMsMax;
+    this.#deadline = now() + limits.maxCheckMs;
   }
 
   permitKey(): Permit {
-    const end = this.steps + this.#limits.stepsPerKeyMax;
+    const end = this.steps + this.#limits.maxStepsPerKey;
     this.reached = null;
     return (memoryBytes) => {
-      if (this.steps >= end) this.reached = "stepsPerKeyMax";
-      else if (memoryBytes > this.#limits.memoryPerKeyBytesMax)
-        this.reached = "memoryPerKeyBytesMax";
+      if (this.steps >= end) this.reached = "maxStepsPerKey";
+      else if (memoryBytes > this.#limits.maxMemoryPerKeyBytes)
+        this.reached = "maxMemoryPerKeyBytes";
       // Reading the clock takes longer than a step.
       else if ((this.steps & 1023) === 0 && this.#now() > this.#deadline)
-        this.reached = "checkMsMax";
+        this.reached = "maxCheckMs";
       this.steps++;
       return this.reached === null;
     };

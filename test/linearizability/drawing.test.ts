@@ -63,13 +63,13 @@ describe("the drawing of an illegal history", () => {
     const end = Math.max(...history.map(({ callTime }) => callTime)) + 10;
     const stale: Operation = { ...get("reader", "never", [end, end + 1]), key: history[0]!.key };
     const html = drawHtml(illegal([...history, stale]));
-    expect(html).toContain(`${drawingDefaults.operationsDrawnMax} of 2001 operations are drawn`);
+    expect(html).toContain(`${drawingDefaults.maxOperationsDrawn} of 2001 operations are drawn`);
     expect(bars(html, "unexplained")).toHaveLength(1);
-    expect(html.match(/<tr><td>/g)).toHaveLength(drawingDefaults.rowsShownMax);
+    expect(html.match(/<tr><td>/g)).toHaveLength(drawingDefaults.maxShownRows);
   });
 
   test("of an undecided one shows what there is", () => {
-    const limits = { stepsPerKeyMax: 1 };
+    const limits = { maxStepsPerKey: 1 };
     const history = hardHistory(10);
     const verdict = checkHistory(history, { limits });
     if (verdict.verdict !== "undecided") throw new Error(`the history is ${verdict.verdict}`);

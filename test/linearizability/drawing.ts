@@ -39,11 +39,11 @@ ${drawOrder(linearized)}
  */
 function selectDrawn(verdict: Illegal | Undecided): Operation[] {
   const byCall = [...verdict.operations].sort((a, b) => a.callTime - b.callTime);
-  const { operationsDrawnMax } = drawingDefaults;
-  if (verdict.verdict === "undecided") return byCall.slice(0, operationsDrawnMax);
+  const { maxOperationsDrawn } = drawingDefaults;
+  if (verdict.verdict === "undecided") return byCall.slice(0, maxOperationsDrawn);
   const { unexplained } = verdict;
   const earlier = byCall.filter(({ callTime }) => callTime <= unexplained.returnTime);
-  const latest = earlier.slice(-operationsDrawnMax);
+  const latest = earlier.slice(-maxOperationsDrawn);
   return latest.includes(unexplained) ? latest : [unexplained, ...latest];
 }
 
@@ -113,7 +113,7 @@ function drawOrderLine(order: readonly Operation[], { bars }: Timeline): string 
 
 function drawOrder(linearized: readonly Operation[]): string {
   if (linearized.length === 0) return "";
-  const first = Math.max(0, linearized.length - drawingDefaults.rowsShownMax);
+  const first = Math.max(0, linearized.length - drawingDefaults.maxShownRows);
   const rows = linearized.slice(first).map((operation, index) => {
     const rank = first + index + 1;
     const value = showBytes(valueAfter(linearized.slice(0, rank)));

@@ -32,10 +32,10 @@ export function explain(verdict: Verdict): string {
 }
 
 /** `put "a"`, `get = "ab"`. */
-export function describe(operation: Operation, bytesMax?: number): string {
-  if (operation.kind !== "get") return `${operation.kind} ${showBytes(operation.value, bytesMax)}`;
+export function describe(operation: Operation, maxBytes?: number): string {
+  if (operation.kind !== "get") return `${operation.kind} ${showBytes(operation.value, maxBytes)}`;
   if (operation.outcome !== "ok") return "get";
-  return `get = ${showBytes(operation.output, bytesMax)}`;
+  return `get = ${showBytes(operation.output, maxBytes)}`;
 }
 
 /**
@@ -44,11 +44,11 @@ export function describe(operation: Operation, bytesMax?: number): string {
  */
 export function showBytes(
   bytes: Uint8Array | undefined,
-  bytesMax: number = drawingDefaults.valueBytesShownMax,
+  maxBytes: number = drawingDefaults.maxShownValueBytes,
 ): string {
   if (bytes === undefined) return "(missing)";
-  if (bytes.length <= bytesMax) return `"${printable(bytes)}"`;
-  const half = bytesMax >>> 1;
+  if (bytes.length <= maxBytes) return `"${printable(bytes)}"`;
+  const half = maxBytes >>> 1;
   const left = bytes.length - 2 * half;
   const end = printable(bytes.subarray(bytes.length - half));
   return `"${printable(bytes.subarray(0, half))}"..${left} bytes.."${end}"`;

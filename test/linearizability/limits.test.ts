@@ -59,42 +59,42 @@ function fewValues(_: number, random: () => number): string {
 }
 
 const assertHard = (): unknown =>
-  assertLinearizable(hardHistory(18), { limits: { stepsPerKeyMax: 1_000 } });
+  assertLinearizable(hardHistory(18), { limits: { maxStepsPerKey: 1_000 } });
 
 describe("limits", () => {
   test("of steps", () => {
-    expect(checkHistory(hardHistory(18), { limits: { stepsPerKeyMax: 1_000 } })).toMatchObject({
+    expect(checkHistory(hardHistory(18), { limits: { maxStepsPerKey: 1_000 } })).toMatchObject({
       verdict: "undecided",
-      limit: "stepsPerKeyMax",
+      limit: "maxStepsPerKey",
       steps: 1_001,
     });
   });
 
   test("of memory", () => {
-    const limits = { memoryPerKeyBytesMax: 4_096 };
+    const limits = { maxMemoryPerKeyBytes: 4_096 };
     expect(checkHistory(hardHistory(18), { limits })).toMatchObject({
       verdict: "undecided",
-      limit: "memoryPerKeyBytesMax",
+      limit: "maxMemoryPerKeyBytes",
     });
   });
 
   test("of time", () => {
     let time = 0;
-    const options = { limits: { checkMsMax: 10 }, now: () => (time += 6) };
+    const options = { limits: { maxCheckMs: 10 }, now: () => (time += 6) };
     expect(checkHistory(hardHistory(18), options)).toMatchObject({
       verdict: "undecided",
-      limit: "checkMsMax",
+      limit: "maxCheckMs",
     });
   });
 
   test("an undecided history does not pass for a linearizable one", () => {
     expect(assertHard).toThrow(expect.objectContaining({ code: "NOT_LINEARIZABLE" }));
-    expect(assertHard).toThrow("undecided, stepsPerKeyMax reached");
+    expect(assertHard).toThrow("undecided, maxStepsPerKey reached");
   });
 
   test("an illegal key outweighs one that could not be decided", () => {
     const other = [get("A", "never written", [0, 1])].map((o) => ({ ...o, key: Buffer.from("z") }));
-    const limits = { stepsPerKeyMax: 1_000 };
+    const limits = { maxStepsPerKey: 1_000 };
     expect(checkHistory([...hardHistory(18), ...other], { limits }).verdict).toBe("illegal");
   });
 });

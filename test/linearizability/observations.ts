@@ -83,7 +83,7 @@ export class OutputReader {
    */
   #settled(last: Link | null, length: number): Link | null {
     let link = last;
-    while (link && link.start + this.#appendIndex.lengthMax > length) link = link.previous;
+    while (link && link.start + this.#appendIndex.maxLength > length) link = link.previous;
     return link;
   }
 

@@ -37,7 +37,7 @@ export type Operation = WriteOperation | GetOperation;
 export const historyErrorCodes = {
   /** An operation whose times or fields make no sense. */
   INVALID_OPERATION: "the operation is not valid",
-  /** `HistoryRecorder` holds `operationsMax` operations. */
+  /** `HistoryRecorder` holds `maxOperations` operations. */
   FULL: "the history is full",
   /** An operation was ended twice. */
   ENDED: "the operation has ended already",

@@ -81,7 +81,7 @@ describe("HistoryRecorder", () => {
   });
 
   test("holds no more than it may", () => {
-    const recorder = new HistoryRecorder({ operationsMax: 1 });
+    const recorder = new HistoryRecorder({ maxOperations: 1 });
     recorder.begin({ client: "A", kind: "get", key });
     const more = (): unknown => recorder.begin({ client: "A", kind: "get", key });
     expect(more).toThrow(expect.objectContaining({ code: "FULL" }));

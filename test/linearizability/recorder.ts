@@ -21,7 +21,7 @@ export interface OperationHandle {
 export interface RecorderOptions {
   /** A clock that never goes backwards. The default is the same in all processes of the machine. */
   readonly now?: () => number;
-  readonly operationsMax?: number;
+  readonly maxOperations?: number;
 }
 
 interface Recorded {
@@ -52,12 +52,12 @@ export class OrderedClock {
 
 export class HistoryRecorder {
   readonly #clock: OrderedClock;
-  readonly #operationsMax: number;
+  readonly #maxOperations: number;
   readonly #recorded: Recorded[] = [];
 
-  constructor({ now = machineMicros, operationsMax }: RecorderOptions = {}) {
+  constructor({ now = machineMicros, maxOperations }: RecorderOptions = {}) {
     this.#clock = new OrderedClock(now);
-    this.#operationsMax = operationsMax ?? recorderDefaults.operationsMax;
+    this.#maxOperations = maxOperations ?? recorderDefaults.maxOperations;
   }
 
   /**
@@ -65,8 +65,8 @@ export class HistoryRecorder {
    * @throws HistoryError with FULL.
    */
   begin(call: OperationCall): OperationHandle {
-    if (this.#recorded.length >= this.#operationsMax) {
-      throw new HistoryError("FULL", `${this.#operationsMax} operations`);
+    if (this.#recorded.length >= this.#maxOperations) {
+      throw new HistoryError("FULL", `${this.#maxOperations} operations`);
     }
     const own = copyCall(call);
     const operation: Recorded = {

@@ -21,14 +21,14 @@ export function sortBytes(strings: readonly Uint8Array[]): SortedBytes {
 
 /** Finds which of some strings others begin with. */
 export class PrefixIndex {
-  readonly lengthMax: number;
+  readonly maxLength: number;
   readonly #sorted: readonly Buffer[];
   /** For each string, the rank of the longest other one that it begins with, or -1. */
   readonly #parents: Int32Array;
 
   constructor(sorted: readonly Buffer[]) {
     this.#sorted = sorted;
-    this.lengthMax = sorted.reduce((max, { length }) => Math.max(max, length), 0);
+    this.maxLength = sorted.reduce((max, { length }) => Math.max(max, length), 0);
     this.#parents = new Int32Array(sorted.length);
     for (const [rank, bytes] of sorted.entries()) {
       // Whatever a string begins with, its predecessor is that or begins with it as well.
@@ -44,7 +44,7 @@ export class PrefixIndex {
   prefixesAt(bytes: Buffer, offset: number): number[] {
     let low = 0;
     let high = this.#sorted.length;
-    const end = Math.min(offset + this.lengthMax, bytes.length);
+    const end = Math.min(offset + this.maxLength, bytes.length);
     while (low < high) {
       const middle = (low + high) >>> 1;
       if (this.#sorted[middle]!.compare(bytes, offset, end) <= 0) low = middle + 1;

@@ -37,7 +37,7 @@ export function layOut(
   const bars = new Map<Operation, Bar>();
   for (const operation of operations) {
     const rank = rankOf(operation);
-    const text = describe(operation, drawingDefaults.labelBytesShownMax);
+    const text = describe(operation, drawingDefaults.maxShownLabelBytes);
     const label = rank > 0 ? `${rank}: ${text}` : text;
     bars.set(operation, { operation, label, left: 0, right: 0, row: 0 });
   }

@@ -35,7 +35,7 @@ export const clerkMutants: readonly Mutant[] = [
     edits: [
       {
         file: "clerk/calls/session.ts",
-        from: "while (\n      this.#unfinished < this.#nextId &&\n      this.#finished[this.#unfinished % this.#windowMax] === 1\n    ) {\n      this.#unfinished++;\n    }",
+        from: "while (\n      this.#unfinished < this.#nextId &&\n      this.#finished[this.#unfinished % this.#maxWindow] === 1\n    ) {\n      this.#unfinished++;\n    }",
         to: "this.#unfinished = Math.max(this.#unfinished, id + 1);",
       },
     ],

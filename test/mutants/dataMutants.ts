@@ -95,8 +95,8 @@ export const dataMutants: readonly Mutant[] = [
     edits: [
       {
         file: "kvserver/service/dataLimit.ts",
-        from: "this.#bytesMax = Math.min(this.ownBytesMax, ...this.#ofOthers.values());",
-        to: "this.#bytesMax = this.ownBytesMax;",
+        from: "this.#maxBytes = Math.min(this.maxOwnBytes, ...this.#ofOthers.values());",
+        to: "this.#maxBytes = this.maxOwnBytes;",
       },
     ],
   },

@@ -216,7 +216,7 @@ export const electionMutants: readonly Mutant[] = [
     edits: [
       {
         file: "raft/core/leader.ts",
-        from: "if (now - since >= this.#options.electionTimeoutMsMax) return false;",
+        from: "if (now - since >= this.#options.maxElectionTimeoutMs) return false;",
         to: "if (since === Infinity) return false;",
       },
     ],
@@ -240,8 +240,8 @@ export const electionMutants: readonly Mutant[] = [
     edits: [
       {
         file,
-        from: "this.#electionAt = this.#now + electionTimeoutMsMin + random() * spread;",
-        to: "this.#electionAt = this.#now + electionTimeoutMsMin + 0 * random() * spread;",
+        from: "this.#electionAt = this.#now + minElectionTimeoutMs + random() * spread;",
+        to: "this.#electionAt = this.#now + minElectionTimeoutMs + 0 * random() * spread;",
       },
     ],
   },

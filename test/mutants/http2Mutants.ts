@@ -54,7 +54,7 @@ export const http2Mutants: readonly Mutant[] = [
     edits: [
       {
         file: "rpc/http2/headerReader.ts",
-        from: "if (this.#bytes.length > this.#bytesMax)",
+        from: "if (this.#bytes.length > this.#maxBytes)",
         to: "if (this.#bytes.length > Infinity)",
       },
     ],
@@ -66,8 +66,8 @@ export const http2Mutants: readonly Mutant[] = [
     edits: [
       {
         file: "rpc/http2/hpackDecoder.ts",
-        from: "length <= repeatedBytesMax && this.#table.changes === changes",
-        to: "length <= repeatedBytesMax",
+        from: "length <= maxRepeatedBytes && this.#table.changes === changes",
+        to: "length <= maxRepeatedBytes",
       },
     ],
   },
@@ -79,7 +79,7 @@ export const http2Mutants: readonly Mutant[] = [
       {
         file: "rpc/http2/hpackDecoder.ts",
         from: "while (this.#at < end) {",
-        to: "while (this.#at < end && listBytes <= this.#listBytesMax) {",
+        to: "while (this.#at < end && listBytes <= this.#maxListBytes) {",
       },
     ],
   },

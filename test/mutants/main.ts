@@ -18,7 +18,7 @@ import type { SuiteResult } from "./runSuite.js";
 import { filesOf, suiteNames, type SuiteName } from "./suites.js";
 
 /** A suite that runs for longer counts as hanging, which is a way to notice a mutant. */
-const suiteMsMax = 900_000;
+const maxSuiteMs = 900_000;
 const runner = new URL("./runSuite.js", import.meta.url);
 const usage = `usage: npm run mutate -- [--only TEXT] [--layer LAYER] [--write]
 
@@ -39,7 +39,7 @@ function run(layer: Mutant["layer"], suite: SuiteName, name = "", test = ""): Pr
   const watchdog = setTimeout(() => {
     isOverdue = true;
     child.kill("SIGKILL");
-  }, suiteMsMax);
+  }, maxSuiteMs);
   child.on("message", (message) => {
     result = message as SuiteResult;
   });

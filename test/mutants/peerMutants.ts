@@ -6,7 +6,7 @@ const credentials = "raft/transport/nodeCredentials.ts";
 const clusterKey = "raft/transport/clusterKey.ts";
 const peer = "raft/raftRpcUtil.ts";
 const sender = "raft/driver/snapshotSender.ts";
-const book = "raft/transport/memberBook.ts";
+const book = "raft/transport/peerDirectory.ts";
 const layer = "peer";
 
 /** How nodes authenticate, and how they use their connections to each other. */
@@ -162,7 +162,7 @@ export const peerMutants: readonly Mutant[] = [
     edits: [
       {
         file: sender,
-        from: "if (!isDone && out.length < chunksMax) {",
+        from: "if (!isDone && out.length < maxChunks) {",
         to: "if (!isDone) {",
       },
     ],

@@ -58,8 +58,8 @@ export const readMutants: readonly Mutant[] = [
     edits: [
       {
         file: leader,
-        from: "return options.electionTimeoutMsMin / (1 + options.leaseClockDriftPpmMax / 1_000_000);",
-        to: "return options.electionTimeoutMsMin;",
+        from: "return options.minElectionTimeoutMs / (1 + options.maxLeaseClockDriftPpm / 1_000_000);",
+        to: "return options.minElectionTimeoutMs;",
       },
     ],
   },

@@ -19,7 +19,7 @@ export interface Verdict {
 export const documentFile = "docs/evidence/mutants.md";
 
 /** Characters of a failure's message in the table. */
-const messageMax = 110;
+const maxMessage = 110;
 
 const introduction = `# Mutants
 
@@ -67,7 +67,7 @@ function withoutEvent(message: string): string {
 }
 
 function shortened(text: string): string {
-  return text.length <= messageMax ? text : `${text.slice(0, messageMax)}...`;
+  return text.length <= maxMessage ? text : `${text.slice(0, maxMessage)}...`;
 }
 
 /** The mutant, the bug, and a cell for each suite. */

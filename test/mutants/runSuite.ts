@@ -14,7 +14,7 @@ import { filesOf, type SuiteName } from "./suites.js";
 import type { Mutant } from "./mutant.js";
 
 /** Long, so that a busy machine causes no failure. The parent process ends a suite that hangs. */
-const testMsMax = 600_000;
+const maxTestMs = 600_000;
 
 export interface SuiteResult {
   /** Null: all tests passed. */
@@ -78,8 +78,8 @@ async function main(): Promise<void> {
       // Threads end with this process, even in an endless loop.
       pool: "threads",
       maxWorkers: 1,
-      testTimeout: testMsMax,
-      hookTimeout: testMsMax,
+      testTimeout: maxTestMs,
+      hookTimeout: maxTestMs,
       reporters: [{}],
     },
     { plugins: [mutation(mutant?.edits ?? [])] },

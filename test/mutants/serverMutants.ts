@@ -181,8 +181,8 @@ export const serverMutants: readonly Mutant[] = [
     edits: [
       {
         file: "raft/transport/checkRequests.ts",
-        from: "if (term <= ownTerm + termJumpMax) return null;",
-        to: "if (ownTerm + termJumpMax > 0) return null;",
+        from: "if (term <= ownTerm + maxTermJump) return null;",
+        to: "if (ownTerm + maxTermJump > 0) return null;",
       },
     ],
   },

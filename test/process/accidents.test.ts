@@ -9,7 +9,7 @@ import { Authority } from "../../cli/cert/authority.js";
 import { writeIdentity } from "../../cli/cert/identityFolder.js";
 import { command as doctor } from "../../cli/doctor.js";
 import { MprpcConfig } from "../../config/index.js";
-import { chromiumPath, openPage, startBrowser } from "../page/browser.js";
+import { chromiumPath, openPage, startBrowser } from "../ui/browser.js";
 import { DoomedCluster, type AccidentName } from "../support/accidents.js";
 import { eventually, patienceMs } from "../support/eventually.js";
 import { leaderOf } from "../support/processCluster.js";

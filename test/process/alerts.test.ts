@@ -19,7 +19,7 @@ afterEach(async () => {
 test.skipIf(!hasPromtool)(
   "too much data, too many connections, and a node that falls behind",
   async () => {
-    const cluster = await ProcessCluster.create(3, ["dataBytesMax=2000000", "connectionsMax=2"]);
+    const cluster = await ProcessCluster.create(3, ["maxDataBytes=2000000", "maxConnections=2"]);
     cleanups.push(() => cluster.destroy());
     const ports = await freePorts(3);
     const disks: FailingDisk[] = [];

@@ -15,7 +15,7 @@ import { eventually } from "../support/eventually.js";
 const KiB = 1 << 10;
 const MiB = 1 << 20;
 /** Small, because a larger request has more time to arrive. */
-const requestBytesMax = 64 * KiB;
+const maxRequestBytes = 64 * KiB;
 const dist = new URL("../../dist/", import.meta.url).href;
 const closers: (() => unknown)[] = [];
 
@@ -35,10 +35,10 @@ const script = `
   const { RpcProvider } = await import(process.argv[1] + "rpc/index.js");
   const { HealthService } = await import(process.argv[1] + "rpc/services/index.js");
   const limits = {
-    requestBytesMax: ${requestBytesMax},
+    maxRequestBytes: ${maxRequestBytes},
     frameTimeoutMs: 400,
     slowReaderTimeoutMs: 400,
-    outputBytesMax: 65_536,
+    maxOutputBytes: 65_536,
   };
   const provider = new RpcProvider(limits);
   provider.notifyService(new HealthService());
@@ -61,7 +61,7 @@ const names = { service_name: Buffer.from("Health"), method_name: Buffer.from("C
 const request = frame({ ...names, call_id: 1 });
 /** A request that names its method, and has none of its 4 GiB of arguments. */
 const huge = frame({ ...names, call_id: 1, args_size: 0xffff_ffff });
-const large = frame({ ...names, call_id: 1, args_size: requestBytesMax });
+const large = frame({ ...names, call_id: 1, args_size: maxRequestBytes });
 const small = frame({ ...names, call_id: 1, args_size: 10_000 });
 
 /** Each call is answered with an error of a thousand characters: together more than the kernel holds. */
@@ -81,9 +81,9 @@ const misdeeds: [string, (socket: Socket) => void][] = [
   ["a request that comes a byte now and then", drip],
   [
     "4 GiB of arguments, a part of them",
-    (socket) => feed(socket, [huge, Buffer.alloc(requestBytesMax)]),
+    (socket) => feed(socket, [huge, Buffer.alloc(maxRequestBytes)]),
   ],
-  ["most of a large request", (socket) => feed(socket, [large, Buffer.alloc(requestBytesMax - 1)])],
+  ["most of a large request", (socket) => feed(socket, [large, Buffer.alloc(maxRequestBytes - 1)])],
   ["calls whose replies it never takes", (socket) => feed(socket.pause(), [wordy, wordy])],
 ];
 

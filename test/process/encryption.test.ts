@@ -147,7 +147,7 @@ test("authority, certificates and cluster key are exchanged while the cluster se
   await runCert("init", certs, "--add");
   await renewCertificates();
   await runCert("init", certs, "--only-newest");
-  await cluster.exchangeClusterKey();
+  await cluster.rotateClusterKey();
 
   // All connections are made anew, with the new certificates alone.
   await restartEach(clerk, startEncrypted);

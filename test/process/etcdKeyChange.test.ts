@@ -18,7 +18,7 @@ test("clients of etcd can write at every node while the cluster key is exchanged
     );
   await eventually("puts", async () => (await putEverywhere()).every((put) => "reply" in put));
 
-  await cluster.exchangeClusterKey(async () => {
+  await cluster.rotateClusterKey(async () => {
     for (const outcome of await putEverywhere()) expect(outcome).toHaveProperty("reply");
   });
 });

@@ -10,13 +10,13 @@ import { Workload } from "./workload.js";
 /** `npm run soak:kill` sets this. */
 const kills = Number(process.env["KILLS"] ?? 6);
 const seed = Number(process.env["KILL_SEED"] ?? 1);
-const killMsMax = 60_000;
+const maxKillMs = 60_000;
 
 /** Small, so that nodes are often killed while they make or delete segments and snapshots. */
 const options = ["snapshotLogBytes=300000", "trailingEntries=50", "segmentBytes=65536"];
 /** Sometimes the others do so many operations before the killed node is started again. */
-const operationsWithoutMax = 200;
-const pauseMsMax = 300;
+const maxOperationsWithout = 200;
+const maxPauseMs = 300;
 
 let cluster: ProcessCluster;
 const clerks: Clerk[] = [];
@@ -27,7 +27,7 @@ afterEach(async () => {
 });
 
 function newClerk(): Clerk {
-  const clerk = new Clerk(cluster.nodes, { timeoutMs: killMsMax });
+  const clerk = new Clerk(cluster.nodes, { timeoutMs: maxKillMs });
   clerks.push(clerk);
   return clerk;
 }
@@ -83,7 +83,7 @@ test(
     const workload = new Workload(cluster, { clients: 4, keys: 5, recorder });
     let killed = 0;
     while (killed < kills) {
-      await new Promise((resolve) => setTimeout(resolve, prng.between(0, pauseMsMax)));
+      await new Promise((resolve) => setTimeout(resolve, prng.between(0, maxPauseMs)));
       const ids = await victims(prng, clerk);
       expect(endedByThemselves()).toEqual([]);
       const exits = ids.map((id) => cluster.processes.get(id)!.exited);
@@ -91,12 +91,12 @@ test(
       for (const exit of await Promise.all(exits)) expect(exit.signal).toBe("SIGKILL");
       killed += ids.length;
       if (ids.length === 1 && prng.chance(0.5)) {
-        const goal = workload.completed + prng.int(1, operationsWithoutMax);
-        await eventually("progress without", async () => workload.completed >= goal, killMsMax);
+        const goal = workload.completed + prng.int(1, maxOperationsWithout);
+        await eventually("progress without", async () => workload.completed >= goal, maxKillMs);
       }
       for (const id of ids) cluster.start(id);
       const goal = workload.completed + prng.int(1, 50);
-      await eventually("progress with all", async () => workload.completed >= goal, killMsMax);
+      await eventually("progress with all", async () => workload.completed >= goal, maxKillMs);
     }
     over.now = true;
     const marks = await Promise.all(appending);

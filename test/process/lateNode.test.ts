@@ -2,7 +2,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { formatNodeList, MprpcConfig, readSettings } from "../../config/index.js";
+import { formatConfigFile, MprpcConfig, readSettings } from "../../config/index.js";
 import { KvNode } from "../../kvserver/process/node.js";
 import { placeIn } from "../../kvserver/process/place.js";
 import { silentLogger } from "../../lib/logger.js";
@@ -32,7 +32,7 @@ async function start(nodeList: MprpcConfig, id: number, clusterKey: ClusterKey):
     newNode: "join",
     clusterKey,
     // A failed attempt to connect is repeated after an hour.
-    settings: { ...settings, rpc: { backoffMsMin: 3_600_000, backoffMsMax: 3_600_000 } },
+    settings: { ...settings, rpc: { minBackoffMs: 3_600_000, maxBackoffMs: 3_600_000 } },
     log: { ...silentLogger, info: (_fields, message) => logged.push(message) },
     version: "",
   });
@@ -49,7 +49,7 @@ test.each([
   ["with C++ nodes", "commandCodec=boost\n"],
 ])("the others connect to a node as soon as it has started: %s", async (_name, setting) => {
   const addresses = (await freePorts(2)).map((port) => ({ host: "127.0.0.1", port }));
-  const nodeList = MprpcConfig.parse(formatNodeList(addresses) + setting, "nodes.conf");
+  const nodeList = MprpcConfig.parse(formatConfigFile(addresses) + setting, "nodes.conf");
   const clusterKey = await ClusterKey.loadOrCreate(path.join(dataDir, "cluster.key"));
   await start(nodeList, 0, clusterKey);
   const logged = await start(nodeList, 1, clusterKey);

@@ -5,7 +5,7 @@ import path from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { command as cert } from "../../cli/cert.js";
 import { Clerk } from "../../clerk/index.js";
-import { writeFreeNodeList } from "../../kvserver/process/freeNodeList.js";
+import { writeConfigWithFreePorts } from "../../kvserver/process/freeNodeList.js";
 import { isRunning } from "../../lib/platform.js";
 import { eventually, patienceMs } from "../support/eventually.js";
 import { mainScript } from "../support/processCluster.js";
@@ -84,7 +84,7 @@ describe("a launched cluster", () => {
   test("is encrypted when there are certificates", async () => {
     const launched = await launchTwo(undefined, async (dir) => {
       const [nodes, certs] = [path.join(dir, "nodes.conf"), path.join(dir, "certs")];
-      await writeFreeNodeList(nodes, 2);
+      await writeConfigWithFreePorts(nodes, 2);
       for (const args of [`init ${certs}`, `node ${certs} -f ${nodes}`, `client ${certs} me`])
         await runInTerminal(cert, args.split(" "));
       return ["--certs", certs];

@@ -166,7 +166,7 @@ test("a node makes the backups that its settings ask for, and keeps the newest",
   undo.push(() => rm(folder, { recursive: true }));
   const old = ["node0-20250101T000000Z.backup", "node0-20250102T000000Z.backup", "node7.backup"];
   for (const name of old) await writeFile(path.join(folder, name), "old");
-  const cluster = await newCluster(1, [`backupDir=${folder}`, "backupKeep=2"]);
+  const cluster = await newCluster(1, [`backupDir=${folder}`, "maxBackups=2"]);
   const clerk = newClerk(cluster);
   const made = await eventually("a new backup", async () => {
     const names = (await readdir(folder)).sort();

@@ -7,7 +7,7 @@ import { eventually, patienceMs } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";
 import { ProcessCluster } from "../support/processCluster.js";
 
-const filesMax = 256;
+const maxFiles = 256;
 const KiB = 1024;
 /** Small, so that the node often has to open a new file. */
 const options = [`segmentBytes=${64 * KiB}`, `snapshotLogBytes=${64 * KiB}`];
@@ -37,11 +37,11 @@ it.each([
 ])("the node can still write its log and its snapshots: %s", async (_, atOwn, atEtcd) => {
   const [etcdPort = 0] = await freePorts(1);
   cluster = await ProcessCluster.create(1, atEtcd ? [...options, `etcdPort=${etcdPort}`] : options);
-  const node = cluster.start(0, [], `ulimit -n ${filesMax}`);
+  const node = cluster.start(0, [], `ulimit -n ${maxFiles}`);
   clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
   await clerk.put("k", "v");
   if (atEtcd) await eventually("the port of etcd", async () => listens("127.0.0.1", etcdPort));
-  for (let i = 0; i < 2 * filesMax; i++) {
+  for (let i = 0; i < 2 * maxFiles; i++) {
     if (atOwn) await callIn(cluster.ports[0]!);
     if (atEtcd) await callIn(etcdPort);
   }
@@ -50,5 +50,5 @@ it.each([
   const [one] = await clerk.status();
   expect(one?.status?.SnapshotIndex).toBeGreaterThan(0);
   expect(node.child.exitCode).toBeNull();
-  expect(node.output).toContain("connectionsMax");
+  expect(node.output).toContain("maxConnections");
 });

@@ -44,7 +44,7 @@ it("two of three nodes replicate a put of the largest size", async () => {
   const request = { Key: bytes("k"), Op: bytes("Put"), Value: new Uint8Array(4 << 20) };
   const writer = new ByteWriter();
   PutAppendArgsCodec.encode(request, writer);
-  const room = rpcDefaults.requestBytesMax - writer.length;
+  const room = rpcDefaults.maxRequestBytes - writer.length;
   request.Value = new Uint8Array(request.Value.length + room);
   const stubs = cluster.nodes.map((node) => {
     const channel = new MprpcChannel(node);
@@ -63,12 +63,12 @@ it("two of three nodes replicate a put of the largest size", async () => {
 });
 
 it("the cluster works while clients keep opening more streams than allowed", async () => {
-  const callsMax = 20;
-  await start([`callsInFlightTotalMax=${callsMax}`]);
+  const maxCalls = 20;
+  await start([`maxTotalCallsInFlight=${maxCalls}`]);
   const { leader } = await observe();
   const rejecting = new Set<number>();
   await Promise.all(
-    cluster.nodes.map(({ port }) => keepWatching(port, 2 * callsMax, () => rejecting.add(port))),
+    cluster.nodes.map(({ port }) => keepWatching(port, 2 * maxCalls, () => rejecting.add(port))),
   );
   await eventually("all nodes to reject streams", async () => rejecting.size === 3);
   for (let i = 0; i < 20; i++) await clerk.put("x", `${i}`);
@@ -97,7 +97,7 @@ async function keepWatching(port: number, count: number, onRejected: () => void)
     socket.on("error", () => {});
     socket.on("data", (reply) => {
       socket.write(pong);
-      if (!reply.includes("callsInFlightTotalMax")) return;
+      if (!reply.includes("maxTotalCallsInFlight")) return;
       onRejected();
       setTimeout(() => socket.write(watch), 20);
     });

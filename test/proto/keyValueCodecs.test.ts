@@ -21,7 +21,7 @@ type AnyCodec = Codec<unknown, never>;
 const bytes = fc.oneof(
   { weight: 20, arbitrary: fc.uint8Array({ maxLength: 20 }) },
   { weight: 2, arbitrary: fc.uint8Array({ minLength: 100, maxLength: 300 }) },
-  { weight: 1, arbitrary: fc.constant(new Uint8Array(rpcLimits.lentBytesMin).fill(7)) },
+  { weight: 1, arbitrary: fc.constant(new Uint8Array(rpcLimits.minZeroCopyBytes).fill(7)) },
 );
 const int64 = fc.oneof(fc.nat(300), fc.maxSafeInteger());
 const flag = fc.boolean();
@@ -219,7 +219,7 @@ test.each([
   ["ranges", watchRequestCodec, "0a00"],
   ["leases", keepAliveRequestCodec, "0a00"],
 ])("a request with too many %s is refused", (items, codec, item) => {
-  const most = Buffer.from(item.repeat(replicated.requestItemsMax), "hex");
+  const most = Buffer.from(item.repeat(replicated.maxRequestItems), "hex");
   expect(refusal(codec, most)).toBeNull();
   const tooMany = Buffer.concat([most, Buffer.from(item, "hex")]);
   expect(refusal(codec, tooMany)).toContain(`there are more than 1024 ${items}`);

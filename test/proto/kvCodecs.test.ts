@@ -22,7 +22,7 @@ const word = fc.constantFrom("", "OK", "O", "OKAY", "ErrNoKey", "Put", "Append",
 const bytes = fc.oneof(
   fc.uint8Array({ maxLength: 40 }),
   word.map((text) => new TextEncoder().encode(text)),
-  fc.constant(new Uint8Array(rpcLimits.lentBytesMin).fill(7)),
+  fc.constant(new Uint8Array(rpcLimits.minZeroCopyBytes).fill(7)),
 );
 const int64 = fc.oneof(fc.nat(300), fc.maxSafeInteger());
 const int32 = fc.integer();

@@ -16,8 +16,8 @@ function indexes(batch: readonly ApplyMsg[]): number[] {
   return batch.map((message) => (message.commandValid ? message.commandIndex : 0));
 }
 
-function newChan(applyEntriesMax = 100): ApplyChan {
-  return new ApplyChan({ applyEntriesMax, applyBytesMax: 1 << 20 });
+function newChan(maxApplyEntries = 100): ApplyChan {
+  return new ApplyChan({ maxApplyEntries, maxApplyBytes: 1 << 20 });
 }
 
 test("a consumer gets a batch before flush returns", async () => {
@@ -82,7 +82,7 @@ test("closing from within the consumer ends it", async () => {
 test("tells the producer when there is room again", async () => {
   const chan = newChan(2);
   let rooms = 0;
-  chan.onRoom = () => rooms++;
+  chan.onDrain = () => rooms++;
   expect(chan.push(command(1))).toBe(true);
   expect(chan.push(command(2))).toBe(false);
   expect(indexes((await chan.popBatch())!)).toEqual([1, 2]);

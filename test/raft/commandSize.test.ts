@@ -12,7 +12,7 @@ import { eventually } from "../support/eventually.js";
 import { MemoryDisk } from "../support/memoryDisk.js";
 import { open } from "./persister/support.js";
 
-const raft = { electionTimeoutMsMin: 50, electionTimeoutMsMax: 100 };
+const raft = { minElectionTimeoutMs: 50, maxElectionTimeoutMs: 100 };
 const closing: (() => Promise<void>)[] = [];
 
 afterEach(async () => {
@@ -22,7 +22,7 @@ afterEach(async () => {
 async function lead(peers: readonly (RaftPeer | null)[], persister: WalPersister): Promise<Raft> {
   const node = new Raft({ options: raft });
   closing.push(() => node.stop());
-  node.init(peers, 0, persister, new ApplyChan({ applyEntriesMax: 64, applyBytesMax: 1 << 20 }));
+  node.init(peers, 0, persister, new ApplyChan({ maxApplyEntries: 64, maxApplyBytes: 1 << 20 }));
   await eventually("it to lead", async () => node.getState().isLeader);
   return node;
 }
@@ -35,15 +35,15 @@ async function takesUpTo(node: Raft, bytes: number): Promise<void> {
 }
 
 test("as large as a record of the log", async () => {
-  const persister = await open(new MemoryDisk(), { recordBytesMax: 2_000 });
+  const persister = await open(new MemoryDisk(), { maxRecordBytes: 2_000 });
   const node = await lead([null], persister);
-  expect(node.commandBytesMax).toBe(persister.commandBytesMax);
-  expect(node.commandBytesMax).toBeGreaterThan(1_900);
-  await takesUpTo(node, node.commandBytesMax);
+  expect(node.maxCommandBytes).toBe(persister.maxCommandBytes);
+  expect(node.maxCommandBytes).toBeGreaterThan(1_900);
+  await takesUpTo(node, node.maxCommandBytes);
 });
 
 test("as large as a request to another node, with all that stands around it", async () => {
-  const rpc = { requestBytesMax: 2_000, peerRequestBytesMax: 2_000 };
+  const rpc = { maxRequestBytes: 2_000, maxPeerRequestBytes: 2_000 };
   const provider = new RpcProvider(rpc);
   let largest = 0;
   provider.notifyService({
@@ -66,7 +66,7 @@ test("as large as a request to another node, with all that stands around it", as
   closing.push(() => provider.close(0));
   const peer = new RaftRpcUtil({ host: "127.0.0.1", port, rpc });
   const node = await lead([null, peer], await open(new MemoryDisk()));
-  expect(node.commandBytesMax).toBeGreaterThan(1_900);
-  await takesUpTo(node, node.commandBytesMax);
-  expect(largest).toBe(node.commandBytesMax);
+  expect(node.maxCommandBytes).toBeGreaterThan(1_900);
+  await takesUpTo(node, node.maxCommandBytes);
+  expect(largest).toBe(node.maxCommandBytes);
 });

@@ -41,14 +41,14 @@ beforeEach(() => {
   complaints = [];
   const note = (_fields: object, text: string): void => void complaints.push(text);
   const log = { debug: () => {}, info: () => {}, warn: note, error: note };
-  const options = { electionTimeoutMsMin: 60_000, electionTimeoutMsMax: 120_000 };
+  const options = { minElectionTimeoutMs: 60_000, maxElectionTimeoutMs: 120_000 };
   raft = new Raft({ log, options });
 });
 
 afterEach(() => raft.stop());
 
 async function start(peers: readonly (RaftPeer | null)[]): Promise<void> {
-  const applyChan = new ApplyChan({ applyEntriesMax: 64, applyBytesMax: 1 << 20 });
+  const applyChan = new ApplyChan({ maxApplyEntries: 64, maxApplyBytes: 1 << 20 });
   raft.init(peers, 0, await open(new MemoryDisk()), applyChan);
 }
 
@@ -105,7 +105,7 @@ test.each(requests)("a request is refused: %s", async (method, requestOf) => {
 
 test("a reply is ignored: the node is elected, and commits", async () => {
   raft = new Raft({
-    options: { electionTimeoutMsMin: 50, electionTimeoutMsMax: 100 },
+    options: { minElectionTimeoutMs: 50, maxElectionTimeoutMs: 100 },
     log: {
       debug: () => {},
       info: () => {},

@@ -86,7 +86,7 @@ describe("pick_first", () => {
 
   test("uses a server again after it was restarted", async () => {
     const [first] = await startAll(1);
-    const { stub } = balance([first!.port, await deadPort()], { backoffMsMin: 1, backoffMsMax: 2 });
+    const { stub } = balance([first!.port, await deadPort()], { minBackoffMs: 1, maxBackoffMs: 2 });
     expect(await ask(stub, 1)).toBe("0");
     await first!.provider.close(0);
     await expect(stub.Get({})).rejects.toMatchObject({ code: "UNAVAILABLE" });
@@ -111,7 +111,7 @@ describe("round_robin", () => {
 
   test("leaves out a lost server until it is restarted", async () => {
     const all = await startAll(2);
-    const options = { policy: "round_robin", backoffMsMin: 1, backoffMsMax: 2 } as const;
+    const options = { policy: "round_robin", minBackoffMs: 1, maxBackoffMs: 2 } as const;
     const ports = all.map(({ port }) => port);
     const { channel, stub } = balance(ports, options);
     await stub.Get({});
@@ -175,7 +175,7 @@ describe("a call", () => {
     const huge = { Key: new Uint8Array(100_000) };
     const strict = balance(
       all.map(({ port }) => port),
-      { requestBytesMax: 1024 },
+      { maxRequestBytes: 1024 },
     );
     await expect(strict.stub.Get(huge)).rejects.toMatchObject({ code: "RESOURCE_EXHAUSTED" });
     await expect(stub.Status({})).rejects.toMatchObject({ code: "INTERNAL" });

@@ -221,7 +221,7 @@ describe("a call fails", () => {
   });
 
   test("unsent, when the request is over the channel's limit", async () => {
-    const { stub } = await pair({}, { requestBytesMax: 100 });
+    const { stub } = await pair({}, { maxRequestBytes: 100 });
     const controller = new MprpcController();
     await expect(get(stub, "x".repeat(101), controller)).rejects.toMatchObject({
       code: "RESOURCE_EXHAUSTED",
@@ -230,7 +230,7 @@ describe("a call fails", () => {
   });
 
   test("alone, when its request is over the provider's limit", async () => {
-    const running = await pair({ requestBytesMax: 1000 });
+    const running = await pair({ maxRequestBytes: 1000 });
     await get(running.stub, "first");
     const { held } = hold(running);
     const other = get(running.stub, "other");
@@ -244,8 +244,8 @@ describe("a call fails", () => {
 
   test("with RESOURCE_EXHAUSTED when the reply is over the limit of the provider or the channel", async () => {
     for (const [server, client] of [
-      [{ replyBytesMax: 1000 }, {}],
-      [{}, { replyBytesMax: 1000 }],
+      [{ maxReplyBytes: 1000 }, {}],
+      [{}, { maxReplyBytes: 1000 }],
     ] as const) {
       const { stub, service } = await pair(server, client);
       service.get = () => ({ Value: new Uint8Array(100_000) });

@@ -298,7 +298,7 @@ describe("interceptors of a provider", () => {
     const answers: unknown[] = [{ Value: lent }, { Value: "no bytes" }];
     provider.notifyService({
       descriptor: { ...feed.descriptor, name },
-      lendsBytes: true,
+      borrowsBytes: true,
       callMethod: (_method, _controller, _request, done) => {
         done(answers.shift());
         lent.fill("x");

@@ -158,7 +158,7 @@ describe("MprpcChannel", () => {
 
   test("without a server, calls fail with UNAVAILABLE and the reason, at once during the backoff", async () => {
     const port = await deadPort();
-    const channel = openChannel(port, { backoffMsMin: 60_000, backoffMsMax: 60_000 });
+    const channel = openChannel(port, { minBackoffMs: 60_000, maxBackoffMs: 60_000 });
     const stub = new kvServerRpc_Stub(channel);
     const failures: RpcError[] = [];
     channel.onConnectFailed = (error) => failures.push(error);
@@ -176,7 +176,7 @@ describe("MprpcChannel", () => {
 
   test("connectNow tries again during the backoff", async () => {
     const port = await deadPort();
-    const channel = openChannel(port, { backoffMsMin: 60_000, backoffMsMax: 60_000 });
+    const channel = openChannel(port, { minBackoffMs: 60_000, maxBackoffMs: 60_000 });
     const stub = new kvServerRpc_Stub(channel);
     await expect(stub.Get({})).rejects.toThrow(/ECONNREFUSED/);
     await startProvider({}, port);
@@ -241,7 +241,7 @@ describe("MprpcChannel", () => {
 
   test("when the connection is lost, sent calls fail and waiting calls use the next connection", async () => {
     const { port, service } = await startProvider();
-    const channel = openChannel(port, { callsInFlightMax: 1 });
+    const channel = openChannel(port, { maxCallsInFlight: 1 });
     const stub = new kvServerRpc_Stub(channel);
     await stub.Get({});
     let arrived = 0;
@@ -291,7 +291,7 @@ describe("MprpcChannel", () => {
 
   test("backs off from a server that closes the connection before its first reply", async () => {
     const server = await rawServer(({ socket }) => socket.destroy());
-    const channel = openChannel(server.port, { backoffMsMin: 60_000, backoffMsMax: 60_000 });
+    const channel = openChannel(server.port, { minBackoffMs: 60_000, maxBackoffMs: 60_000 });
     const stub = new kvServerRpc_Stub(channel);
     await expect(stub.Get({})).rejects.toMatchObject({ code: "UNAVAILABLE" });
     expect(channel.state).toBe("backoff");
@@ -397,7 +397,7 @@ describe("each call ends exactly once", () => {
     );
     await fc.assert(
       fc.asyncProperty(fc.array(step, { minLength: 5, maxLength: 40 }), async (steps) => {
-        const { port, service } = await startProvider({ callsInFlightMax: 8 });
+        const { port, service } = await startProvider({ maxCallsInFlight: 8 });
         service.get = async (request) => {
           const delay = request.Key[0]! % 8;
           for (let turn = 0; turn < delay; turn++) {
@@ -406,9 +406,9 @@ describe("each call ends exactly once", () => {
           return delay === 7 ? new Promise(() => {}) : { Value: request.Key };
         };
         const channel = openChannel(port, {
-          callsInFlightMax: 6,
-          backoffMsMin: 1,
-          backoffMsMax: 2,
+          maxCallsInFlight: 6,
+          minBackoffMs: 1,
+          maxBackoffMs: 2,
         });
         const outcomes: number[] = [];
         const controllers: MprpcController[] = [];

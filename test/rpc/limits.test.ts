@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, test, vi } from "vitest";
-import { rpcLimits, transferMsMax } from "../../config/options.js";
+import { rpcLimits, maxTransferMs } from "../../config/options.js";
 import { noBytes } from "../../lib/bytes.js";
 import { GetReplyCodec, kvServerRpc_Stub, RpcReplyHeaderCodec } from "../../proto/index.js";
 import { refusedFlag } from "../../rpc/frames/framing.js";
@@ -40,8 +40,8 @@ function statuses(stream: Buffer): Map<number, number> {
 }
 
 describe("limits of a provider", () => {
-  test("a connection over connectionsMax is reset, and the others stay", async () => {
-    const { port, provider } = await startProvider({ connectionsMax: 2 });
+  test("a connection over maxConnections is reset, and the others stay", async () => {
+    const { port, provider } = await startProvider({ maxConnections: 2 });
     const first = await rawClient(port);
     await rawClient(port);
     await until(() => provider.connections === 2, "both are accepted");
@@ -55,8 +55,8 @@ describe("limits of a provider", () => {
     expect(fourth.ending).toBe("open");
   });
 
-  test("with callsInFlightMax calls running, the provider reads no further request", async () => {
-    const { port, service } = await startProvider({ callsInFlightMax: 3 });
+  test("with maxCallsInFlight calls running, the provider reads no further request", async () => {
+    const { port, service } = await startProvider({ maxCallsInFlight: 3 });
     const gates: (() => void)[] = [];
     let running = 0;
     let most = 0;
@@ -81,8 +81,8 @@ describe("limits of a provider", () => {
     expect(most).toBe(3);
   });
 
-  test("arguments over requestBytesMax are skipped, and the call is refused", async () => {
-    const { port } = await startProvider({ requestBytesMax: 1000 });
+  test("arguments over maxRequestBytes are skipped, and the call is refused", async () => {
+    const { port } = await startProvider({ maxRequestBytes: 1000 });
     const client = await rawClient(port);
     const stream = Buffer.concat([
       get(1, bytes("before")),
@@ -101,8 +101,8 @@ describe("limits of a provider", () => {
     );
   });
 
-  test("a header over headerBytesMax resets the connection", async () => {
-    const { port } = await startProvider({ headerBytesMax: 100 });
+  test("a header over maxHeaderBytes resets the connection", async () => {
+    const { port } = await startProvider({ maxHeaderBytes: 100 });
     const client = await rawClient(port);
     const metadata = [{ key: "k", value: new Uint8Array(100) }];
     client.send(kvFrame("Get", 1, noBytes, { metadata }));
@@ -126,8 +126,8 @@ describe("limits of a provider", () => {
 
   test("a client that reads nothing is disconnected, and uses little memory until then", async () => {
     const { port, service, provider } = await startProvider({
-      outputBytesMax: 1 << 20,
-      callsInFlightMax: 16,
+      maxOutputBytes: 1 << 20,
+      maxCallsInFlight: 16,
       slowReaderTimeoutMs: 300,
     });
     const value = new Uint8Array(100_000);
@@ -181,7 +181,7 @@ describe("limits of a provider", () => {
       await settled();
       gate.resolve();
       await until(() => provider.connections === 0, "the provider has ended the connection");
-      // Each has 1 MiB; outputBytesMax is 16 MiB, and the system takes some.
+      // Each has 1 MiB; maxOutputBytes is 16 MiB, and the system takes some.
       expect(encoded).toBeLessThan(40);
     },
   );
@@ -212,7 +212,7 @@ describe("limits of a provider", () => {
     const request = get(1, key);
     client.send(request.subarray(0, 1_000));
     await settled();
-    vi.advanceTimersByTime(transferMsMax(request.length));
+    vi.advanceTimersByTime(maxTransferMs(request.length));
     await settled();
     client.send(request.subarray(1_000));
     await client.receive(key.length);
@@ -285,7 +285,7 @@ describe("a call whose client has stopped waiting", () => {
   });
 
   test("never runs if its deadline passes before there is room for it", async () => {
-    const { client, release, controllers } = await withHeldPuts({ callsInFlightMax: 1 });
+    const { client, release, controllers } = await withHeldPuts({ maxCallsInFlight: 1 });
     client.send(put(7));
     await until(() => controllers.length === 1, "the call is running");
     client.send(put(8, 20));
@@ -298,7 +298,7 @@ describe("a call whose client has stopped waiting", () => {
   });
 
   test("makes room for others while its handler still runs, up to a limit", async () => {
-    const { client, release, controllers } = await withHeldPuts({ callsInFlightMax: 2 });
+    const { client, release, controllers } = await withHeldPuts({ maxCallsInFlight: 2 });
     client.send(put(1, 20));
     client.send(Buffer.concat([put(2), put(3)]));
     await until(() => controllers.length === 3, "the third began when the first was overdue");
@@ -314,7 +314,7 @@ describe("a call whose client has stopped waiting", () => {
 
   test("can be canceled although the provider has no room for further requests", async () => {
     vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
-    const { client, controllers } = await withHeldPuts({ callsInFlightMax: 1 });
+    const { client, controllers } = await withHeldPuts({ maxCallsInFlight: 1 });
     client.send(put(1));
     // The cancel lies behind a request for which there is no room.
     client.send(Buffer.concat([get(2, bytes("k")), frame({ call_id: 1, flags: 1 })]));
@@ -329,7 +329,7 @@ describe("a call whose client has stopped waiting", () => {
   });
 
   test("does not block its channel, even if the handler never ends", async () => {
-    const options = { callsInFlightMax: 8 };
+    const options = { maxCallsInFlight: 8 };
     const { port, service } = await startProvider(options);
     let stuck = 0;
     service.put = () => {
@@ -355,9 +355,9 @@ describe("a call whose client has stopped waiting", () => {
 });
 
 describe("limits of a channel", () => {
-  test("no more than callsInFlightMax calls are sent at a time, and the others in order", async () => {
+  test("no more than maxCallsInFlight calls are sent at a time, and the others in order", async () => {
     const { port, service } = await startProvider();
-    const channel = openChannel(port, { callsInFlightMax: 4 });
+    const channel = openChannel(port, { maxCallsInFlight: 4 });
     const stub = new kvServerRpc_Stub(channel);
     await stub.Get({});
     const started: string[] = [];
@@ -376,11 +376,11 @@ describe("limits of a channel", () => {
     expect(most).toBe(4);
   });
 
-  test("calls over callsQueuedMax fail at once, without being sent", async () => {
+  test("calls over maxQueuedCalls fail at once, without being sent", async () => {
     const { port, service } = await startProvider();
     const { release } = hold(service, "get");
     const stub = new kvServerRpc_Stub(
-      openChannel(port, { callsInFlightMax: 2, callsQueuedMax: 3 }),
+      openChannel(port, { maxCallsInFlight: 2, maxQueuedCalls: 3 }),
     );
     const outcomes = Array.from({ length: 10 }, () =>
       stub.Get({}).then(
@@ -398,7 +398,7 @@ describe("limits of a channel", () => {
   test("canceled calls leave the queue", async () => {
     const { port, service } = await startProvider();
     const { release } = hold(service, "get");
-    const stub = new kvServerRpc_Stub(openChannel(port, { callsQueuedMax: 4 }));
+    const stub = new kvServerRpc_Stub(openChannel(port, { maxQueuedCalls: 4 }));
     const running = stub.Get({});
     for (let round = 0; round < 20; round++) {
       const abort = new AbortController();
@@ -420,7 +420,7 @@ describe("limits of a channel", () => {
         socket.pause();
       });
     });
-    const channel = openChannel(server.port, { outputBytesMax: 1 << 20 });
+    const channel = openChannel(server.port, { maxOutputBytes: 1 << 20 });
     const stub = new kvServerRpc_Stub(channel);
     await expect(stub.Get({})).rejects.toMatchObject({ code: "NOT_FOUND" });
     const before = bufferBytesInUse();

@@ -14,7 +14,7 @@ const tooMuch: Metadata = [{ key: "k", value: new Uint8Array(limit) }];
 const beyond = (of: "request" | "reply") => ({
   code: "RESOURCE_EXHAUSTED",
   message: expect.stringMatching(
-    new RegExp(`^the header of the ${of} takes \\d+ bytes; headerBytesMax is ${limit}$`),
+    new RegExp(`^the header of the ${of} takes \\d+ bytes; maxHeaderBytes is ${limit}$`),
   ) as string,
 });
 
@@ -39,7 +39,7 @@ async function withCallInFlight() {
   return { ...running, channel, unharmed, arrived: () => controllers.length };
 }
 
-const tooManyEntries: Metadata = Array.from({ length: rpcLimits.headerEntriesMax + 1 }, () => ({
+const tooManyEntries: Metadata = Array.from({ length: rpcLimits.maxHeaderEntries + 1 }, () => ({
   key: "k",
   value: bytes("v"),
 }));
@@ -94,7 +94,7 @@ describe("more than 128 entries of metadata", () => {
   });
 });
 
-describe("a request's metadata over headerBytesMax", () => {
+describe("a request's metadata over maxHeaderBytes", () => {
   test("fails the call without sending it, and the others go on", async () => {
     const { channel, unharmed, arrived } = await withCallInFlight();
     const controller = new MprpcController({ metadata: tooMuch });
@@ -150,7 +150,7 @@ describe("a request's metadata over headerBytesMax", () => {
   });
 });
 
-describe("a reply's metadata over headerBytesMax", () => {
+describe("a reply's metadata over maxHeaderBytes", () => {
   test("fails the call, is reported to onError, and the others go on", async () => {
     const { channel, feed, errors, unharmed } = await withCallInFlight();
     const { get: before } = feed;

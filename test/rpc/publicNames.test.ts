@@ -21,7 +21,7 @@ it.each([
       "RpcError RpcErrorOptions RpcProvider RpcProviderOptions RpcService RpcStatus RpcStatusName " +
       "ServerAddress ServerErrorContext ServerTlsOptions ServiceDescriptor StreamFlow StreamOutput " +
       "StreamReply StreamSink StreamSource TlsCredentials TlsFilePaths TlsFiles TlsSource UnaryChannel UnaryReply " +
-      "anyNodeName certificateEnds clientTlsOf detail findDetail interceptChannel nodeIdsIn nodeNameOf " +
+      "anyNodeName getCertificateExpiry clientTlsOf detail findDetail interceptChannel nodeIdsIn nodeNameOf " +
       "streamsReplies streamsRequests tlsFolder traceChannel traceService",
   ],
   [

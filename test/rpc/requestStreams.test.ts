@@ -310,7 +310,7 @@ describe("when a stream of requests ends early, both sides know why", () => {
   });
 
   test("a request can't be encoded, or is too large for the client or the server", async () => {
-    const { upload, port } = await startUpload({ requestBytesMax: 1_000 });
+    const { upload, port } = await startUpload({ maxRequestBytes: 1_000 });
     const { seen, read } = watchLoop();
     upload.join = read;
     const channel = openChannel(port);
@@ -318,7 +318,7 @@ describe("when a stream of requests ends early, both sides know why", () => {
     await expect(join(channel, wrong)).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
     const large = keys("a", "b".repeat(2_000));
     await expect(join(channel, large)).rejects.toMatchObject({ code: "RESOURCE_EXHAUSTED" });
-    const strict = openChannel(port, { requestBytesMax: 500 });
+    const strict = openChannel(port, { maxRequestBytes: 500 });
     await expect(join(strict, large)).rejects.toMatchObject({ code: "RESOURCE_EXHAUSTED" });
     await until(() => upload.controllers.every((one) => one.isCanceled()), "three cancels");
     expect(seen.error).toBeInstanceOf(RpcError);

@@ -13,7 +13,7 @@ const seconds = Number(process.env["SOAK_SECONDS"] ?? 2);
 const seed = Number(process.env["SOAK_SEED"] ?? 1);
 const lanes = 32;
 /** With fewer replies the test would prove little. */
-const answersMin = 200;
+const minAnswers = 200;
 
 /** A relay that resets all connections at once, or one in the middle of a chunk. */
 async function startRelay(port: number, prng: Prng) {
@@ -93,14 +93,14 @@ test(
     };
     const relay = await startRelay(port, prng);
     const channels = [1, 2, 3].map(() =>
-      openChannel(relay.port, { backoffMsMin: 1, backoffMsMax: 5 }),
+      openChannel(relay.port, { minBackoffMs: 1, maxBackoffMs: 5 }),
     );
     const outcomes = new Map<string, Outcome>();
     const endsAt = performance.now() + seconds * 1000;
     let answers = 0;
     const lane = async (): Promise<void> => {
       // On a busy machine most calls run into their deadlines of a few milliseconds.
-      while (performance.now() < endsAt || answers < answersMin) {
+      while (performance.now() < endsAt || answers < minAnswers) {
         const key = `call ${outcomes.size}`;
         const outcome = { dones: 0, status: RpcStatus.OK, notSent: false, value: "" };
         outcomes.set(key, outcome);

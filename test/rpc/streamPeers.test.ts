@@ -100,7 +100,7 @@ describe("a channel's stream", () => {
       "sends a message over the limit",
       (id) => messageFrame(id, new Uint8Array(2_000)),
       "RESOURCE_EXHAUSTED",
-      "replyBytesMax",
+      "maxReplyBytes",
     ],
   ];
   test.each(misdeeds)(
@@ -112,7 +112,7 @@ describe("a channel's stream", () => {
           else if (flags === 0)
             connection.send(replyFrame({ call_id }, encodeReply(bytes("fine"))));
         },
-        { streamWindowBytes: 1_000, replyBytesMax: 1_500 },
+        { streamWindowBytes: 1_000, maxReplyBytes: 1_500 },
       );
       const { error } = await collect(watch(channel));
       expect(error).toMatchObject({ code });
@@ -287,9 +287,9 @@ describe("one-way calls", () => {
     expect(lost).toBe(0);
   });
 
-  test("beyond callsInFlightMax wait, and are all run", async () => {
-    const { feed, port } = await startFeed({ callsInFlightMax: 2 });
-    const channel = openChannel(port, { callsInFlightMax: 10 });
+  test("beyond maxCallsInFlight wait, and are all run", async () => {
+    const { feed, port } = await startFeed({ maxCallsInFlight: 2 });
+    const channel = openChannel(port, { maxCallsInFlight: 10 });
     await get(channel, "k");
     const ran: string[] = [];
     feed.get = async ({ Key }) => {
@@ -320,7 +320,7 @@ describe("one-way calls", () => {
 
   test("that can't be sent report it only in their controller", async () => {
     const { port } = await startFeed();
-    const channel = openChannel(port, { requestBytesMax: 100 });
+    const channel = openChannel(port, { maxRequestBytes: 100 });
     await get(channel, "k");
     const large = new MprpcController();
     channel.notify(getMethod, { Key: new Uint8Array(200) }, large);

@@ -145,7 +145,7 @@ describe("how a stream fails", () => {
   });
 
   test("when a message can't be encoded or is too large; the handler's iterator is closed", async () => {
-    const { feed, port, errors } = await startFeed({ replyBytesMax: 1_000 });
+    const { feed, port, errors } = await startFeed({ maxReplyBytes: 1_000 });
     const channel = openChannel(port);
     let closed = 0;
     const sending = (message: unknown) =>
@@ -190,19 +190,19 @@ describe("how a stream fails", () => {
     expect((await collect(watch(openChannel(port)))).error?.code).toBe("UNIMPLEMENTED");
   });
 
-  test("with RESOURCE_EXHAUSTED beyond streamsMax, of the server or of the channel", async () => {
-    const { feed, port } = await startFeed({ streamsMax: 3 });
+  test("with RESOURCE_EXHAUSTED beyond maxStreams, of the server or of the channel", async () => {
+    const { feed, port } = await startFeed({ maxStreams: 3 });
     feed.watch = async function* () {
       yield* texts("open");
       await new Promise(() => {});
     };
-    for (const streamsMax of [2, 10]) {
-      const channel = openChannel(port, { streamsMax });
-      const open = Array.from({ length: Math.min(streamsMax, 3) }, () => watch(channel));
+    for (const maxStreams of [2, 10]) {
+      const channel = openChannel(port, { maxStreams });
+      const open = Array.from({ length: Math.min(maxStreams, 3) }, () => watch(channel));
       for (const stream of open) expect(text((await stream.next()).value!.Value)).toBe("open");
       const refused = watch(channel);
       expect((await collect(refused)).error?.code).toBe("RESOURCE_EXHAUSTED");
-      expect(refused.controller.notSent).toBe(streamsMax === 2);
+      expect(refused.controller.notSent).toBe(maxStreams === 2);
       expect(text((await get(channel, "unary calls go on")).Value)).toBe("unary calls go on");
       channel.close();
       for (const stream of open) expect((await collect(stream)).error?.code).toBe("CANCELLED");

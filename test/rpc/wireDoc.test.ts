@@ -60,7 +60,7 @@ function example(name: string): Buffer {
   return bytes;
 }
 
-const limits = { headerBytesMax: 1024, bodyBytesMax: 1024 };
+const limits = { maxHeaderBytes: 1024, maxBodyBytes: 1024 };
 const check = new RequestFramer(HealthMethods.Check);
 const watch = new RequestFramer(HealthMethods.Watch);
 const reply = new ReplyFramer(HealthMethods.Check.response);

@@ -24,7 +24,7 @@ import { SecuredCluster } from "../support/securedCluster.js";
 /** Attacks on whole nodes. The attacker has whatever secret the test names. */
 
 /** On a busy machine the process of the nodes may stand still for a second. Attacks that work last far longer. */
-const electionTimeouts = "electionTimeoutMsMin=2000\nelectionTimeoutMsMax=4000\n";
+const electionTimeouts = "minElectionTimeoutMs=2000\nmaxElectionTimeoutMs=4000\n";
 
 let cluster: SecuredCluster;
 const ends: (() => unknown)[] = [];
@@ -189,7 +189,7 @@ describe("rights that are taken away", () => {
     const lock = await cluster.clerk("ada").namespace("a/").lock("x", { ttlMs: 1_500 });
     await takeRights();
     if (!lock.signal.aborted) await once(lock.signal, "abort");
-    expect(lock.signal.reason).toMatchObject({ code: "LEASE_ENDED" });
+    expect(lock.signal.reason).toMatchObject({ code: "LEASE_EXPIRED" });
     await giveRights();
   });
 
@@ -244,7 +244,7 @@ describe("thousands of clients that don't finish their handshake", () => {
   it("keep nobody out, and change no leader", async () => {
     const leader = await cluster.leader();
     const { term } = cluster.nodes[leader]!.raft.status();
-    const count = Math.min(sampleOf(10_000), platform.openFilesMax() - 1_000);
+    const count = Math.min(sampleOf(10_000), platform.maxOpenFiles() - 1_000);
     const { port } = cluster.nodeList.nodes[leader]!;
     const child = spawn(process.execPath, ["-e", script, `${port}`, `${count}`]);
     ends.push(() => child.kill("SIGKILL"));

@@ -1,4 +1,4 @@
-import type { CoreStart, Entry, HardState, SnapshotMeta } from "../../raft/core/index.js";
+import type { CoreStart, LogEntry, HardState, SnapshotMeta } from "../../raft/core/index.js";
 
 /** A snapshot of the simulated state machine: its hash chain at one index. */
 export interface SnapshotImage {
@@ -12,7 +12,7 @@ export interface LogWrite {
   readonly reset?: SnapshotMeta;
   readonly hardState?: HardState | null;
   /** Truncates the log before the first of these entries. */
-  readonly entries?: readonly Entry[];
+  readonly entries?: readonly LogEntry[];
   /** Drops all entries up to this index. */
   readonly compactThrough?: number;
 }
@@ -20,7 +20,7 @@ export interface LogWrite {
 /** Is called for each change when it becomes durable. */
 export interface DiskObserver {
   hardStateWritten(node: number, state: HardState): void;
-  entryWritten(node: number, entry: Entry): void;
+  entryWritten(node: number, entry: LogEntry): void;
   /** Entries between `from` and `last` were replaced or removed. */
   logRewritten(from: number, last: number): void;
   snapshotWritten(node: number, image: SnapshotImage): void;
@@ -33,7 +33,7 @@ export class DurableState {
   snapshot: SnapshotImage | null = null;
   /** The position before the first entry. */
   #base: SnapshotMeta = { index: 0, term: 0 };
-  #entries: Entry[] = [];
+  #entries: LogEntry[] = [];
   readonly #observer: DiskObserver;
 
   constructor(node: number, observer: DiskObserver) {
@@ -91,7 +91,7 @@ export class DurableState {
     this.#entries = [];
   }
 
-  #append(entries: readonly Entry[]): void {
+  #append(entries: readonly LogEntry[]): void {
     const head = entries[0];
     if (head === undefined) return;
     if (head.index > this.lastIndex + 1 || head.index <= this.#base.index)

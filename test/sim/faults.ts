@@ -6,10 +6,10 @@ import type { Trace } from "./trace.js";
 
 /** How often faults begin, how long they last, and which there are. */
 export interface FaultTuning<Kind> {
-  readonly intervalMsMax: number;
-  readonly durationMsMax: number;
+  readonly maxIntervalMs: number;
+  readonly maxDurationMs: number;
   /** The least time between two faults, so that a cluster can settle now and then. */
-  readonly stableMsMin: number;
+  readonly minStableMs: number;
   /** A name that stands here several times is more likely. */
   readonly kinds: readonly Kind[];
 }
@@ -58,8 +58,8 @@ export abstract class Faults<Kind extends string, Node extends FaultyNode> {
   }
 
   start(): void {
-    const { stableMsMin, intervalMsMax, kinds } = this.tuning;
-    this.#clock.after(stableMsMin + this.prng.between(0, intervalMsMax), () => {
+    const { minStableMs, maxIntervalMs, kinds } = this.tuning;
+    this.#clock.after(minStableMs + this.prng.between(0, maxIntervalMs), () => {
       if (this.#isStopped) return;
       this.#strike(this.prng.pick(kinds), this.prng.pick(this.nodes));
       this.start();
@@ -72,7 +72,7 @@ export abstract class Faults<Kind extends string, Node extends FaultyNode> {
   }
 
   duration(): number {
-    return this.prng.between(0, this.tuning.durationMsMax);
+    return this.prng.between(0, this.tuning.maxDurationMs);
   }
 
   protected abstract mayStrike(kind: Kind, node: Node, leader: Node): boolean;

@@ -1,11 +1,11 @@
 import { beforeEach, describe, expect, test } from "vitest";
 import type {
   AppendEntries,
-  Entry,
+  LogEntry,
   HardState,
   Reply,
   RequestVote,
-  Role,
+  RaftRole,
   SnapshotMeta,
 } from "../../raft/core/index.js";
 import { ClusterVersions, EntryType, versionEntry } from "../../raft/core/clusterVersions.js";
@@ -23,14 +23,14 @@ import { Invariants, InvariantViolation, type CoreView, type NodeView } from "./
 /* An invariant that can't fail proves nothing: here each of them is broken, by its name. */
 
 class FakeLog {
-  entries: Entry[] = [];
+  entries: LogEntry[] = [];
   firstIndex = 1;
   commitIndex = 0;
   readonly versions = new ClusterVersions({ index: 0, term: 0 }, 3);
   readonly configurations = new LoggedValue(0, Configuration.of([0, 1, 2]));
 
   /** Uses a record as soon as it is in the log, as the core does. */
-  follow(entries: readonly Entry[]): void {
+  follow(entries: readonly LogEntry[]): void {
     this.configurations.truncate(entries[0]!.index);
     for (const { index, type, command } of entries) {
       if (type !== EntryType.members) continue;
@@ -46,7 +46,7 @@ class FakeLog {
     return index === 0 ? 0 : (this.entries[index - this.firstIndex]?.term ?? -1);
   }
 
-  entry(index: number): Entry {
+  entry(index: number): LogEntry {
     return this.entries[index - this.firstIndex]!;
   }
 }
@@ -57,7 +57,7 @@ class FakeNode implements NodeView {
   readonly #invariants: Invariants;
   readonly log = new FakeLog();
   term = 0;
-  role: Role = "follower";
+  role: RaftRole = "follower";
   knownVersion = 1;
   core: CoreView | null = this;
 
@@ -87,7 +87,7 @@ class FakeNode implements NodeView {
   }
 
   /** In memory alone. */
-  hear(...entries: Entry[]): void {
+  hear(...entries: LogEntry[]): void {
     const first = entries[0]!.index;
     this.log.entries.length = first - this.log.firstIndex;
     this.log.entries.push(...entries);
@@ -95,7 +95,7 @@ class FakeNode implements NodeView {
   }
 
   /** In memory and on disk. */
-  append(...entries: Entry[]): void {
+  append(...entries: LogEntry[]): void {
     this.hear(...entries);
     this.durable.apply({ entries });
   }
@@ -106,7 +106,7 @@ class FakeNode implements NodeView {
   }
 }
 
-function entry(index: number, term: number, text = `${index}/${term}`): Entry {
+function entry(index: number, term: number, text = `${index}/${term}`): LogEntry {
   return { index, term, command: Buffer.from(text) };
 }
 
@@ -607,7 +607,7 @@ function membersOf(voters: readonly number[], oldVoters: readonly number[] = [])
   return { ...firstMembers(voters.map((id) => ({ id, addresses: [] }))), oldVoters, nextId: 3 };
 }
 
-function members(index: number, record: Members): Entry {
+function members(index: number, record: Members): LogEntry {
   return { ...entry(index, 1), type: EntryType.members, command: encodeMembers(record) };
 }
 

@@ -1,6 +1,6 @@
 import type {
   AppendEntries,
-  Entry,
+  LogEntry,
   HardState,
   InstallSnapshot,
   RaftCore,
@@ -40,13 +40,13 @@ const stepsPerFullCheck = 20_000;
 type Request = AppendEntries | RequestVote | InstallSnapshot | TimeoutNow;
 
 interface Registered {
-  readonly entry: Entry;
+  readonly entry: LogEntry;
   /** Term of the entry in front of it. */
   readonly prevTerm: number;
 }
 
 interface Committed {
-  readonly entry: Entry;
+  readonly entry: LogEntry;
   /** The term of the node that was first seen to have committed it. */
   readonly inTerm: number;
 }
@@ -54,7 +54,7 @@ interface Committed {
 /** The state of a node after its last step. */
 interface Shadow {
   core: NodeView["core"];
-  log: (Entry | undefined)[];
+  log: (LogEntry | undefined)[];
   commitIndex: number;
   term: number;
   leadsTerm: number;
@@ -99,7 +99,7 @@ export class Invariants implements DiskObserver {
     return Math.max(0, this.#committed.length - 1);
   }
 
-  committedEntry(index: number): Entry | undefined {
+  committedEntry(index: number): LogEntry | undefined {
     return this.#committed[index]?.entry;
   }
 
@@ -151,7 +151,7 @@ export class Invariants implements DiskObserver {
     if (shadow.log.length !== last + 1) shadow.log.length = last + 1;
   }
 
-  #register(node: NodeView, entry: Entry, prevTerm: number): void {
+  #register(node: NodeView, entry: LogEntry, prevTerm: number): void {
     const known = (this.#registry[entry.index] ??= []);
     const same = known.find((other) => other.entry.term === entry.term);
     if (same === undefined) {
@@ -225,7 +225,7 @@ export class Invariants implements DiskObserver {
     allows(this.versions.differs(node));
   }
 
-  #newlyCommitted(node: NodeView, entry: Entry, inTerm: number): void {
+  #newlyCommitted(node: NodeView, entry: LogEntry, inTerm: number): void {
     const { index } = entry;
     check(index === Math.max(1, this.#committed.length), () => [
       `node ${node.id} commits ${index} after ${this.commitIndex}`,
@@ -321,7 +321,7 @@ export class Invariants implements DiskObserver {
     shadow.hardState = state;
   }
 
-  entryWritten(node: number, { index, term }: Entry): void {
+  entryWritten(node: number, { index, term }: LogEntry): void {
     const terms = (this.#shadow(node).everDurable[index] ??= []);
     if (!terms.includes(term)) terms.push(term);
   }
@@ -564,7 +564,7 @@ function allows(violation: string | null): void {
   check(violation === null, () => [violation!]);
 }
 
-function isSameEntry(a: Entry, b: Entry): boolean {
+function isSameEntry(a: LogEntry, b: LogEntry): boolean {
   if (a === b) return true;
   if (a.index !== b.index || a.term !== b.term || a.type !== b.type) return false;
   return isSameBytes(a.command, b.command);

@@ -20,7 +20,7 @@ const usage = `usage: npm run sim -- [--seed N [--trace] | --seeds FIRST..LAST |
 interface Plan {
   readonly first: number;
   readonly last: number;
-  readonly msMax: number;
+  readonly maxMs: number;
   readonly core: boolean;
   readonly printTrace: boolean;
 }
@@ -51,10 +51,10 @@ function planOf(args: string[]): Plan | null {
     },
   });
   if (values.help) return null;
-  const msMax = values.seconds === undefined ? Infinity : 1_000 * seconds(values.seconds);
-  const all = msMax === Infinity ? "1..1000" : `1..${Number.MAX_SAFE_INTEGER}`;
+  const maxMs = values.seconds === undefined ? Infinity : 1_000 * seconds(values.seconds);
+  const all = maxMs === Infinity ? "1..1000" : `1..${Number.MAX_SAFE_INTEGER}`;
   const seeds = range(values.seed ?? values.seeds ?? all);
-  return { ...seeds, msMax, core: values.core, printTrace: values.trace };
+  return { ...seeds, maxMs, core: values.core, printTrace: values.trace };
 }
 
 /** Ends the process for what can't be run, and for --help. */
@@ -70,7 +70,7 @@ function planOrEnd(args: string[]): Plan {
   return process.exit(0);
 }
 
-const { first, last, msMax, core, printTrace } = planOrEnd(process.argv.slice(2));
+const { first, last, maxMs, core, printTrace } = planOrEnd(process.argv.slice(2));
 const totals = new Totals();
 
 function run(seed: number): ServerRunResult | CoreRunResult | Promise<ServerRunResult> {
@@ -82,7 +82,7 @@ const stopping = new AbortController();
 for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => stopping.abort());
 
 let toldAt = performance.now();
-for (let seed = first; seed <= last && totals.simulatedMs < msMax; seed++) {
+for (let seed = first; seed <= last && totals.simulatedMs < maxMs; seed++) {
   // Clusters of cores run without a turn of the event loop, in which a signal would be seen.
   await setImmediate();
   if (stopping.signal.aborted) break;

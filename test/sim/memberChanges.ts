@@ -5,13 +5,13 @@ import type { Invariants, NodeView } from "./invariants.js";
 
 export interface MemberTuning {
   /** Infinity: the members never change. */
-  readonly intervalMsMax: number;
-  readonly votersMax: number;
+  readonly maxIntervalMs: number;
+  readonly maxVoters: number;
   /** The ids of all members are below this, or those of the first members. */
-  readonly idsMax: number;
+  readonly maxIds: number;
 }
 
-export const sameMembers: MemberTuning = { intervalMsMax: Infinity, votersMax: 7, idsMax: 0 };
+export const sameMembers: MemberTuning = { maxIntervalMs: Infinity, maxVoters: 7, maxIds: 0 };
 
 /** What operators do with a node. */
 export interface ManagedNode extends Pick<NodeView, "id" | "core"> {
@@ -57,8 +57,8 @@ export class MemberChanges {
 
   start(): void {
     const { clock, tuning } = this.#cluster;
-    if (tuning.intervalMsMax === Infinity) return;
-    clock.after(this.#prng.between(0, tuning.intervalMsMax), () => {
+    if (tuning.maxIntervalMs === Infinity) return;
+    clock.after(this.#prng.between(0, tuning.maxIntervalMs), () => {
       if (this.#isStopped) return;
       this.#manageNodes();
       this.#change();
@@ -152,7 +152,7 @@ export class MemberChanges {
     const voters = votersOf(members, false);
     const { tuning, clientsFind } = this.#cluster;
     return (
-      voters.length <= tuning.votersMax && this.#canVote(voters) && clientsFind(stayingIn(members))
+      voters.length <= tuning.maxVoters && this.#canVote(voters) && clientsFind(stayingIn(members))
     );
   }
 
@@ -179,7 +179,7 @@ export class MemberChanges {
   }
 
   #add(now: Members, members: readonly Member[], how: Partial<Member>): Members {
-    if (now.nextId >= this.#cluster.tuning.idsMax) return { ...now, members };
+    if (now.nextId >= this.#cluster.tuning.maxIds) return { ...now, members };
     const addresses = this.#cluster.addressesOf(now.nextId);
     const member: Member = { id: now.nextId, role: "learner", addresses, ...how };
     return { ...now, members: [...members, member], nextId: now.nextId + 1 };

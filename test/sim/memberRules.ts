@@ -2,7 +2,7 @@ import { EntryType } from "../../raft/core/clusterVersions.js";
 import {
   decodeMembers,
   firstMembers,
-  type Entry,
+  type LogEntry,
   type Members,
   type RaftCore,
   type SnapshotMeta,
@@ -73,7 +73,7 @@ export class MemberRules {
   }
 
   /** The leader `node` has logged `entry`, after the entries of its log up to there. */
-  logs(entry: Entry, node: Node): string | null {
+  logs(entry: LogEntry, node: Node): string | null {
     if (entry.type !== EntryType.members) return null;
     const { index, term } = entry;
     const { log } = node.core!;
@@ -102,7 +102,7 @@ export class MemberRules {
   }
 
   /** `entry` is committed. */
-  nowCommitted({ index, term, type }: Entry): void {
+  nowCommitted({ index, term, type }: LogEntry): void {
     if (type !== EntryType.members) return;
     const logged = this.#logged.find((other) => other.index === index && other.term === term)!;
     const gone = this.committed.members.filter(

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import type { Entry } from "../../raft/core/index.js";
+import type { LogEntry } from "../../raft/core/index.js";
 import { DurableState, type DiskObserver } from "./durableState.js";
 import { calmNetwork, SimNetwork } from "./network.js";
 import { Prng } from "../support/prng.js";
@@ -148,11 +148,11 @@ const observer: DiskObserver = {
 function disk(seed: number): { clock: VirtualClock; disk: SimDisk; state: DurableState } {
   const clock = new VirtualClock();
   const state = new DurableState(0, observer);
-  const tuning = { syncMsMin: 1, syncMsMax: 9, groupCommitChance: 0.5, snapshotMsMax: 1 };
+  const tuning = { minSyncMs: 1, maxSyncMs: 9, groupCommitChance: 0.5, maxSnapshotMs: 1 };
   return { clock, state, disk: new SimDisk(state, clock, new Prng(seed), tuning) };
 }
 
-function entries(first: number, last: number, term = 1): Entry[] {
+function entries(first: number, last: number, term = 1): LogEntry[] {
   return Array.from({ length: last - first + 1 }, (_, at) => ({
     index: first + at,
     term,

@@ -3,32 +3,32 @@ import type { VirtualClock } from "../support/virtualClock.js";
 
 /** How badly the network behaves. Each chance is that of one message. */
 export interface NetworkTuning {
-  readonly delayMsMin: number;
-  readonly delayMsMax: number;
+  readonly minDelayMs: number;
+  readonly maxDelayMs: number;
   readonly lossChance: number;
   readonly duplicateChance: number;
-  /** The chance that a message is delayed by up to `slowMsMax`. */
+  /** The chance that a message is delayed by up to `maxSlowMs`. */
   readonly slowChance: number;
-  readonly slowMsMax: number;
+  readonly maxSlowMs: number;
   /** Messages of one direction arrive in the order in which they were sent, as over one socket. */
   readonly inOrder: boolean;
 }
 
 export const calmNetwork: NetworkTuning = {
-  delayMsMin: 0.5,
-  delayMsMax: 2,
+  minDelayMs: 0.5,
+  maxDelayMs: 2,
   lossChance: 0,
   duplicateChance: 0,
   slowChance: 0,
-  slowMsMax: 0,
+  maxSlowMs: 0,
   inOrder: true,
 };
 
 /** A network that loses a tenth of all messages and delays the others by up to 27 ms. */
 export const unreliableNetwork: NetworkTuning = {
   ...calmNetwork,
-  delayMsMin: 0,
-  delayMsMax: 27,
+  minDelayMs: 0,
+  maxDelayMs: 27,
   lossChance: 0.1,
   inOrder: false,
 };
@@ -37,7 +37,7 @@ export const unreliableNetwork: NetworkTuning = {
 export const lateNetwork: NetworkTuning = {
   ...unreliableNetwork,
   slowChance: 0.67,
-  slowMsMax: 2_400,
+  maxSlowMs: 2_400,
 };
 
 /** Carries messages between numbered places. A message is a closure that delivers it. */
@@ -113,9 +113,9 @@ export class SimNetwork {
 
   /** The delay of one message, without regard to the order. */
   delay(): number {
-    const { delayMsMin, delayMsMax, slowChance, slowMsMax } = this.tuning;
-    const delay = this.#prng.between(delayMsMin, delayMsMax);
-    return this.#prng.chance(slowChance) ? delay + this.#prng.between(0, slowMsMax) : delay;
+    const { minDelayMs, maxDelayMs, slowChance, maxSlowMs } = this.tuning;
+    const delay = this.#prng.between(minDelayMs, maxDelayMs);
+    return this.#prng.chance(slowChance) ? delay + this.#prng.between(0, maxSlowMs) : delay;
   }
 
   #delayInOrder(from: number, to: number): number {

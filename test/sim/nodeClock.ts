@@ -37,6 +37,6 @@ export class NodeClock {
 }
 
 /** How much faster the fastest clock may be than the slowest, in millionths. */
-export function tightBoundPpm(clockDriftMax: number): number {
-  return 1_000_000 * ((1 + clockDriftMax) / (1 - clockDriftMax) - 1);
+export function tightBoundPpm(maxClockDrift: number): number {
+  return 1_000_000 * ((1 + maxClockDrift) / (1 - maxClockDrift) - 1);
 }

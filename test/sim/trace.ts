@@ -1,5 +1,5 @@
 /** The newest events that a failed run prints. */
-const keptEventsMax = 200;
+const maxKeptEvents = 200;
 
 type Part = number | string | boolean;
 
@@ -17,7 +17,7 @@ export class Trace {
 
   add(...event: Part[]): void {
     for (const part of event) this.#mix(part);
-    this.#kept[this.#events % keptEventsMax] = event;
+    this.#kept[this.#events % maxKeptEvents] = event;
     this.#events++;
     if (this.#print) console.error(format(event));
   }
@@ -32,7 +32,7 @@ export class Trace {
 
   /** The newest events, one a line, the oldest first. */
   tail(): string {
-    const oldest = this.#events % keptEventsMax;
+    const oldest = this.#events % maxKeptEvents;
     return [...this.#kept.slice(oldest), ...this.#kept.slice(0, oldest)].map(format).join("\n");
   }
 

@@ -1,5 +1,5 @@
 import { clusterVersionOf } from "../../raft/core/clusterVersions.js";
-import type { ClusterVersion, Entry, RaftCore } from "../../raft/core/index.js";
+import type { ClusterVersion, LogEntry, RaftCore } from "../../raft/core/index.js";
 
 /** The part of a `NodeView` that matters here. */
 interface Node {
@@ -20,7 +20,7 @@ export class VersionRules {
   readonly #committed: Raising[] = [];
 
   /** A leader has logged `entry`. It must not raise the version past what a node's program knows. */
-  logged(entry: Entry, nodes: readonly Node[]): string | null {
+  logged(entry: LogEntry, nodes: readonly Node[]): string | null {
     const raised = clusterVersionOf(entry);
     if (raised === undefined || this.isForced) return null;
     const old = nodes.find(({ knownVersion }) => knownVersion < raised.version);
@@ -28,7 +28,7 @@ export class VersionRules {
     return `the version was raised to ${raised.version}, but node ${old.id} knows ${old.knownVersion}`;
   }
 
-  committed(entry: Entry): void {
+  committed(entry: LogEntry): void {
     const version = clusterVersionOf(entry);
     if (version !== undefined) this.#committed.push({ index: entry.index, version });
   }

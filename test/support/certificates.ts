@@ -16,7 +16,7 @@ export interface Identity {
 }
 
 /** A certificate authority for one test. */
-export class TestAuthority {
+export class TestCa {
   readonly directory = mkdtempSync(join(tmpdir(), "mprpc-tls-"));
   readonly root: Identity;
   readonly #days: number;
@@ -55,7 +55,7 @@ export class TestAuthority {
 
 /** An authority with certificates for a server and a client, and the TLS options for them. */
 export class TestPki {
-  readonly authority = new TestAuthority();
+  readonly authority = new TestCa();
   readonly server = this.authority.issue("server", "DNS:localhost,IP:127.0.0.1,DNS:kv.example");
   readonly alice = this.authority.issue("alice", "URI:spiffe://example/alice,DNS:alice.example");
 

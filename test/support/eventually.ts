@@ -7,9 +7,9 @@ export const patienceMs = 100_000;
  */
 export const callPauseMs = 20;
 
-const pauseMsMin = 5;
+const minPauseMs = 5;
 /** Some probes ask all nodes of a cluster, which costs more than what the test waits for. */
-const pauseMsMax = 100;
+const maxPauseMs = 100;
 
 /** Polls until `probe` returns a value, ever less often; fails with `what` after the timeout. */
 export async function eventually<T>(
@@ -18,7 +18,7 @@ export async function eventually<T>(
   timeoutMs = patienceMs,
 ): Promise<T> {
   const deadline = performance.now() + timeoutMs;
-  for (let pauseMs = pauseMsMin; ; pauseMs = Math.min(pauseMs * 1.3, pauseMsMax)) {
+  for (let pauseMs = minPauseMs; ; pauseMs = Math.min(pauseMs * 1.3, maxPauseMs)) {
     const value = await probe();
     if (value !== undefined && value !== false) return value;
     if (performance.now() > deadline) throw new Error(`not within ${timeoutMs} ms: ${what}`);

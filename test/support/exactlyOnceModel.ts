@@ -26,7 +26,7 @@ export class ExactlyOnceModel {
 
   apply(request: PutAppendRequest): string {
     const clientId = Buffer.from(request.ClientId).toString("hex");
-    if (request.FirstUnfinished === 0) return this.#applyRevision1(clientId, request);
+    if (request.FirstUnfinished === 0) return this.#applyV1(clientId, request);
     const session = this.#sessions.get(clientId);
     if (session === undefined) return "ErrSessionExpired";
     this.#checkWindow(session, request);
@@ -41,7 +41,7 @@ export class ExactlyOnceModel {
   }
 
   /** For revision-1 clients: every id up to the last one is a duplicate. */
-  #applyRevision1(clientId: string, request: PutAppendRequest): string {
+  #applyV1(clientId: string, request: PutAppendRequest): string {
     if (request.RequestId > (this.#lastIds.get(clientId) ?? 0)) {
       this.#lastIds.set(clientId, request.RequestId);
       this.#write(request);
@@ -52,7 +52,7 @@ export class ExactlyOnceModel {
   #checkWindow(session: ModelSession, { RequestId, FirstUnfinished }: PutAppendRequest) {
     if (RequestId < FirstUnfinished) this.violations.push(`id ${RequestId} below its own mark`);
     const first = Math.max(session.mark, FirstUnfinished);
-    if (RequestId >= first + replicated.sessionWindowMax) {
+    if (RequestId >= first + replicated.maxSessionWindow) {
       this.violations.push(`id ${RequestId} beyond the window from ${first}`);
     }
   }

@@ -1,7 +1,7 @@
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { formatNodeList, MprpcConfig, readSettings } from "../../config/index.js";
+import { formatConfigFile, MprpcConfig, readSettings } from "../../config/index.js";
 import { KvNode, type NodeConfig } from "../../kvserver/process/node.js";
 import { placeIn } from "../../kvserver/process/place.js";
 import { freePorts } from "./freePorts.js";
@@ -72,7 +72,7 @@ export class KvCluster {
   ): Promise<KvCluster> {
     const directory = dataDir ?? (await mkdtemp(path.join(tmpdir(), "kv-service-")));
     const addresses = (await freePorts(size)).map((port) => ({ host: "127.0.0.1", port }));
-    const list = [formatNodeList(addresses), ...settings, ""].join("\n");
+    const list = [formatConfigFile(addresses), ...settings, ""].join("\n");
     const nodeList = MprpcConfig.parse(list, "nodes.conf");
     const clusterKey = await ClusterKey.loadOrCreate(path.join(directory, "cluster.key"));
     const configs = addresses.map((_address, id) => ({

@@ -124,7 +124,7 @@ export class ServiceCluster {
  * A server that behaves like that of a C++ node: it sends replies without their length, reads one request
  * at a time, and does not answer unknown methods.
  */
-export class Revision1Server {
+export class V1Server {
   /** The names of the requested methods. */
   readonly methods: string[] = [];
   readonly writes: kv.PutAppendArgs[] = [];
@@ -144,13 +144,13 @@ export class Revision1Server {
     });
   }
 
-  static start(model: ExactlyOnceModel): Promise<Revision1Server> {
+  static start(model: ExactlyOnceModel): Promise<V1Server> {
     const server = createServer();
     return new Promise((resolve, reject) => {
       server.listen(0, "127.0.0.1", () => {
         const address = server.address();
         if (address === null || typeof address === "string") return reject(new Error("no port"));
-        return resolve(new Revision1Server(server, address.port, model));
+        return resolve(new V1Server(server, address.port, model));
       });
     });
   }

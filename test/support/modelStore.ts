@@ -24,7 +24,7 @@ export class ModelStore implements VersionedStore {
   changesFloor = 1;
   bytes = 0;
   historyBytes = 0;
-  readonly #historyBytesMax: number;
+  readonly #maxHistoryBytes: number;
   readonly #leases: LeaseListener | null;
   #counts = false;
   /** The keys by their bytes in latin1, which sort like the bytes. */
@@ -37,10 +37,10 @@ export class ModelStore implements VersionedStore {
 
   constructor(
     leases: LeaseListener | null = null,
-    historyBytesMax: number = replicated.historyBytesMax,
+    maxHistoryBytes: number = replicated.maxHistoryBytes,
   ) {
     this.#leases = leases;
-    this.#historyBytesMax = historyBytesMax;
+    this.#maxHistoryBytes = maxHistoryBytes;
   }
 
   get floor(): number {
@@ -72,9 +72,9 @@ export class ModelStore implements VersionedStore {
     return cursorOf(names.map(([, version]) => version));
   }
 
-  countNow(range: Range, keysMax: number): number | null {
+  countNow(range: Range, maxKeys: number): number | null {
     const count = [...this.#keys.values()].filter(({ key }) => isInRange(key, range)).length;
-    return count > keysMax ? null : count;
+    return count > maxKeys ? null : count;
   }
 
   changes(revision: number): Cursor<Change> {
@@ -102,10 +102,10 @@ export class ModelStore implements VersionedStore {
       this.#leases?.attached(lease, this.#nodeOf(key), now.createRevision);
   }
 
-  append(key: Uint8Array, tail: Uint8Array, valueBytesMax: number): boolean {
+  append(key: Uint8Array, tail: Uint8Array, maxValueBytes: number): boolean {
     const before = this.newest(key);
     const value = Buffer.concat([before?.value ?? noBytes, tail]);
-    if (value.length > valueBytesMax) return false;
+    if (value.length > maxValueBytes) return false;
     this.put(key, value, before?.lease);
     return true;
   }
@@ -133,7 +133,7 @@ export class ModelStore implements VersionedStore {
     this.#isChanged = false;
     if (!this.#counts) return this.revision;
     this.revision++;
-    while (this.historyBytes > this.#historyBytesMax) {
+    while (this.historyBytes > this.#maxHistoryBytes) {
       const oldest = this.#changes[0]!.revision;
       if (oldest === this.revision) break;
       while (this.#changes[0]!.revision === oldest) {

@@ -5,7 +5,7 @@ import type { NodeProcess, ProcessCluster } from "./processCluster.js";
 
 /** What a removed node exits with. */
 const removedExitCode = 78;
-const changeMsMax = 60_000;
+const maxChangeMs = 60_000;
 
 /** Real nodes that join and leave, each with a data directory of its own. */
 export class MovingCluster {
@@ -28,7 +28,7 @@ export class MovingCluster {
         const isSettled = oldVoters.length === 0 && members.every(({ role }) => role === "voter");
         return leader !== undefined && isSettled ? members.map(({ id }) => id) : undefined;
       },
-      changeMsMax,
+      maxChangeMs,
     );
   }
 
@@ -68,7 +68,7 @@ export class MovingCluster {
         const voters = await this.voters();
         return voters.includes(id) ? voters : undefined;
       },
-      changeMsMax,
+      maxChangeMs,
     );
     if (!ids.includes(id)) throw new Error(`node ${id} does not vote`);
   }

@@ -172,7 +172,7 @@ export class ProcessCluster {
   }
 
   /** In the three steps that the file explains. `afterStep` is called when all running nodes have taken a step. */
-  async exchangeClusterKey(afterStep = async (): Promise<void> => {}): Promise<void> {
+  async rotateClusterKey(afterStep = async (): Promise<void> => {}): Promise<void> {
     const file = path.join(this.dataDir, "cluster.key");
     const text = await readFile(file, "utf8");
     const [old = ""] = /^key=.*$/m.exec(text) ?? [];

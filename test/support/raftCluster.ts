@@ -45,8 +45,8 @@ export interface Chunk {
  */
 const timing: Partial<RaftOptions> = {
   heartbeatMs: 20,
-  electionTimeoutMsMin: 150,
-  electionTimeoutMsMax: 2_000,
+  minElectionTimeoutMs: 150,
+  maxElectionTimeoutMs: 2_000,
 };
 /** Makes all election timeouts short: 150 to 335 ms. */
 const environment = { ...realEnvironment, random: () => Math.random() / 10 };
@@ -99,7 +99,7 @@ export class RaftCluster {
         ...(id >= this.#founders && { members: firstMembers([]) }),
         log: { ...silentLogger, warn: (_fields, text) => this.warnings.push(text) },
       }),
-      applyChan: new ApplyChan({ applyEntriesMax: 64, applyBytesMax: 1 << 20 }),
+      applyChan: new ApplyChan({ maxApplyEntries: 64, maxApplyBytes: 1 << 20 }),
       persister,
       applied: [],
       lastApplied: 0,
@@ -265,6 +265,6 @@ export async function takeSnapshot(
   replaces?: Promise<boolean>,
 ): Promise<boolean> {
   const state = Buffer.from(JSON.stringify(node.applied));
-  const kept = { entriesMax: trailing, bytesMax: 1 << 30 };
+  const kept = { maxEntries: trailing, maxBytes: 1 << 30 };
   return node.raft.snapshot(node.lastApplied, [state], kept, replaces);
 }

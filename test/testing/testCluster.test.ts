@@ -53,7 +53,7 @@ it("a minority that is cut off together elects no leader", async () => {
 it("takes settings for the nodes", async () => {
   await using cluster = await startTestCluster({
     nodes: 1,
-    settings: { requestBytesMax: 100_000 },
+    settings: { maxRequestBytes: 100_000 },
   });
   const put = cluster.clerk().put("x", Buffer.alloc(100_000));
   await expect(put).rejects.toMatchObject({ code: "TOO_LARGE" });

@@ -1,4 +1,4 @@
-import { setImmediate as nextTurn } from "node:timers/promises";
+import { setImmediate as nextTick } from "node:timers/promises";
 import { equalBytes, noBytes } from "../../../lib/bytes.js";
 import { escapeBytes, escapeControls } from "../../../lib/escape.js";
 import { prefixRange } from "../../../proto/keyValue.js";
@@ -9,17 +9,17 @@ import type { KeyEntry, KeyPage, KeyVersion, KeyView } from "./types.js";
 
 type Store = Pick<KvServer, "machine" | "leaseLeftMs">;
 
-const entriesMax = 200;
+const maxEntries = 200;
 /** Keys and prefixes that one page looks at. Those that the user may not read are left out. */
-const stepsMax = 1_000;
+const maxSteps = 1_000;
 /** Keys below one prefix that are counted. */
-const keysCountedMax = 1_000;
+const maxCountedKeys = 1_000;
 const valueBytesShown = 64 * 1024;
 const versionsShown = 50;
 /** How much of each older value is shown. */
 const oldValueBytesShown = 16 * 1024;
 /** Reading this many changes takes about 1 ms. */
-const changesPerTurn = 4_096;
+const changesPerTick = 4_096;
 const separator = "/".charCodeAt(0);
 
 /** One level of the tree of keys: those between `prefix` and the next "/". */
@@ -33,7 +33,7 @@ export function keyPage(
   const entries: KeyEntry[] = [];
   const { end } = prefixRange(prefix);
   let from = Buffer.compare(after, prefix) > 0 ? after : prefix;
-  for (let steps = 0; steps < stepsMax && entries.length < entriesMax; steps++) {
+  for (let steps = 0; steps < maxSteps && entries.length < maxEntries; steps++) {
     const cursor = data.range({ key: from, end }, data.revision);
     let found = cursor.next();
     while (found === undefined) found = cursor.next();
@@ -52,7 +52,7 @@ export function keyPage(
         kind: "prefix",
         name: textOf(below.key),
         prefixBase64: base64(below.key),
-        keys: mayCount ? (data.countNow(below, keysCountedMax) ?? keysCountedMax) : 0,
+        keys: mayCount ? (data.countNow(below, maxCountedKeys) ?? maxCountedKeys) : 0,
       });
     }
     from = below.end;
@@ -106,7 +106,7 @@ async function historyOf(
     for (let read = 1; ; read++) {
       const change = changes.next();
       if (change === null) break;
-      if (read % changesPerTurn === 0) await nextTurn();
+      if (read % changesPerTick === 0) await nextTick();
       if (change === undefined || !equalBytes(change.now.key, key)) continue;
       if (versions.length === 0 && change.before !== null) keep(change.before);
       keep(change.now);
@@ -118,7 +118,7 @@ async function historyOf(
   const shown: KeyVersion[] = [];
   for (const version of versions.toReversed()) {
     // Bytes that are no text take some ms to escape, and heartbeats must not wait for all of them.
-    await nextTurn();
+    await nextTick();
     shown.push(versionOf(version));
   }
   return shown;

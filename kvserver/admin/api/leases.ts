@@ -10,9 +10,9 @@ type Store = Pick<KvServer, "machine" | "leaseLeftMs" | "watches"> & {
   readonly access: Pick<AccessControl, "userOf">;
 };
 
-const leasesMax = 1_000;
-const keysPerLeaseMax = 20;
-const watchersMax = 1_000;
+const maxLeases = 1_000;
+const maxKeysPerLease = 20;
+const maxWatchers = 1_000;
 
 /** The clients that want the same lock: see clerk/locks/queue.ts. */
 interface Queue {
@@ -22,7 +22,7 @@ interface Queue {
 
 /** Locks, other leases, and the watches at this node. */
 export function leasesOf(store: Store, user: User): Leases {
-  const leftOut = Math.max(0, store.machine.leases.sharedCount - leasesMax);
+  const leftOut = Math.max(0, store.machine.leases.sharedCount - maxLeases);
   return {
     leases: leaseViews(store, user),
     leftOut,
@@ -36,13 +36,13 @@ function leaseViews(store: Store, user: User): LeaseView[] {
   const { leases, data } = store.machine;
   const queues = new Map<string, Queue>();
   const shown: number[] = [];
-  for (const lease of leases.allShared()) if (shown.push(lease) === leasesMax) break;
+  for (const lease of leases.allShared()) if (shown.push(lease) === maxLeases) break;
   const found = shown.map((lease) => {
     const id = hexOf(leases.idOf(lease));
     const keys: string[] = [];
     let place: { readonly queue: Queue; readonly revision: number } | null = null;
     for (const key of leases.keysOf(lease, data)) {
-      if (keys.length === keysPerLeaseMax) break;
+      if (keys.length === maxKeysPerLease) break;
       if (!user.read.includes({ key, end: noBytes })) continue;
       keys.push(textOf(key));
       const text = latin1Of(key);
@@ -79,7 +79,7 @@ function watcherViews({ watches, access, machine }: Store, user: User): WatcherV
   }));
   return watchers
     .filter(({ name }) => user.isAdmin || (name !== "" && name === user.name))
-    .slice(0, watchersMax)
+    .slice(0, maxWatchers)
     .map(({ watcher, name }) => ({
       peer: watcher.controller.peer,
       user: name,

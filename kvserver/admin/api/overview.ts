@@ -34,13 +34,13 @@ export function overviewOf(view: ClusterView, seesClients: boolean): Overview {
       revision: status?.Revision ?? -1,
       keys: status?.Keys ?? -1,
       dataBytes: status?.DataBytes ?? -1,
-      dataBytesMax: status?.DataBytesMax ?? -1,
+      maxDataBytes: status?.MaxDataBytes ?? -1,
       historyBytes: status?.HistoryBytes ?? -1,
       leases: status?.Leases ?? -1,
       watchers: sumOf(nodes, "Watchers"),
       sessions: status?.Sessions ?? -1,
       connections: own?.Load?.Connections ?? -1,
-      connectionsMax: own?.Load?.ConnectionsMax ?? -1,
+      maxConnections: own?.Load?.MaxConnections ?? -1,
     },
   };
 }

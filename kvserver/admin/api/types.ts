@@ -79,13 +79,13 @@ export interface Overview {
     revision: number;
     keys: number;
     dataBytes: number;
-    dataBytesMax: number;
+    maxDataBytes: number;
     historyBytes: number;
     leases: number;
     watchers: number;
     sessions: number;
     connections: number;
-    connectionsMax: number;
+    maxConnections: number;
   };
 }
 

@@ -9,7 +9,7 @@ export const storageErrorCodes = {
   /** The directory was created by a node with another id. */
   WRONG_NODE: "the data directory belongs to another node",
   /** Synced bytes have changed since they were written. */
-  DAMAGED: "the stored data is damaged",
+  CORRUPT: "the stored data is damaged",
   /** A file is gone that other files refer to. */
   MISSING: "stored data is missing",
   /** A file was copied here from another data directory. */
@@ -87,5 +87,5 @@ export const damageAdvice =
   "A node that is alone needs a backup: see mprpc restore";
 
 export function damaged(explanation: string, file: string, offset: number): StorageError {
-  return new StorageError("DAMAGED", `${explanation}; ${damageAdvice}`, { file, offset });
+  return new StorageError("CORRUPT", `${explanation}; ${damageAdvice}`, { file, offset });
 }

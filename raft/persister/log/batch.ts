@@ -1,5 +1,5 @@
 /** Encodes the records of one write. They go to one segment, and become durable with one sync. */
-import type { Entry, HardState } from "../../core/types.js";
+import type { LogEntry, HardState } from "../../core/types.js";
 import { putU32, putU64 } from "../../../lib/bytes.js";
 import { crc32c } from "../../../lib/crc32c.js";
 import {
@@ -28,7 +28,7 @@ const entriesRecordBytes = 1024 * 1024;
 const NONE = -1;
 
 const buffersKept = 2;
-const bufferBytesMin = 64 * 1024;
+const minBufferBytes = 64 * 1024;
 
 /** Keeps two buffers for reuse: one gathers records while the other is being written. */
 export class BufferPool {
@@ -45,7 +45,7 @@ export class BufferPool {
   take(): Uint8Array {
     // A third buffer means that the disk is slow. Its batch will be large, so begin with a large one.
     const bytes =
-      this.#lent++ < buffersKept ? bufferBytesMin : Math.max(bufferBytesMin, this.#bytesKept);
+      this.#lent++ < buffersKept ? minBufferBytes : Math.max(minBufferBytes, this.#bytesKept);
     return this.#free.pop() ?? Buffer.allocUnsafeSlow(bytes);
   }
 
@@ -100,7 +100,7 @@ export class Batch {
   }
 
   /** How many bytes the batch grows when `entry` is added. */
-  cost(entry: Entry): number {
+  cost(entry: LogEntry): number {
     const bytes = entryHeaderBytes + entry.command.length;
     return this.#joins(entry)
       ? aligned(this.#used + bytes) - aligned(this.#used)
@@ -131,7 +131,7 @@ export class Batch {
     if (type === RecordType.seal) this.seals = true;
   }
 
-  addEntry(entry: Entry): void {
+  addEntry(entry: LogEntry): void {
     const { index, term, command, type } = entry;
     if (!this.#joins(entry)) {
       const at = this.#begin(entriesHeaderBytes + entryHeaderBytes + command.length);
@@ -163,7 +163,7 @@ export class Batch {
     this.#pool.give(this.#buffer);
   }
 
-  #joins(entry: Entry): boolean {
+  #joins(entry: LogEntry): boolean {
     return (
       this.#openAt !== NONE &&
       entry.index === this.#openNext &&

@@ -2,7 +2,7 @@
  * Distributes what is saved over batches and segments. `Batch` encodes it, and `GroupCommit` takes the
  * batches and writes them.
  */
-import type { Entry, HardState } from "../../core/types.js";
+import type { LogEntry, HardState } from "../../core/types.js";
 import { Batch, BufferPool } from "./batch.js";
 import {
   hardStatePayloadBytes,
@@ -27,7 +27,7 @@ export interface LogPosition {
 
 export interface BatchQueueOptions {
   readonly segmentBytes: number;
-  readonly batchBytesMax: number;
+  readonly maxBatchBytes: number;
   readonly bufferBytesKept: number;
 }
 
@@ -37,7 +37,7 @@ export class BatchQueue {
 
   readonly #storageId: Uint8Array;
   readonly #segmentBytes: number;
-  readonly #batchBytesMax: number;
+  readonly #maxBatchBytes: number;
   readonly #pool: BufferPool;
   #segment: SegmentIdentity;
   /** Where the next batch begins; out of date while `#gathering` is not null. */
@@ -49,7 +49,7 @@ export class BatchQueue {
   constructor(storageId: Uint8Array, position: LogPosition, options: BatchQueueOptions) {
     this.#storageId = storageId;
     this.#segmentBytes = options.segmentBytes;
-    this.#batchBytesMax = options.batchBytesMax;
+    this.#maxBatchBytes = options.maxBatchBytes;
     this.#pool = new BufferPool(options.bufferBytesKept);
     this.#segment = segmentIdentity(storageId, position.sequence);
     this.#offset = position.offset;
@@ -78,7 +78,7 @@ export class BatchQueue {
   }
 
   /** Returns the bytes that the entry takes in the log. */
-  addEntry(entry: Entry): number {
+  addEntry(entry: LogEntry): number {
     this.#closeIfLarge();
     // In a new segment the entry may cost more, because it can't join a record there.
     const batch = this.#batchWithRoom(this.#batch().cost(entry));
@@ -96,7 +96,7 @@ export class BatchQueue {
 
   /** Does nothing when the segment is full: a missing close record does no harm. */
   addClose(): void {
-    if (this.#hasRoom(sealBytes)) this.#batch().addMark(RecordType.close);
+    if (this.#hasCapacity(sealBytes)) this.#batch().addMark(RecordType.close);
   }
 
   /** Calls `callback` when everything that was added so far is durable. */
@@ -116,11 +116,11 @@ export class BatchQueue {
 
   #batchWithRoom(bytes: number): Batch {
     // A record that is too large for any segment gets a new one, which grows for it.
-    if (!this.#hasRoom(bytes) && !this.#isFresh()) this.#rotate();
+    if (!this.#hasCapacity(bytes) && !this.#isFresh()) this.#rotate();
     return this.#batch();
   }
 
-  #hasRoom(bytes: number): boolean {
+  #hasCapacity(bytes: number): boolean {
     return this.#batch().end + bytes + sealBytes <= this.#segmentBytes;
   }
 
@@ -130,7 +130,7 @@ export class BatchQueue {
 
   #closeIfLarge(): void {
     const gathering = this.#gathering;
-    if (gathering === null || gathering.end - gathering.start < this.#batchBytesMax) return;
+    if (gathering === null || gathering.end - gathering.start < this.#maxBatchBytes) return;
     this.#detach(gathering);
     this.#full.push(gathering);
   }

@@ -19,7 +19,7 @@ export interface GroupCommitEnvironment {
   /** Milliseconds of a clock that never goes back. */
   readonly now: () => number;
   /** Larger batches are written in the thread pool, smaller ones while the event loop waits. */
-  readonly writeInlineBytesMax: number;
+  readonly maxWriteInlineBytes: number;
   /** Least time between two marks of how far a segment is synced. */
   readonly syncMarkMs: number;
   /** Whether other large writes are under way, which a sync may have to wait for. */
@@ -162,7 +162,7 @@ export class GroupCommit {
   ): Promise<void> {
     try {
       // Copying a small batch into the page cache costs less than a trip through the thread pool.
-      if (bytes.length <= this.#environment.writeInlineBytesMax) file.writeSync(bytes, batch.start);
+      if (bytes.length <= this.#environment.maxWriteInlineBytes) file.writeSync(bytes, batch.start);
       else await file.write(bytes, batch.start);
       await dataSync(file);
     } catch (error) {

@@ -12,7 +12,7 @@ import { damageAdvice, damaged, StorageError } from "../disk/storageError.js";
 import { type StorageFs, withFile } from "../disk/storageFs.js";
 
 export interface LogReaderOptions {
-  readonly recordBytesMax: number;
+  readonly maxRecordBytes: number;
   readonly storageId: Uint8Array;
   /** The path of a segment's file. */
   readonly path: (sequence: number) => string;
@@ -86,7 +86,7 @@ export class LogReader {
     follows: boolean,
     onDamage: OnDamage,
   ): Promise<SegmentReading | null> {
-    const { storageId, recordBytesMax } = this.#options;
+    const { storageId, maxRecordBytes } = this.#options;
     const path = this.#options.path(sequence);
     const replay = (follows ? this.parts.at(-1) : undefined) ?? new LogReplay();
     try {
@@ -94,7 +94,7 @@ export class LogReader {
       checkSegmentHeader(bytes, storageId, sequence, path);
       replay.beginSegment(bytes, path, !follows);
       const identity = segmentIdentity(storageId, sequence);
-      const result = scanSegment(bytes, identity, recordBytesMax, replay.visit);
+      const result = scanSegment(bytes, identity, maxRecordBytes, replay.visit);
       // A segment that was made in advance is empty, and belongs to no part of the log.
       if (result.end > segmentHeaderBytes && !follows) this.parts.push(replay);
       const { sealed, firstIndexOfSegment: firstIndex, lastIndexOfSegment: lastIndex } = replay;
@@ -130,8 +130,8 @@ export class LogReader {
   #readFile(path: string): Promise<Uint8Array> {
     return withFile(this.#fs, path, "read", async (file) => {
       const size = await file.size();
-      const sizeMax = 2 ** 30 + this.#options.recordBytesMax;
-      if (size > sizeMax) throw damaged(`the segment has ${size} bytes`, path, sizeMax);
+      const maxSize = 2 ** 30 + this.#options.maxRecordBytes;
+      if (size > maxSize) throw damaged(`the segment has ${size} bytes`, path, maxSize);
       const bytes = new Uint8Array(Buffer.allocUnsafeSlow(size).buffer);
       return bytes.subarray(0, await file.read(bytes, 0));
     });

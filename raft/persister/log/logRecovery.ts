@@ -1,6 +1,6 @@
 /** Reads the log at a start, removes a last write that a crash tore, and syncs the rest. */
 import { basename, dirname } from "node:path";
-import type { Entry, HardState } from "../../core/types.js";
+import type { LogEntry, HardState } from "../../core/types.js";
 import { dataSync, replaceFile, type StorageFs, withFile } from "../disk/storageFs.js";
 import type { LogPosition } from "./batchQueue.js";
 import { hasRecords, LogReader, type SegmentReading, tornSegment } from "./logReader.js";
@@ -8,7 +8,7 @@ import type { LogEnd } from "./record.js";
 import { segmentHeaderBytes } from "./segment.js";
 import { type SegmentFiles, writeZeros } from "./segmentFiles.js";
 
-const asideMax = 9;
+const maxQuarantined = 9;
 
 /**
  * A new name for a damaged or torn file that recovery keeps for the operator. The first copies tell
@@ -17,7 +17,7 @@ const asideMax = 9;
  */
 export function asidePath(path: string, names: readonly string[]): string {
   let aside = `${path}.broken`;
-  for (let copy = 2; copy <= asideMax && names.includes(basename(aside)); copy++) {
+  for (let copy = 2; copy <= maxQuarantined && names.includes(basename(aside)); copy++) {
     aside = `${path}.broken-${copy}`;
   }
   return aside;
@@ -28,7 +28,7 @@ export type StorageLog = (message: string, fields: Readonly<Record<string, unkno
 
 export interface LogRecoveryOptions {
   readonly segmentBytes: number;
-  readonly recordBytesMax: number;
+  readonly maxRecordBytes: number;
   readonly storageId: Uint8Array;
   readonly log: StorageLog;
 }
@@ -36,7 +36,7 @@ export interface LogRecoveryOptions {
 export interface RecoveredLog {
   readonly hardState: HardState;
   readonly last: LogEnd;
-  readonly entries: Entry[];
+  readonly entries: LogEntry[];
   readonly position: LogPosition;
 }
 

@@ -1,5 +1,5 @@
 /** Builds the log from its records, and checks that each record fits those before it. */
-import type { Entry, HardState } from "../../core/types.js";
+import type { LogEntry, HardState } from "../../core/types.js";
 import { getU32, getU64, noBytes } from "../../../lib/bytes.js";
 import {
   entriesHeaderBytes,
@@ -18,7 +18,7 @@ import { damaged, StorageError } from "../disk/storageError.js";
 export class LogReplay {
   hardState: HardState = { term: 0, votedFor: -1 };
   last: LogEnd = { index: 0, term: 0 };
-  readonly entries: Entry[] = [];
+  readonly entries: LogEntry[] = [];
   /** These three describe the segment that is being read: see `SegmentReading`. */
   sealed = false;
   firstIndexOfSegment = 0;

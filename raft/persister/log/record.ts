@@ -99,12 +99,12 @@ export function readRecord(
   segment: Uint8Array,
   identity: SegmentIdentity,
   offset: number,
-  recordBytesMax: number,
+  maxRecordBytes: number,
 ): RecordView | null {
   const payloadStart = offset + recordHeaderBytes;
   if (payloadStart > segment.length || getU32(segment, offset) !== identity.tag) return null;
   const length = getU32(segment, offset + 8);
-  if (length > recordBytesMax || getU32(segment, offset + 12) !== offset) return null;
+  if (length > maxRecordBytes || getU32(segment, offset + 12) !== offset) return null;
   const end = payloadStart + aligned(length);
   if (end > segment.length) return null;
   const crc = crc32c(segment, offset + 8, end, identity.seed);

@@ -25,17 +25,17 @@ export interface ScanResult {
 export function scanSegment(
   segment: Uint8Array,
   identity: SegmentIdentity,
-  recordBytesMax: number,
+  maxRecordBytes: number,
   visit: (record: RecordView) => void,
 ): ScanResult {
   let end = segmentHeaderBytes;
   for (;;) {
-    const record = readRecord(segment, identity, end, recordBytesMax);
+    const record = readRecord(segment, identity, end, maxRecordBytes);
     if (record === null) break;
     visit(record);
     end = record.end;
   }
-  const provedBy = findLaterBatch(segment, identity, end, recordBytesMax);
+  const provedBy = findLaterBatch(segment, identity, end, maxRecordBytes);
   return { end, provedBy, contentEnd: endOfContent(segment, end) };
 }
 
@@ -44,7 +44,7 @@ function findLaterBatch(
   segment: Uint8Array,
   identity: SegmentIdentity,
   end: number,
-  recordBytesMax: number,
+  maxRecordBytes: number,
 ): number | null {
   // `indexOf` finds the tags fast; only places that have one are checked in full.
   const words = new Uint32Array(segment.buffer, segment.byteOffset, segment.length >>> 2);
@@ -52,7 +52,7 @@ function findLaterBatch(
   while ((word = words.indexOf(identity.tag, word)) !== -1) {
     const offset = word * 4;
     const record =
-      offset % recordAlignment === 0 ? readRecord(segment, identity, offset, recordBytesMax) : null;
+      offset % recordAlignment === 0 ? readRecord(segment, identity, offset, maxRecordBytes) : null;
     if (record !== null && record.batchStart > end) return offset;
     word = record === null ? word + 1 : record.end >>> 2;
   }

@@ -14,11 +14,11 @@ export interface SyncPolicy {
 
 export interface SyncPolicyOptions {
   /** If batches have more entries than this on average, the event loop does not wait for the disk. */
-  readonly syncInlineEntriesMax: number;
+  readonly maxSyncInlineEntries: number;
   /** If a write and its sync take longer than this on average, the event loop does not wait for the disk. */
-  readonly syncInlineMsMax: number;
+  readonly maxSyncInlineMs: number;
   /** The event loop does not wait for the disk for a batch with more bytes than this. */
-  readonly syncInlineBytesMax: number;
+  readonly maxSyncInlineBytes: number;
   /** After waiting for the disk took too long, this many batches pass before the event loop tries waiting again. */
   readonly syncRetryBatches: number;
 }
@@ -26,7 +26,7 @@ export interface SyncPolicyOptions {
 /** Weight of the newest batch in the averages. */
 const NEWEST = 1 / 8;
 /** A single stall counts as this many times the limit at most, so that it takes several to switch. */
-const STALL_MAX = 4;
+const MAX_STALL = 4;
 /** A sync that takes this long on the event loop can cause an election, so a single one is enough to switch. */
 const SLOW_SYNC_MS = 250;
 
@@ -44,14 +44,14 @@ export class AdaptiveSync implements SyncPolicy {
   }
 
   waits(entries: number, bytes: number, diskIsBusy: boolean): boolean {
-    const { syncInlineEntriesMax, syncInlineBytesMax } = this.#options;
+    const { maxSyncInlineEntries, maxSyncInlineBytes } = this.#options;
     if (this.#pause > 0) this.#pause--;
     this.#waiting =
       !diskIsBusy &&
       this.#pause === 0 &&
-      this.#entries <= syncInlineEntriesMax &&
-      entries <= 2 * syncInlineEntriesMax &&
-      bytes <= syncInlineBytesMax;
+      this.#entries <= maxSyncInlineEntries &&
+      entries <= 2 * maxSyncInlineEntries &&
+      bytes <= maxSyncInlineBytes;
     return this.#waiting;
   }
 
@@ -60,9 +60,9 @@ export class AdaptiveSync implements SyncPolicy {
     // This includes syncs in the pool, so that the event loop does not try again while the disk is slow.
     if (ms >= SLOW_SYNC_MS) this.#pause = this.#options.syncRetryBatches;
     if (!this.#waiting) return;
-    const { syncInlineMsMax } = this.#options;
-    this.#ms += (Math.min(ms, STALL_MAX * syncInlineMsMax) - this.#ms) * NEWEST;
-    if (this.#ms <= syncInlineMsMax) return;
+    const { maxSyncInlineMs } = this.#options;
+    this.#ms += (Math.min(ms, MAX_STALL * maxSyncInlineMs) - this.#ms) * NEWEST;
+    if (this.#ms <= maxSyncInlineMs) return;
     this.#ms = 0;
     this.#pause = this.#options.syncRetryBatches;
   }

@@ -16,10 +16,10 @@ export interface WalOptions extends GroupCommitEnvironment {
   readonly segmentBytes: number;
   /** When the newest segment has more bytes than this, the next file is made. */
   readonly prepareFromBytes: number;
-  readonly recordBytesMax: number;
-  readonly batchBytesMax: number;
+  readonly maxRecordBytes: number;
+  readonly maxBatchBytes: number;
   readonly bufferBytesKept: number;
-  readonly filledBatchBytesMax: number;
+  readonly maxFilledBatchBytes: number;
   /** Whether the disk has so much room that a sparse file can surely be filled later. */
   readonly diskIsRoomy: () => boolean;
 }
@@ -73,7 +73,7 @@ export class Wal {
   readonly #latch: FailureLatch;
   readonly #queue: BatchQueue;
   readonly #commit: GroupCommit;
-  readonly commandBytesMax: number;
+  readonly maxCommandBytes: number;
   /** The newest segment that has records, and the newest whose file was made or is being made. */
   #newestSequence: number;
   #preparedSequence: number;
@@ -91,7 +91,7 @@ export class Wal {
     this.#latch = latch;
     this.#queue = new BatchQueue(storageId, position, options);
     this.#commit = new GroupCommit(this.#queue, files, policy, latch, options);
-    this.commandBytesMax = options.recordBytesMax - entriesHeaderBytes - entryHeaderBytes;
+    this.maxCommandBytes = options.maxRecordBytes - entriesHeaderBytes - entryHeaderBytes;
     this.#newestSequence = position.sequence;
     this.#preparedSequence = position.sequence;
     const hasStart = position.offset > segmentHeaderBytes;
@@ -191,8 +191,8 @@ export class Wal {
   #prepare(sequence: number): void {
     if (sequence <= this.#preparedSequence) return;
     this.#preparedSequence = sequence;
-    const { filledBatchBytesMax, diskIsRoomy } = this.#options;
-    const sparse = this.#commit.batchBytes > filledBatchBytesMax && diskIsRoomy();
+    const { maxFilledBatchBytes, diskIsRoomy } = this.#options;
+    const sparse = this.#commit.batchBytes > maxFilledBatchBytes && diskIsRoomy();
     this.#files.prepare(sequence, sparse).catch((error: unknown) => {
       this.#latch.fail(error, this.#files.path(sequence));
     });
@@ -209,8 +209,8 @@ export class Wal {
         throw misuse(`entry ${index} comes where entry ${expected - 1} was expected`);
       if (!isCount(index) || !isCount(term))
         throw misuse(`an entry can't have index ${index} and term ${term}`);
-      if (command.length > this.commandBytesMax) {
-        throw misuse(`entry ${index} has ${command.length} bytes, over ${this.commandBytesMax}`);
+      if (command.length > this.maxCommandBytes) {
+        throw misuse(`entry ${index} has ${command.length} bytes, over ${this.maxCommandBytes}`);
       }
     }
   }

@@ -79,7 +79,7 @@ export function clusterPartBytes(header: Uint8Array): number {
   return getU32(header, 8) === WITH_CLUSTER ? getU32(header, CLUSTER_BYTES_AT) : 0;
 }
 
-/** What the snapshot says about its cluster. @throws StorageError DAMAGED. */
+/** What the snapshot says about its cluster. @throws StorageError CORRUPT. */
 export function decodeCluster(
   header: Uint8Array,
   cluster: Uint8Array,
@@ -151,7 +151,7 @@ export function encodeSnapshotEnd(size: number, crcs: readonly number[], seed: n
 /**
  * Bytes of the state, and the checksum of the table.
  * @param stateAt where the state begins in the file.
- * @throws StorageError DAMAGED.
+ * @throws StorageError CORRUPT.
  */
 export function decodeSnapshotTrailer(
   trailer: Uint8Array,

@@ -87,10 +87,10 @@ export class FileSnapshotReader implements SnapshotReader {
     return this.#readWith(offset, length, (bytes) => new Uint8Array(bytes));
   }
 
-  /** Reads the whole state. @throws StorageError DAMAGED, naming the block. */
+  /** Reads the whole state. @throws StorageError CORRUPT, naming the block. */
   async verify(): Promise<void> {
-    const bytesMax = Math.min(verifyBytes, this.size);
-    const memories = [new Uint8Array(bytesMax), new Uint8Array(bytesMax)];
+    const maxBytes = Math.min(verifyBytes, this.size);
+    const memories = [new Uint8Array(maxBytes), new Uint8Array(maxBytes)];
     const parts = readAhead(Math.ceil(this.size / verifyBytes), (part) => {
       const memory = memories[part % 2]!;
       const place = (bytes: number): Uint8Array => memory.subarray(0, bytes);

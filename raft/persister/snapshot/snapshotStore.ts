@@ -50,7 +50,7 @@ export class SnapshotStore {
     return join(this.directory, snapshotName(meta));
   }
 
-  /** Reads all of a snapshot, and returns what it says of itself. @throws StorageError DAMAGED. */
+  /** Reads all of a snapshot, and returns what it says of itself. @throws StorageError CORRUPT. */
   async verify(meta: SnapshotMeta): Promise<SnapshotMeta> {
     const reader = await this.#openFile(meta);
     try {

@@ -16,9 +16,9 @@ import { dataSync, type StorageFile } from "../disk/storageFs.js";
 export interface SnapshotWriterOptions {
   /** Bytes of a write: the least, and the most when the disk or the event loop is busy. */
   readonly snapshotBufferBytes: number;
-  readonly snapshotBufferBytesMax: number;
+  readonly maxSnapshotBufferBytes: number;
   /** After a write that takes longer than this, the next one is twice as large. */
-  readonly snapshotWriteMsMax: number;
+  readonly maxSnapshotWriteMs: number;
   /** Bytes between two syncs. Small, because the syncs of the log have to wait for them. */
   readonly snapshotSyncBytes: number;
   /** Milliseconds of a clock that never goes back. */
@@ -189,10 +189,10 @@ export class FileSnapshotWriter implements SnapshotWriter {
    * snapshot so slow that the log grows faster than the snapshot can replace it.
    */
   #adaptBuffer(writeMs: number): void {
-    const { snapshotBufferBytes, snapshotBufferBytesMax, snapshotWriteMsMax } = this.#options;
-    const next = writeMs > snapshotWriteMsMax ? this.#bufferBytes * 2 : this.#bufferBytes / 2;
+    const { snapshotBufferBytes, maxSnapshotBufferBytes, maxSnapshotWriteMs } = this.#options;
+    const next = writeMs > maxSnapshotWriteMs ? this.#bufferBytes * 2 : this.#bufferBytes / 2;
     const least = Math.max(snapshotBufferBytes, snapshotHeaderBytes);
-    this.#bufferBytes = Math.max(least, Math.min(snapshotBufferBytesMax, Math.floor(next)));
+    this.#bufferBytes = Math.max(least, Math.min(maxSnapshotBufferBytes, Math.floor(next)));
     if (this.#bufferBytes > this.#buffer.length) this.#buffer = new Uint8Array(this.#bufferBytes);
   }
 }

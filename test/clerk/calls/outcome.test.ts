@@ -124,7 +124,7 @@ describe("mayHaveHappened", () => {
 
 describe("RESOURCE_EXHAUSTED", () => {
   it("of an overloaded leader: the Clerk waits, and asks no other node", async () => {
-    const { clerk, nodes, clock } = await openedHarness(2, { backoffMsMin: 10, backoffMsMax: 20 });
+    const { clerk, nodes, clock } = await openedHarness(2, { minBackoffMs: 10, maxBackoffMs: 20 });
     nodes[0]!.onRequest = (request) =>
       request.fail(RpcStatus.RESOURCE_EXHAUSTED, "too much to commit");
     const failure = failureOf(clerk.put("x", "1", { timeoutMs: 300 }));
@@ -146,7 +146,7 @@ describe("RESOURCE_EXHAUSTED", () => {
   it("of a frame that is over the node's limit: the write fails at once", async () => {
     const { clerk, nodes } = await openedHarness(2);
     const failure = failureOf(clerk.put("x", "1"));
-    nodes[0]!.only.fail(RpcStatus.RESOURCE_EXHAUSTED, "request over requestBytesMax (10)");
+    nodes[0]!.only.fail(RpcStatus.RESOURCE_EXHAUSTED, "request over maxRequestBytes (10)");
     expect(await failure).toMatchObject({ code: "TOO_LARGE", mayHaveHappened: false });
   });
 
@@ -160,13 +160,13 @@ describe("RESOURCE_EXHAUSTED", () => {
   it("of a cluster whose data is at its limit: the write fails at once", async () => {
     const { clerk, nodes } = await openedHarness(2);
     const failure = failureOf(clerk.put("x", "1"));
-    const text = "the cluster takes no more than 1.0 GiB (dataBytesMax): delete keys";
+    const text = "the cluster takes no more than 1.0 GiB (maxDataBytes): delete keys";
     nodes[0]!.only.fail(RpcStatus.RESOURCE_EXHAUSTED, text);
     expect(await failure).toMatchObject({ code: "STORE_FULL", mayHaveHappened: false });
   });
 
-  it("is avoided: key and value over requestBytesMax are not sent", async () => {
-    const { clerk, nodes } = knownHarness(1, { rpc: { requestBytesMax: 1256 } });
+  it("is avoided: key and value over maxRequestBytes are not sent", async () => {
+    const { clerk, nodes } = knownHarness(1, { rpc: { maxRequestBytes: 1256 } });
     const failure = failureOf(clerk.put("x", new Uint8Array(1000)));
     expect(await failure).toMatchObject({ code: "TOO_LARGE", mayHaveHappened: false });
     expect(nodes[0]!.requests).toHaveLength(0);

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { Session } from "../../../clerk/calls/session.js";
-import { revision1ClientId } from "../../../clerk/cpp/revision1.js";
+import { v1ClientId } from "../../../clerk/cpp/v1.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
 import { answerAsLeader } from "../../support/fakeNode.js";
 import { failureOf, harness, knownHarness, openedHarness } from "../harness.js";
@@ -180,7 +180,7 @@ describe("a session that expired", () => {
   });
 
   it("repeatedly makes the Clerk back off", async () => {
-    const { clerk, nodes, clock } = await openedHarness(1, { backoffMsMin: 10 });
+    const { clerk, nodes, clock } = await openedHarness(1, { minBackoffMs: 10 });
     nodes[0]!.onRequest = (request) =>
       request.reply(request.method === "Write" ? "ErrSessionExpired" : "OK");
     const failure = failureOf(clerk.put("a", "1", { timeoutMs: 1_000 }));
@@ -231,7 +231,7 @@ describe("FirstUnfinished", () => {
   });
 
   it("is never more than the window behind: further writes wait, reads do not", async () => {
-    const { clerk, nodes, clock } = await openedHarness(1, { callsInFlightMax: 20_000 });
+    const { clerk, nodes, clock } = await openedHarness(1, { maxCallsInFlight: 20_000 });
     const stuck = clerk.put("stuck", "1");
     const stuckRequest = nodes[0]!.only;
     nodes[0]!.onRequest = answerAsLeader;
@@ -254,13 +254,13 @@ describe("Session", () => {
   it("gives out ids from 1 while the window has room", () => {
     const session = Session.opened(clientId, 4);
     expect([1, 2, 3, 4].map(() => session.begin())).toEqual([1, 2, 3, 4]);
-    expect(session.hasRoom).toBe(false);
+    expect(session.hasCapacity).toBe(false);
     session.finish(2);
-    expect(session.hasRoom).toBe(false);
+    expect(session.hasCapacity).toBe(false);
     session.finish(1);
     expect(session.firstUnfinished).toBe(3);
     expect([session.begin(), session.begin()]).toEqual([5, 6]);
-    expect(session.hasRoom).toBe(false);
+    expect(session.hasCapacity).toBe(false);
   });
 
   it("keeps firstUnfinished right in any order of finishing", () => {
@@ -268,7 +268,7 @@ describe("Session", () => {
     const open: number[] = [];
     const wrong: number[] = [];
     for (let step = 0; step < 5_000; step++) {
-      if (session.hasRoom && (step * 7) % 3 !== 0) open.push(session.begin());
+      if (session.hasCapacity && (step * 7) % 3 !== 0) open.push(session.begin());
       else if (open.length > 0) session.finish(open.splice((step * 13) % open.length, 1)[0]!);
       if (open.length > 0 && session.firstUnfinished !== Math.min(...open)) wrong.push(step);
     }
@@ -276,16 +276,16 @@ describe("Session", () => {
   });
 
   it("for revision 1 has no firstUnfinished, and allows one write at a time", () => {
-    const session = Session.ofRevision1();
+    const session = Session.ofV1();
     expect(session.begin()).toBe(1);
     expect(session.firstUnfinished).toBe(0);
-    expect(session.hasRoom).toBe(false);
+    expect(session.hasCapacity).toBe(false);
     session.finish(1);
     expect(session.begin()).toBe(2);
   });
 
   it("for revision 1 has a random client id of decimal digits", () => {
-    const ids = Array.from({ length: 100 }, () => Buffer.from(revision1ClientId()).toString());
+    const ids = Array.from({ length: 100 }, () => Buffer.from(v1ClientId()).toString());
     for (const id of ids) expect(id).toMatch(/^[1-9][0-9]{38}$/);
     expect(new Set(ids).size).toBe(100);
   });

@@ -123,9 +123,9 @@ describe("other nodes are not asked", () => {
   });
 
   it("when the leader or the other node speaks revision 1", async () => {
-    for (const revision1Node of [0, 1]) {
+    for (const v1Node of [0, 1]) {
       const { clerk, nodes, clock } = knownHarness(2, settings);
-      nodes[revision1Node]!.revision = 1;
+      nodes[v1Node]!.revision = 1;
       void clerk.get("x").catch(() => {});
       await clock.advance(1_900);
       expect(nodes[1]!.requests).toHaveLength(0);

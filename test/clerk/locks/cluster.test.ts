@@ -5,7 +5,7 @@ import { eventually } from "../../support/eventually.js";
 
 let cluster: TestCluster;
 beforeEach(async () => {
-  const settings = { electionTimeoutMsMin: 100, electionTimeoutMsMax: 200 };
+  const settings = { minElectionTimeoutMs: 100, maxElectionTimeoutMs: 200 };
   cluster = await startTestCluster({ settings });
 });
 afterEach(() => cluster.close());

@@ -30,7 +30,7 @@ describe("the signal of a lock", () => {
         client.cut();
         await world.until(() => seen.goneAt < Infinity);
         expect(seen.lostAt).toBeLessThan(seen.goneAt);
-        expect(lock.signal.reason).toMatchObject({ code: "LEASE_ENDED" });
+        expect(lock.signal.reason).toMatchObject({ code: "LEASE_EXPIRED" });
       }
     },
   );
@@ -61,7 +61,7 @@ describe("the signal of a lock", () => {
 
   it("is not aborted by a Clerk that has too much to do", async () => {
     const world = new World();
-    const client = world.client({ callsInFlightMax: 1, callsQueuedMax: 10, timeoutMs: Infinity });
+    const client = world.client({ maxCallsInFlight: 1, maxQueuedCalls: 10, timeoutMs: Infinity });
     const lock = await world.wait(client.clerk.lock("x"));
     client.latencyMs = 900;
     const gets = Array.from({ length: 10 }, () => client.clerk.get("x"));
@@ -79,13 +79,13 @@ describe("the signal of a lock", () => {
     const put = clerk.transaction().holding(lock).put("data", "1");
     expect(await world.wait(put.commit())).toMatchObject({ ok: false });
     await world.clock.advance(2_500);
-    expect(lock.signal).toMatchObject({ aborted: true, reason: { code: "LEASE_ENDED" } });
+    expect(lock.signal).toMatchObject({ aborted: true, reason: { code: "LEASE_EXPIRED" } });
     expect(await world.wait(clerk.tryLock("x"))).toBeDefined();
   });
 
   it("is not aborted when the keys of all locks do not fit into one reply", async () => {
     const world = new World();
-    world.model.pageMax = 2;
+    world.model.maxPage = 2;
     const { clerk } = world.client();
     const names = ["a", "b", "c", "d", "e"];
     const locks = await world.wait(Promise.all(names.map((name) => clerk.lock(name))));

@@ -26,9 +26,9 @@ export class World {
   }
 
   /** Lets time pass until `done` is true. */
-  async until(done: () => boolean, msMax = 100_000): Promise<void> {
-    for (let left = msMax; !done(); left--) {
-      if (left === 0) throw new Error(`nothing happened in ${msMax} ms`);
+  async until(done: () => boolean, maxMs = 100_000): Promise<void> {
+    for (let left = maxMs; !done(); left--) {
+      if (left === 0) throw new Error(`nothing happened in ${maxMs} ms`);
       await this.clock.advance(1);
     }
   }

@@ -9,7 +9,7 @@
 
 namespace {
 
-constexpr size_t replyBytesMax = 1024;
+constexpr size_t maxReplyBytes = 1024;
 
 std::shared_ptr<Socket> connectTo(const NodeAddress& address) {
   auto socket = std::make_shared<Socket>(::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
@@ -39,7 +39,7 @@ bool Channel::call(const std::string& service, const std::string& method,
     socket = connected();
   }
   if (socket == nullptr) return false;
-  char buffer[replyBytesMax];
+  char buffer[maxReplyBytes];
   const ssize_t size = recv(socket->fd, buffer, sizeof buffer, 0);
   if (size == -1) {
     drop(socket);

@@ -21,7 +21,7 @@
 namespace {
 
 /** The most that the original's buffer takes in one read. */
-constexpr size_t readBytesMax = 66'560;
+constexpr size_t maxReadBytes = 66'560;
 constexpr int readers = 4;
 
 /** One thread and its share of the connections. */
@@ -70,7 +70,7 @@ class Reader {
   const Handler& handler_;
   int wake_[2] = {-1, -1};
   std::vector<pollfd> polled_;
-  std::vector<char> buffer_ = std::vector<char>(readBytesMax);
+  std::vector<char> buffer_ = std::vector<char>(maxReadBytes);
 };
 
 int listenOn(const std::string& ip, uint16_t port) {

@@ -26,7 +26,7 @@ import { connection, SecuredServer, tokenOf, type Change } from "./securedServer
 let store: SecuredServer;
 
 beforeEach(async () => {
-  store = await SecuredServer.start({ revision1User: "old" });
+  store = await SecuredServer.start({ v1User: "old" });
 });
 
 afterEach(() => store.stop());

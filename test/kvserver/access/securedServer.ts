@@ -72,7 +72,7 @@ export class SecuredServer {
     const audited: object[] = [];
     const write = (fields: object): void => void audited.push(fields);
     const audit: Logger = { debug: write, info: write, warn: write, error: write };
-    const raftOptions = { heartbeatMs: 20, electionTimeoutMsMin: 50, electionTimeoutMsMax: 2_000 };
+    const raftOptions = { heartbeatMs: 20, minElectionTimeoutMs: 50, maxElectionTimeoutMs: 2_000 };
     const environment = { ...realEnvironment, random: () => 0 };
     const server = new TestServer(persister, {
       options,

@@ -7,7 +7,7 @@ const dayMs = 24 * 3600 * 1000;
 
 /** The status of a node whose certificate ends in so many days. */
 function endsIn(days: number) {
-  return { CertificateEndsMs: nowMs + days * dayMs, AuthorityEndsMs: nowMs + 3000 * dayMs };
+  return { CertificateExpiresAtMs: nowMs + days * dayMs, CaExpiresAtMs: nowMs + 3000 * dayMs };
 }
 
 function findingsIn(...args: Parameters<typeof clusterOf>): string[] {

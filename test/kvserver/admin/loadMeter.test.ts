@@ -13,7 +13,7 @@ import { Caller } from "../etcd/caller.js";
 import { startEtcdPorts } from "../etcd/etcdPorts.js";
 
 it("does not take writes for a flood that are refused because there is too much data", async () => {
-  const cluster = await startTestCluster({ nodes: 1, settings: { dataBytesMax: 1 } });
+  const cluster = await startTestCluster({ nodes: 1, settings: { maxDataBytes: 1 } });
   onTestFinished(() => cluster.close());
   const clerk = cluster.clerk();
   await clerk.put("x", "1");
@@ -30,7 +30,7 @@ it("does not take writes for a flood that are refused because there is too much 
       return found && found.ReadsPerS > 20 ? found : undefined;
     },
   );
-  expect(load.RefusedPerS).toBe(0);
+  expect(load.RejectedPerS).toBe(0);
   stopped.abort();
   await Promise.all(writing);
 });

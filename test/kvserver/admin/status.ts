@@ -20,7 +20,7 @@ export function clusterOf(
       LastLogIndex: 10,
       KnownVersion: 4,
       Version: "1.0.0",
-      DataBytesMax: 1000,
+      MaxDataBytes: 1000,
       // Without certificates.
       Insecure: true,
       Voters: ids,
@@ -33,7 +33,7 @@ export function clusterOf(
           return { NodeId, Problem: typeof peer === "string" ? peer : "" };
         }),
       ...difference,
-      Load: { ConnectionsMax: 100, SyncP50Ms: 1, ...difference.Load },
+      Load: { MaxConnections: 100, SyncP50Ms: 1, ...difference.Load },
     };
     const { StatusReply } = raftKVRpcProctoc;
     const encoded = StatusReply.encode(status).finish();

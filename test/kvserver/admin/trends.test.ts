@@ -5,7 +5,7 @@ import { clusterOf } from "./status.js";
 
 it("begins with what is full or has expired already, and tells each once", () => {
   const atMs = Date.UTC(2030, 0, 1);
-  const ends = { CertificateEndsMs: atMs - 1, AuthorityEndsMs: atMs + 1 };
+  const ends = { CertificateExpiresAtMs: atMs - 1, CaExpiresAtMs: atMs + 1 };
   const nodes = clusterOf(4, {}, { DiskIsLow: true }, ends, "certificate has expired");
   const forecasts = new Trends().forecasts({ atMs, nodes }, diagnose(nodes, atMs).findings);
   expect(forecasts.filter((one) => one.atMs !== null).map((one) => [one.what, one.atMs])).toEqual([

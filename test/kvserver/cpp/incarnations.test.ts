@@ -6,7 +6,7 @@ import {
   findIncarnations,
   incarnationName,
   incarnationSuffixBytes,
-  stampableIdMax,
+  maxStampableId,
   stampedId,
 } from "../../../kvserver/cpp/incarnations.js";
 import { Outcome } from "../../../proto/keyValue.js";
@@ -25,7 +25,7 @@ describe("the name of an incarnation", () => {
   test("contains its ClientId, whatever bytes that has", () => {
     fc.assert(
       fc.property(
-        fc.uint8Array({ maxLength: replicated.clientIdBytesMax }),
+        fc.uint8Array({ maxLength: replicated.maxClientIdBytes }),
         fc.maxSafeNat(),
         fc.nat(36 ** 6 - 1),
         (clientId, term, count) => {
@@ -39,8 +39,8 @@ describe("the name of an incarnation", () => {
   });
 
   test("is at most as long as the name of a session may be", () => {
-    const { clientIdBytesMax, sessionNameBytesMax } = replicated;
-    expect(sessionNameBytesMax).toBe(clientIdBytesMax + incarnationSuffixBytes);
+    const { maxClientIdBytes, maxSessionNameBytes } = replicated;
+    expect(maxSessionNameBytes).toBe(maxClientIdBytes + incarnationSuffixBytes);
   });
 
   test.each(["", "clerk", "171463691516816927778469308861804289383"])(
@@ -67,7 +67,7 @@ describe("a stamped RequestId", () => {
   test("ascends with the RequestId, and is a safe integer up to the largest", () => {
     fc.assert(
       fc.property(
-        fc.integer({ min: 1, max: stampableIdMax }),
+        fc.integer({ min: 1, max: maxStampableId }),
         fc.uint8Array(),
         fc.uint8Array(),
         (requestId, one, other) => {

@@ -215,7 +215,7 @@ describe("verify", () => {
     const report = JSON.parse(json.out) as { good: boolean; damages: unknown[] };
     expect(report.good).toBe(false);
     expect(report.damages).toHaveLength(3);
-    expect(report.damages[1]).toMatchObject({ code: "DAMAGED", offset: second.offset });
+    expect(report.damages[1]).toMatchObject({ code: "CORRUPT", offset: second.offset });
   });
 
   test("knows whether a node can start without a damaged snapshot", async () => {

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { kvServerRpcMethods } from "../../../proto/index.js";
-import { OperationKind, Outcome, type Entry } from "../../../proto/keyValue.js";
+import { OperationKind, Outcome, type KvEntry } from "../../../proto/keyValue.js";
 import { watchMethod } from "../../../proto/keyValueCodecs.js";
 import { EntryType } from "../../../raft/core/clusterVersions.js";
 import { encodeMembers, firstMembers } from "../../../raft/core/members.js";
@@ -58,7 +58,7 @@ test("the new cluster has everything of the newest directory, and later revision
   await cluster.startIn(dataDir, left);
   await eventually("the new cluster", async () => cluster.nodes[left]!.raft.getState().isLeader);
   expect(cluster.nodes[left]!.raft.members.members).toMatchObject([{ id: left, role: "voter" }]);
-  const entryOf = async (key: string): Promise<Entry> =>
+  const entryOf = async (key: string): Promise<KvEntry> =>
     (await cluster.read({ reads: [{ key: bytes(key) }] }, left)).results[0]!.entries[0]!;
   expect(await entryOf("count")).toMatchObject({ value: bytes("5"), modRevision: revision });
   expect(await entryOf("leased")).toMatchObject({ lease });

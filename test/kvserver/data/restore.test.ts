@@ -2,9 +2,9 @@
 import { writeFile } from "node:fs/promises";
 import path from "node:path";
 import { afterEach, expect, test } from "vitest";
-import { formatNodeList } from "../../../config/index.js";
+import { formatConfigFile } from "../../../config/index.js";
 import { kvServerRpcMethods } from "../../../proto/index.js";
-import { OperationKind, Outcome, promisedMs, type Entry } from "../../../proto/keyValue.js";
+import { OperationKind, Outcome, promisedMs, type KvEntry } from "../../../proto/keyValue.js";
 import { keepAliveMethod, watchMethod } from "../../../proto/keyValueCodecs.js";
 import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
 import { callServerStream } from "../../../rpc/client/messageStream.js";
@@ -30,7 +30,7 @@ async function historyOf({ channels }: KvCluster): Promise<Uint8Array> {
   throw new Error("the watch ended");
 }
 
-async function entryOf(cluster: KvCluster, key: string): Promise<Entry> {
+async function entryOf(cluster: KvCluster, key: string): Promise<KvEntry> {
   return (await cluster.read({ reads: [{ key: bytes(key) }] })).results[0]!.entries[0]!;
 }
 
@@ -53,7 +53,7 @@ test("a restored cluster has the old versions, leases and sessions, and a histor
   const [backup, nodeList] = ["backup", "nodes.conf"].map((name) => path.join(old.dataDir, name));
   const from = path.join(old.dataDir, "node0");
   const dataDir = path.join(old.dataDir, "restored");
-  await writeFile(nodeList!, formatNodeList([{ host: "127.0.0.1", port: 1 }]));
+  await writeFile(nodeList!, formatConfigFile([{ host: "127.0.0.1", port: 1 }]));
   for (const argv of [
     ["export", from, backup!, "--through-log"],
     ["import", backup!, "-f", nodeList!, "--data-dir", dataDir],

@@ -59,6 +59,6 @@ test.each([{ closed: true }, { closed: false }])(
       expect(report.damages.every(({ file }) => file !== null)).toBe(true);
       seen.add(outcome);
     }
-    expect([...seen].sort()).toEqual(["DAMAGED", "FOREIGN", "MISSING", "starts"]);
+    expect([...seen].sort()).toEqual(["CORRUPT", "FOREIGN", "MISSING", "starts"]);
   },
 );

@@ -3,7 +3,7 @@ import { mkdir, mkdtemp, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { formatNodeList } from "../../../config/index.js";
+import { formatConfigFile } from "../../../config/index.js";
 import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
 import { KvCluster } from "../../support/kvCluster.js";
 import { bytes, run } from "./support.js";
@@ -55,7 +55,7 @@ test("a node opens its old directory, and knows the old sessions after the upgra
 test("an old backup can be restored, and the new history begins after every old revision", async () => {
   await unpack("backup");
   const nodeList = path.join(dataDir, "nodes.conf");
-  await writeFile(nodeList, formatNodeList([{ host: "127.0.0.1", port: 1 }]));
+  await writeFile(nodeList, formatConfigFile([{ host: "127.0.0.1", port: 1 }]));
   const argv = ["import", path.join(dataDir, "backup"), "-f", nodeList, "--data-dir", dataDir];
   expect(await run(null, argv, { fs: nodeFs })).toMatchObject({ code: 0 });
   cluster = await KvCluster.start(1, [], [], dataDir);

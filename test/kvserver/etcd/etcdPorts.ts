@@ -17,7 +17,7 @@ export interface EtcdCluster {
 type Settings = TestClusterOptions["settings"];
 
 /** With these settings, the leader changes only when a test says so, however busy the machine is. */
-export const steadyLeader = { electionTimeoutMsMin: 300_000, electionTimeoutMsMax: 600_000 };
+export const steadyLeader = { minElectionTimeoutMs: 300_000, maxElectionTimeoutMs: 600_000 };
 
 /** Starts a cluster whose nodes have a port for clients of etcd. */
 export async function startEtcdPorts(

@@ -7,8 +7,8 @@ import { eventually } from "../../support/eventually.js";
 import { encoderOf, type Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 
-const watchesMax = 40;
-const ports = shareEtcdPorts(1, { callsInFlightTotalMax: watchesMax });
+const maxWatches = 40;
+const ports = shareEtcdPorts(1, { maxTotalCallsInFlight: maxWatches });
 
 function call(name: string, request: object): Promise<Outcome> {
   return ports.callers[0]!.call(KVDescriptor, name, request);
@@ -20,7 +20,7 @@ test("the watches of all streams together have a limit", async () => {
     streams[n % 2]!.send({ create_request: { key: Buffer.from("watched") } });
     return streams[n % 2]!.next();
   };
-  for (let n = 0; n < watchesMax; n++) expect(await create(n)).not.toHaveProperty("canceled");
+  for (let n = 0; n < maxWatches; n++) expect(await create(n)).not.toHaveProperty("canceled");
   expect(await create(0)).toMatchObject({ cancel_reason: "etcdserver: too many requests" });
   streams[1]!.send({ cancel_request: { watch_id: 0n } });
   await streams[1]!.next();

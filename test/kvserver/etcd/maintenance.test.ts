@@ -12,8 +12,8 @@ import { RpcStatus } from "../../../rpc/api/status.js";
 import type { Caller, Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 
-const dataBytesMax = 10_000;
-const ports = shareEtcdPorts(1, { dataBytesMax });
+const maxDataBytes = 10_000;
+const ports = shareEtcdPorts(1, { maxDataBytes });
 
 const call: Caller["call"] = (...request) => ports.callers[0]!.call(...request);
 
@@ -34,7 +34,7 @@ test("the alarm NOSPACE lasts as long as the store is full", async () => {
   const putAnother = (): Promise<Outcome> => call(KVDescriptor, "Put", { key: Buffer.from("b") });
   const key = Buffer.from("a");
   expect(await alarms()).toEqual({ reply: {} });
-  await call(KVDescriptor, "Put", { key, value: Buffer.alloc(dataBytesMax) });
+  await call(KVDescriptor, "Put", { key, value: Buffer.alloc(maxDataBytes) });
   expect(await putAnother()).toEqual({
     status: RpcStatus.RESOURCE_EXHAUSTED,
     text: "etcdserver: mvcc: database space exceeded",
@@ -48,7 +48,7 @@ test("the alarm NOSPACE lasts as long as the store is full", async () => {
 
 test("locks and elections work on a full store", async () => {
   const [key, name, lock] = [Buffer.from("large"), Buffer.from("job"), Buffer.from("other")];
-  await call(KVDescriptor, "Put", { key, value: Buffer.alloc(dataBytesMax) });
+  await call(KVDescriptor, "Put", { key, value: Buffer.alloc(maxDataBytes) });
   expect(await call(LeaseDescriptor, "LeaseGrant", { ID: 7n, TTL: 1000n })).toHaveProperty("reply");
   expect(await call(LockDescriptor, "Lock", { name, lease: 7n })).toHaveProperty("reply");
   const candidate = { name: Buffer.from("boss"), lease: 7n, value: name };

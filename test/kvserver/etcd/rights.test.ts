@@ -4,7 +4,7 @@ import path from "node:path";
 import { Readable } from "node:stream";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { command as user } from "../../../cli/user.js";
-import { formatNodeList } from "../../../config/index.js";
+import { formatConfigFile } from "../../../config/index.js";
 import {
   AuthDescriptor,
   ClusterDescriptor,
@@ -158,7 +158,7 @@ test("what a write reads counts for the bytes that its user may receive", async 
   const folder = await mkdtemp(path.join(tmpdir(), "etcd-rights-"));
   onTestFinished(() => rm(folder, { recursive: true }));
   const nodeList = path.join(folder, "nodes.conf");
-  await writeFile(nodeList, formatNodeList(ports.cluster.nodes));
+  await writeFile(nodeList, formatConfigFile(ports.cluster.nodes));
   const args = ["set", "eve", "--admin", "--password", "--bytes", "1000", "-f", nodeList];
   const env = { KV_USER: "root", KV_PASSWORD: "secret" };
   const stdin = Readable.from([Buffer.from("long and secret")]);

@@ -14,7 +14,7 @@ const store = {
 } as unknown as Store;
 
 test("calls that wait for a lock leave room for others on the same connection", async () => {
-  const { port } = await startGrpc({ callsInFlightMax: 1 }, new LockService(store));
+  const { port } = await startGrpc({ maxCallsInFlight: 1 }, new LockService(store));
   const caller = new Caller(`127.0.0.1:${port}`);
   const key = Buffer.from("door");
   for (let i = 0; i < 3; i++) void caller.call(LockDescriptor, "Lock", { name: key });

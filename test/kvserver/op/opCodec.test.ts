@@ -128,11 +128,11 @@ describe("the compact encoding", () => {
 });
 
 test("refuses a command that is too long for C++ nodes, in their encoding only", () => {
-  const { commandBytesMax } = cppNodes;
+  const { maxCommandBytes } = cppNodes;
   const rest = encodeOp({ ...sample, value: new Uint8Array(10_000) }, "boost").length - 10_000;
-  const largest = { ...sample, value: new Uint8Array(commandBytesMax - rest) };
-  expect(encodeOp(largest, "boost")).toHaveLength(commandBytesMax);
-  const larger = { ...sample, value: new Uint8Array(commandBytesMax - rest + 1) };
+  const largest = { ...sample, value: new Uint8Array(maxCommandBytes - rest) };
+  expect(encodeOp(largest, "boost")).toHaveLength(maxCommandBytes);
+  const larger = { ...sample, value: new Uint8Array(maxCommandBytes - rest + 1) };
   expect(() => encodeOp(larger, "boost")).toThrow(
     /59501 bytes, and C\+\+ nodes take at most 59500/,
   );

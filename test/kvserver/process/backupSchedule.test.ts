@@ -17,7 +17,7 @@ test("a backup that was made while the clock was years ahead is replaced by the 
   const server = new TestServer(persister);
   await server.leads();
   const schedule = new BackupSchedule({
-    options: { backupDir, backupKeep: 1 },
+    options: { backupDir, maxBackups: 1 },
     raft: server.raft,
     persister,
     maintenance: server.kvServer.services[4],

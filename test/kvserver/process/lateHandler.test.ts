@@ -1,6 +1,6 @@
 import path from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { formatNodeList, MprpcConfig, readSettings } from "../../../config/index.js";
+import { formatConfigFile, MprpcConfig, readSettings } from "../../../config/index.js";
 import { KvNode } from "../../../kvserver/process/node.js";
 import { placeIn } from "../../../kvserver/process/place.js";
 import { silentLogger } from "../../../lib/logger.js";
@@ -17,7 +17,7 @@ test("a node says why it can't go on, also if that happened before anybody liste
   await cluster.nodes[removed]!.stop();
   await atLeader(cluster.addresses, (stub) => stub.RemoveMember({ id: removed }));
 
-  const nodeList = MprpcConfig.parse(formatNodeList(cluster.addresses), "nodes.conf");
+  const nodeList = MprpcConfig.parse(formatConfigFile(cluster.addresses), "nodes.conf");
   const warnings: string[] = [];
   const node = await KvNode.start({
     place: placeIn(nodeList, removed),

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, describe, expect, test } from "vitest";
 import { ConfigError, MprpcConfig, type NodeAddress } from "../../../config/index.js";
-import { writeFreeNodeList } from "../../../kvserver/process/freeNodeList.js";
+import { writeConfigWithFreePorts } from "../../../kvserver/process/freeNodeList.js";
 import { launch, type LaunchedStatus } from "../../../kvserver/process/launcher.js";
 import { stopWhenParentDies } from "../../../kvserver/process/parentWatch.js";
 import { isRunning } from "../../../lib/platform.js";
@@ -218,16 +218,16 @@ describe("a child of the launcher", () => {
 describe("a new node list", () => {
   test("has different free ports, and is a new file", async () => {
     const file = join(folder, "nodes.conf");
-    await writeFreeNodeList(file, 5);
+    await writeConfigWithFreePorts(file, 5);
     const { nodes } = MprpcConfig.loadFile(file);
     expect(new Set(nodes.map(({ port }) => port)).size).toBe(5);
-    await expect(writeFreeNodeList(file, 5)).rejects.toThrow(ConfigError);
-    await expect(writeFreeNodeList(file, 5)).rejects.toThrow(/exists already/);
+    await expect(writeConfigWithFreePorts(file, 5)).rejects.toThrow(ConfigError);
+    await expect(writeConfigWithFreePorts(file, 5)).rejects.toThrow(/exists already/);
     expect(MprpcConfig.loadFile(file).nodes).toEqual(nodes);
   });
 
   test("that can't be written is an error", async () => {
     const file = join(tmpdir(), "no such folder", "nodes.conf");
-    await expect(writeFreeNodeList(file, 1)).rejects.toThrow(/can't be written/);
+    await expect(writeConfigWithFreePorts(file, 1)).rejects.toThrow(/can't be written/);
   });
 });

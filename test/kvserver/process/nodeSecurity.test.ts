@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { command as cert } from "../../../cli/cert.js";
-import { formatNodeList, MprpcConfig, readSettings } from "../../../config/index.js";
+import { formatConfigFile, MprpcConfig, readSettings } from "../../../config/index.js";
 import { NodeSecurity } from "../../../kvserver/process/nodeSecurity.js";
 import { placeIn } from "../../../kvserver/process/place.js";
 import { command as server } from "../../../kvserver/process/serverCommand.js";
@@ -19,7 +19,7 @@ beforeAll(async () => {
   folder = await mkdtemp(path.join(tmpdir(), "node-security-"));
   const list = path.join(folder, "nodes.conf");
   const addresses = [1, 2].map((port) => ({ host: "127.0.0.1", port }));
-  await writeFile(list, formatNodeList(addresses));
+  await writeFile(list, formatConfigFile(addresses));
   for (const line of [`init ${folder}`, `node ${folder} -f ${list}`, `client ${folder} me`])
     await runInTerminal(cert, line.split(" "));
   idLine = /^node0id=.*$/m.exec(await readFile(list, "utf8"))![0];
@@ -108,9 +108,9 @@ describe("with certificates, a node", () => {
     expect(await security.address()).toBe("10.0.0.2");
     expect(warnings).toEqual([]);
     expect(security.serverTls).toMatchObject({ allowPlain: false, minVersion: "TLSv1.3" });
-    const { certificateEndsMs, authorityEndsMs, insecure } = security.status();
-    expect(certificateEndsMs).toBeGreaterThan(Date.now());
-    expect(authorityEndsMs).toBeGreaterThan(certificateEndsMs);
+    const { certificateExpiresAtMs, caExpiresAtMs, insecure } = security.status();
+    expect(certificateExpiresAtMs).toBeGreaterThan(Date.now());
+    expect(caExpiresAtMs).toBeGreaterThan(certificateExpiresAtMs);
     expect(insecure).toBe(false);
   });
 

@@ -12,7 +12,7 @@ function run(line: string, environment: Record<string, string> = {}): RunArgumen
 describe("the command line", () => {
   test("has defaults for all but the node list", () => {
     expect(run("-f nodes.conf")).toEqual({
-      nodeListFile: "nodes.conf",
+      configPath: "nodes.conf",
       nodeId: null,
       newNodes: null,
       seeds: [],
@@ -30,7 +30,7 @@ describe("the command line", () => {
       "--file a -i 2 --data-dir d --log-level debug --set x=1 --set y=a=b --stop-with-parent";
     expect(run(line)).toMatchObject({
       stopWithParent: true,
-      nodeListFile: "a",
+      configPath: "a",
       nodeId: 2,
       dataDir: "d",
       logLevel: "debug",

@@ -9,12 +9,12 @@ import {
 import type { Init } from "../../../proto/keyValueCodecs.js";
 import { bytes, KvCluster } from "../../support/kvCluster.js";
 
-const dataBytesMax = 100_000;
-const environments = [{}, { KV_DATA_BYTES_MAX: `${dataBytesMax}` }, {}];
+const maxDataBytes = 100_000;
+const environments = [{}, { KV_MAX_DATA_BYTES: `${maxDataBytes}` }, {}];
 let cluster: KvCluster;
 
 beforeAll(async () => {
-  cluster = await KvCluster.start(3, ["dataBytesMax=200000"], environments);
+  cluster = await KvCluster.start(3, ["maxDataBytes=200000"], environments);
 });
 afterAll(() => cluster.stop());
 
@@ -28,8 +28,8 @@ const put = (key: string, valueBytes: number): Init<KvOperation> => ({
 test("every leader keeps to the smallest limit of all nodes, and deletes and leases always work", async () => {
   for (let round = 0; round < 2; round++) {
     for (let i = 0; i < 10; i++) await write(put(`${i}`, 10_000));
-    const { DataBytes, DataBytesMax } = await cluster.status();
-    expect([DataBytesMax, DataBytes > dataBytesMax]).toEqual([dataBytesMax, true]);
+    const { DataBytes, MaxDataBytes } = await cluster.status();
+    expect([MaxDataBytes, DataBytes > maxDataBytes]).toEqual([maxDataBytes, true]);
     const adding = [
       put("new", 1),
       put("0", 10_001),
@@ -39,7 +39,7 @@ test("every leader keeps to the smallest limit of all nodes, and deletes and lea
       await expect(write(operation)).rejects.toMatchObject({
         code: "RESOURCE_EXHAUSTED",
         message: expect.stringMatching(
-          /98.9 KiB .* 97.7 KiB \(dataBytesMax\): delete keys, or raise/,
+          /98.9 KiB .* 97.7 KiB \(maxDataBytes\): delete keys, or raise/,
         ),
       });
     const lease = bytes("lease");

@@ -8,7 +8,7 @@ import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
 import { eventually } from "../../support/eventually.js";
-import { errOf, revision1, TestServer, textOf, type Outcome } from "../testServer.js";
+import { errOf, v1, TestServer, textOf, type Outcome } from "../testServer.js";
 
 /** One KvServer on a real data directory, whose disk is as full as the test says. */
 
@@ -39,7 +39,7 @@ beforeEach(async () => {
   const log: Logger = { ...silentLogger, warn: (_fields, text) => warned.push(text) };
   const options = {
     snapshotLogBytes: 100_000,
-    snapshotLogBytesMax: 100_000,
+    maxSnapshotLogBytes: 100_000,
     trailingEntries: 5,
   };
   server = new TestServer(persister, { options, log });
@@ -90,7 +90,7 @@ it("still answers OK to a retry of a write that was applied before", async () =>
 
 it("answers ErrWrongLeader to a revision-1 client, which knows no other refusal", async () => {
   await diskHas(0);
-  const refused = await server.putAppend({ Key: "x" }, revision1);
+  const refused = await server.putAppend({ Key: "x" }, v1);
   expect(refused.controller.failed()).toBe(false);
   expect(textOf(refused.response["Err"])).toBe("ErrWrongLeader");
 });

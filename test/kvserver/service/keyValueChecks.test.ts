@@ -9,7 +9,7 @@ test.each(["operations", "otherwise"])(
   (branch) => {
     const forget = requestOf(writeOf({ [branch]: [{ kind: OperationKind.forget, number: 2 }] }));
     expect(checkVersion(forget, 5)).toBe(
-      "there is no FORGET until all nodes of the cluster have been updated",
+      "there is no COMPACT until all nodes of the cluster have been updated",
     );
     expect(checkVersion(forget, 6)).toBeNull();
     const put = requestOf(writeOf({ [branch]: [{ kind: OperationKind.put, key: bytes("a") }] }));

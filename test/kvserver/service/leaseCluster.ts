@@ -31,10 +31,10 @@ export class LeaseCluster {
   committed = 0;
   #leader = -1;
 
-  constructor(size = 1, expiredKeysPerEntryMax?: number) {
+  constructor(size = 1, maxExpiredKeysPerEntry?: number) {
     this.nodes = Array.from(
       { length: size },
-      (_, id) => new LeaseNode(this, id, expiredKeysPerEntryMax),
+      (_, id) => new LeaseNode(this, id, maxExpiredKeysPerEntry),
     );
     this.elect(0);
   }
@@ -119,10 +119,10 @@ export class LeaseNode {
   #term = 0;
   #leads = false;
 
-  constructor(cluster: LeaseCluster, id: number, expiredKeysPerEntryMax?: number) {
+  constructor(cluster: LeaseCluster, id: number, maxExpiredKeysPerEntry?: number) {
     this.#cluster = cluster;
     this.#id = id;
-    this.leases = new Leases(expiredKeysPerEntryMax);
+    this.leases = new Leases(maxExpiredKeysPerEntry);
     this.data = new ModelStore(this.leases);
     this.data.countRevisions();
     this.logClock = new LogClock(() => cluster.clock.now);

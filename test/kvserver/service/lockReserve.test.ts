@@ -10,7 +10,7 @@ let cluster: TestCluster;
 let job: Clerk;
 
 beforeEach(async () => {
-  cluster = await startTestCluster({ nodes: 1, settings: { dataBytesMax: 10_000 } });
+  cluster = await startTestCluster({ nodes: 1, settings: { maxDataBytes: 10_000 } });
   await cluster.clerk().put("cache/large", new Uint8Array(500_000));
   job = cluster.clerk();
 });

@@ -57,9 +57,9 @@ test("many reads that arrive together leave time for other calls", () => {
   for (let i = 0; i < 100; i++) turns.read(`${i}`, 1, 1);
   expect(turns.now).toBeLessThan(10);
   while (turns.done.length < 100) {
-    const turnMs = turns.next();
-    expect(turnMs).toBeGreaterThan(0);
-    expect(turnMs).toBeLessThan(10);
+    const tickMs = turns.next();
+    expect(tickMs).toBeGreaterThan(0);
+    expect(tickMs).toBeLessThan(10);
   }
   expect(turns.next()).toBe(0);
 });

@@ -45,7 +45,7 @@ test("with large values a snapshot is due after twice the state, within bounds",
   expect(due(16, 8)).toBe(true);
   expect(due(127, 64)).toBe(false);
   expect(due(128, 64)).toBe(true);
-  // snapshotLogBytesMax.
+  // maxSnapshotLogBytes.
   expect(due(255, 500)).toBe(false);
   expect(due(256, 500)).toBe(true);
   // Half of the state.
@@ -121,7 +121,7 @@ test("a snapshot without the history replaces the last one when the log after it
   await node.apply(put, () => node.taken[0]?.replaces !== undefined);
   const [{ index, state, replaces }] = node.taken as [Taken];
   expect(replaces).toBe(true);
-  expect(state.length).toBeLessThan(replicated.historyBytesMax / 10);
+  expect(state.length).toBeLessThan(replicated.maxHistoryBytes / 10);
   const restored = await restoreState([state]);
   for (const [i, entry] of node.log.slice(index).entries()) restored.apply(entry, index + i + 1);
   const { revision, floor, historyBytes } = node.machine.data;
@@ -167,7 +167,7 @@ test("a snapshot of many small keys waits until the disk has room for all of it"
 });
 
 test("a backup holds up the next snapshot, but not for ever", async () => {
-  const node = new Node({ ...options, snapshotLogBytesMax: MiB });
+  const node = new Node({ ...options, maxSnapshotLogBytes: MiB });
   const backup = node.captureForBackup()!;
   expect(node.captureForBackup()).toBeNull();
   await node.apply(put, () => node.log.length === 32);

@@ -26,7 +26,7 @@ function snapshotOf(machine: KvStateMachine): Buffer {
 test.each([
   ["one", [bytes("users")]],
   ["the second", [bytes("users"), bytes("others")]],
-  ["the largest", [new Uint8Array(replicated.accessBytesMax).fill(9)]],
+  ["the largest", [new Uint8Array(replicated.maxAccessBytes).fill(9)]],
   ["an empty one, which still counts as a change", [bytes("users"), new Uint8Array(0)]],
 ])("a snapshot restores the document of users: %s", async (_name, documents) => {
   const machine = machineWith(...documents);
@@ -67,6 +67,6 @@ test("a record that is damaged or cut off is refused", async () => {
   for (let length = headerBytes; length < valid.length; length++)
     await expect(restoreState([valid.subarray(0, length)])).rejects.toThrow(SnapshotFormatError);
   const tooLong = Buffer.from(valid);
-  tooLong.writeUInt32LE(replicated.accessBytesMax + 1, headerBytes + 8);
+  tooLong.writeUInt32LE(replicated.maxAccessBytes + 1, headerBytes + 8);
   await expect(restoreState([tooLong])).rejects.toThrow(/the size of all users/);
 });

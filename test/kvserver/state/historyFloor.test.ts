@@ -8,7 +8,7 @@ import { bytes, stateDigest, writeOf } from "../commands.js";
 
 const valueBytes = 2 ** 20;
 /** So many writes fill the history three times. */
-const writes = (3 * replicated.historyBytesMax) / valueBytes;
+const writes = (3 * replicated.maxHistoryBytes) / valueBytes;
 
 /** Every fifth write deletes its key. */
 function apply(machine: KvStateMachine, index: number): void {

@@ -11,8 +11,8 @@ class LeasedStore {
   readonly leases: Leases;
   readonly data: ModelStore;
 
-  constructor(expiredKeysPerEntryMax?: number) {
-    this.leases = new Leases(expiredKeysPerEntryMax);
+  constructor(maxExpiredKeysPerEntry?: number) {
+    this.leases = new Leases(maxExpiredKeysPerEntry);
     this.data = new ModelStore(this.leases);
     this.data.countRevisions();
   }
@@ -39,8 +39,8 @@ class LeasedStore {
   }
 
   /** A store with the same state, made from a snapshot. */
-  restored(expiredKeysPerEntryMax?: number): LeasedStore {
-    const restored = new LeasedStore(expiredKeysPerEntryMax);
+  restored(maxExpiredKeysPerEntry?: number): LeasedStore {
+    const restored = new LeasedStore(maxExpiredKeysPerEntry);
     const capture = this.leases.capture();
     for (const lease of capture.shared) restored.leases.restoreShared(lease);
     // In the order in which they were created, because the restored store counts its own revisions.

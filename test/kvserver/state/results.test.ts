@@ -18,7 +18,7 @@ import { SkipList } from "../../../kvserver/skipList.js";
 import { ModelStore } from "../../support/modelStore.js";
 import { bytes, decodedResults } from "../commands.js";
 
-const options = { bytesMax: 1 << 20, timeMs: 0 };
+const options = { maxBytes: 1 << 20, timeMs: 0 };
 const everything = { key: noBytes, end: endOfKeys };
 
 function readOf(fields: Partial<RangeRead>): RangeRead {
@@ -102,10 +102,10 @@ describe("reading ranges", () => {
     const { data, leases } = storeOf("");
     for (const key of "abc") data.put(bytes(key), new Uint8Array(1000));
     data.commit();
-    const sizes = (bytesMax: number): unknown =>
+    const sizes = (maxBytes: number): unknown =>
       whole(
         readRanges({ data, leases }, [readOf({}), readOf({})], data.revision, {
-          bytesMax,
+          maxBytes,
           timeMs: 0,
         }),
       )!.map(({ entries, more }) => [entries.length, more]);

@@ -8,13 +8,13 @@ import type { SessionRecord } from "../../../kvserver/state/sessionTable.js";
 import { sampleOf } from "../../support/thorough.js";
 
 const limits: SessionLimits = {
-  sessionsMax: 3,
-  sessionIdleMsMax: 1000,
-  sessionWindowMax: 8,
-  sessionOutcomesMax: 1000,
-  sessionDropsPerCommandMax: 2,
-  clientIdBytesMax: 4,
-  sessionNameBytesMax: 4 + incarnationSuffixBytes,
+  maxSessions: 3,
+  maxSessionIdleMs: 1000,
+  maxSessionWindow: 8,
+  maxSessionOutcomes: 1000,
+  maxSessionDropsPerCommand: 2,
+  maxClientIdBytes: 4,
+  maxSessionNameBytes: 4 + incarnationSuffixBytes,
 };
 
 const client = (name: string): Uint8Array => new TextEncoder().encode(name);
@@ -106,7 +106,7 @@ describe("a session that was opened", () => {
     expect(request(sessions, a, 1, 1)).toBe(ok);
   });
 
-  test.each([client(""), client("12345")])("has an id of 1 to clientIdBytesMax bytes", (id) => {
+  test.each([client(""), client("12345")])("has an id of 1 to maxClientIdBytes bytes", (id) => {
     const sessions = new Sessions(limits);
     expect(sessions.open(id)).toBe(Outcome.sessionExpired);
     expect(request(sessions, id, 1, 1)).toBe(expired);
@@ -199,7 +199,7 @@ describe("the bounds", () => {
   });
 
   test("thousands of sessions come and go", () => {
-    const many = new Sessions({ ...limits, sessionsMax: 5000, clientIdBytesMax: 16 });
+    const many = new Sessions({ ...limits, maxSessions: 5000, maxClientIdBytes: 16 });
     for (let i = 0; i < 20_000; i++) many.open(client(`client ${i}`));
     expect(many.size).toBe(5000);
     expect(request(many, client("client 14999"), 1, 1)).toBe(expired);
@@ -208,7 +208,7 @@ describe("the bounds", () => {
   });
 
   test("too many outcomes drop the sessions that have been idle for longest", () => {
-    const sessions = new Sessions({ ...limits, sessionOutcomesMax: 8 });
+    const sessions = new Sessions({ ...limits, maxSessionOutcomes: 8 });
     for (const id of [a, b, c]) sessions.open(id);
     request(sessions, a, 5, 1);
     request(sessions, b, 5, 1);
@@ -224,7 +224,7 @@ describe("the bounds", () => {
   });
 
   test("one command drops a bounded number of sessions for their outcomes", () => {
-    const sessions = new Sessions({ ...limits, sessionOutcomesMax: 0 });
+    const sessions = new Sessions({ ...limits, maxSessionOutcomes: 0 });
     for (const id of [a, b, c]) {
       sessions.open(id);
       request(sessions, id, 2, 1);
@@ -268,9 +268,9 @@ class Model {
   tick(): void {
     this.clockMs += 400;
     const idle = [...this.sessions].filter(
-      ([, { activeMs }]) => this.clockMs - activeMs > limits.sessionIdleMsMax,
+      ([, { activeMs }]) => this.clockMs - activeMs > limits.maxSessionIdleMs,
     );
-    for (const [name] of idle.slice(0, limits.sessionDropsPerCommandMax))
+    for (const [name] of idle.slice(0, limits.maxSessionDropsPerCommand))
       this.sessions.delete(name);
   }
 
@@ -302,7 +302,7 @@ class Model {
     result: PackedOutcome,
   ): PackedOutcome | null {
     const floor = Math.max(first, session.first);
-    if (id >= floor + limits.sessionWindowMax) return expired;
+    if (id >= floor + limits.maxSessionWindow) return expired;
     this.#touch(name, session);
     session.first = floor;
     if (id < floor) return finished;
@@ -313,7 +313,7 @@ class Model {
 
   #create(name: string, session: ModelSession): void {
     const oldest = [...this.sessions.keys()][0] ?? "";
-    if (!this.sessions.delete(name) && this.sessions.size === limits.sessionsMax) {
+    if (!this.sessions.delete(name) && this.sessions.size === limits.maxSessions) {
       this.sessions.delete(oldest);
     }
     this.#touch(name, session);

@@ -128,13 +128,13 @@ describe("KvStateMachine", () => {
 
   test("refuses a value over the limit, and a retry gets the same result", () => {
     const machine = new KvStateMachine();
-    const half = new Uint8Array(replicated.valueBytesMax / 2).fill(1);
+    const half = new Uint8Array(replicated.maxValueBytes / 2).fill(1);
     const grow = (requestId: number): Uint8Array =>
       command({ operation: "Append", key, value: half, requestId });
     machine.apply(grow(1), 1);
     machine.apply(grow(2), 2);
     expect(outcomeOf(machine.apply(append(3, "x"), 3))).toBe(Outcome.valueTooLarge);
-    expect(machine.get(key)?.length).toBe(replicated.valueBytesMax);
+    expect(machine.get(key)?.length).toBe(replicated.maxValueBytes);
     machine.apply(put(2, "duplicate"), 4);
     expect(outcomeOf(machine.apply(append(3, "x"), 5))).toBe(Outcome.valueTooLarge);
     expect(outcomeOf(machine.sessions.lookup(bytes("client"), 3, 0)!)).toBe(Outcome.valueTooLarge);
@@ -142,7 +142,7 @@ describe("KvStateMachine", () => {
     machine.apply(put(4, "small"), 6);
     const huge = command({
       key,
-      value: new Uint8Array(replicated.valueBytesMax + 1),
+      value: new Uint8Array(replicated.maxValueBytes + 1),
       requestId: 5,
     });
     expect(outcomeOf(machine.apply(huge, 7))).toBe(Outcome.valueTooLarge);
@@ -166,9 +166,9 @@ describe("KvStateMachine", () => {
     const machine = new KvStateMachine();
     machine.apply(command({ operation: "OpenSession", logTimeMs: 1 }), 1);
     const other = { clientId: bytes("other"), requestId: 1 };
-    machine.apply(command({ ...other, logTimeMs: replicated.sessionIdleMsMax + 1 }), 2);
+    machine.apply(command({ ...other, logTimeMs: replicated.maxSessionIdleMs + 1 }), 2);
     expect(machine.sessionCount).toBe(2);
-    machine.apply(command({ ...other, logTimeMs: replicated.sessionIdleMsMax + 2 }), 3);
+    machine.apply(command({ ...other, logTimeMs: replicated.maxSessionIdleMs + 2 }), 3);
     expect(machine.sessionCount).toBe(1);
   });
 
@@ -183,7 +183,7 @@ describe("KvStateMachine", () => {
           clientId: fc.constantFrom(bytes("a"), bytes("b"), bytes("")),
           requestId: fc.nat(10),
           firstUnfinished: fc.nat(3),
-          logTimeMs: fc.nat(2 * replicated.sessionIdleMsMax),
+          logTimeMs: fc.nat(2 * replicated.maxSessionIdleMs),
         })
         .map((fields) => command(fields)),
     );

@@ -26,7 +26,7 @@ function sample(): KvStateMachine {
   for (let i = 0; i < 500; i++) {
     apply(machine, { clientId: bytes(`c${i % 50}`), key: bytes(`key${i}`), requestId: i - 5 });
   }
-  const tooLarge = new Uint8Array(replicated.valueBytesMax + 1);
+  const tooLarge = new Uint8Array(replicated.maxValueBytes + 1);
   apply(machine, { ...opened, value: tooLarge, requestId: 1000 });
   apply(machine, { clientId: bytes("c7"), value: tooLarge, requestId: 9000, logTimeMs: 2000 });
   return machine;
@@ -63,7 +63,7 @@ describe("a snapshot of the state", () => {
   test("behaves as the captured state afterwards", async () => {
     const machine = sample();
     const restored = await restoreState(chunksOf(machine));
-    const later = replicated.sessionIdleMsMax + 1500;
+    const later = replicated.maxSessionIdleMs + 1500;
     for (const each of [machine, restored]) {
       for (let id = 0; id < 120; id++) {
         const request = { clientId: bytes("opened"), requestId: id, firstUnfinished: 1 };

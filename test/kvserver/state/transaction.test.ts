@@ -59,7 +59,7 @@ describe("a transaction", () => {
       [{ kind: add, key: bytes("text"), number: 1 }, Outcome.notANumber],
       [{ kind: put, key: bytes("b"), lease: bytes("none") }, Outcome.leaseNotFound],
       [
-        { kind: append, key: bytes("text"), value: new Uint8Array(replicated.valueBytesMax) },
+        { kind: append, key: bytes("text"), value: new Uint8Array(replicated.maxValueBytes) },
         Outcome.valueTooLarge,
       ],
     ];
@@ -182,7 +182,7 @@ describe("a transaction", () => {
     const machine = machineOfVersion2();
     const lease = bytes("lease");
     write(machine, operations({ kind: grant, lease, ttlMs: 1000 }));
-    for (let i = 0; i <= replicated.keysPerWriteMax; i++)
+    for (let i = 0; i <= replicated.maxKeysPerWrite; i++)
       machine.data.put(bytes(`k${i}`), noBytes, machine.leases.find(lease));
     machine.data.commit();
     const version = { ...everything, target: Target.version, relation: Relation.greater };
@@ -192,7 +192,7 @@ describe("a transaction", () => {
       { compares: [version], operations: [], otherwise: [] },
     ];
     for (const request of tooMany) expect(write(machine, request)).toBe(Outcome.tooManyKeys);
-    expect(machine.keyCount).toBe(replicated.keysPerWriteMax + 1);
+    expect(machine.keyCount).toBe(replicated.maxKeysPerWrite + 1);
     write(machine, operations({ kind: remove, key: bytes("k0") }));
     expect(write(machine, tooMany[0]!)).toBe(Outcome.ok);
     expect(machine.keyCount).toBe(0);
@@ -220,7 +220,7 @@ test("deletes many ranges, and tells how many keys were in each, without searchi
   const command = writeOf(operations(...ranges, ...singles, ...reads));
   const compares = countCompares();
   const packed = machine.apply(command, 1);
-  const options = { bytesMax: 1 << 20, timeMs: 0 };
+  const options = { maxBytes: 1 << 20, timeMs: 0 };
   const reading = readResults(machine, requestOf(command), packed, options);
   let results = reading.next();
   while (results === undefined) results = reading.next();
@@ -234,14 +234,14 @@ test("a lease has no more keys than can end together", () => {
   const machine = machineOfVersion2();
   const lease = bytes("lease");
   write(machine, operations({ kind: grant, lease, ttlMs: 1000 }));
-  const some = replicated.requestItemsMax;
+  const some = replicated.maxRequestItems;
   let keys = 0;
   let outcome: Outcome = Outcome.ok;
   while (outcome === Outcome.ok) {
     const puts = Array.from({ length: some }, () => ({ key: bytes(`k${keys++}`), lease }));
     outcome = write(machine, { operations: puts });
   }
-  expect([outcome, machine.keyCount]).toEqual([Outcome.tooManyKeys, replicated.keysPerLeaseMax]);
+  expect([outcome, machine.keyCount]).toEqual([Outcome.tooManyKeys, replicated.maxKeysPerLease]);
   expect(write(machine, operations({ key: bytes("k0"), lease }))).toBe(Outcome.ok);
   expect(write(machine, operations({ kind: revoke, lease }))).toBe(Outcome.ok);
   expect(machine.keyCount).toBe(0);

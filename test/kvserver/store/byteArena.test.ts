@@ -1,18 +1,18 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { ByteArena, slabContentBytesMax } from "../../../kvserver/store/byteArena.js";
+import { ByteArena, maxSlabContentBytes } from "../../../kvserver/store/byteArena.js";
 
 /** An arena, and a map with the expected content of each owner's block. */
 class CheckedArena {
   readonly handles = new Map<number, number>();
   readonly #contents = new Map<number, Uint8Array>();
   readonly #arena: ByteArena;
-  readonly #slabsMax: number;
+  readonly #maxSlabs: number;
   #owners = 0;
 
-  constructor(slabsMax: number) {
-    this.#slabsMax = slabsMax;
-    this.#arena = new ByteArena((owner, handle) => this.handles.set(owner, handle), slabsMax);
+  constructor(maxSlabs: number) {
+    this.#maxSlabs = maxSlabs;
+    this.#arena = new ByteArena((owner, handle) => this.handles.set(owner, handle), maxSlabs);
   }
 
   add(size: number): void {
@@ -42,7 +42,7 @@ class CheckedArena {
   }
 
   get slabsInUse(): number {
-    return Math.round(this.#arena.fullness * this.#slabsMax);
+    return Math.round(this.#arena.fullness * this.#maxSlabs);
   }
 
   /** How many slabs the blocks would need without gaps. */
@@ -53,7 +53,7 @@ class CheckedArena {
   }
 }
 
-const size = fc.constantFrom(0, 12, 13, 300, 5_000, slabContentBytesMax, slabContentBytesMax + 1);
+const size = fc.constantFrom(0, 12, 13, 300, 5_000, maxSlabContentBytes, maxSlabContentBytes + 1);
 const step = fc.oneof(
   fc.record({ kind: fc.constant("add" as const), size, count: fc.nat(400) }),
   // Keeps one block in `keepEvery`, which leaves slabs nearly empty.

@@ -10,7 +10,7 @@ const textOf = (value: Uint8Array): string => Buffer.from(value).toString("latin
 const keyOf = (n: number): string => `key${String(n).padStart(4, "0")}`;
 const keys = 1_500;
 const revisions = 12_000;
-const historyBytesMax = 8_000_000;
+const maxHistoryBytes = 8_000_000;
 /** The lengths of values change again and again, so that blocks of one size become rare and are moved. */
 const lengths = [3_000, 7_000, 2_000, 10_000, 5_000];
 const writesOfOneLength = 1_000;
@@ -26,7 +26,7 @@ interface Reader {
 type Pair = readonly [key: string, value: string];
 
 class BusyStore {
-  readonly list = new SkipList(null, historyBytesMax);
+  readonly list = new SkipList(null, maxHistoryBytes);
   /** The pairs as they were at some revisions. */
   readonly past = new Map<number, readonly Pair[]>();
   readonly #pairs = new Map<string, string>();
@@ -102,7 +102,7 @@ function rangeReader({ list, past }: BusyStore, prng: Prng, range: Range): Reade
 function captureReader({ list, pairs }: BusyStore): Reader {
   const capture = list.capture();
   const changes = changesOf(list);
-  const restored = new SkipList(null, historyBytesMax);
+  const restored = new SkipList(null, maxHistoryBytes);
   restored.restoreHistory(capture.floor, capture.revision);
   let turn = 0;
   return {

@@ -84,10 +84,10 @@ interface Both {
   readonly leases: readonly [LeasedKeys, LeasedKeys];
 }
 
-function newStores(historyBytesMax: number): Both {
+function newStores(maxHistoryBytes: number): Both {
   const leases = [new LeasedKeys(), new LeasedKeys()] as const;
-  const list = new SkipList(leases[0], historyBytesMax);
-  const model = new ModelStore(leases[1], historyBytesMax);
+  const list = new SkipList(leases[0], maxHistoryBytes);
+  const model = new ModelStore(leases[1], maxHistoryBytes);
   leases[0].store = list;
   leases[1].store = model;
   return { list, model, leases };
@@ -122,14 +122,14 @@ function beginToCount(store: VersionedStore): void {
   store.countRevisions();
 }
 
-const historyBytesMax = fc.constantFrom(0, 300, 3_000, 100_000);
+const maxHistoryBytes = fc.constantFrom(0, 300, 3_000, 100_000);
 const steps = fc.array(step, { maxLength: 60 });
 
 describe("SkipList as a versioned store", () => {
   test("does what the model does", () => {
     fc.assert(
-      fc.property(steps, historyBytesMax, (actions, bytesMax) => {
-        const { list, model, leases } = newStores(bytesMax);
+      fc.property(steps, maxHistoryBytes, (actions, maxBytes) => {
+        const { list, model, leases } = newStores(maxBytes);
         applyAll([list, model], actions);
         expect(stateOf(list)).toEqual(stateOf(model));
         expect(leases[0].log).toEqual(leases[1].log);
@@ -140,8 +140,8 @@ describe("SkipList as a versioned store", () => {
 
   test("finds a key as it was at each revision", () => {
     fc.assert(
-      fc.property(steps, historyBytesMax, key, (actions, bytesMax, wanted) => {
-        const { list, model } = newStores(bytesMax);
+      fc.property(steps, maxHistoryBytes, key, (actions, maxBytes, wanted) => {
+        const { list, model } = newStores(maxBytes);
         applyAll([list, model], actions);
         expect(described(list.newest(wanted))).toEqual(described(model.newest(wanted)));
         for (let at = list.floor; at <= list.revision; at++)
@@ -154,10 +154,10 @@ describe("SkipList as a versioned store", () => {
 
   test("counts the keys of a range", () => {
     fc.assert(
-      fc.property(steps, range, fc.nat(20), (actions, wanted, keysMax) => {
+      fc.property(steps, range, fc.nat(20), (actions, wanted, maxKeys) => {
         const { list, model } = newStores(0);
         applyAll([list, model], actions);
-        expect(list.countNow(wanted, keysMax)).toBe(model.countNow(wanted, keysMax));
+        expect(list.countNow(wanted, maxKeys)).toBe(model.countNow(wanted, maxKeys));
       }),
     );
   });
@@ -190,12 +190,12 @@ describe("SkipList as a versioned store", () => {
 
   test("a store that is restored from a capture has the same state and history", () => {
     fc.assert(
-      fc.property(steps, steps, historyBytesMax, (before, during, bytesMax) => {
-        const { list, model } = newStores(bytesMax);
+      fc.property(steps, steps, maxHistoryBytes, (before, during, maxBytes) => {
+        const { list, model } = newStores(maxBytes);
         applyAll([list, model], before);
         for (const store of [list, model]) beginToCount(store);
         const capture = list.capture();
-        const restored = new SkipList(null, bytesMax);
+        const restored = new SkipList(null, maxBytes);
         restored.restoreHistory(capture.floor, capture.revision);
         const writes = during.values();
         const writeMore = (): void => {

@@ -92,11 +92,11 @@ interface LoggedChange {
 /** Returns how often a watch had to begin anew, and how many revisions were not reported in the end. */
 function randomRun(
   seed: number,
-  valueBytesMax: number,
+  maxValueBytes: number,
   ownGroups = 0,
 ): { resets: number; missing: number } {
   const prng = new Prng(seed);
-  const node = new WatchedNode({ historyBytesMax: valueBytesMax * prng.pick([40, 400]) });
+  const node = new WatchedNode({ maxHistoryBytes: maxValueBytes * prng.pick([40, 400]) });
   const log: LoggedChange[] = [];
   const values = new Map<string, string>();
   const followers = Array.from(
@@ -110,7 +110,7 @@ function randomRun(
       const key = prng.pick(["a1", "a2", "a3", "b1"]);
       const before = values.get(key) ?? null;
       if (key in changes) continue;
-      const value = prng.chance(0.2) ? null : `${revision}`.padEnd(prng.int(1, valueBytesMax), ".");
+      const value = prng.chance(0.2) ? null : `${revision}`.padEnd(prng.int(1, maxValueBytes), ".");
       if (value === null && before === null) continue;
       changes[key] = value;
       if (value === null) values.delete(key);

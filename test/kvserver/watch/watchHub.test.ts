@@ -80,7 +80,7 @@ test("many watches that go on at another node do not each read the whole history
 });
 
 test("a watch is told when the history does not reach back far enough", () => {
-  const node = new WatchedNode({ historyBytesMax: 200 });
+  const node = new WatchedNode({ maxHistoryBytes: 200 });
   for (let i = 2; i < 12; i++) node.write({ key: `${i}` });
   const client = watching(node, { ranges: everything, from: 3 });
   expect(client.replies).toMatchObject([
@@ -100,7 +100,7 @@ function keptBytes({ hub, data }: WatchedNode): number {
 }
 
 test("a watcher that takes nothing costs bounded memory, and holds up no other watcher", () => {
-  const node = new WatchedNode({ historyBytesMax: 20_000 });
+  const node = new WatchedNode({ maxHistoryBytes: 20_000 });
   const slow = watching(node, { ranges: everything });
   const fast = watching(node, { ranges: everything });
   slow.open = false;
@@ -129,7 +129,7 @@ test("a watch of another history begins anew", () => {
 });
 
 test("a watch from now on reports nothing that a node applies of its old log after a start", () => {
-  const node = new WatchedNode({ historyBytesMax: 200 });
+  const node = new WatchedNode({ maxHistoryBytes: 200 });
   node.hasCaughtUp = false;
   const [now, past] = [0, 2].map((from) => watching(node, { ranges: everything, from }));
   node.write({ key: "old" });
@@ -201,7 +201,7 @@ test("a node that stops ends its watches, and begins none", () => {
 });
 
 test("a snapshot that brings no history makes the watches begin anew", () => {
-  const node = new WatchedNode({ historyBytesMax: 200 });
+  const node = new WatchedNode({ maxHistoryBytes: 200 });
   const client = watching(node, { ranges: everything });
   node.installSnapshot(
     () => node.run(100),

@@ -12,7 +12,7 @@ import {
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import type { StreamOutput, StreamSource } from "../../../rpc/api/service.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
-import type { Role } from "../../../raft/core/index.js";
+import type { RaftRole } from "../../../raft/core/index.js";
 import { VirtualClock } from "../../support/virtualClock.js";
 
 export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
@@ -24,12 +24,12 @@ export const historyId = bytes("history 1");
 export class WatchedNode {
   readonly clock = new VirtualClock();
   hasLeader = true;
-  role: Role = "follower";
+  role: RaftRole = "follower";
   hasCaughtUp = true;
   /** What waits until the node has caught up. */
   #whenCaughtUp: () => void = () => {};
   readonly hub: WatchHub;
-  readonly #historyBytesMax: number | undefined;
+  readonly #maxHistoryBytes: number | undefined;
   readonly #state: {
     machine: {
       data: SkipList;
@@ -43,9 +43,9 @@ export class WatchedNode {
 
   constructor({
     version = 2,
-    historyBytesMax,
-  }: { version?: number; historyBytesMax?: number } = {}) {
-    this.#historyBytesMax = historyBytesMax;
+    maxHistoryBytes,
+  }: { version?: number; maxHistoryBytes?: number } = {}) {
+    this.#maxHistoryBytes = maxHistoryBytes;
     this.#state = {
       machine: {
         data: this.#newStore(),
@@ -127,7 +127,7 @@ export class WatchedNode {
   }
 
   #newStore(): SkipList {
-    return new SkipList(null, this.#historyBytesMax);
+    return new SkipList(null, this.#maxHistoryBytes);
   }
 
   #copy(from: SkipList): SkipList {

@@ -6,7 +6,7 @@ import {
   Relation,
   Target,
   type Compare,
-  type Entry,
+  type KvEntry,
   type KvOperation,
   type RangeRead,
   type Result,
@@ -112,7 +112,7 @@ export const entry = (
   createRevision: number,
   modRevision = createRevision,
   version = 1,
-): Entry => ({
+): KvEntry => ({
   key: bytes(key),
   value: bytes(value),
   createRevision,
@@ -122,7 +122,11 @@ export const entry = (
   ttlMs: 0,
 });
 
-export const found = (...entries: readonly Entry[]): Result => ({ entries, count: 0, more: false });
+export const found = (...entries: readonly KvEntry[]): Result => ({
+  entries,
+  count: 0,
+  more: false,
+});
 export const counted = (count: number): Result => ({ entries: [], count, more: false });
 
 export const ok = (revision: number, ...results: readonly Result[]): Answer => ({

@@ -124,7 +124,7 @@ function write(operation: KvOperation, state: Map<string, Item>, revision: numbe
       return null;
     case OperationKind.append: {
       const longer = Buffer.concat([old?.value ?? noBytes, value]);
-      if (longer.length > replicated.valueBytesMax) return Outcome.valueTooLarge;
+      if (longer.length > replicated.maxValueBytes) return Outcome.valueTooLarge;
       put(longer, old?.lease ?? null);
       return null;
     }

@@ -1,6 +1,6 @@
 /** Whether watchers saw exactly what the log has, in order. */
 import { equalBytes, latin1Of, noBytes } from "../../../lib/bytes.js";
-import { Outcome, type Entry, type Range, type WatchReply } from "../../../proto/keyValue.js";
+import { Outcome, type KvEntry, type Range, type WatchReply } from "../../../proto/keyValue.js";
 import { showBytes } from "../explain.js";
 import { HistoryError } from "../operation.js";
 import { isInRange } from "../../support/modelStore.js";
@@ -86,7 +86,7 @@ export function checkWatchReplies(
   }
 }
 
-function seenEntry({ key, value, createRevision, modRevision, version }: Entry): SeenEntry {
+function seenEntry({ key, value, createRevision, modRevision, version }: KvEntry): SeenEntry {
   return { keyBytes: key, value, createRevision, revision: modRevision, version };
 }
 

@@ -13,8 +13,8 @@ import { NamespaceCluster } from "./namespaceCluster.js";
 /** `npm run soak:network` sets them. */
 const faults = Number(process.env["NETWORK_FAULTS"] ?? 5);
 const seed = Number(process.env["NETWORK_SEED"] ?? 1);
-const faultMsMax = 2_500;
-const waitMsMax = 60_000;
+const maxFaultMs = 2_500;
+const maxWaitMs = 60_000;
 const ids = [0, 1, 2];
 
 let cluster: NamespaceCluster;
@@ -26,7 +26,7 @@ beforeAll(async () => {
   const smallLogs = ["snapshotLogBytes=50000", "trailingEntries=20", "segmentBytes=65536"];
   cluster = await NamespaceCluster.create(ids.length, smallLogs);
   await cluster.bootAll();
-  clerk = new Clerk(cluster.nodes, { timeoutMs: waitMsMax });
+  clerk = new Clerk(cluster.nodes, { timeoutMs: maxWaitMs });
   await clerk.put("x", "0");
 });
 
@@ -42,7 +42,7 @@ function startWorkload(): void {
 
 async function operations(what: string, count: number): Promise<void> {
   const goal = workload.completed + count;
-  await eventually(what, async () => workload.completed >= goal, waitMsMax);
+  await eventually(what, async () => workload.completed >= goal, maxWaitMs);
 }
 
 async function expectAllInOrder(): Promise<void> {
@@ -161,7 +161,7 @@ it(
     const told: string[] = [];
     for (let fault = 0; fault < faults; fault++) {
       told.push(await strike(prng));
-      await new Promise((resolve) => setTimeout(resolve, prng.between(0, faultMsMax)));
+      await new Promise((resolve) => setTimeout(resolve, prng.between(0, maxFaultMs)));
       if (prng.chance(0.3)) {
         const victim = prng.int(0, 2);
         await cluster.stop(victim, "SIGKILL");

@@ -5,11 +5,11 @@ import {
   UnknownVersionError,
   versionEntry,
 } from "../../../raft/core/clusterVersions.js";
-import type { AppendEntries, ClusterVersion, Entry } from "../../../raft/core/index.js";
+import type { AppendEntries, ClusterVersion, LogEntry } from "../../../raft/core/index.js";
 import { CppPolicy } from "../../../raft/cpp/cppPolicy.js";
 import {
   appendEntries,
-  electionTimeoutMsMax,
+  maxElectionTimeoutMs,
   heartbeatMs,
   logOf,
   TestNode,
@@ -30,14 +30,14 @@ function newNode(setup: Setup = {}): TestNode {
 }
 
 /** The entries of Raft's own in a node's log. */
-function raisings({ core: { log } }: TestNode): Entry[] {
-  const entries: Entry[] = [];
+function raisings({ core: { log } }: TestNode): LogEntry[] {
+  const entries: LogEntry[] = [];
   for (let index = log.firstIndex; index <= log.lastIndex; index++) entries.push(log.entry(index));
   return entries.filter(({ type }) => type !== undefined);
 }
 
 /** A request of node 1 with this one entry at the beginning of the log. */
-function requestWith(entry: Entry, commit = 0): AppendEntries {
+function requestWith(entry: LogEntry, commit = 0): AppendEntries {
   return { ...appendEntries({ term: entry.term, commit }), entries: [entry] };
 }
 
@@ -65,9 +65,9 @@ test("a new leader remembers what the members have shown", () => {
 test("the version waits for a member that is down, because an older program may start in its place", () => {
   const node = leader();
   node.core.memberKnows(2, 2);
-  node.elapse(electionTimeoutMsMax / 2);
+  node.elapse(maxElectionTimeoutMs / 2);
   node.sync([1]);
-  node.elapse(electionTimeoutMsMax / 2);
+  node.elapse(maxElectionTimeoutMs / 2);
   node.core.memberKnows(1, 2);
   node.elapse(heartbeatMs);
   expect(raisings(node)).toEqual([]);
@@ -136,7 +136,7 @@ test("the version is not raised while leadership is handed over, but afterwards"
   expect(raisings(node)).toEqual([]);
   for (let halves = 0; halves < 2; halves++) {
     node.sync([2]);
-    node.elapse(electionTimeoutMsMax / 2);
+    node.elapse(maxElectionTimeoutMs / 2);
   }
   node.sync();
   node.elapse(heartbeatMs);
@@ -149,11 +149,11 @@ test("an operator can raise the version without a member that is gone, but not p
   node.core.memberKnows(1, 2);
   expect(node.core.raiseClusterVersion()).toMatch("node 2 may be running");
   for (let halves = 1; halves < 8; halves++) {
-    node.elapse(electionTimeoutMsMax / 2);
+    node.elapse(maxElectionTimeoutMs / 2);
     node.sync([1]);
   }
   expect(node.core.raiseClusterVersion()).toMatch("node 2 may be running");
-  node.elapse(electionTimeoutMsMax / 2);
+  node.elapse(maxElectionTimeoutMs / 2);
   expect(raisings(node)).toEqual([]);
   expect(node.core.raiseClusterVersion()).toBeNull();
   expect(raisings(node)).toHaveLength(1);

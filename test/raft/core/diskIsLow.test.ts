@@ -3,7 +3,7 @@ import {
   TestNode,
   appendEntries,
   appendsOf,
-  electionTimeoutMsMax,
+  maxElectionTimeoutMs,
   heartbeatMs,
   success,
   type OutgoingAppend,
@@ -26,7 +26,7 @@ function pass(node: TestNode, ms: number, low: readonly number[] = []): number[]
 }
 
 function answer(node: TestNode, { to, context }: OutgoingAppend, diskIsLow: boolean): void {
-  const reply = { ...success(node.core.term), shouldNotLead: diskIsLow || undefined };
+  const reply = { ...success(node.core.term), avoidLeadership: diskIsLow || undefined };
   node.core.appendEntriesReplied(to, context, reply);
 }
 
@@ -45,14 +45,14 @@ function handingOver(): { node: TestNode; sent: OutgoingAppend[] } {
 describe("a node whose disk is nearly full", () => {
   test("says so in its replies, until there is room again", () => {
     const node = new TestNode();
-    expect(node.append(appendEntries({ term: 1 })).shouldNotLead).toBeUndefined();
+    expect(node.append(appendEntries({ term: 1 })).avoidLeadership).toBeUndefined();
     node.core.setDiskIsLow(true);
     expect(node.append(appendEntries({ term: 1 }))).toMatchObject({
       success: true,
-      shouldNotLead: true,
+      avoidLeadership: true,
     });
     node.core.setDiskIsLow(false);
-    expect(node.append(appendEntries({ term: 1 })).shouldNotLead).toBeUndefined();
+    expect(node.append(appendEntries({ term: 1 })).avoidLeadership).toBeUndefined();
   });
 
   test("hands leadership to the follower with the longest log of those that have room", () => {
@@ -71,7 +71,7 @@ describe("a node whose disk is nearly full", () => {
     const first = node.settle();
     expect(first.requests.every(({ request }) => request.type !== "TimeoutNow")).toBe(true);
     for (const append of appendsOf(first)) answer(node, append, true);
-    expect(pass(node, 4 * electionTimeoutMsMax, [1, 2])).toEqual([]);
+    expect(pass(node, 4 * maxElectionTimeoutMs, [1, 2])).toEqual([]);
     expect(node.core.role).toBe("leader");
     expect(node.core.propose(command)).toEqual({ outcome: "diskIsLow" });
     const round = node.core.requestRead();
@@ -92,9 +92,9 @@ describe("a node whose disk is nearly full", () => {
   test("tries again after a while when a transfer failed", () => {
     const node = new TestNode().electAndSync();
     node.core.setDiskIsLow(true);
-    expect(pass(node, 3 * electionTimeoutMsMax)).toHaveLength(1);
+    expect(pass(node, 3 * maxElectionTimeoutMs)).toHaveLength(1);
     expect(node.core.propose(command)).toEqual({ outcome: "diskIsLow" });
-    expect(pass(node, 2 * electionTimeoutMsMax)).toHaveLength(1);
+    expect(pass(node, 2 * maxElectionTimeoutMs)).toHaveLength(1);
   });
 
   test("takes commands again once there is room", () => {
@@ -118,7 +118,7 @@ describe("a node whose disk is nearly full", () => {
   test("cancels the transfer if the disk of the successor fills up, and goes on leading", () => {
     const { node, sent } = handingOver();
     for (const append of sent) answer(node, append, true);
-    expect(pass(node, 4 * electionTimeoutMsMax, [1, 2])).toEqual([]);
+    expect(pass(node, 4 * maxElectionTimeoutMs, [1, 2])).toEqual([]);
     expect(node.core.propose(command)).toEqual({ outcome: "diskIsLow" });
     const round = node.core.requestRead();
     for (const append of node.appends()) answer(node, append, true);
@@ -136,7 +136,7 @@ describe("a node whose disk is nearly full", () => {
     node.core.setDiskIsLow(false);
     expect(node.core.propose(command)).toMatchObject({ outcome: "accepted" });
     for (const append of sent) answer(node, append, false);
-    expect(pass(node, 2 * electionTimeoutMsMax)).toEqual([]);
+    expect(pass(node, 2 * maxElectionTimeoutMs)).toEqual([]);
   });
 
   test("does not cancel the transfer once the successor was told", () => {
@@ -147,7 +147,7 @@ describe("a node whose disk is nearly full", () => {
     answer(node, second!, true);
     for (const append of node.appends()) answer(node, append, true);
     expect(node.core.propose(command)).toEqual({ outcome: "handingOver" });
-    expect(pass(node, 4 * electionTimeoutMsMax, [1, 2])).toEqual([]);
+    expect(pass(node, 4 * maxElectionTimeoutMs, [1, 2])).toEqual([]);
     expect(node.core.propose(command)).toEqual({ outcome: "diskIsLow" });
   });
 

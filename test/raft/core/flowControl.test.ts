@@ -45,8 +45,8 @@ describe("a follower that matches gets a pipeline", () => {
     }
   });
 
-  test("up to inflightMax requests are unanswered; each reply makes room for one", () => {
-    const node = leader({ inflightMax: 2, appendEntriesMax: 1 });
+  test("up to maxInflightAppends requests are unanswered; each reply makes room for one", () => {
+    const node = leader({ maxInflightAppends: 2, maxAppendEntries: 1 });
     node.propose("a", "b", "c", "d", "e");
     const sent = node.appends();
     expect(sent.map(({ context }) => context.lastIndex)).toEqual([2, 3]);
@@ -55,9 +55,9 @@ describe("a follower that matches gets a pipeline", () => {
     expect(indexesOf(node)).toEqual([]);
   });
 
-  test("up to inflightBytesMax bytes are unanswered", () => {
+  test("up to maxInflightBytes bytes are unanswered", () => {
     const bytes = 1 + entryOverheadBytes;
-    const node = leader({ inflightBytesMax: 2 * bytes, appendEntriesMax: 1 });
+    const node = leader({ maxInflightBytes: 2 * bytes, maxAppendEntries: 1 });
     node.propose("a", "b", "c", "d");
     const sent = node.appends();
     expect(sent.map(({ context }) => context.bytes)).toEqual([bytes, bytes]);
@@ -67,7 +67,7 @@ describe("a follower that matches gets a pipeline", () => {
 
   test("the leader sends no more than its own disk can follow", () => {
     const bytes = 1 + entryOverheadBytes;
-    const node = leader({ clusterSize: 3, inflightBytesMax: 2 * bytes });
+    const node = leader({ clusterSize: 3, maxInflightBytes: 2 * bytes });
     const sent: (number | undefined)[][] = [];
     const step = (command: string): void => {
       node.propose(command);
@@ -84,14 +84,14 @@ describe("a follower that matches gets a pipeline", () => {
     expect(appendsOf(node.ready()).map(({ context }) => context.lastIndex)).toEqual([6, 6]);
   });
 
-  test("requests hold at most appendEntriesMax entries", () => {
-    const node = leader({ appendEntriesMax: 2 });
+  test("requests hold at most maxAppendEntries entries", () => {
+    const node = leader({ maxAppendEntries: 2 });
     node.propose("a", "b", "c", "d", "e");
     expect(indexesOf(node)).toEqual([[2, 3], [4, 5], [6]]);
   });
 
-  test("requests hold at most appendBytesMax bytes, but a larger entry goes alone", () => {
-    const node = leader({ appendBytesMax: 2 * (1 + entryOverheadBytes) });
+  test("requests hold at most maxAppendBytes bytes, but a larger entry goes alone", () => {
+    const node = leader({ maxAppendBytes: 2 * (1 + entryOverheadBytes) });
     node.propose("a", "b", "c", "x".repeat(1000), "d");
     expect(indexesOf(node)).toEqual([[2, 3], [4], [5], [6]]);
   });
@@ -136,7 +136,7 @@ describe("a follower that matches gets a pipeline", () => {
   });
 
   test("replies to abandoned requests make no room in the window", () => {
-    const node = leader({ inflightMax: 2, appendEntriesMax: 1 });
+    const node = leader({ maxInflightAppends: 2, maxAppendEntries: 1 });
     node.propose("a", "b", "c", "d", "e", "f");
     const given = node.appends();
     node.core.appendEntriesFailed(1, given[0]!.context);
@@ -176,7 +176,7 @@ describe("a follower that does not answer", () => {
   });
 
   test("gets these entries without newer ones, which it would have to save before it can answer", () => {
-    const node = leader({ appendEntriesMax: 2 });
+    const node = leader({ maxAppendEntries: 2 });
     node.propose("a", "b", "c");
     let [sent] = node.appends();
     for (let late = 0; late < 3; late++) {
@@ -219,8 +219,8 @@ describe("bytes that wait for commitment are bounded", () => {
   const bytes = 10 + entryOverheadBytes;
   const command = "0123456789";
 
-  test("above uncommittedBytesMax, commands are refused until others are committed", () => {
-    const node = leader({ uncommittedBytesMax: 3 * bytes });
+  test("above maxUncommittedBytes, commands are refused until others are committed", () => {
+    const node = leader({ maxUncommittedBytes: 3 * bytes });
     node.propose(command, command);
     expect(node.core.propose([new Uint8Array(10), new Uint8Array(10)])).toEqual({
       outcome: "overloaded",
@@ -233,7 +233,7 @@ describe("bytes that wait for commitment are bounded", () => {
   });
 
   test("a command above the bound is accepted when no other waits", () => {
-    const node = leader({ uncommittedBytesMax: bytes });
+    const node = leader({ maxUncommittedBytes: bytes });
     node.propose(command.repeat(100));
     expect(node.core.propose([new Uint8Array(1)])).toEqual({ outcome: "overloaded" });
     node.sync();
@@ -244,7 +244,7 @@ describe("bytes that wait for commitment are bounded", () => {
     const node = new TestNode({
       clusterSize: 2,
       entries: logOf([1, 1, 1]),
-      uncommittedBytesMax: bytes,
+      maxUncommittedBytes: bytes,
     }).elect();
     node.propose(command);
     expect(node.core.propose([new Uint8Array(1)])).toEqual({ outcome: "overloaded" });

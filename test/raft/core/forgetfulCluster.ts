@@ -30,7 +30,7 @@ export class ForgetfulCluster {
   readonly #prng: Prng;
   readonly #joins: boolean;
   readonly #size: number;
-  readonly #appendEntriesMax: number;
+  readonly #maxAppendEntries: number;
   readonly #nodes: Node[] = [];
   #messages: (() => void)[] = [];
   #now = 0;
@@ -47,7 +47,7 @@ export class ForgetfulCluster {
     this.#prng = new Prng(seed);
     this.#joins = joins;
     this.#size = this.#prng.pick([3, 3, 5]);
-    this.#appendEntriesMax = this.#prng.pick([1, 4]);
+    this.#maxAppendEntries = this.#prng.pick([1, 4]);
     for (let id = 0; id < this.#size; id++) this.#nodes.push(this.#born(id, 0, false));
   }
 
@@ -95,15 +95,15 @@ export class ForgetfulCluster {
       id,
       {
         heartbeatMs: 25,
-        electionTimeoutMsMin: 100,
-        electionTimeoutMsMax: 200,
-        appendEntriesMax: this.#appendEntriesMax,
-        appendBytesMax: 1_000,
-        inflightMax: 4,
-        inflightBytesMax: 1_000,
-        uncommittedBytesMax: 10_000,
+        minElectionTimeoutMs: 100,
+        maxElectionTimeoutMs: 200,
+        maxAppendEntries: this.#maxAppendEntries,
+        maxAppendBytes: 1_000,
+        maxInflightAppends: 4,
+        maxInflightBytes: 1_000,
+        maxUncommittedBytes: 10_000,
         readMode: "readIndex",
-        leaseClockDriftPpmMax: 0,
+        maxLeaseClockDriftPpm: 0,
         noop: new Uint8Array(0),
         random: this.#prng.float,
       },

@@ -6,7 +6,7 @@ import {
   type AppendEntriesReply,
   type CoreOptions,
   type CoreStart,
-  type Entry,
+  type LogEntry,
   type OutgoingRequest,
   type Ready,
   type Reply,
@@ -20,8 +20,8 @@ import {
  */
 
 export const heartbeatMs = 25;
-export const electionTimeoutMsMin = 300;
-export const electionTimeoutMsMax = 500;
+export const minElectionTimeoutMs = 300;
+export const maxElectionTimeoutMs = 500;
 
 export interface Setup extends Partial<CoreOptions>, Partial<CoreStart> {
   readonly id?: number;
@@ -56,15 +56,15 @@ export class TestNode {
       id,
       {
         heartbeatMs,
-        electionTimeoutMsMin,
-        electionTimeoutMsMax,
-        appendEntriesMax: 1000,
-        appendBytesMax: 1_000_000,
-        inflightMax: 64,
-        inflightBytesMax: 1_000_000,
-        uncommittedBytesMax: 1_000_000,
+        minElectionTimeoutMs,
+        maxElectionTimeoutMs,
+        maxAppendEntries: 1000,
+        maxAppendBytes: 1_000_000,
+        maxInflightAppends: 64,
+        maxInflightBytes: 1_000_000,
+        maxUncommittedBytes: 1_000_000,
         readMode: "readIndex",
-        leaseClockDriftPpmMax: 0,
+        maxLeaseClockDriftPpm: 0,
         noop: new Uint8Array(0),
         random: () => 0,
         ...options,
@@ -248,7 +248,7 @@ export function bytes(text: string): Uint8Array {
 }
 
 /** A log with these terms, from `first` on. */
-export function logOf(terms: readonly number[], first = 1): Entry[] {
+export function logOf(terms: readonly number[], first = 1): LogEntry[] {
   return terms.map((term, at) => {
     const index = first + at;
     return { index, term, command: bytes(`${index}/${term}`) };

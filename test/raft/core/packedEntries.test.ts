@@ -1,6 +1,6 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import type { Entry } from "../../../raft/core/index.js";
+import type { LogEntry } from "../../../raft/core/index.js";
 import { PackedEntries } from "../../../raft/core/packedEntries.js";
 
 /** From empty ones to those too large to be copied; a few of 100 KiB fill a block. */
@@ -12,12 +12,12 @@ const step = fc.oneof(
 );
 
 /** Every seventh entry has a type. */
-function entryOf(index: number, term: number, bytes: number): Entry {
+function entryOf(index: number, term: number, bytes: number): LogEntry {
   const entry = { index, term, command: new Uint8Array(bytes).fill(index % 251) };
   return index % 7 === 0 ? { ...entry, type: index % 2 } : entry;
 }
 
-function plain({ index, term, type, command }: Entry): unknown {
+function plain({ index, term, type, command }: LogEntry): unknown {
   return { index, term, type, command: Buffer.from(command).toString("latin1") };
 }
 
@@ -25,7 +25,7 @@ test("packed entries stay the same until they are dropped", () => {
   fc.assert(
     fc.property(fc.array(step, { maxLength: 25 }), fc.nat(3), (steps, termEvery) => {
       const packed = new PackedEntries(5);
-      let model: Entry[] = [];
+      let model: LogEntry[] = [];
       let first = 5;
       for (const next of steps) {
         if ("add" in next) {

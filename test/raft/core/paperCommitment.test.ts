@@ -12,7 +12,7 @@ describe("commitment (Raft §5.3, §5.4)", () => {
     { size: 5, matches: [2, 2, 2, 2], commit: 2 },
   ])("of $size nodes, with followers at $matches, $commit is committed", (row) => {
     // One entry a request, so that a follower can stop anywhere.
-    const node = new TestNode({ clusterSize: row.size, appendEntriesMax: 1 });
+    const node = new TestNode({ clusterSize: row.size, maxAppendEntries: 1 });
     node.elect();
     if (row.size > 1) node.sync();
     node.propose("a", "b", "c");
@@ -47,7 +47,7 @@ describe("commitment (Raft §5.3, §5.4)", () => {
       clusterSize: 5,
       entries: logOf([1, 2]),
       hardState: { term: 3, votedFor: -1 },
-      appendEntriesMax: 1,
+      maxAppendEntries: 1,
     }).elect();
     expect(node.terms).toEqual([1, 2, 4]);
     // Followers 1 and 2 get entry 2 and stop there: a majority of five has it.

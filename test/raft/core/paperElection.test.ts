@@ -2,8 +2,8 @@ import { describe, expect, test } from "vitest";
 import {
   TestNode,
   appendEntries,
-  electionTimeoutMsMax,
-  electionTimeoutMsMin,
+  maxElectionTimeoutMs,
+  minElectionTimeoutMs,
   granted,
   heartbeatMs,
   logOf,
@@ -87,10 +87,10 @@ describe("elections (Raft §5.2)", () => {
 
   test("a follower that hears nothing stands for election; one that hears a leader does not", () => {
     const node = new TestNode();
-    node.elapse(electionTimeoutMsMin - 1);
+    node.elapse(minElectionTimeoutMs - 1);
     expect(node.core.role).toBe("follower");
     node.append(appendEntries({ term: 1 }));
-    node.elapse(electionTimeoutMsMin - 1);
+    node.elapse(minElectionTimeoutMs - 1);
     expect(node.core.role).toBe("follower");
     node.elapse(1);
     expect(node.core.role).toBe("pre-candidate");
@@ -99,9 +99,9 @@ describe("elections (Raft §5.2)", () => {
   test("the timeout is uniform between its bounds, and drawn anew each time", () => {
     const draws = [0, 0.25, 0.999, 0.5];
     const node = new TestNode({ random: () => draws.shift() ?? 0 });
-    const spread = electionTimeoutMsMax - electionTimeoutMsMin;
+    const spread = maxElectionTimeoutMs - minElectionTimeoutMs;
     for (const draw of [0, 0.25, 0.999, 0.5]) {
-      expect(node.core.nextDeadline - node.now).toBeCloseTo(electionTimeoutMsMin + draw * spread);
+      expect(node.core.nextDeadline - node.now).toBeCloseTo(minElectionTimeoutMs + draw * spread);
       node.elapse(10);
       node.append(appendEntries({ term: 1 }));
     }
@@ -173,10 +173,10 @@ describe("elections (Raft §5.2)", () => {
     const node = new TestNode();
     node.campaign();
     const requests = voteRequestsOf({ requests: node.ready().requestsAfterPersist });
-    node.elapse(2 * electionTimeoutMsMin - 1);
+    node.elapse(2 * minElectionTimeoutMs - 1);
     expect([node.core.role, node.core.term]).toEqual(["candidate", 1]);
     node.persist();
-    node.elapse(electionTimeoutMsMin - 1);
+    node.elapse(minElectionTimeoutMs - 1);
     const { to, request } = requests[0]!;
     node.core.requestVoteReplied(to, request, granted(request));
     expect([node.core.role, node.core.term]).toEqual(["leader", 1]);
@@ -221,7 +221,7 @@ describe("votes (Raft §5.2, §5.4.1)", () => {
   test("no vote for another in a term whose leader is known", () => {
     const node = new TestNode();
     node.append(appendEntries({ term: 1, from: 1 }));
-    node.elapse(electionTimeoutMsMin - 1);
+    node.elapse(minElectionTimeoutMs - 1);
     expect(node.vote(requestVote(1, 2)).voteGranted).toBe(false);
   });
 

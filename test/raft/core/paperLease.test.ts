@@ -2,8 +2,8 @@ import { describe, expect, test } from "vitest";
 import {
   TestNode,
   appendEntries,
-  electionTimeoutMsMax,
-  electionTimeoutMsMin,
+  maxElectionTimeoutMs,
+  minElectionTimeoutMs,
   heartbeatMs,
   logOf,
   refused,
@@ -21,7 +21,7 @@ function leader(setup: Setup = {}): TestNode {
 /** Node 0 has answered node 1, the leader of term 4. */
 function follower(setup: Setup = {}): TestNode {
   const node = new TestNode({ ...lease, hardState: { term: 4, votedFor: 1 }, ...setup });
-  node.elapse(electionTimeoutMsMin);
+  node.elapse(minElectionTimeoutMs);
   node.append(appendEntries({ term: 4, from: 1 }));
   return node;
 }
@@ -56,19 +56,19 @@ describe("a leader under its lease (thesis §6.4.1)", () => {
     node.now += 100;
     node.core.tick(node.now);
     for (const beat of beats) node.acknowledge(beat);
-    expect(reads(node, electionTimeoutMsMin - 101)).toBe(true);
-    expect(reads(node, electionTimeoutMsMin - 100)).toBe(false);
+    expect(reads(node, minElectionTimeoutMs - 101)).toBe(true);
+    expect(reads(node, minElectionTimeoutMs - 100)).toBe(false);
   });
 
   test("the lease is shorter if the clocks may differ more", () => {
-    const node = leader({ leaseClockDriftPpmMax: 500_000 });
-    expect(reads(node, electionTimeoutMsMin / 1.5 - 1)).toBe(true);
-    expect(reads(node, electionTimeoutMsMin / 1.5)).toBe(false);
+    const node = leader({ maxLeaseClockDriftPpm: 500_000 });
+    expect(reads(node, minElectionTimeoutMs / 1.5 - 1)).toBe(true);
+    expect(reads(node, minElectionTimeoutMs / 1.5)).toBe(false);
   });
 
   test("a majority must have answered", () => {
     const node = leader({ clusterSize: 5 });
-    node.elapse(electionTimeoutMsMin);
+    node.elapse(minElectionTimeoutMs);
     const beats = node.appends();
     node.acknowledge(beats[0]!);
     expect(reads(node)).toBe(false);
@@ -103,12 +103,12 @@ describe("a leader that was paused", () => {
   test("between looking at the lease and reading: the value does not count", () => {
     const node = leader();
     const read = node.core.leaseRead(node.now)!;
-    expect(node.core.leaseHolds(read, node.now + electionTimeoutMsMin)).toBe(false);
+    expect(node.core.leaseHolds(read, node.now + minElectionTimeoutMs)).toBe(false);
   });
 
   test("has no lease before the core knows the time", () => {
     const node = leader();
-    expect(reads(node, 10 * electionTimeoutMsMax)).toBe(false);
+    expect(reads(node, 10 * maxElectionTimeoutMs)).toBe(false);
     expect(node.core.role).toBe("leader");
   });
 
@@ -116,7 +116,7 @@ describe("a leader that was paused", () => {
     const node = leader();
     node.elapse(heartbeatMs);
     const beats = node.appends();
-    node.now += electionTimeoutMsMin;
+    node.now += minElectionTimeoutMs;
     for (const beat of beats) node.acknowledge(beat);
     expect(reads(node)).toBe(false);
   });
@@ -144,7 +144,7 @@ describe("a transfer of leadership ends the lease (thesis §6.4.1)", () => {
   test("for the whole term, once another node was told to campaign", () => {
     const node = leader();
     node.core.transferLeadership(1);
-    for (let waited = 0; waited < 4 * electionTimeoutMsMax; waited += heartbeatMs) {
+    for (let waited = 0; waited < 4 * maxElectionTimeoutMs; waited += heartbeatMs) {
       node.elapse(heartbeatMs);
       node.sync();
       expect(reads(node)).toBe(false);
@@ -157,7 +157,7 @@ describe("a transfer of leadership ends the lease (thesis §6.4.1)", () => {
     node.propose("a");
     node.sync([2]);
     node.core.transferLeadership(1);
-    for (let waited = 0; waited < electionTimeoutMsMax; waited += heartbeatMs) {
+    for (let waited = 0; waited < maxElectionTimeoutMs; waited += heartbeatMs) {
       node.elapse(heartbeatMs);
       node.sync([2]);
     }
@@ -168,7 +168,7 @@ describe("a transfer of leadership ends the lease (thesis §6.4.1)", () => {
 describe("a follower that answered helps nobody else to lead for an election timeout", () => {
   test.each([{ preVote: true }, { preVote: false }])("it refuses its vote: %s", (kind) => {
     const node = follower();
-    node.elapse(electionTimeoutMsMin - 1);
+    node.elapse(minElectionTimeoutMs - 1);
     expect(node.vote(asks(9, kind)).voteGranted).toBe(false);
     node.elapse(1);
     expect(node.vote(asks(9, kind)).voteGranted).toBe(true);
@@ -179,13 +179,13 @@ describe("a follower that answered helps nobody else to lead for an election tim
     const asked = requestVote(5, 0, [0, 0], { preVote: true });
     node.core.requestVoteReplied(2, asked, refused(8));
     expect([node.core.term, node.core.currentLeader]).toEqual([8, -1]);
-    node.elapse(electionTimeoutMsMin - 1);
+    node.elapse(minElectionTimeoutMs - 1);
     expect(node.vote(asks(9)).voteGranted).toBe(false);
   });
 
   test("it is restarted meanwhile", () => {
     const node = new TestNode({ ...lease, hardState: { term: 4, votedFor: 1 } });
-    node.elapse(electionTimeoutMsMin - 1);
+    node.elapse(minElectionTimeoutMs - 1);
     expect(node.vote(asks(9)).voteGranted).toBe(false);
     node.elapse(1);
     expect(node.vote(asks(9)).voteGranted).toBe(true);
@@ -194,7 +194,7 @@ describe("a follower that answered helps nobody else to lead for an election tim
   test("its connection to the leader is refused", () => {
     const node = follower();
     node.core.peerDown(1);
-    node.elapse(electionTimeoutMsMin - 1);
+    node.elapse(minElectionTimeoutMs - 1);
     expect([node.core.role, node.vote(asks(9)).voteGranted]).toEqual(["follower", false]);
   });
 

@@ -1,11 +1,16 @@
 /** §6: the members of a cluster change by joint consensus. */
 import { beforeEach, describe, expect, test } from "vitest";
 import { EntryType, versionEntry } from "../../../raft/core/clusterVersions.js";
-import { encodeMembers, type Entry, type Member, type Members } from "../../../raft/core/index.js";
+import {
+  encodeMembers,
+  type LogEntry,
+  type Member,
+  type Members,
+} from "../../../raft/core/index.js";
 import {
   appendEntries,
-  electionTimeoutMsMax,
-  electionTimeoutMsMin,
+  maxElectionTimeoutMs,
+  minElectionTimeoutMs,
   granted,
   heartbeatMs,
   success,
@@ -24,7 +29,7 @@ function record(members: readonly Member[], oldVoters: readonly number[] = []): 
   return { index: 0, members, oldVoters, nextId: 10 };
 }
 
-function entryOf(index: number, term: number, members: Members): Entry {
+function entryOf(index: number, term: number, members: Members): LogEntry {
   return { index, term, type: EntryType.members, command: encodeMembers(members) };
 }
 
@@ -127,7 +132,7 @@ describe("a leader", () => {
         node.core.propose([new Uint8Array(1)]);
         for (let sent = node.appends(); sent.length > 0; sent = node.appends()) {
           for (const append of sent.filter(({ to }) => to !== 4)) node.acknowledge(append);
-          const arrives = node.now + 0.9 * electionTimeoutMsMin;
+          const arrives = node.now + 0.9 * minElectionTimeoutMs;
           underWay.push(
             ...sent.filter(({ to }) => to === 4).map((append) => ({ append, arrives })),
           );
@@ -136,12 +141,12 @@ describe("a leader", () => {
           node.acknowledge(underWay.shift()!.append);
       }
     };
-    write(2 * electionTimeoutMsMax);
+    write(2 * maxElectionTimeoutMs);
     const members = first.members.map((one) =>
       one.id === 4 ? { ...one, becomesVoter: true as const } : one,
     );
     expect(node.core.changeMembers(record(members))).toBeTypeOf("number");
-    write(10 * electionTimeoutMsMax);
+    write(10 * maxElectionTimeoutMs);
     expect(node.core.log.configurations.newest.value.hasVoter(4)).toBe(true);
   });
 

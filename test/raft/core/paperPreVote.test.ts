@@ -4,8 +4,8 @@ import {
   TestNode,
   appendEntries,
   appendsOf,
-  electionTimeoutMsMax,
-  electionTimeoutMsMin,
+  maxElectionTimeoutMs,
+  minElectionTimeoutMs,
   granted,
   heartbeatMs,
   logOf,
@@ -22,14 +22,14 @@ function preCandidate(size = 3): {
   requests: ReturnType<typeof voteRequestsOf>;
 } {
   const node = new TestNode({ clusterSize: size, hardState: { term: 4, votedFor: 1 } });
-  node.elapse(electionTimeoutMsMin);
+  node.elapse(minElectionTimeoutMs);
   return { node, requests: voteRequestsOf(node.settle()) };
 }
 
 describe("PreVote (thesis §9.6, original bug 10)", () => {
   test("asking changes neither term nor vote, and saves nothing", () => {
     const node = new TestNode({ hardState: { term: 4, votedFor: 1 } });
-    node.elapse(electionTimeoutMsMin);
+    node.elapse(minElectionTimeoutMs);
     const ready = node.ready();
     expect(node.core.role).toBe("pre-candidate");
     expect([ready.saveId, ready.hardState, node.core.term]).toEqual([0, null, 4]);
@@ -100,7 +100,7 @@ describe("a live leader is not disturbed (thesis §4.2.3)", () => {
     (pre) => {
       const node = new TestNode();
       node.append(appendEntries({ term: 1 }));
-      node.elapse(electionTimeoutMsMin - 1);
+      node.elapse(minElectionTimeoutMs - 1);
       const request = requestVote(7, 2, [9, 1], { preVote: pre });
       expect(node.vote(request)).toMatchObject({ voteGranted: false, term: 1 });
       expect(node.core.term).toBe(1);
@@ -138,7 +138,7 @@ describe("a live leader is not disturbed (thesis §4.2.3)", () => {
 describe("the election timer", () => {
   test("a heartbeat of a stale term does not reset it", () => {
     const node = new TestNode({ hardState: { term: 5, votedFor: -1 } });
-    for (let waited = 0; waited < electionTimeoutMsMin; waited += heartbeatMs) {
+    for (let waited = 0; waited < minElectionTimeoutMs; waited += heartbeatMs) {
       expect(node.core.role).toBe("follower");
       node.elapse(heartbeatMs);
       node.core.appendEntries(appendEntries({ term: 4 }), 1);
@@ -159,7 +159,7 @@ describe("the election timer", () => {
       node.elapse(heartbeatMs);
       if (node.core.role === "follower") node.vote(requestVote(term, 1, [1, 1]));
     }
-    expect(node.now).toBe(1000 + electionTimeoutMsMin);
+    expect(node.now).toBe(1000 + minElectionTimeoutMs);
   });
 });
 
@@ -174,41 +174,41 @@ function beat(node: TestNode, ms: number, answering: readonly number[]): void {
 describe("CheckQuorum (thesis §6.2, original bug 10)", () => {
   test("a leader that no majority answers steps down, in its term", () => {
     const node = new TestNode({ clusterSize: 5 }).electAndSync();
-    beat(node, 2 * electionTimeoutMsMax, [3]);
+    beat(node, 2 * maxElectionTimeoutMs, [3]);
     expect([node.core.role, node.core.term]).toEqual(["follower", 1]);
     expect(node.core.currentLeader).toBe(-1);
   });
 
   test("a leader says why it stepped down", () => {
     const node = new TestNode().electAndSync();
-    node.elapse(electionTimeoutMsMax);
+    node.elapse(maxElectionTimeoutMs);
     const steppedDown = "no quorum answers";
     expect(node.ready().softState).toEqual({ role: "follower", term: 1, leader: -1, steppedDown });
   });
 
   test("a leader that a majority answers does not step down", () => {
     const node = new TestNode({ clusterSize: 5 }).electAndSync();
-    beat(node, 5 * electionTimeoutMsMax, [3, 4]);
+    beat(node, 5 * maxElectionTimeoutMs, [3, 4]);
     expect(node.core.role).toBe("leader");
   });
 
   test("a leader waits an election timeout after the last reply", () => {
     const node = new TestNode().electAndSync();
-    node.elapse(electionTimeoutMsMax - 1);
+    node.elapse(maxElectionTimeoutMs - 1);
     expect(node.core.role).toBe("leader");
   });
 
   test("a refusal counts as a reply, but not one to a request of an earlier term", () => {
     const node = new TestNode().elect();
     const [append] = node.appends();
-    for (let waited = 0; waited < 2 * electionTimeoutMsMax; waited += heartbeatMs) {
+    for (let waited = 0; waited < 2 * maxElectionTimeoutMs; waited += heartbeatMs) {
       node.elapse(heartbeatMs);
       for (const beaten of node.appends())
         node.core.appendEntriesReplied(beaten.to, beaten.context, mismatch(1, 1));
     }
     expect(node.core.role).toBe("leader");
     const stale = { ...append!.context, term: 0 };
-    for (let waited = 0; waited < 2 * electionTimeoutMsMax; waited += heartbeatMs) {
+    for (let waited = 0; waited < 2 * maxElectionTimeoutMs; waited += heartbeatMs) {
       node.elapse(heartbeatMs);
       node.core.appendEntriesReplied(1, stale, mismatch(1, 1));
     }
@@ -220,7 +220,7 @@ describe("CheckQuorum (thesis §6.2, original bug 10)", () => {
     node.propose("a");
     for (const append of appendsOf(node.ready())) node.acknowledge(append);
     let ready = null;
-    for (let waited = 0; waited < electionTimeoutMsMax; waited += heartbeatMs) {
+    for (let waited = 0; waited < maxElectionTimeoutMs; waited += heartbeatMs) {
       expect(node.core.role).toBe("leader");
       node.elapse(heartbeatMs);
       ready = node.ready();
@@ -236,16 +236,16 @@ describe("CheckQuorum (thesis §6.2, original bug 10)", () => {
     const node = new TestNode().electAndSync();
     node.propose("a");
     const wait = (timeouts: number): void => {
-      for (const end = node.now + timeouts * electionTimeoutMsMax; node.now < end;) {
+      for (const end = node.now + timeouts * maxElectionTimeoutMs; node.now < end;) {
         node.elapse(heartbeatMs);
         for (const { to, request, context } of appendsOf(node.ready()))
           if (request.entries.length === 0) node.acknowledge({ to, request, context });
       }
     };
-    wait(maxSyncMs / electionTimeoutMsMax + 1);
+    wait(maxSyncMs / maxElectionTimeoutMs + 1);
     expect(node.core.role).toBe("leader");
     // Another leader may have the snapshot that a follower needs, and that this disk does not give.
-    wait(maxSyncMs / electionTimeoutMsMax);
+    wait(maxSyncMs / maxElectionTimeoutMs);
     expect(node.core.role).not.toBe("leader");
   });
 
@@ -255,7 +255,7 @@ describe("CheckQuorum (thesis §6.2, original bug 10)", () => {
     node.settle();
     node.propose("a");
     node.ready();
-    for (let waited = 0; waited < 100; waited++) node.elapse(electionTimeoutMsMax);
+    for (let waited = 0; waited < 100; waited++) node.elapse(maxElectionTimeoutMs);
     expect(node.core.role).toBe("leader");
   });
 
@@ -263,7 +263,7 @@ describe("CheckQuorum (thesis §6.2, original bug 10)", () => {
     const node = new TestNode().electAndSync();
     node.propose("a");
     for (const append of appendsOf(node.ready())) node.acknowledge(append);
-    for (let waited = 0; waited < 3 * electionTimeoutMsMax; waited += heartbeatMs) {
+    for (let waited = 0; waited < 3 * maxElectionTimeoutMs; waited += heartbeatMs) {
       node.core.diskMoved(node.now);
       node.elapse(heartbeatMs);
       for (const append of appendsOf(node.ready())) node.acknowledge(append);

@@ -3,7 +3,7 @@ import {
   TestNode,
   appendEntries,
   appendsOf,
-  electionTimeoutMsMax,
+  maxElectionTimeoutMs,
   heartbeatMs,
   logOf,
   mismatch,
@@ -158,7 +158,7 @@ describe("reads that can't be confirmed any more", () => {
     const node = new TestNode().electAndSync();
     node.core.requestRead();
     node.settle();
-    node.elapse(electionTimeoutMsMax);
+    node.elapse(maxElectionTimeoutMs);
     expect(node.ready().readsLost).toBe(true);
   });
 

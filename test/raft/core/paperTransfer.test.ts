@@ -2,8 +2,8 @@ import { describe, expect, test } from "vitest";
 import {
   TestNode,
   appendEntries,
-  electionTimeoutMsMax,
-  electionTimeoutMsMin,
+  maxElectionTimeoutMs,
+  minElectionTimeoutMs,
   heartbeatMs,
   requestVote,
 } from "./harness.js";
@@ -41,7 +41,7 @@ describe("leadership transfer (thesis §3.10)", () => {
     const node = new TestNode().electAndSync();
     node.core.transferLeadership(1);
     expect(node.core.propose([new Uint8Array(1)])).toEqual({ outcome: "handingOver" });
-    for (let waited = 0; waited < electionTimeoutMsMax; waited += heartbeatMs) {
+    for (let waited = 0; waited < maxElectionTimeoutMs; waited += heartbeatMs) {
       node.elapse(heartbeatMs);
       node.sync();
     }
@@ -63,7 +63,7 @@ describe("leadership transfer (thesis §3.10)", () => {
     const node = new TestNode().electAndSync();
     expect(node.core.transferLeadership(0)).toBe(false);
     expect(node.core.transferLeadership(3)).toBe(false);
-    node.elapse(electionTimeoutMsMin);
+    node.elapse(minElectionTimeoutMs);
     expect(node.core.transferLeadership(-1)).toBe(false);
     expect(node.core.role).toBe("leader");
   });

@@ -3,7 +3,7 @@ import type { RequestVote } from "../../../raft/core/index.js";
 import {
   TestNode,
   appendEntries,
-  electionTimeoutMsMin,
+  minElectionTimeoutMs,
   granted,
   heartbeatMs,
   logOf,
@@ -55,7 +55,7 @@ describe("when the leader's process has ended", () => {
     node.elapse(2 * heartbeatMs);
     const again = voteRequestsOf(node.settle()).find(({ to }) => to === 2);
     expect(again?.request).toMatchObject({ preVote: true, term: 5 });
-    expect(2 * heartbeatMs).toBeLessThan(electionTimeoutMsMin);
+    expect(2 * heartbeatMs).toBeLessThan(minElectionTimeoutMs);
   });
 
   test("a follower may vote for another node", () => {

@@ -1,6 +1,6 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { Configuration, type Entry } from "../../../raft/core/index.js";
+import { Configuration, type LogEntry } from "../../../raft/core/index.js";
 import { RaftLog } from "../../../raft/core/raftLog.js";
 
 const three = Configuration.of([0, 1, 2]);
@@ -34,8 +34,8 @@ const step: fc.Arbitrary<Step> = fc.oneof(
 class LogAndDisk {
   readonly log = new RaftLog({ index: 0, term: 0 }, [], three);
   /** By index; what a sync would leave behind. */
-  readonly disk: (Entry | undefined)[] = [];
-  readonly #saves: { id: number; base: number; entries: readonly Entry[] }[] = [];
+  readonly disk: (LogEntry | undefined)[] = [];
+  readonly #saves: { id: number; base: number; entries: readonly LogEntry[] }[] = [];
   #saveId = 0;
   #term = 1;
   #base = 0;
@@ -85,7 +85,7 @@ class LogAndDisk {
   }
 }
 
-function oneEntry(index: number, term: number): Entry[] {
+function oneEntry(index: number, term: number): LogEntry[] {
   return [{ index, term, command: Uint8Array.of(index, term) }];
 }
 

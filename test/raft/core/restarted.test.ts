@@ -3,7 +3,7 @@ import { CppPolicy } from "../../../raft/cpp/cppPolicy.js";
 import {
   TestNode,
   appendEntries,
-  electionTimeoutMsMin,
+  minElectionTimeoutMs,
   granted,
   heartbeatMs,
   refused,
@@ -34,7 +34,7 @@ describe("a node whose process has just started", () => {
     expect(voteRequestsOf(node.settle())).toHaveLength(2);
     node.elapse(2 * heartbeatMs);
     expect(voteRequestsOf(node.settle())).toHaveLength(2);
-    expect(3 * heartbeatMs).toBeLessThan(electionTimeoutMsMin);
+    expect(3 * heartbeatMs).toBeLessThan(minElectionTimeoutMs);
   });
 
   test("disturbs no leader, and waits for the election timeout once it has heard one", () => {
@@ -45,7 +45,7 @@ describe("a node whose process has just started", () => {
     expect(node.core.term).toBe(4);
     node.core.appendEntries(appendEntries({ term: 4, from: 1 }), 1);
     node.settle();
-    node.elapse(electionTimeoutMsMin - 1);
+    node.elapse(minElectionTimeoutMs - 1);
     expect(node.core.role).toBe("follower");
   });
 
@@ -56,7 +56,7 @@ describe("a node whose process has just started", () => {
     ["where there may be C++ nodes", { peerPolicy: new CppPolicy() }],
   ])("does not hurry %s", (_which, options) => {
     const node = restarted(options);
-    node.elapse(electionTimeoutMsMin - 1);
+    node.elapse(minElectionTimeoutMs - 1);
     const elections = voteRequestsOf(node.settle()).filter(({ request }) => request.term > 0);
     expect(elections).toEqual([]);
   });

@@ -4,7 +4,7 @@ import {
   TestNode,
   appendEntries,
   appendsOf,
-  electionTimeoutMsMin,
+  minElectionTimeoutMs,
   granted,
   heartbeatMs,
   requestVote,
@@ -18,7 +18,7 @@ function measureBackoff(node: TestNode, term: number, saveMs: number): number {
   node.ready();
   node.elapse(saveMs);
   node.persist();
-  return node.core.nextDeadline - node.now - electionTimeoutMsMin;
+  return node.core.nextDeadline - node.now - minElectionTimeoutMs;
 }
 
 test("a vote that arrives after the election timeout still counts", () => {
@@ -55,8 +55,8 @@ test("the back-off grows with the sync time and with failed elections, and a lea
   ]);
   expect(measureBackoff(node, 5, 60_000)).toBe(2 * maxSyncMs);
   node.append(appendEntries({ term: 5, terms: [5] }));
-  expect(node.core.nextDeadline).toBe(node.now + electionTimeoutMsMin);
-  node.elapse(electionTimeoutMsMin);
+  expect(node.core.nextDeadline).toBe(node.now + minElectionTimeoutMs);
+  node.elapse(minElectionTimeoutMs);
   expect(measureBackoff(node, 6, 1)).toBe(4);
 });
 

@@ -9,8 +9,8 @@ import { CppPolicy } from "../../../raft/cpp/cppPolicy.js";
 import { appendFromCppLeader } from "../../../raft/cpp/cppRaftService.js";
 import {
   appendEntries,
-  electionTimeoutMsMax,
-  electionTimeoutMsMin,
+  maxElectionTimeoutMs,
+  minElectionTimeoutMs,
   heartbeatMs,
   logOf,
   TestNode,
@@ -82,8 +82,8 @@ export class CppNode extends CppFollower {
   }
 
   #resetTimer(now: number): void {
-    const spread = electionTimeoutMsMax - electionTimeoutMsMin;
-    this.#electionAt = now + electionTimeoutMsMin + this.#random() * spread;
+    const spread = maxElectionTimeoutMs - minElectionTimeoutMs;
+    this.#electionAt = now + minElectionTimeoutMs + this.#random() * spread;
   }
 }
 

@@ -1,4 +1,4 @@
-import type { AppendEntries, AppendEntriesReply, Entry } from "../../../raft/core/index.js";
+import type { AppendEntries, AppendEntriesReply, LogEntry } from "../../../raft/core/index.js";
 import { withProvenCommit } from "../../../raft/cpp/maybeCppPeer.js";
 
 /**
@@ -12,10 +12,10 @@ export class CppFollower {
   /** Everything up to here is in a snapshot, and no longer in the log. */
   snapshotIndex = 0;
   /** From index 1 on: entries in the snapshot stay here, too. */
-  readonly entries: Entry[];
+  readonly entries: LogEntry[];
   term = 0;
 
-  constructor(entries: readonly Entry[] = [], commitIndex = 0) {
+  constructor(entries: readonly LogEntry[] = [], commitIndex = 0) {
     this.entries = [...entries];
     this.commitIndex = commitIndex;
   }
@@ -62,7 +62,7 @@ export class CppFollower {
     return index + 1;
   }
 
-  #take(entry: Entry): void {
+  #take(entry: LogEntry): void {
     const present = this.entries[entry.index - 1];
     if (entry.index > this.lastIndex + 1) this.ended = "a gap";
     const sameTerm = present?.term === entry.term;

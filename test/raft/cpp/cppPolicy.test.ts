@@ -64,7 +64,7 @@ describe("one request is out to a follower at a time", () => {
   });
 
   test("a batch has as many bytes as are allowed", () => {
-    const node = leader([], { appendBytesMax: 3 * (1 + entryOverheadBytes) });
+    const node = leader([], { maxAppendBytes: 3 * (1 + entryOverheadBytes) });
     node.sync();
     node.propose("a", "b", "c", "d", "e", "f", "g");
     const sizes: number[] = [];
@@ -123,7 +123,7 @@ describe("batches", () => {
 });
 
 test("a request names no commit index beyond its last entry: a C++ node would commit what it has there", () => {
-  const node = leader([1, 1, 1], { appendBytesMax: 1 });
+  const node = leader([1, 1, 1], { maxAppendBytes: 1 });
   const [first, second] = node.appends();
   node.acknowledge(second!);
   expect(node.core.log.commitIndex).toBe(4);
@@ -345,7 +345,7 @@ function ledByCppNode(seed: number): { cluster: ElectionCluster; chief: number }
   return { cluster, chief };
 }
 
-const electMsMax = 6_000;
+const maxElectMs = 6_000;
 const minuteMs = 60_000;
 
 describe("a TypeScript node and two C++ nodes", () => {
@@ -364,8 +364,8 @@ describe("a TypeScript node and two C++ nodes", () => {
   ] as const)("elect a leader: %s", (_name, terms) => {
     for (const seed of seeds) {
       const cluster = electionCluster(seed, ...terms);
-      expect(cluster.run(electMsMax, () => cluster.leaders.length > 0)).toBe(true);
-      cluster.run(electMsMax);
+      expect(cluster.run(maxElectMs, () => cluster.leaders.length > 0)).toBe(true);
+      cluster.run(maxElectMs);
       expect(cluster.leaders).toHaveLength(1);
     }
   });
@@ -377,7 +377,7 @@ describe("a TypeScript node and two C++ nodes", () => {
         const { cluster, chief } = ledByCppNode(seed);
         cluster.still.add(chief);
         if (known) cluster.node.core.peerDown(chief);
-        expect(cluster.run(electMsMax, () => cluster.leaders.length > 0)).toBe(true);
+        expect(cluster.run(maxElectMs, () => cluster.leaders.length > 0)).toBe(true);
       }
     },
   );

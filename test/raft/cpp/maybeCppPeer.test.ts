@@ -249,7 +249,7 @@ describe("a C++ node", () => {
     } as const;
     inner.answerEntries?.(reply);
     inner.answerEntries?.(null);
-    expect(replies).toEqual([{ ...reply, shouldNotLead: true }, null]);
+    expect(replies).toEqual([{ ...reply, avoidLeadership: true }, null]);
   });
 
   test("requests that it does not know fail after a while", async () => {

@@ -30,7 +30,7 @@ function handshakeOf(me: number): NodeHandshake {
 
 /** Node 1, as node 0 sees it. */
 function peerAt(port: number, startMs: number): MaybeCppPeer {
-  const rpc = { backoffMsMin: 1, backoffMsMax: 5 };
+  const rpc = { minBackoffMs: 1, maxBackoffMs: 5 };
   const raft = { peerCallTimeoutMs: 60_000 };
   const kind = new PeerKind(handshakeOf(0).credentialsFor(1), startMs);
   const options = { host: "127.0.0.1", port, rpc, raft, credentials: kind };

@@ -3,8 +3,8 @@ import { CoreClock } from "../../../raft/driver/coreClock.js";
 import type { RaftEnvironment } from "../../../lib/environment.js";
 import {
   appendsOf,
-  electionTimeoutMsMax,
-  electionTimeoutMsMin,
+  maxElectionTimeoutMs,
+  minElectionTimeoutMs,
   heartbeatMs,
   TestNode,
 } from "../core/harness.js";
@@ -18,7 +18,7 @@ class Driven {
   constructor(node: TestNode) {
     this.node = node;
     const environment = { now: () => node.now } as RaftEnvironment;
-    this.#clock = new CoreClock(environment, electionTimeoutMsMin, () => {});
+    this.#clock = new CoreClock(environment, minElectionTimeoutMs, () => {});
   }
 
   /** The process runs again after `ms`. */
@@ -36,7 +36,7 @@ class Driven {
   }
 }
 
-const longSleep = 10 * electionTimeoutMsMax;
+const longSleep = 10 * maxElectionTimeoutMs;
 
 describe("a process that did not run", () => {
   test("a leader reads the replies that have come before it counts them", () => {
@@ -47,7 +47,7 @@ describe("a process that did not run", () => {
     driven.wakeAfter(longSleep);
     expect(node.core.role).toBe("leader");
     for (const append of appends) node.acknowledge(append);
-    driven.wakeAfter(electionTimeoutMsMin);
+    driven.wakeAfter(minElectionTimeoutMs);
     expect(node.core.role).toBe("leader");
   });
 
@@ -56,7 +56,7 @@ describe("a process that did not run", () => {
     driven.wakeAfter(longSleep);
     const { deadline, node } = driven;
     expect(deadline).toBeGreaterThan(node.now);
-    expect(deadline - node.now).toBeLessThan(electionTimeoutMsMin);
+    expect(deadline - node.now).toBeLessThan(minElectionTimeoutMs);
     driven.wakeAfter(deadline - node.now);
     expect(node.core.role).toBe("follower");
   });
@@ -65,7 +65,7 @@ describe("a process that did not run", () => {
     const driven = new Driven(new TestNode().electAndSync());
     const { node } = driven;
     for (let turn = 0; turn < 20; turn++) {
-      driven.wakeAfter(electionTimeoutMsMin);
+      driven.wakeAfter(minElectionTimeoutMs);
       node.ready();
     }
     expect(node.core.role).not.toBe("leader");
@@ -88,7 +88,7 @@ describe("a process that did not run", () => {
     driven.wakeAfter(longSleep);
     for (const append of appends) node.acknowledge(append);
     driven.stepDisk();
-    driven.wakeAfter(electionTimeoutMsMin);
+    driven.wakeAfter(minElectionTimeoutMs);
     expect(node.core.role).toBe("leader");
   });
 });

@@ -6,7 +6,7 @@ import {
   type Reply,
   type SnapshotMeta,
 } from "../../../raft/core/index.js";
-import { electionTimeoutMsMax, electionTimeoutMsMin, heartbeatMs } from "../core/harness.js";
+import { maxElectionTimeoutMs, minElectionTimeoutMs, heartbeatMs } from "../core/harness.js";
 import { ScriptNode, type Outlet, type StartingLog } from "./scriptNode.js";
 import { replyText, requestText, snapshotText } from "./wording.js";
 
@@ -203,7 +203,7 @@ export class ScriptCluster implements Outlet {
   elect(id: number, voters: readonly number[]): void {
     const candidate = this.node(id);
     if (leads(candidate)) throw new Error(`${id} leads already`);
-    for (const voter of voters) this.node(voter).elapse(electionTimeoutMsMin);
+    for (const voter of voters) this.node(voter).elapse(minElectionTimeoutMs);
     for (let attempts = 0; attempts < 10 && !leads(candidate); attempts++) {
       candidate.elapse(Math.max(0, candidate.core.nextDeadline - candidate.now));
       this.#canvass(candidate, voters);
@@ -255,15 +255,15 @@ function leads({ core }: ScriptNode): boolean {
 function nodeOptions(id: number, clusterSize: number, options: Partial<CoreOptions>): CoreOptions {
   return {
     heartbeatMs,
-    electionTimeoutMsMin,
-    electionTimeoutMsMax,
-    appendEntriesMax: 1000,
-    appendBytesMax: 1_000_000,
-    inflightMax: 64,
-    inflightBytesMax: 1_000_000,
-    uncommittedBytesMax: 1_000_000,
+    minElectionTimeoutMs,
+    maxElectionTimeoutMs,
+    maxAppendEntries: 1000,
+    maxAppendBytes: 1_000_000,
+    maxInflightAppends: 64,
+    maxInflightBytes: 1_000_000,
+    maxUncommittedBytes: 1_000_000,
     readMode: "readIndex",
-    leaseClockDriftPpmMax: 0,
+    maxLeaseClockDriftPpm: 0,
     noop: new Uint8Array(0),
     random: () => ((id + 1) / (clusterSize + 1)) % 1,
     ...options,

@@ -1,5 +1,5 @@
 import type {
-  Entry,
+  LogEntry,
   OutgoingRequest,
   Ready,
   Reply,
@@ -16,11 +16,11 @@ export function place({ index, term }: { readonly index: number; readonly term: 
   return `${index}/${term}`;
 }
 
-export function entriesText(entries: readonly Entry[]): string {
+export function entriesText(entries: readonly LogEntry[]): string {
   return entries.map((entry) => place(entry) + commandText(entry)).join(" ");
 }
 
-function commandText({ command, type }: Entry): string {
+function commandText({ command, type }: LogEntry): string {
   if (type === EntryType.members) return `:${membersText(decodeMembers(command))}`;
   if (type === EntryType.clusterVersion) return `:version ${command[0]}`;
   return command.length === 0 ? "" : `:${new TextDecoder().decode(command)}`;

@@ -1,11 +1,11 @@
 /** A model of the log, to check what recovery finds. */
-import type { Entry, HardState, SnapshotMeta } from "../../../raft/core/types.js";
+import type { LogEntry, HardState, SnapshotMeta } from "../../../raft/core/types.js";
 import { outline } from "./support.js";
 
 /** The log at one moment. There is a state after each entry, since a crash may cut between two. */
 export interface LogState {
   readonly hardState: HardState;
-  readonly log: readonly Entry[];
+  readonly log: readonly LogEntry[];
   /** The entry before the log's first one. */
   readonly base: SnapshotMeta;
 }
@@ -20,7 +20,7 @@ export const nothing: LogState = {
 export function statesOf(
   from: LogState,
   hardState: HardState | null,
-  entries: readonly Entry[],
+  entries: readonly LogEntry[],
 ): LogState[] {
   const states: LogState[] = [];
   let now = from;
@@ -37,7 +37,7 @@ export function matches(
   { hardState, log }: LogState,
   foundState: HardState,
   snapshot: SnapshotMeta | null,
-  found: readonly Entry[],
+  found: readonly LogEntry[],
 ): boolean {
   if (hardState.term !== foundState.term || hardState.votedFor !== foundState.votedFor)
     return false;
@@ -48,14 +48,14 @@ export function matches(
   return kept.length === found.length && kept.every((entry, i) => same(entry, found.at(i)!));
 }
 
-function holds(log: readonly Entry[], snapshot: SnapshotMeta | null): boolean {
+function holds(log: readonly LogEntry[], snapshot: SnapshotMeta | null): boolean {
   if (snapshot === null) return true;
   const at = log.find(({ index }) => index === snapshot.index);
   // The entry may be compacted; then the log begins right after the snapshot.
   return at === undefined ? log[0]?.index === snapshot.index + 1 : at.term === snapshot.term;
 }
 
-function same(a: Entry, b: Entry): boolean {
+function same(a: LogEntry, b: LogEntry): boolean {
   if (a.index !== b.index || a.term !== b.term || a.type !== b.type) return false;
   return Buffer.compare(a.command, b.command) === 0;
 }
@@ -63,7 +63,7 @@ function same(a: Entry, b: Entry): boolean {
 export function describeLog(
   { term, votedFor }: HardState,
   snapshot: SnapshotMeta | null,
-  entries: readonly Entry[],
+  entries: readonly LogEntry[],
 ): string {
   return `term ${term} vote ${votedFor} snapshot ${JSON.stringify(snapshot)} ${outline(entries)}`;
 }

@@ -1,6 +1,6 @@
 /** Recovery after crashes and damage. */
 import { describe, expect, test, vi } from "vitest";
-import type { Entry } from "../../../raft/core/types.js";
+import type { LogEntry } from "../../../raft/core/types.js";
 import { putU32 } from "../../../lib/bytes.js";
 import { crc32c } from "../../../lib/crc32c.js";
 import type { StorageLog } from "../../../raft/persister/log/logRecovery.js";
@@ -72,7 +72,7 @@ describe("a torn last write", () => {
     const whole = disk.contents(path);
     for (const length of [whole.length - 1, end, end - 1, 200, 100, 10]) {
       disk.replace(path, whole.subarray(0, length));
-      expect(await refusal(disk)).toMatchObject({ code: "DAMAGED", file: path });
+      expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", file: path });
     }
   });
 
@@ -205,7 +205,7 @@ describe("damage", () => {
       flip(bad, at, 1 << (at % 8));
       disk.replace(path, bad);
       const error = await refusal(disk);
-      expect(error).toMatchObject({ code: "DAMAGED", file: path });
+      expect(error).toMatchObject({ code: "CORRUPT", file: path });
       expect(error.offset).toBe(records.find(({ end }) => at < end)!.offset);
       expect(error.message).toContain(`${path} at byte ${error.offset}`);
       expect(error.message).toContain("start the node with --rebuild");
@@ -220,7 +220,7 @@ describe("damage", () => {
     await persister.close();
     const at = recordsOf(disk, 1).at(1)!.payloadStart;
     disk.edit(path, (bytes) => flip(bytes, at));
-    expect(await refusal(disk)).toMatchObject({ code: "DAMAGED", file: path });
+    expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", file: path });
   });
 
   test("to the last batch is refused when the segment's mark lies behind it", async () => {
@@ -233,7 +233,7 @@ describe("damage", () => {
     disk.kill();
     const { offset } = recordsOf(disk, 1).at(-1)!;
     disk.edit(path, (bytes) => bytes.fill(0, offset));
-    expect(await refusal(disk)).toMatchObject({ code: "DAMAGED", file: path, offset });
+    expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", file: path, offset });
     // A torn mark is ignored.
     disk.edit(path, (bytes) => flip(bytes, segmentMarkAt));
     expect(outline((await open(disk)).recovered.entries)).toBe("1@1 2@1 3@1");
@@ -247,7 +247,7 @@ describe("damage", () => {
     const first = recordsOf(disk, 1);
     for (const { payloadStart, offset } of first.slice(-2)) {
       disk.edit(path, (bytes) => flip(bytes, payloadStart - 1));
-      expect(await refusal(disk)).toMatchObject({ code: "DAMAGED", file: path, offset });
+      expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", file: path, offset });
       disk.edit(path, (bytes) => flip(bytes, payloadStart - 1));
     }
     expect((await open(disk)).recovered.entries).toHaveLength(8);
@@ -257,7 +257,7 @@ describe("damage", () => {
     const { disk } = await threeBatches();
     for (let at = 0; at < 64; at++) {
       disk.edit(path, (bytes) => flip(bytes, at, 1 << (at % 8)));
-      expect(await refusal(disk)).toMatchObject({ code: "DAMAGED", file: path, offset: 0 });
+      expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", file: path, offset: 0 });
       disk.edit(path, (bytes) => flip(bytes, at, 1 << (at % 8)));
     }
   });
@@ -267,7 +267,7 @@ describe("damage", () => {
     const file = `${directory}/identity`;
     for (const at of [0, 8, 12, 20, 32, 63]) {
       disk.edit(file, (bytes) => flip(bytes, at));
-      expect(await refusal(disk)).toMatchObject({ code: "DAMAGED", file });
+      expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", file });
       disk.edit(file, (bytes) => flip(bytes, at));
     }
     disk.remove(file);
@@ -315,7 +315,7 @@ describe("missing and wrong files", () => {
     const { offset, end } = recordsOf(disk, 3).at(1)!;
     bad.set(disk.contents(segmentPath(3)).subarray(offset, end), offset);
     disk.replace(segmentPath(2), bad);
-    expect(await refusal(disk)).toMatchObject({ code: "DAMAGED", offset });
+    expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", offset });
   });
 
   test("a newer format is not reported as damage", async () => {
@@ -346,7 +346,7 @@ describe("missing and wrong files", () => {
     const { offset, end } = recordsOf(disk, 2).at(1)!;
     newer[offset + 20] = 8;
     disk.replace(segmentPath(2), newer);
-    expect(await refusal(disk)).toMatchObject({ code: "DAMAGED", offset });
+    expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", offset });
     const { seed } = segmentIdentity(newer.subarray(16, 32), 2);
     putU32(newer, offset + 4, crc32c(newer, offset + 8, end, seed));
     disk.replace(segmentPath(2), newer);
@@ -409,7 +409,7 @@ describe("snapshot and log", () => {
     disk.kill();
     const file = `${directory}/snapshot-3-9`;
     disk.edit(file, (bytes) => flip(bytes, bytes.length - 1));
-    expect(await refusal(disk)).toMatchObject({ code: "DAMAGED", file });
+    expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", file });
   });
 
   test("entries that are in neither are reported as missing", async () => {
@@ -436,7 +436,7 @@ describe("snapshot and log", () => {
   });
 });
 
-function saveOrFail(persister: WalPersister, list: readonly Entry[]): Promise<unknown> {
+function saveOrFail(persister: WalPersister, list: readonly LogEntry[]): Promise<unknown> {
   return new Promise((resolve) => {
     persister.onFailure = resolve;
     persister.save({ hardState: null, entries: list }, () => resolve(null));

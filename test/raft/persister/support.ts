@@ -1,5 +1,5 @@
 import { join } from "node:path";
-import type { Entry, HardState, SnapshotMeta } from "../../../raft/core/types.js";
+import type { LogEntry, HardState, SnapshotMeta } from "../../../raft/core/types.js";
 import { readRecord, type RecordView } from "../../../raft/persister/log/record.js";
 import {
   segmentHeaderBytes,
@@ -42,19 +42,23 @@ export async function refusal(
   throw new Error("it was opened");
 }
 
-export function entry(index: number, term = 1, command: string | Uint8Array = `c${index}`): Entry {
+export function entry(
+  index: number,
+  term = 1,
+  command: string | Uint8Array = `c${index}`,
+): LogEntry {
   const bytes = typeof command === "string" ? new TextEncoder().encode(command) : command;
   return { index, term, command: bytes };
 }
 
-export function entries(from: number, to: number, term = 1): Entry[] {
+export function entries(from: number, to: number, term = 1): LogEntry[] {
   return Array.from({ length: to - from + 1 }, (_, i) => entry(from + i, term));
 }
 
 /** Resolves when the batch is durable; never when the persister fails first. */
 export function save(
   persister: WalPersister,
-  batch: { hardState?: HardState; entries?: readonly Entry[] },
+  batch: { hardState?: HardState; entries?: readonly LogEntry[] },
 ): Promise<void> {
   return new Promise((resolve) => {
     persister.save({ hardState: batch.hardState ?? null, entries: batch.entries ?? [] }, resolve);
@@ -115,6 +119,6 @@ export function sameBytes(a: Uint8Array | null, b: Uint8Array): boolean {
 }
 
 /** Indexes and terms in a form that is easy to read when a test fails. */
-export function outline(list: readonly Entry[]): string {
+export function outline(list: readonly LogEntry[]): string {
   return list.map(({ index, term }) => `${index}@${term}`).join(" ");
 }

@@ -105,7 +105,7 @@ describe("group commit", () => {
   });
 
   test("many bytes are synced in parts, and each part is acknowledged at once", async () => {
-    const persister = await open(disk, { segmentBytes: 1 << 20, batchBytesMax: 1000 });
+    const persister = await open(disk, { segmentBytes: 1 << 20, maxBatchBytes: 1000 });
     disk.calls.length = 0;
     const value = new Uint8Array(400);
     const syncsAt: number[] = [];
@@ -418,7 +418,7 @@ describe("resetLog", () => {
 
 describe("a wrong call", () => {
   test("of save is refused: gaps, and numbers and sizes that no log can hold", async () => {
-    const persister = await open(disk, { recordBytesMax: 10_000 });
+    const persister = await open(disk, { maxRecordBytes: 10_000 });
     const attempt = (batch: Parameters<WalPersister["save"]>[0]) => () =>
       persister.save(batch, () => {});
     const misuse = /the persister was used wrongly/;

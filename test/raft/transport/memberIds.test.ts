@@ -12,7 +12,7 @@ import type { Raft } from "../../../raft/raft.js";
 import { RaftRpcUtil } from "../../../raft/raftRpcUtil.js";
 import { RaftService } from "../../../raft/raftService.js";
 import type { ClusterKey } from "../../../raft/transport/clusterKey.js";
-import { MemberBook } from "../../../raft/transport/memberBook.js";
+import { PeerDirectory } from "../../../raft/transport/peerDirectory.js";
 import { NodeHandshake } from "../../../raft/transport/nodeHandshake.js";
 import { MprpcChannel, nodeNameOf, type RpcError, RpcProvider } from "../../../rpc/index.js";
 import { eventually } from "../../support/eventually.js";
@@ -26,7 +26,7 @@ const secondKey = await newClusterKey(firstKey);
 const idOfNode = (node: number): string => `${node}`.repeat(32);
 const certificates = await Promise.all([0, 1, 2].map((id) => authority.issueNode(idOfNode(id))));
 
-let book: MemberBook;
+let book: PeerDirectory;
 let key: ClusterKey;
 let port: number;
 let provider: RpcProvider;
@@ -35,7 +35,7 @@ const channels: MprpcChannel[] = [];
 /** Starts node 1. */
 beforeEach(async () => {
   const members = [0, 1, 2].map((id) => ({ id, addresses: [], certificateId: idOfNode(id) }));
-  book = new MemberBook(1, firstMembers(members), []);
+  book = new PeerDirectory(1, firstMembers(members), []);
   key = firstKey;
   provider = new RpcProvider({
     tls: {
@@ -67,7 +67,7 @@ function change(changed: (before: Members) => readonly Member[]): void {
 }
 
 /** Somebody who has the cluster key says that it is node 0. Each call sends a Raft request. */
-function connect(certificate?: Issued, own?: MemberBook): () => Promise<string> {
+function connect(certificate?: Issued, own?: PeerDirectory): () => Promise<string> {
   const tls = {
     credentials: { ...certificate, ca: authority.ca },
     servername: nodeNameOf(idOfNode(1)),
@@ -114,7 +114,7 @@ test("a node that was removed is shut out, and gets to know it", async () => {
   const before = book.introduction;
   change(({ members }) => members.slice(1));
   expect(await send()).toMatch(/^UNAUTHENTICATED: node 0 was shut out/);
-  const own = new MemberBook(0, decodeMembers(before.Members), []);
+  const own = new PeerDirectory(0, decodeMembers(before.Members), []);
   let isTold = false;
   own.onRemoved = () => (isTold = true);
   expect(await connect(certificates[0], own)()).toMatch(/^UNAUTHENTICATED.*was removed/);

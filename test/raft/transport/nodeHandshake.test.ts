@@ -3,7 +3,7 @@ import { afterEach, describe, expect, test } from "vitest";
 import { silentLogger } from "../../../lib/logger.js";
 import type { ClusterKey } from "../../../raft/transport/clusterKey.js";
 import { firstMembers } from "../../../raft/core/members.js";
-import { MemberBook } from "../../../raft/transport/memberBook.js";
+import { PeerDirectory } from "../../../raft/transport/peerDirectory.js";
 import { NodeHandshake, NodeIdentity } from "../../../raft/transport/nodeHandshake.js";
 import type { NodeHandshakeOptions } from "../../../raft/transport/nodeHello.js";
 import { nodeHandshakeMethods, raftRpc, raftRpc_Stub } from "../../../proto/index.js";
@@ -226,7 +226,7 @@ describe("the version of the cluster", () => {
 
 test("a node that connects tells where it can be reached now", async () => {
   const members = firstMembers([0, 1].map((id) => ({ id, addresses: [`n${id}:1`] })));
-  const [client, server] = [0, 1].map((id) => new MemberBook(id, members, [`moved${id}:1`]));
+  const [client, server] = [0, 1].map((id) => new PeerDirectory(id, members, [`moved${id}:1`]));
   const moved: number[] = [];
   for (const book of [client!, server!]) book.onMoved = (member) => moved.push(member);
   const connected = connectNodes(
@@ -243,7 +243,7 @@ test("a node that connects tells where it can be reached now", async () => {
 function connectWith(client: number, server: number): Promise<string> {
   const [first, second] = [client, server].map((count, me) => {
     const members = Array.from({ length: count }, (_, id) => ({ id, addresses: [`n${id}:1`] }));
-    return handshakeOf(me, key, { book: new MemberBook(me, firstMembers(members), []) });
+    return handshakeOf(me, key, { book: new PeerDirectory(me, firstMembers(members), []) });
   });
   return connectNodes(first!, second!);
 }

@@ -183,7 +183,7 @@ describe("appendEntriesReplyCodec", () => {
     term: number,
     success: fc.boolean(),
     updateNextIndex: fc.oneof(fc.constant(-100), number),
-    shouldNotLead: fc.constantFrom(true, undefined),
+    avoidLeadership: fc.constantFrom(true, undefined),
   });
 
   it("agrees with protobufjs", () => {
@@ -195,7 +195,7 @@ describe("appendEntriesReplyCodec", () => {
           Success: message.success,
           UpdateNextIndex: message.updateNextIndex,
           AppState: 1,
-          ShouldNotLead: message.shouldNotLead ?? false,
+          AvoidLeadership: message.avoidLeadership ?? false,
         });
         expect(appendEntriesReplyCodec.decode(encoded)).toEqual(message);
       }),

@@ -33,7 +33,7 @@ import { frame } from "../wireFrames.js";
 
 afterEach(closeAll);
 
-const { surplusConnectionsMax } = rpcLimits;
+const { maxSurplusConnections } = rpcLimits;
 
 class Name implements Principal {
   readonly privileged: boolean;
@@ -141,7 +141,7 @@ describe("a channel with credentials", () => {
 
   test("that are refused: the waiting calls fail with the reason, and the channel backs off", async () => {
     const { port, door, stub } = await startGuarded();
-    const nobody = stub("nobody", { backoffMsMin: 60_000, backoffMsMax: 60_000 });
+    const nobody = stub("nobody", { minBackoffMs: 60_000, maxBackoffMs: 60_000 });
     const errors = await Promise.all([1, 2, 3].map(() => failureOf(nobody.Get({}))));
     const message = `authenticating with 127.0.0.1:${port}: nobody is not on the list`;
     for (const error of errors) expect(error).toMatchObject({ code: "UNAUTHENTICATED", message });
@@ -207,7 +207,7 @@ describe("a channel with credentials", () => {
 
 describe("a privileged client", () => {
   test("may send larger requests than others", async () => {
-    const { stub } = await startGuarded({ requestBytesMax: 1_000, peerRequestBytesMax: 5_000 });
+    const { stub } = await startGuarded({ maxRequestBytes: 1_000, maxPeerRequestBytes: 5_000 });
     const Value = Buffer.alloc(4_000);
     const refused = { code: "RESOURCE_EXHAUSTED" };
     await stub("node").PutAppend({ Value });
@@ -217,8 +217,8 @@ describe("a privileged client", () => {
     expect(await failureOf(tooLarge)).toMatchObject(refused);
   });
 
-  test("is served when others have reached callsInFlightTotalMax, even on a new connection", async () => {
-    const { service, stub } = await startGuarded({ callsInFlightTotalMax: 3 });
+  test("is served when others have reached maxTotalCallsInFlight, even on a new connection", async () => {
+    const { service, stub } = await startGuarded({ maxTotalCallsInFlight: 3 });
     const { controllers, release } = hold(service, "put");
     const old = stub("node");
     expect(await callerOf(old)).toBe("node");
@@ -236,8 +236,8 @@ describe("a privileged client", () => {
   });
 });
 
-test("open streams don't count towards callsInFlightTotalMax, but have a limit of their own", async () => {
-  const { port, stub } = await startGuarded({ callsInFlightTotalMax: 4 });
+test("open streams don't count towards maxTotalCallsInFlight, but have a limit of their own", async () => {
+  const { port, stub } = await startGuarded({ maxTotalCallsInFlight: 4 });
   const watchers = openChannel(port);
   const seen: unknown[] = [];
   const sink = { onMessage: (message: unknown) => seen.push(message), onEnd: () => {} };
@@ -253,7 +253,7 @@ test("open streams don't count towards callsInFlightTotalMax, but have a limit o
 });
 
 async function startFull(): Promise<Guarded> {
-  const guarded = await startGuarded({ connectionsMax: 1 });
+  const guarded = await startGuarded({ maxConnections: 1 });
   await rawClient(guarded.port);
   await until(() => guarded.provider.connections === 1, "it is full");
   return guarded;
@@ -266,16 +266,16 @@ async function enter(port: number): Promise<RawSocket> {
   return node;
 }
 
-describe("when connectionsMax is reached", () => {
+describe("when maxConnections is reached", () => {
   test("a privileged client is accepted, and stays connected however many others come", async () => {
     const { provider, port, stub } = await startFull();
     const node = await enter(port);
     expect(await callerOf(stub("node"))).toBe("node");
     const others = [];
-    for (let i = 0; i < surplusConnectionsMax + 4; i++) others.push(await rawClient(port));
+    for (let i = 0; i < maxSurplusConnections + 4; i++) others.push(await rawClient(port));
     expect(await others[0]!.ended()).toBe("RST");
     expect(node.ending).toBe("open");
-    const most = 3 + surplusConnectionsMax;
+    const most = 3 + maxSurplusConnections;
     await until(() => provider.connections <= most, "no more than that");
   });
 
@@ -288,7 +288,7 @@ describe("when connectionsMax is reached", () => {
 
   test("a client that does not authenticate is disconnected after a few seconds", async () => {
     const { port, provider } = await startGuarded({
-      connectionsMax: 1,
+      maxConnections: 1,
       firstRequestTimeoutMs: 60_000,
     });
     const first = await rawClient(port);
@@ -299,14 +299,14 @@ describe("when connectionsMax is reached", () => {
 
   test("connections without calls are closed for one that authenticates", async () => {
     const { provider, port } = await startFull();
-    for (let i = 0; i < surplusConnectionsMax; i++) await rawClient(port);
-    await until(() => provider.connections === 1 + surplusConnectionsMax, "that is all");
+    for (let i = 0; i < maxSurplusConnections; i++) await rawClient(port);
+    await until(() => provider.connections === 1 + maxSurplusConnections, "that is all");
     expect((await enter(port)).ending).toBe("open");
   });
 });
 
 test("when there is room again, clients need not authenticate", async () => {
-  const { provider, port, stub } = await startGuarded({ connectionsMax: 1 });
+  const { provider, port, stub } = await startGuarded({ maxConnections: 1 });
   const first = await rawClient(port);
   await until(() => provider.connections === 1, "it is full");
   first.socket.destroy();

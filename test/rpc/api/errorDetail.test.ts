@@ -74,7 +74,7 @@ test("a call that succeeds after one that failed has no details", async () => {
 });
 
 test("details that don't fit into a header are left out; status and text are still sent", async () => {
-  const { feed, port } = await startFeed({ headerBytesMax: 1_000 });
+  const { feed, port } = await startFeed({ maxHeaderBytes: 1_000 });
   const channel = openChannel(port);
   feed.get = () => {
     throw full([key("x".repeat(2_000))]);

@@ -23,7 +23,7 @@ describe("options", () => {
   test.each(names.filter((name) => name.includes("Ms") && name !== "callTimeoutMs"))(
     "%s beyond what a timer can hold is refused",
     (name) => {
-      const most = { backoffMsMax: 2 ** 31 - 1, [name]: 2 ** 31 - 1 };
+      const most = { maxBackoffMs: 2 ** 31 - 1, [name]: 2 ** 31 - 1 };
       expect(rpcOptionsOf(most)).toMatchObject(most);
       for (const value of [2 ** 31, Infinity]) {
         expect(() => rpcOptionsOf({ [name]: value })).toThrow(name);
@@ -42,8 +42,8 @@ describe("options", () => {
   });
 
   test("a least backoff above the most is refused", () => {
-    expect(() => rpcOptionsOf({ backoffMsMin: 20, backoffMsMax: 10 })).toThrow(
-      "backoffMsMin (20) is more than backoffMsMax (10)",
+    expect(() => rpcOptionsOf({ minBackoffMs: 20, maxBackoffMs: 10 })).toThrow(
+      "minBackoffMs (20) is more than maxBackoffMs (10)",
     );
   });
 

@@ -21,10 +21,10 @@ import { replyFrame, scriptedServer } from "../wireFrames.js";
 afterEach(closeAll);
 
 const MiB = 1 << 20;
-const beyond = (replyBytesMax: number) => ({
+const beyond = (maxReplyBytes: number) => ({
   code: "RESOURCE_EXHAUSTED",
   message: expect.stringMatching(
-    new RegExp(`^the reply takes \\d+ bytes; replyBytesMax is ${replyBytesMax}$`),
+    new RegExp(`^the reply takes \\d+ bytes; maxReplyBytes is ${maxReplyBytes}$`),
   ) as string,
 });
 
@@ -35,14 +35,14 @@ function announced(callId: number, replySize: number): Buffer {
   return new ByteWriter().byte(0).bytes(header.finish()).finish();
 }
 
-function revision1Reply(size: number): Buffer {
+function v1Reply(size: number): Buffer {
   const writer = new ByteWriter();
   GetReplyCodec.encode({ Value: new Uint8Array(size) }, writer);
   return writer.finish();
 }
 
 /** Starts a revision-1 server that sends `answer(n)` to the n-th request. */
-async function revision1Server(answer: (connection: RawSocket, n: number) => void) {
+async function v1Server(answer: (connection: RawSocket, n: number) => void) {
   let n = 0;
   return rawServer((connection) => connection.socket.on("data", () => answer(connection, n++)));
 }
@@ -54,7 +54,7 @@ describe("a reply over the limit", () => {
       if (n === 0) connection.send(replyFrame({ call_id }));
       else held.push(call_id);
     });
-    const channel = openChannel(server.port, { replyBytesMax: MiB });
+    const channel = openChannel(server.port, { maxReplyBytes: MiB });
     const stub = new kvServerRpc_Stub(channel);
     await stub.Get({});
     const calls = Promise.allSettled([stub.Get({}), stub.Get({}), stub.Get({})]);
@@ -73,15 +73,15 @@ describe("a reply over the limit", () => {
   });
 
   test.each([
-    ["whole, in one piece", revision1Reply(5_000)],
+    ["whole, in one piece", v1Reply(5_000)],
     ["announced and never sent", Buffer.from("0affffffff0f", "hex")],
     ["announced within a group", Buffer.from("0b12ffffffff0f", "hex")],
     ["without an announcement", Buffer.alloc(8_000, "1801")],
   ])("revision 1, %s: the same status, and the next call has a new connection", async (...row) => {
-    const server = await revision1Server((connection, n) => {
-      connection.send(n === 1 ? row[1] : revision1Reply(10));
+    const server = await v1Server((connection, n) => {
+      connection.send(n === 1 ? row[1] : v1Reply(10));
     });
-    const channel = openChannel(server.port, { replyBytesMax: 1_000 });
+    const channel = openChannel(server.port, { maxReplyBytes: 1_000 });
     const stub = new kvServerRpc_Stub(channel);
     await stub.Get({});
     const large = stub.Get({}, { timeoutMs: 60_000 });
@@ -92,10 +92,10 @@ describe("a reply over the limit", () => {
   });
 
   test("of a revision-1 server, to the first call: the channel does not back off", async () => {
-    const server = await revision1Server((connection, n) => {
-      connection.send(n === 0 ? revision1Reply(5_000) : revision1Reply(10));
+    const server = await v1Server((connection, n) => {
+      connection.send(n === 0 ? v1Reply(5_000) : v1Reply(10));
     });
-    const options = { replyBytesMax: 1_000, backoffMsMin: 60_000, backoffMsMax: 60_000 };
+    const options = { maxReplyBytes: 1_000, minBackoffMs: 60_000, maxBackoffMs: 60_000 };
     const stub = new kvServerRpc_Stub(openChannel(server.port, options));
     await expect(stub.Get({})).rejects.toMatchObject(beyond(1_000));
     expect((await stub.Get({})).Value).toHaveLength(10);
@@ -108,7 +108,7 @@ describe("a header over the limit", () => {
       const metadata = [{ key: "k", value: new Uint8Array(n === 2 ? 2_000 : 10) }];
       if (n !== 1) connection.send(replyFrame({ call_id, metadata }));
     });
-    const channel = openChannel(server.port, { headerBytesMax: 1_000 });
+    const channel = openChannel(server.port, { maxHeaderBytes: 1_000 });
     const stub = new kvServerRpc_Stub(channel);
     await stub.Get({});
     const calls = await Promise.allSettled([stub.Get({}), stub.Get({})]);
@@ -152,7 +152,7 @@ describe("a reply that comes in very small pieces", () => {
     // Scanning from the start for each of the 4,000 pieces would take minutes.
     const inner = Buffer.alloc(4_000_000, Buffer.from("1801", "hex"));
     const whole = Buffer.concat([Buffer.from("a306", "hex"), inner, Buffer.from("a406", "hex")]);
-    const server = await revision1Server(({ socket }) => {
+    const server = await v1Server(({ socket }) => {
       let at = 0;
       const next = (): void => {
         if (at >= whole.length) return;
@@ -195,7 +195,7 @@ describe("a server", () => {
     });
     const channel = openChannel(server.port);
     const stub = new kvServerRpc_Stub(channel);
-    const most = rpcLimits.retiredConnectionsMax;
+    const most = rpcLimits.maxRetiredConnections;
     const codes: string[] = [];
     for (let round = 0; round < most + 10; round++) {
       await stub.Get({ Key: bytes("first") });

@@ -18,8 +18,8 @@ function open(addresses: () => readonly ServerAddress[], refusedPort?: number) {
   const channel: MprpcChannel = new MprpcChannel({
     addresses,
     // A test that needs a second round of attempts would take a minute.
-    backoffMsMin: 60_000,
-    backoffMsMax: 60_000,
+    minBackoffMs: 60_000,
+    maxBackoffMs: 60_000,
     credentials: {
       authenticate: async () => {
         if (channel.port === refusedPort) throw new RpcError(RpcStatus.UNAUTHENTICATED, "who?");

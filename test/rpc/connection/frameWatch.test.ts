@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { transferMsMax } from "../../../config/options.js";
+import { maxTransferMs } from "../../../config/options.js";
 import { FrameWatch } from "../../../rpc/connection/frameWatch.js";
 
 const timeoutMs = 100;
@@ -54,7 +54,7 @@ test("the time starts over with each complete frame, and during the reader's own
 
 test("a large frame gets extra time for its bytes on the slowest supported link", () => {
   reader.frameBytes = 4 << 20;
-  vi.advanceTimersByTime(transferMsMax(reader.frameBytes) + timeoutMs - 1);
+  vi.advanceTimersByTime(maxTransferMs(reader.frameBytes) + timeoutMs - 1);
   expect(stuck).toBe(0);
   vi.advanceTimersByTime(timeoutMs);
   expect(stuck).toBe(1);

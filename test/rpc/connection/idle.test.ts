@@ -59,13 +59,13 @@ test("a connection on which the first request is still arriving is not idle", as
   expect(client.ending).toBe("open");
 });
 
-test("a revision-1 client may stay idle, unless revision1IdleTimeoutMs is set", async () => {
+test("a revision-1 client may stay idle, unless v1IdleTimeoutMs is set", async () => {
   const patient = await startProvider({ firstRequestTimeoutMs: 50, clientIdleTimeoutMs: 50 });
   const client = await rawClient(patient.port);
   client.send(kvFrame("PutAppend", 0, noBytes));
   await new Promise((resolve) => setTimeout(resolve, 300));
   expect(client.ending).toBe("open");
-  const strict = await startProvider({ revision1IdleTimeoutMs: 50 });
+  const strict = await startProvider({ v1IdleTimeoutMs: 50 });
   const other = await rawClient(strict.port);
   other.send(kvFrame("PutAppend", 0, noBytes));
   expect(await other.ended()).toBe("RST");

@@ -96,7 +96,7 @@ describe("a provider", () => {
   });
 
   test("keeps a client whose answers it does not read because of its own pause", async () => {
-    const { port, service, provider } = await startProvider({ ...impatient, callsInFlightMax: 1 });
+    const { port, service, provider } = await startProvider({ ...impatient, maxCallsInFlight: 1 });
     const stub = new kvServerRpc_Stub(openChannel(port));
     await stub.PutAppend({});
     const held = hold(service, "get");

@@ -22,8 +22,8 @@ function countTurns(): { now: number; stop: () => void } {
 }
 
 test("when many connections become silent together, only a few are pinged in each turn", async () => {
-  const { pacedTasksPerTurn } = rpcLimits;
-  const count = 10 * pacedTasksPerTurn;
+  const { pacedTasksPerTick } = rpcLimits;
+  const count = 10 * pacedTasksPerTick;
   const pingsOf = new Map<number, number>();
   const pinged = new Set<KeepaliveOwner>();
   const turns = countTurns();
@@ -43,5 +43,5 @@ test("when many connections become silent together, only a few are pinged in eac
   }
   await until(() => pinged.size === count, "each is pinged");
   turns.stop();
-  expect(Math.max(...pingsOf.values())).toBeLessThanOrEqual(2 * pacedTasksPerTurn);
+  expect(Math.max(...pingsOf.values())).toBeLessThanOrEqual(2 * pacedTasksPerTick);
 });

@@ -31,7 +31,14 @@ test("lent and copied output arrives in order, also at a peer that reads slowly"
       receivedBytes += chunk.length;
     });
   });
-  const sizes = [0, 10, rpcLimits.lentBytesMin, 100_000, rpcLimits.socketWriteBytesMax, 3_000_000];
+  const sizes = [
+    0,
+    10,
+    rpcLimits.minZeroCopyBytes,
+    100_000,
+    rpcLimits.maxSocketWriteBytes,
+    3_000_000,
+  ];
   let bytes = 0;
   for (let turn = 0; turn < 4; turn++) {
     for (const size of sizes) {

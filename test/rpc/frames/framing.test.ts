@@ -18,11 +18,11 @@ import {
   writeStatus,
   type FrameHeader,
 } from "../../../rpc/frames/framing.js";
-import { Revision1ReplyReader } from "../../../rpc/revision1/revision1Replies.js";
+import { V1ReplyReader } from "../../../rpc/v1/v1Replies.js";
 import { bytes, hex } from "../support.js";
 import { frame } from "../wireFrames.js";
 
-const limits = { headerBytesMax: 16_384, bodyBytesMax: 1 << 20 };
+const limits = { maxHeaderBytes: 16_384, maxBodyBytes: 1 << 20 };
 
 /** A codec whose messages are plain bytes. */
 const raw: Codec<Uint8Array> = {
@@ -283,7 +283,7 @@ describe("requests", () => {
   test("any garbage gives frames, one error, or nothing", () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), cuts, (stream, places) => {
-        const { reader, garbage } = requests({ headerBytesMax: 100, bodyBytesMax: 100 });
+        const { reader, garbage } = requests({ maxHeaderBytes: 100, maxBodyBytes: 100 });
         for (const piece of pieces(Buffer.from(stream), places)) reader.push(piece);
         expect(garbage.length).toBeLessThanOrEqual(1);
       }),
@@ -292,7 +292,7 @@ describe("requests", () => {
 
   test("a header over the limit is an error as soon as its size is known", () => {
     const { reader, garbage } = requests();
-    reader.push(new ByteWriter().uint32(limits.headerBytesMax + 1).finish());
+    reader.push(new ByteWriter().uint32(limits.maxHeaderBytes + 1).finish());
     expect(garbage).toHaveLength(1);
   });
 
@@ -305,7 +305,7 @@ describe("requests", () => {
           frame({ ...header, call_id: 2 }, new Uint8Array(size)),
           frame({ ...header, call_id: 3 }, new Uint8Array(100)),
         ]);
-        const found = requests({ headerBytesMax: 100, bodyBytesMax: 100 });
+        const found = requests({ maxHeaderBytes: 100, maxBodyBytes: 100 });
         for (const piece of pieces(stream, places)) found.reader.push(piece);
         expect(found.frames.map(({ header: seen }) => seen)).toMatchObject([
           { callId: 1 },
@@ -329,7 +329,7 @@ describe("requests", () => {
   });
 
   test("no memory is reserved for a size that was only announced", () => {
-    const { reader } = requests({ headerBytesMax: 100, bodyBytesMax: 1 << 30 });
+    const { reader } = requests({ maxHeaderBytes: 100, maxBodyBytes: 1 << 30 });
     const header = { service_name: bytes("s"), method_name: bytes("m"), args_size: 1 << 30 };
     const before = process.memoryUsage().arrayBuffers;
     reader.push(frame(header));
@@ -340,7 +340,7 @@ describe("requests", () => {
   test("a request over a limit is refused, and nothing of it is written", () => {
     const writer = new ByteWriter().raw(bytes("before"));
     const framer = new RequestFramer(method("s", "m"));
-    const small = { headerBytesMax: 50, bodyBytesMax: 50 };
+    const small = { maxHeaderBytes: 50, maxBodyBytes: 50 };
     const write = (args: number, value: number) => () =>
       framer.write(
         writer,
@@ -395,16 +395,16 @@ function emptyEntries(tag: number, count: number): Buffer {
 }
 
 describe("the entries of a header", () => {
-  const entriesMax = rpcLimits.headerEntriesMax;
+  const maxEntries = rpcLimits.maxHeaderEntries;
 
   test.each([
     ["metadata of a request", new RequestHeader(), 0x32],
     ["metadata of a reply", new ReplyHeader(), 0x2a],
     ["details of a reply", new ReplyHeader(), 0x3a],
   ])("%s: one too many makes the header unreadable", (_name, header, tag) => {
-    const most = emptyEntries(tag, entriesMax);
+    const most = emptyEntries(tag, maxEntries);
     expect(header.decode(most, 0, most.length)).toBe(true);
-    const tooMany = emptyEntries(tag, entriesMax + 1);
+    const tooMany = emptyEntries(tag, maxEntries + 1);
     expect(header.decode(tooMany, 0, tooMany.length)).toBe(false);
     expect(header.decode(most, 0, most.length)).toBe(true);
   });
@@ -495,7 +495,7 @@ describe("revision-2 replies", () => {
       metadata: [{ key: "k", value: new Uint8Array(entry) }],
       details: [{ type: "d", value: new Uint8Array(item) }],
     };
-    writeStatus(writer, 1, outcome, { headerBytesMax: 42, bodyBytesMax: 100 });
+    writeStatus(writer, 1, outcome, { maxHeaderBytes: 42, maxBodyBytes: 100 });
     const { reader, frames } = replies();
     reader.push(writer.finish());
     expect(frames).toMatchObject([{ header: { errorText: "no", ...expected } }]);
@@ -555,14 +555,14 @@ describe("revision-1 replies", () => {
     const reply = Buffer.concat([hex("0a024f4b12ac02"), Buffer.alloc(300, 0x61)]);
     for (let cut = 1; cut < reply.length; cut++) {
       if (cut === 4) continue;
-      const reader = new Revision1ReplyReader();
+      const reader = new V1ReplyReader();
       expect(reader.push(reply.subarray(0, cut))).toBeNull();
       expect(reader.push(reply.subarray(cut))).toEqual(reply);
     }
   });
 
   test("garbage is told from an incomplete reply", () => {
-    expect(new Revision1ReplyReader().push(hex("07"))).toBeUndefined();
-    expect(new Revision1ReplyReader().push(hex("0a"))).toBeNull();
+    expect(new V1ReplyReader().push(hex("07"))).toBeUndefined();
+    expect(new V1ReplyReader().push(hex("0a"))).toBeNull();
   });
 });

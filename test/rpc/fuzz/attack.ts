@@ -34,7 +34,7 @@ export async function attack(
 ): Promise<AttackResult> {
   const bytes = Buffer.concat(input.pieces);
   const first = predict(bytes, limits);
-  const pinged = first.end === "whole" && !first.ends && first.revision1 === 0;
+  const pinged = first.end === "whole" && !first.ends && first.v1 === 0;
   const pieces = pinged ? [...input.pieces, lastPing] : input.pieces;
   const expected = pinged ? predict(Buffer.concat(pieces), limits) : first;
   const leaves = !pinged && !expected.ends && prng.chance(0.5);

@@ -32,7 +32,7 @@ function fromHex(texts: string[][]): Buffer[][] {
 export function readCorpus(): Corpus {
   const recorded = JSON.parse(readFileSync(file, "utf8")) as Record<keyof Corpus, string[][]>;
   return {
-    requests: [...fromHex(recorded.requests), ...revision1Streams()],
+    requests: [...fromHex(recorded.requests), ...v1Streams()],
     replies: fromHex(recorded.replies),
   };
 }
@@ -49,7 +49,7 @@ function argsOfGet(text: string): Buffer {
 }
 
 /** Recorded requests of C++ clerks, alone and in a row, and some requests for this service. */
-function revision1Streams(): Buffer[][] {
+function v1Streams(): Buffer[][] {
   const vectors = ["frames", "wire"].flatMap((name) => {
     const text = readFileSync(join("test", "interop", "vectors", `${name}.json`), "utf8");
     return (JSON.parse(text) as { vectors: Vector[] }).vectors;

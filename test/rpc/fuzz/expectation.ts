@@ -24,7 +24,7 @@ const more = 1;
 const replyPing = 4;
 const replyCredit = 16;
 
-const creditMax = 2 ** 31 - 1;
+const maxCredit = 2 ** 31 - 1;
 const windowDefault = 65_536;
 const messageOverhead = 16;
 /** What a caller who speaks TLS begins with; a provider without TLS hangs up on it at once. */
@@ -48,7 +48,7 @@ interface ForId {
   /** How many final frames must come, and how many may. */
   min: number;
   max: number;
-  messagesMax: number;
+  maxMessages: number;
   readonly finals: Set<string>;
   readonly messages: Set<string>;
 }
@@ -80,7 +80,7 @@ export interface Expectation {
   /** The provider may close the connection, depending on how the stream is split into pieces. */
   readonly mayEnd: boolean;
   /** The number of revision-1 frames. */
-  readonly revision1: number;
+  readonly v1: number;
   /** One-way calls whose handlers hang: a client can't cancel them. */
   readonly oneWayHangs: number;
 }
@@ -95,12 +95,12 @@ class Predictor {
   greeted = false;
   ends = false;
   /** A revision-1 call hangs, which delays the replies to all later requests. */
-  revision1Blocked = false;
+  v1Blocked = false;
   /** The provider stops reading after a revision-1 request that it can't pass to a handler. */
   stopped = false;
   oneWayHangs = 0;
   framed = 0;
-  revision1 = 0;
+  v1 = 0;
 
   take(frame: ModelFrame): void {
     const { flags, callId } = frame;
@@ -118,7 +118,7 @@ class Predictor {
   forId(id: number): ForId {
     let all = this.ids.get(id);
     if (all === undefined) {
-      all = { min: 0, max: 0, messagesMax: 0, finals: new Set(), messages: new Set() };
+      all = { min: 0, max: 0, maxMessages: 0, finals: new Set(), messages: new Set() };
       this.ids.set(id, all);
     }
     return all;
@@ -154,7 +154,7 @@ class Predictor {
     const reply = encode(opened.method, mirrored(request));
     opened.replyCost += reply.length + messageOverhead;
     const all = this.forId(callId);
-    all.messagesMax++;
+    all.maxMessages++;
     all.messages.add(reply.toString("latin1"));
   }
 
@@ -167,7 +167,7 @@ class Predictor {
       return;
     }
     if (callId === 0) {
-      this.revision1++;
+      this.v1++;
       this.ends = true;
     } else if ((flags & notify) === 0) {
       this.framed++;
@@ -179,7 +179,7 @@ class Predictor {
     const known =
       frame.service === serviceName && methods.some((method) => wireName(method) === frame.method);
     const request = known ? decodeFirst(frame.method, args) : null;
-    if (frame.callId === 0) this.#revision1(frame, known ? request : null);
+    if (frame.callId === 0) this.#v1(frame, known ? request : null);
     else if ((frame.flags & notify) !== 0) this.#oneWay(frame, request);
     else {
       this.framed++;
@@ -205,7 +205,7 @@ class Predictor {
 
   #open(frame: ModelFrame, request: object | null): void {
     const { callId, method, credit: granted } = frame;
-    if (granted > creditMax || request === null) {
+    if (granted > maxCredit || request === null) {
       this.#final(callId, 1, RpcStatus.INVALID_ARGUMENT);
       return;
     }
@@ -220,7 +220,7 @@ class Predictor {
 
   #stream(frame: ModelFrame, request: object | null): void {
     const { callId } = frame;
-    if (frame.credit > creditMax || request === null) {
+    if (frame.credit > maxCredit || request === null) {
       this.#final(callId, 1, RpcStatus.INVALID_ARGUMENT);
       return;
     }
@@ -232,7 +232,7 @@ class Predictor {
     this.#allow(callId, RpcStatus.INVALID_ARGUMENT);
     this.#deadline(frame);
     const all = this.forId(callId);
-    all.messagesMax += messages.length;
+    all.maxMessages += messages.length;
     for (const message of messages) all.messages.add(message.toString("latin1"));
   }
 
@@ -254,15 +254,15 @@ class Predictor {
   }
 
   /** Replies are sent in order, and a request without a reply closes the connection. */
-  #revision1(frame: ModelFrame, request: object | null): void {
-    this.revision1++;
+  #v1(frame: ModelFrame, request: object | null): void {
+    this.v1++;
     const answer =
       request === null || frame.method === "Watch" || opensStream(frame.method)
         ? null
         : answerOf(frame.method, request);
     if (answer === null) this.stopped = true;
-    if (this.ends || this.revision1Blocked) return;
-    if (answer?.when === "hang") this.revision1Blocked = true;
+    if (this.ends || this.v1Blocked) return;
+    if (answer?.when === "hang") this.v1Blocked = true;
     else if (answer === null || answer.status !== RpcStatus.OK) this.ends = true;
     else this.bare.push(encode(frame.method, answer.reply));
   }
@@ -307,9 +307,9 @@ export function predict(bytes: Buffer, limits: Limits): Expectation {
     greeted: predictor.greeted,
     ends,
     bare: Buffer.concat(predictor.bare),
-    mixed: predictor.revision1 > 0 && (predictor.framed > 0 || predictor.greeted),
+    mixed: predictor.v1 > 0 && (predictor.framed > 0 || predictor.greeted),
     mayEnd: bytes[0] === tlsHello[0] && bytes[1] === tlsHello[1],
-    revision1: predictor.revision1,
+    v1: predictor.v1,
     oneWayHangs: predictor.oneWayHangs,
   };
 }
@@ -375,9 +375,9 @@ function faultOf(expected: Expectation, reply: ReplyFrame): string | null {
 }
 
 function tooManyMessages(expected: Expectation, replies: readonly ReplyFrame[]): string | null {
-  for (const [id, { messagesMax }] of expected.ids) {
+  for (const [id, { maxMessages }] of expected.ids) {
     const count = replies.filter(({ call_id, flags }) => call_id === id && (flags & more) !== 0);
-    if (count.length > messagesMax) return `${count.length} messages of call ${id}`;
+    if (count.length > maxMessages) return `${count.length} messages of call ${id}`;
   }
   return null;
 }

@@ -48,8 +48,8 @@ test("the recorded streams are complete, and have each kind of frame", () => {
   const streams = readCorpus().requests.map((frames) => Buffer.concat(frames));
   const all = streams.flatMap((stream) => {
     const { frames, end } = readStream(stream, {
-      headerBytesMax: 16_384,
-      requestBytesMax: 1 << 20,
+      maxHeaderBytes: 16_384,
+      maxRequestBytes: 1 << 20,
     });
     expect(end).toBe("whole");
     return frames;

@@ -26,7 +26,7 @@ export async function fuzzHandshakes(seed: number, inputs: number): Promise<void
       credentials: pki.mutualTls().credentials,
       requestCert: true,
     }),
-    connectionsMax: 2 * batchInputs,
+    maxConnections: 2 * batchInputs,
     tlsHandshakeTimeoutMs: 60_000,
   });
   try {

@@ -41,7 +41,7 @@ function line({ inputs, frames, endings, errors, calls, ...rest }: FuzzReport): 
   return [
     `${inputs} inputs with ${frames} complete frames: ${answered} answered, ${ended} ended by the provider, ${left} left`,
     `${errors} client errors reported, ${calls} ordinary calls, slowest ${rest.slowestCallMs.toFixed(0)} ms`,
-    `heap ${mib(rest.heapBytesFirst)} at first, ${mib(rest.heapBytesMax)} at most, RSS ${mib(rest.rssBytesMax)}`,
+    `heap ${mib(rest.heapBytesFirst)} at first, ${mib(rest.maxHeapBytes)} at most, RSS ${mib(rest.maxRssBytes)}`,
   ].join("; ");
 }
 

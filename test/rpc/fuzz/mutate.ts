@@ -41,7 +41,7 @@ const awkwardVarints = [
 ].map((hex) => Buffer.from(hex, "hex"));
 
 /** The most frames after joins; more would only take longer. */
-const framesMax = 24;
+const maxFrames = 24;
 
 const onFrames: Readonly<
   Record<
@@ -49,7 +49,7 @@ const onFrames: Readonly<
     (frames: Frames, prng: Prng, corpus: readonly Frames[]) => Frames
   >
 > = {
-  join: (frames, prng, corpus) => [...frames, ...prng.pick(corpus)].slice(0, framesMax),
+  join: (frames, prng, corpus) => [...frames, ...prng.pick(corpus)].slice(0, maxFrames),
   reorder: (frames, prng) => {
     const moved = [...frames];
     const [one] = moved.splice(place(prng, moved.length), 1);
@@ -58,7 +58,7 @@ const onFrames: Readonly<
   },
   repeat: (frames, prng) => {
     const one = prng.pick(frames);
-    return frames.toSpliced(prng.int(0, frames.length), 0, one).slice(0, framesMax);
+    return frames.toSpliced(prng.int(0, frames.length), 0, one).slice(0, maxFrames);
   },
   drop: (frames, prng) =>
     frames.length === 1 ? frames : frames.toSpliced(place(prng, frames.length), 1),

@@ -30,14 +30,14 @@ export interface FuzzReport {
   /** Client errors that the provider has reported. */
   errors: number;
   heapBytesFirst: number;
-  heapBytesMax: number;
-  rssBytesMax: number;
+  maxHeapBytes: number;
+  maxRssBytes: number;
 }
 
 const concurrency = 32;
 const batchInputs = 2_000;
 /** How much the heap of the provider may grow after the first batch. */
-const heapGrowthBytesMax = 32 * 1024 * 1024;
+const maxHeapGrowthBytes = 32 * 1024 * 1024;
 /** The call timeout of the ordinary client. */
 const callTimeoutMs = 30_000;
 /** How long a provider may take to clean up closed connections. */
@@ -72,8 +72,8 @@ class ProviderFuzz {
     slowestCallMs: 0,
     errors: 0,
     heapBytesFirst: 0,
-    heapBytesMax: 0,
-    rssBytesMax: 0,
+    maxHeapBytes: 0,
+    maxRssBytes: 0,
   };
   #next: number;
   #oneWayHangs = 0;
@@ -152,11 +152,11 @@ class ProviderFuzz {
     this.#oneWayHangs = 0;
     const report = this.#report;
     if (report.heapBytesFirst === 0) report.heapBytesFirst = heapBytes;
-    report.heapBytesMax = Math.max(report.heapBytesMax, heapBytes);
-    report.rssBytesMax = Math.max(report.rssBytesMax, rssBytes);
+    report.maxHeapBytes = Math.max(report.maxHeapBytes, heapBytes);
+    report.maxRssBytes = Math.max(report.maxRssBytes, rssBytes);
     report.errors = errors;
     const grownBytes = heapBytes - report.heapBytesFirst;
-    if (globalThis.gc !== undefined && grownBytes > heapGrowthBytesMax) {
+    if (globalThis.gc !== undefined && grownBytes > maxHeapGrowthBytes) {
       throw this.#failure(this.#next, `the heap has grown by ${grownBytes} bytes`);
     }
   }

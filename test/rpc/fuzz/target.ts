@@ -7,7 +7,7 @@ import { FuzzService } from "./fuzzService.js";
 import type { Limits } from "./wireModel.js";
 
 /** Small, so that inputs exceed them. */
-export const limits: Limits = { headerBytesMax: 1024, requestBytesMax: 16_384 };
+export const limits: Limits = { maxHeaderBytes: 1024, maxRequestBytes: 16_384 };
 
 /** Shorter than the time in which a provider must clean up closed connections. */
 const halfClosedTimeoutMs = 2_000;

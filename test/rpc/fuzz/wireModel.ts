@@ -4,7 +4,7 @@
  */
 import { rpcLimits, type RpcOptions } from "../../../config/options.js";
 
-export type Limits = Pick<RpcOptions, "headerBytesMax" | "requestBytesMax">;
+export type Limits = Pick<RpcOptions, "maxHeaderBytes" | "maxRequestBytes">;
 
 export interface ModelFrame {
   readonly service: string;
@@ -25,10 +25,10 @@ export interface ModelStream {
   readonly end: StreamEnd;
 }
 
-const varintBytesMax = 10;
-const groupDepthMax = 100;
-const uint32Max = 0xffff_ffffn;
-const safeMax = BigInt(Number.MAX_SAFE_INTEGER);
+const maxVarintBytes = 10;
+const maxGroupDepth = 100;
+const maxUint32 = 0xffff_ffffn;
+const maxSafe = BigInt(Number.MAX_SAFE_INTEGER);
 
 interface Varint {
   readonly value: bigint;
@@ -38,7 +38,7 @@ interface Varint {
 /** "cut" if more bytes are needed, "garbage" if more bytes would not help. */
 function varint(bytes: Buffer, start: number): Varint | "cut" | "garbage" {
   let value = 0n;
-  for (let index = 0; index < varintBytesMax; index++) {
+  for (let index = 0; index < maxVarintBytes; index++) {
     const byte = bytes[start + index];
     if (byte === undefined) return "cut";
     value |= BigInt(byte & 0x7f) << BigInt(7 * index);
@@ -60,7 +60,7 @@ const nothing: Buffer = Buffer.alloc(0);
 /** The field that begins at `start`, or null. */
 function field(bytes: Buffer, start: number, depth = 0): Field | null {
   const head = varint(bytes, start);
-  if (typeof head === "string" || head.value < 8n || head.value > uint32Max) return null;
+  if (typeof head === "string" || head.value < 8n || head.value > maxUint32) return null;
   const known = head.next - start === 1;
   const tag = known ? Number(head.value) : 0;
   const found = (next: number, integer = 0n, content: Buffer = nothing): Field | null =>
@@ -76,13 +76,13 @@ function field(bytes: Buffer, start: number, depth = 0): Field | null {
   const size = varint(bytes, head.next);
   if (typeof size === "string") return null;
   if (wireType === 0) return found(size.next, size.value);
-  if (size.value > safeMax) return null;
+  if (size.value > maxSafe) return null;
   const next = size.next + Number(size.value);
   return found(next, 0n, bytes.subarray(size.next, next));
 }
 
 function groupEnd(bytes: Buffer, start: number, tag: bigint, depth: number): number | null {
-  if (depth >= groupDepthMax) return null;
+  if (depth >= maxGroupDepth) return null;
   for (let position = start; ;) {
     const head = varint(bytes, position);
     if (typeof head === "string") return null;
@@ -112,10 +112,10 @@ function header(bytes: Buffer): (Omit<ModelFrame, "args"> & { readonly argsSize:
   const all = fields(bytes);
   if (all === null) return null;
   const entries = all.filter(({ tag }) => tag === metadataTag);
-  if (entries.length > rpcLimits.headerEntriesMax) return null;
+  if (entries.length > rpcLimits.maxHeaderEntries) return null;
   for (const { tag, integer, content } of all) {
     const isInteger = Object.values(integerTags).includes(tag);
-    const max = tag === integerTags.call_id ? safeMax : uint32Max;
+    const max = tag === integerTags.call_id ? maxSafe : maxUint32;
     if (isInteger && integer > max) return null;
     if (tag === metadataTag && fields(content) === null) return null;
   }
@@ -137,7 +137,7 @@ export function readStream(bytes: Buffer, limits: Limits): ModelStream {
   for (let position = 0; position < bytes.length;) {
     const size = varint(bytes, position);
     if (size === "cut") return { frames, end: "cut" };
-    if (size === "garbage" || size.value > BigInt(limits.headerBytesMax)) {
+    if (size === "garbage" || size.value > BigInt(limits.maxHeaderBytes)) {
       return { frames, end: "garbage" };
     }
     const headEnd = size.next + Number(size.value);
@@ -146,7 +146,7 @@ export function readStream(bytes: Buffer, limits: Limits): ModelStream {
     if (head === null) return { frames, end: "garbage" };
     const { argsSize, ...rest } = head;
     position = headEnd + argsSize;
-    const skipped = argsSize > limits.requestBytesMax;
+    const skipped = argsSize > limits.maxRequestBytes;
     // A request over the limit is answered as soon as its header is there.
     if (skipped || position <= bytes.length) {
       frames.push({ ...rest, args: skipped ? null : bytes.subarray(headEnd, position) });

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { MessageFrames } from "../../../rpc/grpc/messageFrames.js";
 import { framed } from "./support.js";
 
-const bytesMax = 300;
+const maxBytes = 300;
 
 /** What `MessageFrames` finds in `data`, which arrives in pieces that end at `cuts`. */
 function read(data: Buffer, cuts: readonly number[]) {
@@ -14,7 +14,7 @@ function read(data: Buffer, cuts: readonly number[]) {
       messages.push(bytes.toString("hex", start, end)),
     onBadFrame: (error: Error) => errors.push(error.message),
   };
-  const frames = new MessageFrames(owner, bytesMax);
+  const frames = new MessageFrames(owner, maxBytes);
   const ends = [...cuts.map((cut) => cut % (data.length + 1)), data.length];
   let start = 0;
   for (const end of ends.toSorted((a, b) => a - b)) {
@@ -24,7 +24,7 @@ function read(data: Buffer, cuts: readonly number[]) {
   return { messages, errors, incompleteBytes: frames.incompleteBytes };
 }
 
-const message = fc.uint8Array({ maxLength: bytesMax }).map((bytes) => Buffer.from(bytes));
+const message = fc.uint8Array({ maxLength: maxBytes }).map((bytes) => Buffer.from(bytes));
 const cuts = fc.array(fc.nat());
 
 test("finds the same messages, however the data is cut", () => {
@@ -45,7 +45,7 @@ test("keeps an incomplete message, and stops at one that is too large or compres
       const known = [first.toString("hex")];
       const size = part.length;
       expect(read(Buffer.concat([good, part]), at).incompleteBytes).toBe(size);
-      const large = framed(Buffer.alloc(bytesMax + 1));
+      const large = framed(Buffer.alloc(maxBytes + 1));
       const compressed = Buffer.from(good);
       compressed[0] = 1;
       for (const bad of [large, compressed]) {

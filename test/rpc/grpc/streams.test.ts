@@ -100,7 +100,7 @@ async function settledCount(count: () => number): Promise<number> {
 }
 
 test("a stream has a deadline, too, and there is a limit to their number", async () => {
-  const { client, service } = await startFeed({ streamsMax: 1 });
+  const { client, service } = await startFeed({ maxStreams: 1 });
   service.watch = () => ({ [Symbol.asyncIterator]: () => ({ next: () => deferred().promise }) });
   const stream = client.open(watchMethod, { deadline: Date.now() + 2_000 });
   stream.end({});

@@ -228,19 +228,19 @@ test("a client of mprpc learns that the port speaks HTTP/2", async () => {
 
 test("large messages arrive whole, within the limits", async () => {
   const limit = 1_000_000;
-  const { port, service: kv } = await startGrpc({ requestBytesMax: limit, replyBytesMax: limit });
+  const { port, service: kv } = await startGrpc({ maxRequestBytes: limit, maxReplyBytes: limit });
   const client = new GrpcClient(port, service);
   const key = Buffer.alloc(limit - 1000, 7);
   const { message } = await client.call(Get, { Key: key });
   expect(key.equals(message.Value)).toBe(true);
   expect(await failure(client.call(Get, { Key: Buffer.alloc(limit) }))).toMatchObject({
     code: status.RESOURCE_EXHAUSTED,
-    details: expect.stringContaining("requestBytesMax is 1000000") as string,
+    details: expect.stringContaining("maxRequestBytes is 1000000") as string,
   });
   kv.get = () => ({ Value: Buffer.alloc(limit) });
   expect(await failure(client.call(Get, {}))).toMatchObject({
     code: status.RESOURCE_EXHAUSTED,
-    details: expect.stringContaining("replyBytesMax is 1000000") as string,
+    details: expect.stringContaining("maxReplyBytes is 1000000") as string,
   });
 });
 
@@ -304,8 +304,8 @@ test("interceptors of the provider see the calls, and its counts include them", 
   expect(counted?.ended[RpcStatus.OK]).toBe(1);
 });
 
-test("a service gets no more than requestBytesInFlightMax from one connection at a time", async () => {
-  const kv = Object.assign(new TestService(), { requestBytesInFlightMax: 10_000 });
+test("a service gets no more than maxRequestBytesInFlight from one connection at a time", async () => {
+  const kv = Object.assign(new TestService(), { maxRequestBytesInFlight: 10_000 });
   const { port } = await startGrpc({}, kv);
   const held = hold(kv, "get");
   const client = new GrpcClient(port, service);

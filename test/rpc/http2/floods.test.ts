@@ -2,7 +2,7 @@ import { afterEach, expect, test } from "vitest";
 import { Http2Error } from "../../../rpc/grpc/transport.js";
 import { Setting } from "../../../rpc/http2/frames.js";
 import { closeAll, rawClient, until } from "../support.js";
-import { largestTurn, work } from "../turns.js";
+import { largestTurn, work } from "../ticks.js";
 import {
   echo,
   flag,
@@ -62,15 +62,15 @@ test.each<[string, (id: number) => Buffer, Buffer?]>([
 );
 
 test("a header list that never ends is disconnected", async () => {
-  const server = await TestServer.start({ headerBytesMax: 1000 });
+  const server = await TestServer.start({ maxHeaderBytes: 1000 });
   const client = await FrameClient.connect(server.port);
   const more = frame(type.continuation, 0, 1, Buffer.alloc(1000));
   client.send(frame(type.headers, 0, 1, post), ...Array.from({ length: 5 }, () => more));
   expect(await client.goneWith()).toBe(Http2Error.ENHANCE_YOUR_CALM);
 });
 
-test("a client has at most streamsMax streams", async () => {
-  const server = await TestServer.start({ streamsMax: 2 }, () => {});
+test("a client has at most maxStreams streams", async () => {
+  const server = await TestServer.start({ maxStreams: 2 }, () => {});
   const client = await FrameClient.connect(server.port);
   client.send(request(1), request(3), request(5));
   expect((await client.next(type.reset, 5)).content).toEqual(uint32(Http2Error.REFUSED_STREAM));
@@ -130,7 +130,7 @@ test("when many clients leave together, their streams are reset over several tur
 });
 
 test("output is full while much of it waits for a window", async () => {
-  const server = await TestServer.start({ outputBytesMax: 1000 });
+  const server = await TestServer.start({ maxOutputBytes: 1000 });
   const client = await FrameClient.connect(server.port, setting(Setting.INITIAL_WINDOW_SIZE, 0));
   client.send(request(1, Buffer.alloc(1001)));
   await client.settled();
@@ -142,7 +142,7 @@ test("output is full while much of it waits for a window", async () => {
 });
 
 test("windows of one byte make no server keep a message for each stream", async () => {
-  const server = await TestServer.start({ outputBytesMax: 1000 }, ({ stream }) => {
+  const server = await TestServer.start({ maxOutputBytes: 1000 }, ({ stream }) => {
     stream.respond(replyHeaders);
     if (stream.ready) stream.send(written(Buffer.alloc(800)));
   });

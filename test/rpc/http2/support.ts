@@ -12,7 +12,7 @@ import { frameHeader } from "../../../rpc/http2/frames.js";
 import { HpackDecoder } from "../../../rpc/http2/hpackDecoder.js";
 import { acceptHttp2 } from "../../../rpc/http2/http2Connection.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
-import { TurnBudget } from "../../../rpc/server/turnBudget.js";
+import { TickBudget } from "../../../rpc/server/tickBudget.js";
 import { closeLater, rawClient, until, type RawSocket } from "../support.js";
 
 export const replyHeaders: HeaderList = [":status", "200", "content-type", "application/grpc"];
@@ -79,7 +79,7 @@ export class TestServer {
   ): Promise<TestServer> {
     const test = new TestServer();
     const all = { ...rpcDefaults, windowBytes: 65_535, ...limits };
-    const budget = new TurnBudget();
+    const budget = new TickBudget();
     const server = createServer({ allowHalfOpen: true }, (socket) => {
       const owner = {
         onRequest(stream: Http2Stream, list: HeaderList): TestRequest {
@@ -87,7 +87,7 @@ export class TestServer {
           test.requests.push(request);
           return request;
         },
-        onRoom: () => test.timesRoom++,
+        onDrain: () => test.timesRoom++,
         onClosed: (error: Error | null) => test.endings.push(error),
       };
       test.connections.push(acceptHttp2(socket, owner, all, budget));

@@ -111,7 +111,7 @@ describe("ByteWriter", () => {
 
 describe("ByteWriter that borrows", () => {
   const large = fc
-    .nat(2 * rpcLimits.lentBytesMin)
+    .nat(2 * rpcLimits.minZeroCopyBytes)
     .map((length) => new Uint8Array(length).fill(length));
 
   interface Message {
@@ -174,8 +174,8 @@ describe("ByteWriter that borrows", () => {
 
   test("copies no large value, and every small one", () => {
     const writer = new ByteWriter(1, true);
-    const value = new Uint8Array(rpcLimits.lentBytesMin);
-    const small = new Uint8Array(rpcLimits.lentBytesMin - 1);
+    const value = new Uint8Array(rpcLimits.minZeroCopyBytes);
+    const small = new Uint8Array(rpcLimits.minZeroCopyBytes - 1);
     writer.lend(value).lend(small);
     expect(writer.hasLent).toBe(true);
     expect(writer.parts()[1]).toBe(value);

@@ -100,8 +100,8 @@ describe("RpcProvider.close", () => {
   });
 });
 
-test("a provider refuses calls over callsInFlightTotalMax, and the client knows that they did not run", async () => {
-  const { port, service } = await startProvider({ callsInFlightTotalMax: 2 });
+test("a provider refuses calls over maxTotalCallsInFlight, and the client knows that they did not run", async () => {
+  const { port, service } = await startProvider({ maxTotalCallsInFlight: 2 });
   const { controllers, release } = hold(service, "get");
   const stubs = [1, 2, 3].map(() => new kvServerRpc_Stub(openChannel(port)));
   for (const stub of stubs) await stub.PutAppend({});
@@ -110,7 +110,7 @@ test("a provider refuses calls over callsInFlightTotalMax, and the client knows 
   const controller = new MprpcController();
   await expect(stubs[2]!.Get({}, controller)).rejects.toMatchObject({
     code: "RESOURCE_EXHAUSTED",
-    message: "the server has 2 calls in flight; callsInFlightTotalMax allows no more",
+    message: "the server has 2 calls in flight; maxTotalCallsInFlight allows no more",
   });
   expect(controller.notSent).toBe(true);
   release();

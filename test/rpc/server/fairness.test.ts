@@ -12,7 +12,7 @@ import {
   text,
   until,
 } from "../support.js";
-import { largestTurn, work } from "../turns.js";
+import { largestTurn, work } from "../ticks.js";
 import { getFrame } from "../wireFrames.js";
 
 afterEach(closeAll);
@@ -20,25 +20,25 @@ afterEach(closeAll);
 const get = (callId: number, key: string): Buffer => getFrame(callId, { Key: bytes(key) });
 
 test("a client that sends many requests at once gets its share of each turn, and all replies", async () => {
-  const { service, port } = await startProvider({ callsInFlightMax: 100_000 });
+  const { service, port } = await startProvider({ maxCallsInFlight: 100_000 });
   const keys: string[] = [];
   service.get = ({ Key }) => {
     keys.push(text(Key));
     return { Err: bytes("OK") };
   };
   const client = await rawClient(port);
-  const total = 20 * rpcLimits.requestsPerTurnMax;
+  const total = 20 * rpcLimits.maxRequestsPerTick;
   const requests = Buffer.concat(Array.from({ length: total }, (_, i) => get(i + 1, `k${i}`)));
   const largest = largestTurn(() => keys.length);
   client.send(requests);
   await until(() => keys.length === total, "all requests were run");
   expect(keys).toEqual(Array.from({ length: total }, (_, i) => `k${i}`));
   // The rest of one turn may run just before the next.
-  expect(largest()).toBeLessThanOrEqual(2 * rpcLimits.requestsPerTurnMax);
+  expect(largest()).toBeLessThanOrEqual(2 * rpcLimits.maxRequestsPerTick);
 });
 
-test("while callsInFlightMax is reached, the provider reads no more than one chunk", async () => {
-  const { service, port } = await startProvider({ callsInFlightMax: 1 });
+test("while maxCallsInFlight is reached, the provider reads no more than one chunk", async () => {
+  const { service, port } = await startProvider({ maxCallsInFlight: 1 });
   let run = 0;
   service.get = async () => {
     run++;
@@ -54,9 +54,9 @@ test("while callsInFlightMax is reached, the provider reads no more than one chu
   expect(client.socket.writableLength).toBeGreaterThan(requests.length / 2);
 });
 
-test("a service gets no more than requestBytesInFlightMax from one connection at a time", async () => {
+test("a service gets no more than maxRequestBytesInFlight from one connection at a time", async () => {
   class SharedQueue extends TestService {
-    readonly requestBytesInFlightMax = 10_000;
+    readonly maxRequestBytesInFlight = 10_000;
   }
   const { service, port } = await startProvider({}, 0, new SharedQueue());
   const waiting: { readonly key: string; readonly answer: () => void }[] = [];

@@ -63,7 +63,7 @@ describe.runIf(noOpenssl === "")("a port with allowPlain", () => {
 
   test("silent connections count, and end after firstRequestTimeoutMs or with the provider", async () => {
     const tls = pki.serverTls({ allowPlain: true });
-    const patient = await startProvider({ tls, connectionsMax: 1, firstRequestTimeoutMs: 0 });
+    const patient = await startProvider({ tls, maxConnections: 1, firstRequestTimeoutMs: 0 });
     const silent = await rawClient(patient.port);
     expect(await (await rawClient(patient.port)).ended()).toBe("RST");
     expect(silent.ending).toBe("open");
@@ -84,7 +84,7 @@ async function manyClients(count: number) {
     handshakes.begun++;
     return credentials;
   };
-  const { port } = await startProvider({ tls: { credentials: { load } }, connectionsMax: count });
+  const { port } = await startProvider({ tls: { credentials: { load } }, maxConnections: count });
   const clients = await Promise.all(Array.from({ length: count }, () => rawClient(port)));
   // The provider accepts in order, so it has accepted them when it refuses one more.
   await (await rawClient(port)).ended();
@@ -104,7 +104,7 @@ describe.runIf(noOpenssl === "")("when many clients begin a handshake at once", 
       await new Promise((resolve) => setImmediate(resolve));
     }
     // Between two looks of this test the event loop may have begun the next turn.
-    expect(Math.max(...perTurn)).toBeLessThanOrEqual(2 * rpcLimits.tlsHandshakesPerTurn);
+    expect(Math.max(...perTurn)).toBeLessThanOrEqual(2 * rpcLimits.tlsHandshakesPerTick);
   });
 
   test("the newest is begun first, because the others are about to give up", async () => {
@@ -125,7 +125,7 @@ describe.runIf(noOpenssl === "")("when many clients begin a handshake at once", 
 });
 
 describe.runIf(noOpenssl === "")("a channel with allowPlain", () => {
-  const backoff = { backoffMsMin: 1, backoffMsMax: 1 };
+  const backoff = { minBackoffMs: 1, maxBackoffMs: 1 };
 
   test("reaches a server before and after it has got TLS", async () => {
     const plain = await startProvider();
@@ -169,7 +169,7 @@ test.runIf(noOpenssl === "")(
     const { port } = await startProvider({ tls: pki.serverTls() });
     let name = "other.example";
     const tls = pki.clientTls(undefined, { servername: () => name });
-    const stub = new kvServerRpc_Stub(openChannel(port, { tls, backoffMsMin: 1, backoffMsMax: 1 }));
+    const stub = new kvServerRpc_Stub(openChannel(port, { tls, minBackoffMs: 1, maxBackoffMs: 1 }));
     await expect(stub.Get({})).rejects.toThrow(/other.example/);
     name = "kv.example";
     await eventually("a call", () => stub.Get({}).catch(() => false as const));

@@ -9,7 +9,7 @@ import {
   type ServerTlsOptions,
 } from "../../../rpc/index.js";
 import { splitAltNames } from "../../../rpc/api/peerIdentity.js";
-import { noOpenssl, TestAuthority, TestPki } from "../../support/certificates.js";
+import { noOpenssl, TestCa, TestPki } from "../../support/certificates.js";
 import { eventually, patienceMs } from "../../support/eventually.js";
 import {
   bytes,
@@ -59,7 +59,7 @@ describe.runIf(noOpenssl === "")("TLS", () => {
 
   test("a channel refuses a server whose authority it does not trust", async () => {
     const { port, provider } = await startProvider({ tls: pki.serverTls() });
-    const channel = openChannel(port, { tls: {}, backoffMsMin: 60_000, backoffMsMax: 60_000 });
+    const channel = openChannel(port, { tls: {}, minBackoffMs: 60_000, maxBackoffMs: 60_000 });
     await expect(new kvServerRpc_Stub(channel).Get({})).rejects.toMatchObject({
       code: "UNAVAILABLE",
       message: expect.stringMatching(/TLS handshake with 127.0.0.1:\d+: .*certificate/) as string,
@@ -105,7 +105,7 @@ describe.runIf(noOpenssl === "")("TLS", () => {
       calls++;
       return {};
     };
-    const strangers = new TestAuthority("strangers");
+    const strangers = new TestCa("strangers");
     try {
       const mallory = strangers.issue("alice", "URI:spiffe://example/alice");
       for (const identity of [undefined, mallory]) {
@@ -160,7 +160,7 @@ describe.runIf(noOpenssl === "")("TLS", () => {
 
 /** A provider with room for one connection, on which a handshake has begun and does not go on. */
 async function withUnfinished(tlsHandshakeTimeoutMs: number) {
-  const options = { tls: pki.serverTls(), tlsHandshakeTimeoutMs, connectionsMax: 1 };
+  const options = { tls: pki.serverTls(), tlsHandshakeTimeoutMs, maxConnections: 1 };
   const running = await startProvider(options);
   const client = await rawClient(running.port);
   client.send(Buffer.from("160301", "hex"));
@@ -277,7 +277,7 @@ describe.runIf(noOpenssl === "")("output over TLS", () => {
   test("a client that reads nothing is disconnected", async () => {
     const { port, service, provider, errors } = await startProvider({
       tls: pki.serverTls(),
-      outputBytesMax: 1 << 20,
+      maxOutputBytes: 1 << 20,
       slowReaderTimeoutMs: 200,
     });
     service.get = () => ({ Value: new Uint8Array(1 << 20) });

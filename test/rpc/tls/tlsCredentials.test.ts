@@ -3,7 +3,7 @@ import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import { RpcProvider, TlsFiles, type TlsCredentials, type TlsSource } from "../../../rpc/index.js";
-import { noOpenssl, TestAuthority, TestPki } from "../../support/certificates.js";
+import { noOpenssl, TestCa, TestPki } from "../../support/certificates.js";
 import { closeAll, openChannel, rawClient, startProvider, until } from "../support.js";
 
 /** The errors that a provider and a channel report for invalid credentials. */
@@ -97,7 +97,7 @@ describe.runIf(noOpenssl === "")("credentials", () => {
   });
 
   test("a channel that still uses old credentials says so when a handshake fails", async () => {
-    const strangers = new TestAuthority("strangers");
+    const strangers = new TestCa("strangers");
     try {
       const { port } = await startProvider({ tls: pki.serverTls() });
       const source = changing({ ca: strangers.root.cert });
@@ -127,7 +127,7 @@ describe.runIf(noOpenssl === "")("refused clients", () => {
         tls: { ...pki.mutualTls(), minVersion: version },
         onError: (error, { peer }) => told.push(`${peer} ${error.message}`),
       });
-      const strangers = new TestAuthority("strangers");
+      const strangers = new TestCa("strangers");
       try {
         const tls = pki.clientTls(strangers.issue("alice", "DNS:alice.example"));
         const stub = new kvServerRpc_Stub(openChannel(port, { tls }));

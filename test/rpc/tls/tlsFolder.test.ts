@@ -4,26 +4,26 @@ import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } fr
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import {
   anyNodeName,
-  certificateEnds,
+  getCertificateExpiry,
   clientTlsOf,
   nodeIdsIn,
   nodeNameOf,
   tlsFolder,
   type PeerIdentity,
 } from "../../../rpc/index.js";
-import { noOpenssl, TestAuthority, type Identity } from "../../support/certificates.js";
+import { noOpenssl, TestCa, type Identity } from "../../support/certificates.js";
 import { closeAll, openChannel, startProvider } from "../support.js";
 
 const id = "0123456789abcdef0123456789abcdef";
 const dayMs = 24 * 60 * 60 * 1000;
 
-let authority: TestAuthority;
+let authority: TestCa;
 let node: Identity;
 let folder: string;
 
 beforeAll(() => {
   if (noOpenssl !== "") return;
-  authority = new TestAuthority();
+  authority = new TestCa();
   node = authority.issue("", `DNS:${nodeNameOf(id)},DNS:${anyNodeName}`);
 });
 beforeEach(() => {
@@ -77,19 +77,19 @@ describe.runIf(noOpenssl === "")("a folder with certificates", () => {
     await expect(starting).rejects.toThrow(/tls\.key needs .*tls\.crt too/);
   });
 
-  test("certificateEnds tells when the first authority ends", () => {
-    expect(certificateEnds(tlsFolder(folder)).ownMs).toBe(0);
+  test("getCertificateExpiry tells when the first authority ends", () => {
+    expect(getCertificateExpiry(tlsFolder(folder)).ownMs).toBe(0);
     own(node);
-    const longer = new TestAuthority("longer", 30);
+    const longer = new TestCa("longer", 30);
     try {
       const both = Buffer.concat([longer.root.cert, authority.root.cert]);
       writeFileSync(join(folder, "ca.crt"), both);
-      const { ownMs, authorityMs } = certificateEnds(tlsFolder(folder));
+      const { ownMs, authorityMs } = getCertificateExpiry(tlsFolder(folder));
       expect([inDays(ownMs), inDays(authorityMs)]).toEqual([2, 2]);
       writeFileSync(join(folder, "ca.crt"), longer.root.cert);
-      expect(inDays(certificateEnds(tlsFolder(folder)).authorityMs)).toBe(30);
+      expect(inDays(getCertificateExpiry(tlsFolder(folder)).authorityMs)).toBe(30);
       rmSync(join(folder, "ca.crt"));
-      expect(certificateEnds(tlsFolder(folder))).toEqual({ ownMs: 0, authorityMs: 0 });
+      expect(getCertificateExpiry(tlsFolder(folder))).toEqual({ ownMs: 0, authorityMs: 0 });
     } finally {
       longer.remove();
     }

@@ -1,4 +1,4 @@
-import type { Entry } from "../../../raft/core/index.js";
+import type { LogEntry } from "../../../raft/core/index.js";
 import type { SnapshotImage } from "../durableState.js";
 
 /** A state machine that is only a hash over the applied commands, to compare nodes. */
@@ -7,7 +7,7 @@ export class ChainMachine {
   hash = 0;
   #term = 0;
 
-  apply(entry: Entry): void {
+  apply(entry: LogEntry): void {
     if (entry.index !== this.index + 1)
       throw new Error(`entry ${entry.index} applied after ${this.index}`);
     this.index = entry.index;

@@ -194,7 +194,7 @@ export class CoreNode implements NodeView {
 
   /** Changes the rate of the clock, within the conditions of the run. */
   drift(): void {
-    this.clock.runAt(1 + this.#prng.between(-1, 1) * this.#world.tuning.node.clockDriftMax);
+    this.clock.runAt(1 + this.#prng.between(-1, 1) * this.#world.tuning.node.maxClockDrift);
   }
 
   pause(): void {
@@ -233,13 +233,13 @@ export class CoreNode implements NodeView {
       const commitWhenAsked = this.#world.invariants.commitIndex;
       const lease = core.leaseRead(this.clock.now);
       if (lease === null) return this.#readByRound(core, commitWhenAsked);
-      const { leaseReadMsMax } = this.#world.tuning.node;
-      if (leaseReadMsMax === 0) return this.#readUnderLease(core, lease, commitWhenAsked);
+      const { maxLeaseReadMs } = this.#world.tuning.node;
+      if (maxLeaseReadMs === 0) return this.#readUnderLease(core, lease, commitWhenAsked);
       // The state machine may be behind, so the value is read some time after the check of the
       // lease.
       const later = (): Served =>
         this.input("read value", () => this.#readUnderLease(core, lease, commitWhenAsked));
-      this.#world.clock.after(this.#prng.between(0, leaseReadMsMax), this.inThisLife(later));
+      this.#world.clock.after(this.#prng.between(0, maxLeaseReadMs), this.inThisLife(later));
     });
   }
 
@@ -290,14 +290,14 @@ export class CoreNode implements NodeView {
   }
 
   #scheduleDrain(): void {
-    const { turnMsMax, promptTurnChance } = this.#world.tuning.node;
+    const { maxTickMs, promptTurnChance } = this.#world.tuning.node;
     if (this.#isDrainDue) return;
     if (this.#prng.chance(promptTurnChance)) {
       this.drain();
       return;
     }
     this.#isDrainDue = true;
-    const delay = this.#prng.between(0, turnMsMax);
+    const delay = this.#prng.between(0, maxTickMs);
     this.#world.clock.after(
       delay,
       this.inThisLife(() => this.drain()),
@@ -321,11 +321,11 @@ export class CoreNode implements NodeView {
   }
 
   #armTimer(core: RaftCore): void {
-    const { timerLateMsMax } = this.#world.tuning.node;
+    const { maxTimerLateMs } = this.#world.tuning.node;
     this.#cancelTimer();
     const wait = this.clock.lasts(Math.max(0, core.nextDeadline - this.clock.now));
     this.#cancelTimer = this.#world.clock.after(
-      wait + 0.001 + this.#prng.between(0, timerLateMsMax),
+      wait + 0.001 + this.#prng.between(0, maxTimerLateMs),
       this.inThisLife(() => this.drain()),
     );
   }
@@ -439,13 +439,13 @@ export class CoreNode implements NodeView {
     const { invariants, tuning } = this.#world;
     invariants.replyLeaves(this, pending.request, reply);
     if (tuning.node.readMode === "lease") {
-      const { electionTimeoutMsMin } = tuning.node;
+      const { minElectionTimeoutMs } = tuning.node;
       invariants.leaseIsUpheld(
         this,
         pending.request,
         reply,
         pending.servedAt,
-        electionTimeoutMsMin,
+        minElectionTimeoutMs,
       );
     }
     pending.respond(reply);

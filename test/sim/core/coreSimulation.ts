@@ -13,11 +13,11 @@ import { VirtualClock } from "../../support/virtualClock.js";
 import { Workload } from "./workload.js";
 
 /** A healed cluster must recover within so many rounds of failed attempts. */
-const recoveryRoundsMax = 60;
+const maxRecoveryRounds = 60;
 /** Covers a round trip and a sync for each entry, with the smallest window. */
 const recoveryMsPerEntry = 10;
 /** A run with more events is in an endless loop. */
-const eventsMax = 3_000_000;
+const maxEvents = 3_000_000;
 
 export interface CoreRunResult {
   readonly seed: number;
@@ -70,7 +70,7 @@ export class CoreSimulation {
     this.seed = seed;
     this.tuning = tuning;
     this.trace = new Trace(options.printTrace);
-    const places = Math.max(clusterSize, tuning.members.idsMax);
+    const places = Math.max(clusterSize, tuning.members.maxIds);
     this.network = new SimNetwork(this.clock, prng.fork(), places, tuning.network);
     this.#rpc = new SimRpc(this.clock, this.network, prng.fork(), tuning.rpc);
     const { clock, trace, invariants, nodes } = this;
@@ -212,16 +212,16 @@ export class CoreSimulation {
   /** Enough for elections, timeouts of calls, and all entries that a follower may lack. */
   get #recoveryMs(): number {
     const { node, rpc, faults } = this.tuning;
-    const round = Math.max(node.electionTimeoutMsMax, rpc.timeoutMs, faults.durationMsMax);
+    const round = Math.max(node.maxElectionTimeoutMs, rpc.timeoutMs, faults.maxDurationMs);
     const longest = Math.max(...this.nodes.map(({ core }) => core?.log.lastIndex ?? 0));
-    return recoveryRoundsMax * round + recoveryMsPerEntry * longest;
+    return maxRecoveryRounds * round + recoveryMsPerEntry * longest;
   }
 
   /** @returns whether `isDone` became true by `deadline`. */
   #runUntil(deadline: number, isDone: () => boolean): boolean {
     while (!isDone()) {
       if (!this.clock.step(deadline)) return isDone();
-      if (++this.#events > eventsMax) throw new Error(`more than ${eventsMax} events`);
+      if (++this.#events > maxEvents) throw new Error(`more than ${maxEvents} events`);
     }
     return true;
   }

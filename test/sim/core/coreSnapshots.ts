@@ -40,7 +40,7 @@ interface Transfer {
 }
 
 /** The transfer fails after so many attempts to send a chunk. */
-const chunkAttemptsMax = 3;
+const maxChunkAttempts = 3;
 
 /** The snapshots that a node takes, sends and receives until its next restart. */
 export class CoreSnapshots {
@@ -109,7 +109,7 @@ export class CoreSnapshots {
       done: (reply) => {
         if (this.#node.core !== core) return;
         if (reply !== null) this.#chunkSent(transfer, chunk, isLast, reply);
-        else if (attempt >= chunkAttemptsMax) this.#ended(transfer, false);
+        else if (attempt >= maxChunkAttempts) this.#ended(transfer, false);
         else this.#sendChunk(transfer, chunk, attempt + 1);
       },
     });

@@ -28,24 +28,24 @@ export type FaultKind = (typeof faultKinds)[number];
 
 export interface NodeTuning {
   readonly heartbeatMs: number;
-  readonly electionTimeoutMsMin: number;
-  readonly electionTimeoutMsMax: number;
-  readonly appendEntriesMax: number;
-  readonly appendBytesMax: number;
-  readonly inflightMax: number;
-  readonly inflightBytesMax: number;
-  readonly uncommittedBytesMax: number;
+  readonly minElectionTimeoutMs: number;
+  readonly maxElectionTimeoutMs: number;
+  readonly maxAppendEntries: number;
+  readonly maxAppendBytes: number;
+  readonly maxInflightAppends: number;
+  readonly maxInflightBytes: number;
+  readonly maxUncommittedBytes: number;
   readonly readMode: "readIndex" | "lease";
-  readonly leaseClockDriftPpmMax: number;
+  readonly maxLeaseClockDriftPpm: number;
   /** The longest time between the check of a lease and the read of the value. */
-  readonly leaseReadMsMax: number;
+  readonly maxLeaseReadMs: number;
   /** Clocks run at a rate of 1 plus or minus this. */
-  readonly clockDriftMax: number;
+  readonly maxClockDrift: number;
   /** How long a node may gather inputs before it acts. */
-  readonly turnMsMax: number;
+  readonly maxTickMs: number;
   /** The chance that a node acts at once. */
   readonly promptTurnChance: number;
-  readonly timerLateMsMax: number;
+  readonly maxTimerLateMs: number;
   /** Entries applied between two snapshots. */
   readonly snapshotEntries: number;
   readonly trailingEntries: number;
@@ -55,9 +55,9 @@ export interface NodeTuning {
 }
 
 export interface WorkloadTuning {
-  readonly intervalMsMax: number;
-  readonly batchMax: number;
-  readonly commandBytesMax: number;
+  readonly maxIntervalMs: number;
+  readonly maxBatch: number;
+  readonly maxCommandBytes: number;
   readonly readChance: number;
 }
 
@@ -84,7 +84,7 @@ export interface CoreTuning {
 /** The conditions after the faults, under which a cluster must recover. */
 export const calm = {
   network: calmNetwork,
-  disk: { syncMsMin: 0.1, syncMsMax: 1, groupCommitChance: 0.5, snapshotMsMax: 5 },
+  disk: { minSyncMs: 0.1, maxSyncMs: 1, groupCommitChance: 0.5, maxSnapshotMs: 5 },
 } as const;
 
 /** For scenarios: a cluster in a data centre, with the defaults of `config/options.ts`. */
@@ -96,20 +96,20 @@ export const steadyTuning: Omit<CoreTuning, "clusterSize"> = {
   runMs: 0,
   node: {
     heartbeatMs: 25,
-    electionTimeoutMsMin: 300,
-    electionTimeoutMsMax: 500,
-    appendEntriesMax: 100,
-    appendBytesMax: 100_000,
-    inflightMax: 64,
-    inflightBytesMax: 1_000_000,
-    uncommittedBytesMax: 1_000_000,
+    minElectionTimeoutMs: 300,
+    maxElectionTimeoutMs: 500,
+    maxAppendEntries: 100,
+    maxAppendBytes: 100_000,
+    maxInflightAppends: 64,
+    maxInflightBytes: 1_000_000,
+    maxUncommittedBytes: 1_000_000,
     readMode: "readIndex",
-    leaseClockDriftPpmMax: 0,
-    leaseReadMsMax: 0,
-    clockDriftMax: 0.01,
-    turnMsMax: 1,
+    maxLeaseClockDriftPpm: 0,
+    maxLeaseReadMs: 0,
+    maxClockDrift: 0.01,
+    maxTickMs: 1,
     promptTurnChance: 0.5,
-    timerLateMsMax: 1,
+    maxTimerLateMs: 1,
     snapshotEntries: 50,
     trailingEntries: 10,
     snapshotChunks: 2,
@@ -118,8 +118,8 @@ export const steadyTuning: Omit<CoreTuning, "clusterSize"> = {
   network: calm.network,
   rpc: { timeoutMs: 1000, refusalChance: 1, repeatsReplies: false },
   disk: calm.disk,
-  faults: { intervalMsMax: 1, durationMsMax: 1, stableMsMin: 0, kinds: ["crash"] },
-  workload: { intervalMsMax: 1, batchMax: 1, commandBytesMax: 8, readChance: 0 },
+  faults: { maxIntervalMs: 1, maxDurationMs: 1, minStableMs: 0, kinds: ["crash"] },
+  workload: { maxIntervalMs: 1, maxBatch: 1, maxCommandBytes: 8, readChance: 0 },
 };
 
 /**
@@ -131,40 +131,40 @@ export const leaseTuning: Partial<CoreTuning> = {
   runMs: 15_000,
   node: {
     heartbeatMs: 10,
-    electionTimeoutMsMin: 120,
-    electionTimeoutMsMax: 140,
-    appendEntriesMax: 100,
-    appendBytesMax: 100_000,
-    inflightMax: 64,
-    inflightBytesMax: 1_000_000,
-    uncommittedBytesMax: 1_000_000,
+    minElectionTimeoutMs: 120,
+    maxElectionTimeoutMs: 140,
+    maxAppendEntries: 100,
+    maxAppendBytes: 100_000,
+    maxInflightAppends: 64,
+    maxInflightBytes: 1_000_000,
+    maxUncommittedBytes: 1_000_000,
     readMode: "lease",
-    leaseClockDriftPpmMax: tightBoundPpm(0.5),
-    leaseReadMsMax: 500,
-    clockDriftMax: 0.5,
-    turnMsMax: 1,
+    maxLeaseClockDriftPpm: tightBoundPpm(0.5),
+    maxLeaseReadMs: 500,
+    maxClockDrift: 0.5,
+    maxTickMs: 1,
     promptTurnChance: 0.8,
-    timerLateMsMax: 0,
+    maxTimerLateMs: 0,
     snapshotEntries: 200,
     trailingEntries: 50,
     snapshotChunks: 1,
     lateReportChance: 0,
   },
   network: {
-    delayMsMin: 0,
-    delayMsMax: 10,
+    minDelayMs: 0,
+    maxDelayMs: 10,
     lossChance: 0,
     duplicateChance: 0.3,
     slowChance: 0.6,
-    slowMsMax: 140,
+    maxSlowMs: 140,
     inOrder: false,
   },
   rpc: { timeoutMs: 1_000, refusalChance: 0, repeatsReplies: true },
-  disk: { syncMsMin: 0, syncMsMax: 1, groupCommitChance: 0.5, snapshotMsMax: 1 },
+  disk: { minSyncMs: 0, maxSyncMs: 1, groupCommitChance: 0.5, maxSnapshotMs: 1 },
   faults: {
-    intervalMsMax: 400,
-    durationMsMax: 250,
-    stableMsMin: 0,
+    maxIntervalMs: 400,
+    maxDurationMs: 250,
+    minStableMs: 0,
     kinds: [
       "isolate leader",
       "isolate leader",
@@ -175,20 +175,20 @@ export const leaseTuning: Partial<CoreTuning> = {
       "transfer",
     ],
   },
-  workload: { intervalMsMax: 10, batchMax: 1, commandBytesMax: 8, readChance: 0.7 },
+  workload: { maxIntervalMs: 10, maxBatch: 1, maxCommandBytes: 8, readChance: 0.7 },
 };
 
 /** Tests changes of the members: there are many, and leaders often crash in the middle of one. */
 export const memberTuning: Partial<CoreTuning> = {
   programs: [],
-  members: { intervalMsMax: 300, votersMax: 7, idsMax: 40 },
+  members: { maxIntervalMs: 300, maxVoters: 7, maxIds: 40 },
 };
 
 export function drawTuning(prng: Prng): CoreTuning {
   const node = drawNode(prng);
   return {
     clusterSize: prng.pick([1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 7]),
-    runMs: 40 * node.electionTimeoutMsMax,
+    runMs: 40 * node.maxElectionTimeoutMs,
     node,
     network: drawNetwork(prng),
     rpc: {
@@ -198,23 +198,23 @@ export function drawTuning(prng: Prng): CoreTuning {
     },
     disk: drawDisk(prng),
     faults: {
-      intervalMsMax: prng.pick([100, 300, 1000]),
-      durationMsMax: prng.pick([50, 300, 1000, 2000]),
-      stableMsMin: 0,
+      maxIntervalMs: prng.pick([100, 300, 1000]),
+      maxDurationMs: prng.pick([50, 300, 1000, 2000]),
+      minStableMs: 0,
       kinds: drawKinds(prng, node.readMode),
     },
     workload: {
-      intervalMsMax: prng.pick([5, 20, 50]),
-      batchMax: prng.pick([1, 1, 3, 10]),
-      commandBytesMax: prng.pick([8, 8, 100]),
+      maxIntervalMs: prng.pick([5, 20, 50]),
+      maxBatch: prng.pick([1, 1, 3, 10]),
+      maxCommandBytes: prng.pick([8, 8, 100]),
       readChance: prng.pick([0, 0.2, 0.5]),
     },
     programs: Array.from({ length: prng.int(0, 3) }, () => prng.int(1, 3)),
     versionIsForced: prng.chance(0.3),
     members: {
-      intervalMsMax: prng.pick([Infinity, 2_000, 500, 100]),
-      votersMax: prng.pick([3, 5, 7]),
-      idsMax: 12,
+      maxIntervalMs: prng.pick([Infinity, 2_000, 500, 100]),
+      maxVoters: prng.pick([3, 5, 7]),
+      maxIds: 12,
     },
   };
 }
@@ -222,27 +222,27 @@ export function drawTuning(prng: Prng): CoreTuning {
 function drawNode(prng: Prng): NodeTuning {
   const heartbeatMs = prng.pick([10, 25, 50]);
   const beatsPerTimeout = prng.pick([2, 4, 12]);
-  const electionTimeoutMsMin = heartbeatMs * beatsPerTimeout;
+  const minElectionTimeoutMs = heartbeatMs * beatsPerTimeout;
   // Only lease reads need clocks for safety, but a leader stays in office only if its heartbeats
   // are
   // faster than the timeouts of its followers.
-  const clockDriftMax = prng.pick([0, 0.01, 0.1, beatsPerTimeout > 4 ? 0.5 : 0.1]);
+  const maxClockDrift = prng.pick([0, 0.01, 0.1, beatsPerTimeout > 4 ? 0.5 : 0.1]);
   return {
     heartbeatMs,
-    electionTimeoutMsMin,
-    electionTimeoutMsMax: electionTimeoutMsMin * prng.pick([1.2, 1.7, 2]),
-    appendEntriesMax: prng.pick([1, 2, 10, 1000]),
-    appendBytesMax: prng.pick([1, 100, 1000, 100_000]),
-    inflightMax: prng.pick([2, 8, 64]),
-    inflightBytesMax: prng.pick([100, 1000, 100_000]),
-    uncommittedBytesMax: prng.pick([100, 10_000, 1_000_000]),
+    minElectionTimeoutMs,
+    maxElectionTimeoutMs: minElectionTimeoutMs * prng.pick([1.2, 1.7, 2]),
+    maxAppendEntries: prng.pick([1, 2, 10, 1000]),
+    maxAppendBytes: prng.pick([1, 100, 1000, 100_000]),
+    maxInflightAppends: prng.pick([2, 8, 64]),
+    maxInflightBytes: prng.pick([100, 1000, 100_000]),
+    maxUncommittedBytes: prng.pick([100, 10_000, 1_000_000]),
     readMode: prng.pick(["readIndex", "lease"]),
-    leaseClockDriftPpmMax: tightBoundPpm(clockDriftMax),
-    leaseReadMsMax: 0,
-    clockDriftMax,
-    turnMsMax: prng.pick([1, 5]),
+    maxLeaseClockDriftPpm: tightBoundPpm(maxClockDrift),
+    maxLeaseReadMs: 0,
+    maxClockDrift,
+    maxTickMs: prng.pick([1, 5]),
     promptTurnChance: prng.pick([0, 0.8, 1]),
-    timerLateMsMax: prng.pick([0, 1, 15]),
+    maxTimerLateMs: prng.pick([0, 1, 15]),
     snapshotEntries: prng.pick([5, 30, 200, Infinity]),
     trailingEntries: prng.pick([0, 0, 3, 50]),
     snapshotChunks: prng.pick([1, 2, 5]),
@@ -252,22 +252,22 @@ function drawNode(prng: Prng): NodeTuning {
 
 function drawNetwork(prng: Prng): NetworkTuning {
   return {
-    delayMsMin: prng.pick([0, 0.5, 3]),
-    delayMsMax: prng.pick([3, 5, 20]),
+    minDelayMs: prng.pick([0, 0.5, 3]),
+    maxDelayMs: prng.pick([3, 5, 20]),
     lossChance: prng.pick([0, 0, 0.02, 0.1, 0.3]),
     duplicateChance: prng.pick([0, 0.05, 0.3]),
     slowChance: prng.pick([0, 0.01, 0.1]),
-    slowMsMax: prng.pick([50, 300, 1500]),
+    maxSlowMs: prng.pick([50, 300, 1500]),
     inOrder: prng.chance(0.3),
   };
 }
 
 function drawDisk(prng: Prng): DiskTuning {
   return {
-    syncMsMin: prng.pick([0, 0.1, 1]),
-    syncMsMax: prng.pick([1, 5, 40]),
+    minSyncMs: prng.pick([0, 0.1, 1]),
+    maxSyncMs: prng.pick([1, 5, 40]),
     groupCommitChance: prng.pick([0, 0.5, 1]),
-    snapshotMsMax: prng.pick([1, 20, 200]),
+    maxSnapshotMs: prng.pick([1, 20, 200]),
   };
 }
 

@@ -5,7 +5,7 @@ import { steadyTuning } from "./coreTuning.js";
 
 /* Tests availability, which invariants can't check. In each scenario one fault lasts. */
 
-const { electionTimeoutMsMax } = steadyTuning.node;
+const { maxElectionTimeoutMs } = steadyTuning.node;
 
 /** Starts a cluster, and waits for a leader that all nodes follow. */
 function settled(seed: number, clusterSize: number): { cluster: CoreSimulation; leader: CoreNode } {
@@ -14,7 +14,7 @@ function settled(seed: number, clusterSize: number): { cluster: CoreSimulation; 
   const isSettled = (): boolean =>
     cluster.leader !== undefined &&
     cluster.nodes.every(({ core }) => core?.currentLeader === cluster.leader?.id);
-  expect(cluster.runFor(10 * electionTimeoutMsMax, isSettled)).toBe(true);
+  expect(cluster.runFor(10 * maxElectionTimeoutMs, isSettled)).toBe(true);
   return { cluster, leader: cluster.leader! };
 }
 
@@ -32,20 +32,20 @@ describe.each([1, 2, 3, 4, 5])("seed %s", (seed) => {
   test("a leader that receives nothing steps down, though all nodes receive its messages", () => {
     const { cluster, leader } = settled(seed, 5);
     for (const { id } of cluster.nodes) if (id !== leader.id) cluster.network.block(id, leader.id);
-    expect(commits(cluster, 6 * electionTimeoutMsMax, leader)).toBe(true);
+    expect(commits(cluster, 6 * maxElectionTimeoutMs, leader)).toBe(true);
   });
 
   test("a leader whose messages are lost is replaced", () => {
     const { cluster, leader } = settled(seed, 5);
     for (const { id } of cluster.nodes) if (id !== leader.id) cluster.network.block(leader.id, id);
-    expect(commits(cluster, 6 * electionTimeoutMsMax, leader)).toBe(true);
+    expect(commits(cluster, 6 * maxElectionTimeoutMs, leader)).toBe(true);
   });
 
   test("a leader whose disk stalls steps down", () => {
     const { cluster, leader } = settled(seed, 3);
     leader.disk.stallFor(1_000_000);
     cluster.propose(leader);
-    expect(commits(cluster, 6 * electionTimeoutMsMax, leader)).toBe(true);
+    expect(commits(cluster, 6 * maxElectionTimeoutMs, leader)).toBe(true);
     expect(cluster.leader).not.toBe(leader);
   });
 
@@ -54,11 +54,11 @@ describe.each([1, 2, 3, 4, 5])("seed %s", (seed) => {
     const { term } = leader.core!;
     const other = cluster.nodes.find((node) => node !== leader)!;
     cluster.network.split(new Set([other.id]));
-    cluster.runFor(20 * electionTimeoutMsMax);
+    cluster.runFor(20 * maxElectionTimeoutMs);
     cluster.network.heal();
     const isBack = (): boolean => other.core?.currentLeader === leader.id;
-    expect(cluster.runFor(2 * electionTimeoutMsMax, isBack)).toBe(true);
-    cluster.runFor(4 * electionTimeoutMsMax);
+    expect(cluster.runFor(2 * maxElectionTimeoutMs, isBack)).toBe(true);
+    cluster.runFor(4 * maxElectionTimeoutMs);
     expect([cluster.leader?.id, cluster.leader?.core?.term]).toEqual([leader.id, term]);
   });
 
@@ -67,23 +67,23 @@ describe.each([1, 2, 3, 4, 5])("seed %s", (seed) => {
     const { term } = leader.core!;
     const other = cluster.nodes.find((node) => node !== leader)!;
     cluster.network.block(leader.id, other.id);
-    cluster.runFor(10 * electionTimeoutMsMax);
+    cluster.runFor(10 * maxElectionTimeoutMs);
     expect([cluster.leader?.id, cluster.leader?.core?.term]).toEqual([leader.id, term]);
-    expect(commits(cluster, electionTimeoutMsMax)).toBe(true);
+    expect(commits(cluster, maxElectionTimeoutMs)).toBe(true);
   });
 
   test("a crashed leader is replaced", () => {
     const { cluster, leader } = settled(seed, 3);
     leader.crash();
-    expect(commits(cluster, 6 * electionTimeoutMsMax)).toBe(true);
+    expect(commits(cluster, 6 * maxElectionTimeoutMs)).toBe(true);
   });
 
   test.each([1, 3])(
     "%s nodes serve though each sync takes longer than an election timeout",
     (size) => {
       const { cluster, leader } = settled(seed, size);
-      const syncMs = 1.5 * electionTimeoutMsMax;
-      const slow = { syncMsMin: 0.9 * syncMs, syncMsMax: 1.1 * syncMs, groupCommitChance: 1 };
+      const syncMs = 1.5 * maxElectionTimeoutMs;
+      const slow = { minSyncMs: 0.9 * syncMs, maxSyncMs: 1.1 * syncMs, groupCommitChance: 1 };
       for (const { disk } of cluster.nodes) disk.tuning = { ...disk.tuning, ...slow };
       for (let count = 0; count < 10; count++) expect(commits(cluster, 4 * syncMs)).toBe(true);
       if (size === 1) return;
@@ -95,7 +95,7 @@ describe.each([1, 2, 3, 4, 5])("seed %s", (seed) => {
   test("a steady load is committed though the followers' disks take longer than a request may", () => {
     const { cluster, leader } = settled(seed, 3);
     const syncMs = 1.5 * steadyTuning.rpc.timeoutMs;
-    const slow = { syncMsMin: syncMs, syncMsMax: syncMs, groupCommitChance: 1 };
+    const slow = { minSyncMs: syncMs, maxSyncMs: syncMs, groupCommitChance: 1 };
     for (const { disk } of cluster.nodes)
       if (disk !== leader.disk) disk.tuning = { ...disk.tuning, ...slow };
     const load = (): void => {
@@ -111,18 +111,18 @@ describe.each([1, 2, 3, 4, 5])("seed %s", (seed) => {
     const target = cluster.nodes.find((node) => node !== leader)!;
     leader.transfer(target.id);
     expect(cluster.runFor(100, () => cluster.leader === target)).toBe(true);
-    expect(commits(cluster, electionTimeoutMsMax)).toBe(true);
+    expect(commits(cluster, maxElectionTimeoutMs)).toBe(true);
   });
 
   test("a follower that is far behind gets a snapshot and the later entries", () => {
     const { cluster, leader } = settled(seed, 3);
     const other = cluster.nodes.find((node) => node !== leader)!;
     other.crash();
-    for (let count = 0; count < 200; count++) commits(cluster, electionTimeoutMsMax);
+    for (let count = 0; count < 200; count++) commits(cluster, maxElectionTimeoutMs);
     expect(leader.core!.log.firstIndex).toBeGreaterThan(100);
     other.start();
     const hasAll = (): boolean => other.machine.index === cluster.invariants.commitIndex;
-    expect(cluster.runFor(4 * electionTimeoutMsMax, hasAll)).toBe(true);
+    expect(cluster.runFor(4 * maxElectionTimeoutMs, hasAll)).toBe(true);
     expect(other.machine.hash).toBe(leader.machine.hash);
   });
 });

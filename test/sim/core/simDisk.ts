@@ -3,12 +3,12 @@ import type { Prng } from "../../support/prng.js";
 import type { VirtualClock } from "../../support/virtualClock.js";
 
 export interface DiskTuning {
-  readonly syncMsMin: number;
-  readonly syncMsMax: number;
+  readonly minSyncMs: number;
+  readonly maxSyncMs: number;
   /** The chance that one sync covers all queued writes, as in a group commit. */
   readonly groupCommitChance: number;
   /** The time to write a whole snapshot. */
-  readonly snapshotMsMax: number;
+  readonly maxSnapshotMs: number;
 }
 
 interface Queued {
@@ -45,7 +45,7 @@ export class SimDisk {
   /** Snapshots are separate files, so they and the log don't wait for each other. */
   writeSnapshot(image: SnapshotImage, done: () => void): void {
     const generation = this.#generation;
-    this.#clock.after(this.#stall + this.#prng.between(0, this.tuning.snapshotMsMax), () => {
+    this.#clock.after(this.#stall + this.#prng.between(0, this.tuning.maxSnapshotMs), () => {
       if (generation !== this.#generation) return;
       this.state.writeSnapshot(image);
       done();
@@ -88,9 +88,9 @@ export class SimDisk {
     if (this.#isBusy || this.#queue.length === 0) return;
     this.#isBusy = true;
     const generation = this.#generation;
-    const { syncMsMin, syncMsMax, groupCommitChance } = this.tuning;
+    const { minSyncMs, maxSyncMs, groupCommitChance } = this.tuning;
     const count = this.#prng.chance(groupCommitChance) ? this.#queue.length : 1;
-    this.#clock.after(this.#stall + this.#prng.between(syncMsMin, syncMsMax), () => {
+    this.#clock.after(this.#stall + this.#prng.between(minSyncMs, maxSyncMs), () => {
       if (generation === this.#generation) this.#synced(count);
     });
   }

@@ -2,7 +2,7 @@ import type { CoreNode, World } from "./coreNode.js";
 import type { Prng } from "../../support/prng.js";
 
 /** Clients stop proposing at a node with so many uncommitted entries. */
-const uncommittedMax = 500;
+const maxUncommitted = 500;
 
 /** Proposes commands, each of them unique, and asks for reads. */
 export class Workload {
@@ -19,12 +19,12 @@ export class Workload {
   }
 
   start(): void {
-    const { intervalMsMax, readChance } = this.#world.tuning.workload;
-    this.#world.clock.after(this.#prng.between(0, intervalMsMax), () => {
+    const { maxIntervalMs, readChance } = this.#world.tuning.workload;
+    this.#world.clock.after(this.#prng.between(0, maxIntervalMs), () => {
       if (this.#isStopped) return;
       const node = this.#choose();
       if (this.#prng.chance(readChance)) node.read();
-      else if (backlog(node) < uncommittedMax) this.propose(node);
+      else if (backlog(node) < maxUncommitted) this.propose(node);
       this.start();
     });
   }
@@ -35,8 +35,8 @@ export class Workload {
 
   /** Proposes one batch; returns the index of its last command, or 0. */
   propose(node: CoreNode): number {
-    const { batchMax } = this.#world.tuning.workload;
-    const commands = Array.from({ length: this.#prng.int(1, batchMax) }, () => this.#command());
+    const { maxBatch } = this.#world.tuning.workload;
+    const commands = Array.from({ length: this.#prng.int(1, maxBatch) }, () => this.#command());
     const result = node.propose(commands);
     if (result?.outcome !== "accepted") return 0;
     const first = result.lastIndex - commands.length + 1;
@@ -55,7 +55,7 @@ export class Workload {
   }
 
   #command(): Uint8Array {
-    const bytes = new Uint8Array(this.#prng.int(4, this.#world.tuning.workload.commandBytesMax));
+    const bytes = new Uint8Array(this.#prng.int(4, this.#world.tuning.workload.maxCommandBytes));
     new DataView(bytes.buffer).setUint32(0, ++this.#commands);
     return bytes;
   }

@@ -18,7 +18,7 @@ export const watchedUser = "watched";
 const watchedRole = "watched";
 const watchedKey = "watched";
 const administrator = new UserPrincipal("root");
-const pauseMsMax = 300;
+const maxPauseMs = 300;
 
 interface Client {
   put(key: string, value: string): Promise<void>;
@@ -172,7 +172,7 @@ export class AccessWork {
 
   #pause(): Promise<void> {
     return new Promise((resolve) => {
-      this.#world.clock.after(this.#prng.between(0, pauseMsMax), resolve);
+      this.#world.clock.after(this.#prng.between(0, maxPauseMs), resolve);
     });
   }
 }

@@ -78,8 +78,8 @@ export class DiskFaults {
 
   syncMs(): number {
     const { now } = this.#clock;
-    const { syncMsMin, syncMsMax } = this.tuning;
-    const sync = this.#prng.between(syncMsMin, syncMsMax);
+    const { minSyncMs, maxSyncMs } = this.tuning;
+    const sync = this.#prng.between(minSyncMs, maxSyncMs);
     return Math.max(0, this.#stalledUntil - now) + (now < this.#slowUntil ? slowFactor : 1) * sync;
   }
 }

@@ -6,9 +6,9 @@ const settled = Promise.resolve();
 const realSetImmediate = setImmediate;
 const realNextTick = process.nextTick;
 /** A run with more events is in an endless loop. */
-const eventsMax = 20_000_000;
+const maxEvents = 20_000_000;
 /** After so many events comes a turn of the real event loop. */
-const eventsPerTurn = 64;
+const eventsPerTick = 64;
 
 /** Lets one simulated event happen after the other. */
 export class EventLoop {
@@ -55,8 +55,8 @@ export class EventLoop {
    * costs several times as much, so it comes only now and then, for real immediates.
    */
   #settle(next: () => void): void {
-    if (++this.#events > eventsMax) throw new Error(`more than ${eventsMax} events`);
-    if (this.#events % eventsPerTurn === 0) realSetImmediate(() => this.#endTurn(next));
+    if (++this.#events > maxEvents) throw new Error(`more than ${maxEvents} events`);
+    if (this.#events % eventsPerTick === 0) realSetImmediate(() => this.#endTurn(next));
     else this.#endTurn(next);
   }
 

@@ -20,9 +20,9 @@ describe("a cluster of whole servers survives", () => {
             runMs: 5_000,
             // Shorter than the defaults, because lost messages are noticed only by timeouts here.
             raft: { snapshotChunkTimeoutMs: 300, snapshotInstallTimeoutMs: 1_000 },
-            clockDriftMax: 0.1,
+            maxClockDrift: 0.1,
             members: sameMembers,
-            faults: { intervalMsMax: 800, durationMsMax: 400, stableMsMin: 200, kinds: [kind] },
+            faults: { maxIntervalMs: 800, maxDurationMs: 400, minStableMs: 200, kinds: [kind] },
           },
         });
         const { faults, committed } = await cluster.run();

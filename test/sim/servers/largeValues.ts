@@ -2,7 +2,7 @@ import { clerkLimits, rpcDefaults } from "../../../config/options.js";
 import type { Prng } from "../../support/prng.js";
 
 /** The smallest large value. */
-const bytesMin = 1024;
+const minBytes = 1024;
 
 /** The keys of large values, which are put and read, but never appended to. */
 const name = /^large/;
@@ -13,9 +13,9 @@ export function isLargeKey(key: Uint8Array): boolean {
 
 /** Mostly any size, and sometimes one so near the limit that the server may refuse it. */
 export function drawLargeBytes(prng: Prng): number {
-  const { requestBytesMax } = rpcDefaults;
-  if (prng.chance(0.2)) return requestBytesMax - prng.int(0, clerkLimits.requestOverheadBytes);
-  return Math.floor(Math.exp(prng.between(Math.log(bytesMin), Math.log(requestBytesMax))));
+  const { maxRequestBytes } = rpcDefaults;
+  if (prng.chance(0.2)) return maxRequestBytes - prng.int(0, clerkLimits.requestOverheadBytes);
+  return Math.floor(Math.exp(prng.between(Math.log(minBytes), Math.log(maxRequestBytes))));
 }
 
 /** Repeats `token`, which ends with a semicolon. */

@@ -13,14 +13,14 @@ import { calmDisk } from "./serverTuning.js";
  * trusts its clock for too long returns old values to those clients.
  */
 
-const driftMax = 0.8;
+const maxDrift = 0.8;
 /** Earlier seeds show no old value. */
 const firstSeed = 3;
-const seedsMax = 20;
+const maxSeeds = 20;
 const timeoutMs = 120_000;
 const drawTo = join(tmpdir(), `lease-test-${process.pid}`);
 
-async function verdict(seed: number, leaseClockDriftPpmMax: number): Promise<string> {
+async function verdict(seed: number, maxLeaseClockDriftPpm: number): Promise<string> {
   const cluster = new ServerSimulation(seed, {
     drawTo,
     // Only the history of the clients decides.
@@ -31,28 +31,28 @@ async function verdict(seed: number, leaseClockDriftPpmMax: number): Promise<str
       runMs: 15_000,
       raft: {
         readMode: "lease",
-        leaseClockDriftPpmMax,
-        electionTimeoutMsMin: 600,
-        electionTimeoutMsMax: 650,
+        maxLeaseClockDriftPpm,
+        minElectionTimeoutMs: 600,
+        maxElectionTimeoutMs: 650,
       },
       network: calmNetwork,
       disk: calmDisk,
-      clockDriftMax: driftMax,
-      turnMsMax: 0,
+      maxClockDrift: maxDrift,
+      maxTickMs: 0,
       minorityLostChance: 0,
       faults: {
-        intervalMsMax: 3_000,
-        durationMsMax: 4_000,
-        stableMsMin: 500,
+        maxIntervalMs: 3_000,
+        maxDurationMs: 4_000,
+        minStableMs: 500,
         kinds: ["isolate leader", "isolate leader", "clock drift"],
       },
       client: {
         clients: 8,
-        thinkMsMax: 20,
+        maxThinkMs: 20,
         keys: 1,
         readChance: 0.9,
         appendChance: 0.5,
-        valueBytesMax: 8,
+        maxValueBytes: 8,
         largeChance: 0,
         storeChance: 0,
         locks: false,
@@ -73,11 +73,11 @@ async function verdict(seed: number, leaseClockDriftPpmMax: number): Promise<str
 test(
   "lease reads are linearizable if the clocks keep to the bound, and else the test notices",
   async () => {
-    for (let seed = firstSeed; seed <= seedsMax; seed++) {
+    for (let seed = firstSeed; seed <= maxSeeds; seed++) {
       const unbounded = await verdict(seed, 0);
       if (unbounded === "legal") continue;
       expect(unbounded).toMatch(/illegal history|not strictly serializable/);
-      expect(await verdict(seed, tightBoundPpm(driftMax))).toBe("legal");
+      expect(await verdict(seed, tightBoundPpm(maxDrift))).toBe("legal");
       return;
     }
     expect.unreachable("no seed shows an old value");

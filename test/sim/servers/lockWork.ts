@@ -3,10 +3,10 @@ import type { FencedWrite } from "../../linearizability/revisions/exclusion.js";
 import type { Prng } from "../../support/prng.js";
 
 const name = "shared";
-const ttlMsMax = 3_000;
-const holdMsMax = 300;
+const maxTtlMs = 3_000;
+const maxHoldMs = 300;
 /** A client that waits for longer gives up. */
-const patienceMsMax = 5_000;
+const maxPatienceMs = 5_000;
 
 /** What the holders of one lock have done, in a simulated cluster. */
 export class LockReferee {
@@ -71,7 +71,7 @@ export class LockWork {
       } catch (error) {
         if (!(error instanceof ClerkError)) throw error;
       }
-      await this.#sleep(this.#world.prng.between(0, holdMsMax));
+      await this.#sleep(this.#world.prng.between(0, maxHoldMs));
     }
     this.#isRunning = false;
   }
@@ -80,17 +80,17 @@ export class LockWork {
     const { clerk, prng, referee, failed } = this.#world;
     const giveUp = new AbortController();
     this.#waiting = giveUp;
-    this.#world.after(prng.between(0, patienceMsMax), () => giveUp.abort());
+    this.#world.after(prng.between(0, maxPatienceMs), () => giveUp.abort());
     const lock = await clerk.lock(name, {
       signal: giveUp.signal,
-      ttlMs: prng.int(1_000, ttlMsMax),
+      ttlMs: prng.int(1_000, maxTtlMs),
     });
     const problem = referee.acquired(lock);
     if (problem !== null) failed(new Error(problem));
     try {
       for (let writes = prng.int(0, 3); writes > 0 && !this.#isStopped; writes--) {
         await this.#write(lock);
-        await this.#sleep(prng.between(0, holdMsMax));
+        await this.#sleep(prng.between(0, maxHoldMs));
       }
     } finally {
       await lock.release();

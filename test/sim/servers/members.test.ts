@@ -4,7 +4,7 @@ import { ServerSimulation } from "./serverSimulation.js";
 import { sampleOf } from "../../support/thorough.js";
 
 const seeds = Array.from({ length: sampleOf(15) }, (_, at) => at + 1);
-const members: MemberTuning = { intervalMsMax: 300, votersMax: 5, idsMax: 12 };
+const members: MemberTuning = { maxIntervalMs: 300, maxVoters: 5, maxIds: 12 };
 
 test("servers join, move and leave while clients work", async () => {
   let removals = 0;

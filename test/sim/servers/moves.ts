@@ -32,7 +32,7 @@ export class Moves {
   }
 
   start(): void {
-    if (this.#cluster.tuning.intervalMsMax === Infinity) return;
+    if (this.#cluster.tuning.maxIntervalMs === Infinity) return;
     this.#moveLater();
     this.#logNews();
   }
@@ -46,12 +46,12 @@ export class Moves {
   get areKnown(): boolean {
     const { invariants, tuning } = this.#cluster;
     const { committed } = invariants.members;
-    return tuning.intervalMsMax === Infinity || this.#withNews(committed) === committed;
+    return tuning.maxIntervalMs === Infinity || this.#withNews(committed) === committed;
   }
 
   #moveLater(): void {
     const { clock, tuning, invariants, members, clientsFind } = this.#cluster;
-    clock.after(this.#prng.between(0, changesPerMove * tuning.intervalMsMax), () => {
+    clock.after(this.#prng.between(0, changesPerMove * tuning.maxIntervalMs), () => {
       if (this.#isStopped) return;
       const server = this.#prng.pick(members());
       const { committed, inUse } = invariants.members;

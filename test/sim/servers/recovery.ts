@@ -4,7 +4,7 @@ import type { SimClient } from "./simClient.js";
 import type { ServerWorld, SimServer } from "./simServer.js";
 
 /** A cluster must serve again within this time after the faults. */
-export const recoveryMsMax = 30_000;
+export const maxRecoveryMs = 30_000;
 
 export interface RunningCluster {
   readonly world: ServerWorld;
@@ -31,7 +31,7 @@ export class Recovery {
   /** All changes of the members are completed, and the nodes that were removed end. */
   async membersMustSettle(areComplete: () => boolean): Promise<void> {
     const isSettled = (): boolean => areComplete() && this.#allIsCommitted;
-    if (!(await this.#cluster.runUntil(this.#world.clock.now + recoveryMsMax, isSettled)))
+    if (!(await this.#cluster.runUntil(this.#world.clock.now + maxRecoveryMs, isSettled)))
       throw new Error(`the members don't settle: ${this.#describe()}`);
     const members = new Set(this.#world.members());
     for (const server of this.#cluster.servers) if (!members.has(server)) server.retire();
@@ -53,10 +53,10 @@ export class Recovery {
   async leasesMustEnd(): Promise<void> {
     // An operation that is under way may still create a lease.
     const areQuiet = (): boolean => this.#cluster.clients.every((client) => !client.isWaiting);
-    await this.#cluster.runUntil(this.#world.clock.now + recoveryMsMax, areQuiet);
+    await this.#cluster.runUntil(this.#world.clock.now + maxRecoveryMs, areQuiet);
     for (const client of this.#cluster.clients) void client.endLease();
     const haveEnded = (): boolean => this.#world.members().every(({ leases }) => leases === 0);
-    if (await this.#cluster.runUntil(this.#world.clock.now + recoveryMsMax, haveEnded)) return;
+    if (await this.#cluster.runUntil(this.#world.clock.now + maxRecoveryMs, haveEnded)) return;
     const left = this.#world.members().map(({ id, leases }) => `node ${id} has ${leases}`);
     throw new Error(`leases don't end: ${left.join(", ")}`);
   }
@@ -105,7 +105,7 @@ export class Recovery {
       server.clusterVersion >= version &&
       isWell(server);
     const isDone = (): boolean => unserved.size === 0 && servers.every(isCurrent);
-    if (await this.#cluster.runUntil(this.#world.clock.now + recoveryMsMax, isDone)) {
+    if (await this.#cluster.runUntil(this.#world.clock.now + maxRecoveryMs, isDone)) {
       for (const server of servers) server.compareState();
       return;
     }

@@ -13,10 +13,10 @@ import type { SimServer } from "./simServer.js";
 const seeds = [1];
 const timeoutMs = 120_000;
 /** In simulated time. */
-const storyMsMax = 60_000;
+const maxStoryMs = 60_000;
 
 function links(mbits: number, latencyMs: number): LinkTuning {
-  return { mbitsMin: mbits, mbitsMax: mbits, latencyMs, socketBytesMax: 4 * 1024 * 1024 };
+  return { minMbits: mbits, maxMbits: mbits, latencyMs, maxSocketBytes: 4 * 1024 * 1024 };
 }
 
 async function settledLeader(lab: KvLab): Promise<SimServer> {
@@ -26,7 +26,7 @@ async function settledLeader(lab: KvLab): Promise<SimServer> {
 
 /** Puts the largest value that the servers take. */
 async function putLargest(client: SimClient): Promise<void> {
-  for (let bytes = rpcDefaults.requestBytesMax; ; bytes -= 5) {
+  for (let bytes = rpcDefaults.maxRequestBytes; ; bytes -= 5) {
     try {
       return await client.put("large", "0123;".repeat(bytes / 5));
     } catch (error) {
@@ -39,7 +39,7 @@ describe.each(seeds)("seed %s", (seed) => {
   test(
     "the largest value that a server takes does not stop a cluster with a node down",
     async () => {
-      const lab = new KvLab(seed, { servers: 3, clients: 1, links: links(1_000, 0.2), storyMsMax });
+      const lab = new KvLab(seed, { servers: 3, clients: 1, links: links(1_000, 0.2), maxStoryMs });
       const [client] = lab.clients;
       await lab.play(async () => {
         const leader = await settledLeader(lab);
@@ -57,7 +57,7 @@ describe.each(seeds)("seed %s", (seed) => {
   test(
     "a value whose transfer takes longer than an election timeout doesn't change the leader",
     async () => {
-      const lab = new KvLab(seed, { servers: 3, clients: 2, links: links(20, 5), storyMsMax });
+      const lab = new KvLab(seed, { servers: 3, clients: 2, links: links(20, 5), maxStoryMs });
       const [client, other] = lab.clients;
       await lab.play(async () => {
         const leader = await settledLeader(lab);
@@ -82,7 +82,7 @@ describe.each(seeds)("seed %s", (seed) => {
         // Small in proportion to the state, as the default is for a state of 40 MB.
         raft: { snapshotChunkBytes: 1_000 },
         links: links(100, 25),
-        storyMsMax,
+        maxStoryMs,
       });
       await lab.play(async () => {
         const leader = await settledLeader(lab);
@@ -109,7 +109,7 @@ describe.each(seeds)("seed %s", (seed) => {
   test(
     "a node that lost its disk doesn't help to overwrite an acknowledged write",
     async () => {
-      const lab = new KvLab(seed, { servers: 3, clients: 1, links: links(1_000, 0.2), storyMsMax });
+      const lab = new KvLab(seed, { servers: 3, clients: 1, links: links(1_000, 0.2), maxStoryMs });
       const [client] = lab.clients;
       await lab.play(async () => {
         const leader = await settledLeader(lab);

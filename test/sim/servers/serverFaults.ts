@@ -8,7 +8,7 @@ const storm: Partial<NetworkTuning> = {
   lossChance: 0.3,
   duplicateChance: 0.3,
   slowChance: 0.5,
-  slowMsMax: 300,
+  maxSlowMs: 300,
   inOrder: false,
 };
 
@@ -19,7 +19,7 @@ const leapsMs = [100, 3_000, 10_000_000];
 const lowDiskDurations = 4;
 
 /** A crash during a write comes within so many disk operations. */
-const operationsToCrashMax = 20;
+const maxOperationsToCrash = 20;
 
 export class ServerFaults extends Faults<FaultKind, SimServer> {
   /** Whether a majority still has its data without that of `server`. */
@@ -39,7 +39,7 @@ export class ServerFaults extends Faults<FaultKind, SimServer> {
       case "crash leader":
         return leader.crash();
       case "crash in a write":
-        return server.crashAtOperation(this.prng.int(1, operationsToCrashMax));
+        return server.crashAtOperation(this.prng.int(1, maxOperationsToCrash));
       case "wipe":
         return server.wipe();
       case "wipe leader":
@@ -65,6 +65,6 @@ export class ServerFaults extends Faults<FaultKind, SimServer> {
 
   /** Now and then long enough for the server to notice. */
   #lowDuration(): number {
-    return this.prng.int(1, lowDiskDurations) * this.tuning.durationMsMax;
+    return this.prng.int(1, lowDiskDurations) * this.tuning.maxDurationMs;
   }
 }

@@ -245,7 +245,7 @@ export class ServerProcess implements SimProcess {
         };
       },
       schedule: (task) => {
-        clock.after(prng.between(0, tuning.turnMsMax), () => this.run(task));
+        clock.after(prng.between(0, tuning.maxTickMs), () => this.run(task));
       },
     };
   }

@@ -37,16 +37,16 @@ import { SteadyLoad } from "./steadyLoad.js";
 import type { SimWatcher } from "./simWatcher.js";
 
 /** A watcher notices that its server has crashed when it has heard nothing for 10 or 20 seconds. */
-const watcherMsMax = 60_000;
+const maxWatcherMs = 60_000;
 /** The share of all clients in the slowest link. */
 const loadShare = 0.25;
 /** Limits the load so that the simulation stays fast. */
-const loadBytesPerMsMax = 500;
-const { historyBytesMax } = replicated;
+const maxLoadBytesPerMs = 500;
+const { maxHistoryBytes } = replicated;
 
 /** For all nodes at once: no node has a setting for this limit, because replicas must forget the same. */
-function setHistoryBytesMax(bytes: number): void {
-  (replicated as { historyBytesMax: number }).historyBytesMax = bytes;
+function maxSetHistoryBytes(bytes: number): void {
+  (replicated as { maxHistoryBytes: number }).maxHistoryBytes = bytes;
 }
 
 function offersWatches({ kv }: ServerTuning): boolean {
@@ -124,12 +124,12 @@ export class ServerSimulation {
     const prng = new Prng(seed);
     const tuning = { ...drawTuning(prng.fork()), ...options.tuning };
     const hasUsers = tuning.users && tuning.links === null && offersWatches(tuning);
-    const firstClient = Math.max(tuning.nodes, tuning.members.idsMax);
+    const firstClient = Math.max(tuning.nodes, tuning.members.maxIds);
     const places = firstClient + tuning.client.clients + (hasUsers ? 1 : 0);
     this.#seed = seed;
     this.tuning = tuning;
     const networkRepeats = tuning.links === null;
-    this.#calls = new CallRecorder(() => this.clock.now, 1 + tuning.clockDriftMax, networkRepeats);
+    this.#calls = new CallRecorder(() => this.clock.now, 1 + tuning.maxClockDrift, networkRepeats);
     this.#drawTo = options.drawTo ?? "sim-failures";
     this.#trace = new Trace(options.printTrace);
     this.network = new SimNetwork(this.clock, prng.fork(), places, tuning.network);
@@ -144,7 +144,7 @@ export class ServerSimulation {
           );
     this.#loop = new EventLoop(this.clock, this.#sockets, () => this.#lookAtTouched());
     const slowestLink = this.#sockets?.tcp.slowestOf(places) ?? Infinity;
-    this.#referee = new LockReferee(tuning.clockDriftMax <= clerkLimits.clockDriftMax);
+    this.#referee = new LockReferee(tuning.maxClockDrift <= clerkLimits.maxClockDrift);
     const world: ServerWorld = {
       clock: this.clock,
       network: this.network,
@@ -158,7 +158,7 @@ export class ServerSimulation {
       serverAt: (host) => this.servers.find((server) => server.host === host),
       touched: (server) => this.#touched.add(server),
       clientBytesPerMs:
-        Math.min(slowestLink * loadShare, loadBytesPerMsMax) / tuning.client.clients,
+        Math.min(slowestLink * loadShare, maxLoadBytesPerMs) / tuning.client.clients,
       applied: (machine) => this.#applied(machine),
       calls: this.#calls,
       referee: this.#referee,
@@ -171,7 +171,7 @@ export class ServerSimulation {
     const addressesOf = (id: number): readonly string[] =>
       this.#server(id)?.addresses ?? [formatAddress(addressOf(id), port)];
     const ids = Array.from({ length: tuning.nodes }).keys();
-    const changes = tuning.members.intervalMsMax < Infinity;
+    const changes = tuning.members.maxIntervalMs < Infinity;
     const first = firstMembers(Array.from(ids, (id) => ({ id, addresses: addressesOf(id) })));
     for (const { id } of first.members)
       this.servers.push(new SimServer(id, world, prng.fork(), changes ? first : undefined));
@@ -263,7 +263,7 @@ export class ServerSimulation {
       this.#moves.start();
       await this.#loop.runUntil(this.tuning.runMs, () => false);
       this.#calmDown();
-      if (this.tuning.members.intervalMsMax < Infinity)
+      if (this.tuning.members.maxIntervalMs < Infinity)
         await this.#recovery.membersMustSettle(() => this.#membersAreComplete);
       await this.#recovery.mustServeAgain();
       if (this.tuning.steady !== null) await this.#steadyLoad.check(this.tuning.steady);
@@ -282,7 +282,7 @@ export class ServerSimulation {
   /** Starts the servers. Always call `end` afterwards. */
   begin(): void {
     this.#sockets?.install();
-    setHistoryBytesMax(this.tuning.historyBytesMax);
+    maxSetHistoryBytes(this.tuning.maxHistoryBytes);
     for (const server of this.servers) server.start();
   }
 
@@ -294,7 +294,7 @@ export class ServerSimulation {
     // Let the clients finish before the real timers and sockets return.
     await this.#loop.endTurn();
     this.#sockets?.uninstall();
-    setHistoryBytesMax(historyBytesMax);
+    maxSetHistoryBytes(maxHistoryBytes);
   }
 
   #scheduleUpdates(): void {
@@ -326,7 +326,7 @@ export class ServerSimulation {
 
   async #mustSeeAll(watcher: SimWatcher): Promise<void> {
     const seesAll = (): boolean => watcher.revision === this.#changes.revision;
-    await this.#loop.runUntil(this.clock.now + watcherMsMax, seesAll);
+    await this.#loop.runUntil(this.clock.now + maxWatcherMs, seesAll);
     watcher.check(this.#changes);
   }
 

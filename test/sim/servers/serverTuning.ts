@@ -45,8 +45,8 @@ export const faultKinds = [
 export type FaultKind = (typeof faultKinds)[number];
 
 export interface DiskTuning {
-  readonly syncMsMin: number;
-  readonly syncMsMax: number;
+  readonly minSyncMs: number;
+  readonly maxSyncMs: number;
   /**
    * The chance that a batch is synced synchronously, as the real policy does while the disk is
    * fast.
@@ -60,11 +60,11 @@ export interface DiskTuning {
 
 export interface ClientTuning {
   readonly clients: number;
-  readonly thinkMsMax: number;
+  readonly maxThinkMs: number;
   readonly keys: number;
   readonly readChance: number;
   readonly appendChance: number;
-  readonly valueBytesMax: number;
+  readonly maxValueBytes: number;
   /** The chance that an operation uses a value of any legal size. Only with `links`. */
   readonly largeChance: number;
   /** The chance that an operation is one of `StoreWork`. */
@@ -92,8 +92,8 @@ export interface ServerTuning {
   readonly runMs: number;
   readonly raft: Partial<RaftOptions>;
   readonly kv: Partial<KvOptions>;
-  /** In place of `replicated.historyBytesMax`. */
-  readonly historyBytesMax: number;
+  /** In place of `replicated.maxHistoryBytes`. */
+  readonly maxHistoryBytes: number;
   readonly segmentBytes: number;
   /** Whether new nodes start as with `--new-cluster`. A node that lost its disk always joins. */
   readonly newNodesVote: boolean;
@@ -105,9 +105,9 @@ export interface ServerTuning {
   readonly links: LinkTuning | null;
   readonly disk: DiskTuning;
   /** How much faster or slower than real time the clock of a node may be, as a fraction. */
-  readonly clockDriftMax: number;
+  readonly maxClockDrift: number;
   /** How long a node may be busy before it handles an event. */
-  readonly turnMsMax: number;
+  readonly maxTickMs: number;
   readonly faults: FaultTuning<FaultKind>;
   /** The chance that a minority of the servers stays down for a while after the faults. */
   readonly minorityLostChance: number;
@@ -121,8 +121,8 @@ export interface ServerTuning {
 }
 
 export const calmDisk: DiskTuning = {
-  syncMsMin: 0.1,
-  syncMsMax: 1,
+  minSyncMs: 0.1,
+  maxSyncMs: 1,
   waitChance: 0.5,
   failureChance: 0,
   keepChance: 1,
@@ -136,18 +136,18 @@ const membersChance = 0.5;
 export function drawTuning(prng: Prng): ServerTuning {
   const tuning = drawRough(prng);
   if (prng.chance(linkedChance)) return { ...tuning, ...drawLinked(prng, tuning) };
-  const historyBytesMax = prng.pick([1_000, 4_000, tuning.historyBytesMax]);
+  const maxHistoryBytes = prng.pick([1_000, 4_000, tuning.maxHistoryBytes]);
   const users = prng.chance(0.5);
   // C++ nodes refuse all changes.
   const areFixed = tuning.kv.commandCodec === "boost" || !prng.chance(membersChance);
-  return { ...tuning, historyBytesMax, users, members: areFixed ? sameMembers : drawMembers(prng) };
+  return { ...tuning, maxHistoryBytes, users, members: areFixed ? sameMembers : drawMembers(prng) };
 }
 
 function drawMembers(prng: Prng): MemberTuning {
   return {
-    intervalMsMax: prng.pick([1_000, 300]),
-    votersMax: prng.pick([3, 5, 7]),
-    idsMax: 12,
+    maxIntervalMs: prng.pick([1_000, 300]),
+    maxVoters: prng.pick([3, 5, 7]),
+    maxIds: 12,
   };
 }
 
@@ -156,14 +156,14 @@ function drawMembers(prng: Prng): MemberTuning {
  * have their defaults, because other values can make a cluster unavailable.
  */
 function drawLinked(prng: Prng, tuning: ServerTuning): Partial<ServerTuning> {
-  const { readMode, leaseClockDriftPpmMax } = { ...raftDefaults, ...tuning.raft };
-  const mbitsMin = prng.pick([10, 50, 1_000]);
+  const { readMode, maxLeaseClockDriftPpm } = { ...raftDefaults, ...tuning.raft };
+  const minMbits = prng.pick([10, 50, 1_000]);
   return {
     nodes: prng.pick([3, 3, 5]),
     runMs: prng.pick([0, 5_000]),
     raft: {
       readMode,
-      leaseClockDriftPpmMax,
+      maxLeaseClockDriftPpm,
       snapshotChunkBytes: prng.pick([16 * KiB, 256 * KiB]),
     },
     kv: {
@@ -171,19 +171,19 @@ function drawLinked(prng: Prng, tuning: ServerTuning): Partial<ServerTuning> {
       trailingEntries: prng.pick([0, 100, 10_000]),
     },
     segmentBytes: prng.pick([64 * KiB, MiB]),
-    turnMsMax: prng.pick([0, 0.2]),
+    maxTickMs: prng.pick([0, 0.2]),
     minorityLostChance: 0,
     links: {
-      mbitsMin,
-      mbitsMax: prng.pick([mbitsMin, 10_000]),
+      minMbits,
+      maxMbits: prng.pick([minMbits, 10_000]),
       latencyMs: prng.pick([0.1, 2, 25]),
-      socketBytesMax: prng.pick([256 * KiB, 4 * MiB]),
+      maxSocketBytes: prng.pick([256 * KiB, 4 * MiB]),
     },
     steady: { ms: 10_000, followerDownMs: prng.pick([0, 1_000, 4_000]) },
     client: {
       ...tuning.client,
       clients: prng.int(1, 4),
-      thinkMsMax: prng.pick([20, 100]),
+      maxThinkMs: prng.pick([20, 100]),
       largeChance: prng.pick([0, 0.02, 0.1]),
       timeoutMs: 30_000,
     },
@@ -191,28 +191,28 @@ function drawLinked(prng: Prng, tuning: ServerTuning): Partial<ServerTuning> {
 }
 
 function drawRough(prng: Prng): ServerTuning {
-  const clockDriftMax = prng.pick([0, 0.01, 0.1]);
+  const maxClockDrift = prng.pick([0, 0.01, 0.1]);
   const readMode = prng.pick<RaftOptions["readMode"]>(["readIndex", "readIndex", "lease"]);
   return {
     nodes: prng.pick([1, 3, 3, 3, 5, 5, 5, 7]),
     oldPrograms: prng.pick([0, 0, 1, 3]),
     runMs: 10_000,
-    raft: { ...drawRaft(prng), readMode, leaseClockDriftPpmMax: tightBoundPpm(clockDriftMax) },
+    raft: { ...drawRaft(prng), readMode, maxLeaseClockDriftPpm: tightBoundPpm(maxClockDrift) },
     kv: {
       snapshotLogBytes: prng.pick([-1, 1_000, 5_000, 50_000]),
       trailingEntries: prng.pick([0, 5, 100]),
       commandCodec: prng.pick(["compact", "compact", "boost"]),
     },
-    historyBytesMax: replicated.historyBytesMax,
+    maxHistoryBytes: replicated.maxHistoryBytes,
     segmentBytes: prng.pick([4_096, 16_384, 65_536]),
     network: drawNetwork(prng),
     disk: drawDisk(prng),
-    clockDriftMax,
-    turnMsMax: prng.pick([0, 0.2, 3]),
+    maxClockDrift,
+    maxTickMs: prng.pick([0, 0.2, 3]),
     faults: {
-      intervalMsMax: prng.pick([300, 1_000, 3_000]),
-      durationMsMax: prng.pick([100, 500, 2_000]),
-      stableMsMin: prng.pick([0, 0, 500]),
+      maxIntervalMs: prng.pick([300, 1_000, 3_000]),
+      maxDurationMs: prng.pick([100, 500, 2_000]),
+      minStableMs: prng.pick([0, 0, 500]),
       kinds: drawKinds(prng, readMode),
     },
     minorityLostChance: prng.pick([0, 0.5]),
@@ -227,41 +227,41 @@ function drawRough(prng: Prng): ServerTuning {
 
 function drawRaft(prng: Prng): Partial<RaftOptions> {
   const heartbeatMs = prng.pick([25, 25, 50, 100]);
-  const electionTimeoutMsMin = heartbeatMs * prng.pick([4, 12]);
+  const minElectionTimeoutMs = heartbeatMs * prng.pick([4, 12]);
   return {
     heartbeatMs,
-    electionTimeoutMsMin,
-    electionTimeoutMsMax: electionTimeoutMsMin * prng.pick([1.5, 2]),
-    appendEntriesMax: prng.pick([1, 3, 1024]),
-    appendBytesMax: prng.pick([1, 500, 262_144]),
-    inflightMax: prng.pick([2, 8, 64]),
-    inflightBytesMax: prng.pick([1_000, 4_194_304]),
-    uncommittedBytesMax: prng.pick([1_000, 100_000, 67_108_864]),
+    minElectionTimeoutMs,
+    maxElectionTimeoutMs: minElectionTimeoutMs * prng.pick([1.5, 2]),
+    maxAppendEntries: prng.pick([1, 3, 1024]),
+    maxAppendBytes: prng.pick([1, 500, 262_144]),
+    maxInflightAppends: prng.pick([2, 8, 64]),
+    maxInflightBytes: prng.pick([1_000, 4_194_304]),
+    maxUncommittedBytes: prng.pick([1_000, 100_000, 67_108_864]),
     peerCallTimeoutMs: prng.pick([100, 300, 1_000]),
     snapshotChunkBytes: prng.pick([300, 2_000, 262_144]),
     snapshotChunkTimeoutMs: prng.pick([300, 2_000]),
     snapshotInstallTimeoutMs: prng.pick([1_000, 5_000]),
     snapshotReceiveTimeoutMs: prng.pick([1_000, 5_000]),
-    applyEntriesMax: prng.pick([1, 10, 8_192]),
+    maxApplyEntries: prng.pick([1, 10, 8_192]),
   };
 }
 
 function drawNetwork(prng: Prng): NetworkTuning {
   return {
-    delayMsMin: prng.pick([0, 0.5, 2]),
-    delayMsMax: prng.pick([2, 5, 20]),
+    minDelayMs: prng.pick([0, 0.5, 2]),
+    maxDelayMs: prng.pick([2, 5, 20]),
     lossChance: prng.pick([0, 0, 0.01, 0.1]),
     duplicateChance: prng.pick([0, 0, 0.05, 0.3]),
     slowChance: prng.pick([0, 0.01, 0.1]),
-    slowMsMax: prng.pick([50, 300, 1_500]),
+    maxSlowMs: prng.pick([50, 300, 1_500]),
     inOrder: prng.chance(0.5),
   };
 }
 
 function drawDisk(prng: Prng): DiskTuning {
   return {
-    syncMsMin: prng.pick([0.05, 0.5]),
-    syncMsMax: prng.pick([1, 5, 30]),
+    minSyncMs: prng.pick([0.05, 0.5]),
+    maxSyncMs: prng.pick([1, 5, 30]),
     waitChance: prng.pick([0, 0.5, 1]),
     failureChance: prng.pick([0, 0, 0, 0.0005, 0.003]),
     keepChance: prng.pick([0, 0.5, 0.9, 1]),
@@ -271,11 +271,11 @@ function drawDisk(prng: Prng): DiskTuning {
 function drawClient(prng: Prng): ClientTuning {
   return {
     clients: prng.int(1, 6),
-    thinkMsMax: prng.pick([10, 100, 500]),
+    maxThinkMs: prng.pick([10, 100, 500]),
     keys: prng.pick([1, 3, 10]),
     readChance: prng.pick([0.2, 0.5]),
     appendChance: prng.pick([0.2, 0.8]),
-    valueBytesMax: prng.pick([8, 8, 200]),
+    maxValueBytes: prng.pick([8, 8, 200]),
     largeChance: 0,
     storeChance: prng.pick([0, 0.3, 0.9]),
     locks: prng.chance(0.5),

@@ -49,12 +49,12 @@ export function isTooLarge(error: unknown): boolean {
  */
 function isRightful(error: ClerkError, { tuning }: ServerWorld): boolean {
   if (error.code === "NOT_SUPPORTED") return tuning.oldPrograms > 0;
-  return isTooLarge(error) || ["LEASE_ENDED", "LEASE_NOT_FOUND"].includes(error.code);
+  return isTooLarge(error) || ["LEASE_EXPIRED", "LEASE_NOT_FOUND"].includes(error.code);
 }
 
 /** A read at any node comes with so many of the operations. */
 const nearReadChance = 0.1;
-const nearReadAgeMsMax = 1_000;
+const maxNearReadAgeMs = 1_000;
 
 /** The process of a client never ends. */
 const inClient = (task: () => void): void => task();
@@ -86,7 +86,7 @@ export class SimClient {
    */
   #bytesMoved = 0;
   /** Every operation must succeed within this time. */
-  #answerMsMax = Infinity;
+  #maxResponseMs = Infinity;
   #values = 0;
 
   /**
@@ -147,7 +147,7 @@ export class SimClient {
   #overSockets(): ClerkSettings {
     const { requestOverheadBytes } = clerkLimits;
     return {
-      rpc: { requestBytesMax: rpcDefaults.requestBytesMax + requestOverheadBytes },
+      rpc: { maxRequestBytes: rpcDefaults.maxRequestBytes + requestOverheadBytes },
       connect: ({ host }, rpc) => this.#recorded(host, new MprpcChannel({ ...rpc, host, port })),
     };
   }
@@ -212,7 +212,7 @@ export class SimClient {
 
   /** @param start Operations of an earlier start end, which may still be pausing. */
   #goOn(start: number): void {
-    const thinkMs = this.#prng.between(0, this.#world.tuning.client.thinkMsMax);
+    const thinkMs = this.#prng.between(0, this.#world.tuning.client.maxThinkMs);
     this.#world.clock.after(thinkMs + this.#bytesMoved / this.#world.clientBytesPerMs, () => {
       this.#bytesMoved = 0;
       if (this.#isStopped || start !== this.#starts) return;
@@ -232,7 +232,7 @@ export class SimClient {
 
   /** Asks any node. The recorder notes the answer, which the client does not wait for: the node may be down. */
   #readAnywhere(): void {
-    const maxAgeMs = this.#prng.chance(0.5) ? this.#prng.int(1, nearReadAgeMsMax) : 0;
+    const maxAgeMs = this.#prng.chance(0.5) ? this.#prng.int(1, maxNearReadAgeMs) : 0;
     const request = { reads: [{ key: this.#key() }], anyNode: true, maxAgeMs };
     const { sockets, tuning } = this.#world;
     sockets?.enter(this.#process);
@@ -302,7 +302,7 @@ export class SimClient {
 
   /** From now on the run fails if an operation fails or takes longer. */
   mustAnswerWithin(ms: number): void {
-    this.#answerMsMax = ms;
+    this.#maxResponseMs = ms;
   }
 
   /** Whether an operation is under way. */
@@ -349,14 +349,14 @@ export class SimClient {
     } catch (error) {
       if (!(error instanceof ClerkError)) throw error;
       trace.add(clock.now, this.#name, what, error.code);
-      if (!isRightful(error, this.#world) && this.#answerMsMax < Infinity)
+      if (!isRightful(error, this.#world) && this.#maxResponseMs < Infinity)
         throw new Error(`${this.#name}'s ${what} failed under steady load: ${error.message}`, {
           cause: error,
         });
       return false;
     } finally {
       this.#running--;
-      if (clock.now - begunAt > this.#answerMsMax)
+      if (clock.now - begunAt > this.#maxResponseMs)
         this.#world.failed(
           new Error(`${this.#name}'s ${what} took ${Math.round(clock.now - begunAt)} ms`),
         );
@@ -403,7 +403,7 @@ export class SimClient {
   /** Each value is unique. */
   #value(): Uint8Array {
     return Buffer.from(
-      this.#token().padEnd(this.#prng.int(0, this.#world.tuning.client.valueBytesMax), "-"),
+      this.#token().padEnd(this.#prng.int(0, this.#world.tuning.client.maxValueBytes), "-"),
     );
   }
 

@@ -262,7 +262,7 @@ export class SimServer implements ProcessHost {
 
   /** Changes the rate of the clock, within the conditions of the run. */
   drift(): void {
-    this.clock.runAt(1 + this.#prng.between(-1, 1) * this.#world.tuning.clockDriftMax);
+    this.clock.runAt(1 + this.#prng.between(-1, 1) * this.#world.tuning.maxClockDrift);
   }
 
   transfer(target: number): void {

@@ -30,7 +30,7 @@ export function stateHash(machine: KvStateMachine): number {
 }
 
 /** Only so many bytes of a key or value enter the hash. */
-const hashedBytesMax = 4_096;
+const maxHashedBytes = 4_096;
 
 /** FNV-1a, over 32-bit words and single bytes. */
 class Fnv {
@@ -54,7 +54,7 @@ class Fnv {
   /** Uses only a part of a large value, because the clients check all of it. */
   bytes(bytes: Uint8Array): void {
     this.word(bytes.length);
-    const step = Math.ceil(bytes.length / hashedBytesMax);
+    const step = Math.ceil(bytes.length / maxHashedBytes);
     for (let at = 0; at < bytes.length; at += step) this.word(bytes[at]!);
   }
 }

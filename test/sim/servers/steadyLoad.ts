@@ -1,27 +1,27 @@
 import { clerkDefaults, rpcDefaults } from "../../../config/options.js";
-import { recoveryMsMax, type RunningCluster } from "./recovery.js";
+import { maxRecoveryMs, type RunningCluster } from "./recovery.js";
 import type { SteadyTuning } from "./serverTuning.js";
 import type { SimServer } from "./simServer.js";
 
 /**
  * An operation must succeed within this time under steady load, plus the time that the links need.
  */
-const steadyMsMax = 2_000;
+const maxSteadyMs = 2_000;
 /** No segment is delayed for longer. */
-const delayMsMax = 1_500;
+const maxDelayMs = 1_500;
 /** So many of the largest requests may be on a link before an operation. */
-const largestRequestsMax = 6;
+const maxLargestRequests = 6;
 
 /** Checks a cluster without faults, whose links can carry the load. */
 export class SteadyLoad {
   readonly #cluster: RunningCluster;
   /** The longest delay, with the largest requests on the links. */
-  readonly #lagMsMax: number;
+  readonly #maxLagMs: number;
 
   /** @param slowestLink bytes a ms. */
   constructor(cluster: RunningCluster, slowestLink: number) {
     this.#cluster = cluster;
-    this.#lagMsMax = steadyMsMax + (largestRequestsMax * rpcDefaults.requestBytesMax) / slowestLink;
+    this.#maxLagMs = maxSteadyMs + (maxLargestRequests * rpcDefaults.maxRequestBytes) / slowestLink;
   }
 
   /** Nothing may fail under this load. */
@@ -29,10 +29,10 @@ export class SteadyLoad {
     const { clients, servers, prng, runUntil } = this.#cluster;
     const { clock, trace } = this.#cluster.world;
     // Until then, a connection may wait for a segment that was delayed while there were faults.
-    await runUntil(clock.now + delayMsMax, () => false);
+    await runUntil(clock.now + maxDelayMs, () => false);
     const isQuiet = (): boolean => clients.every((client) => !client.isWaiting);
     const isSettled = (): boolean => isQuiet() && this.#settledLeader() !== undefined;
-    if (!(await runUntil(clock.now + recoveryMsMax, isSettled)))
+    if (!(await runUntil(clock.now + maxRecoveryMs, isSettled)))
       throw new Error("no leader that all follow");
     const leader = this.#settledLeader()!;
     const { term } = leader.core!;
@@ -46,7 +46,7 @@ export class SteadyLoad {
     // A read that any node may serve can go to the one that has just stopped, and then to another.
     const silenceMs = followerDownMs > 0 ? clerkDefaults.attemptTimeoutMs : 0;
     for (const client of clients) {
-      client.mustAnswerWithin(this.#lagMsMax + silenceMs);
+      client.mustAnswerWithin(this.#maxLagMs + silenceMs);
       client.start();
     }
     const end = clock.now + ms;
@@ -59,7 +59,7 @@ export class SteadyLoad {
     }
     await runOn(end - clock.now);
     for (const client of clients) client.stop();
-    if (!(await runOn(this.#lagMsMax + silenceMs, isQuiet)))
+    if (!(await runOn(this.#maxLagMs + silenceMs, isQuiet)))
       throw new Error("a client still waits");
   }
 
@@ -67,15 +67,15 @@ export class SteadyLoad {
     follower: SimServer,
     runOn: (forMs: number, isDone?: () => boolean) => Promise<boolean>,
   ): Promise<void> {
-    const lagMsMax = this.#lagMsMax;
-    await runOn(lagMsMax);
+    const maxLagMs = this.#maxLagMs;
+    await runOn(maxLagMs);
     const committed = this.#cluster.world.invariants.commitIndex;
     const hasLog = (): boolean => (follower.core?.log.commitIndex ?? 0) >= committed;
     const hasApplied = (): boolean => follower.lastApplied >= committed;
     // To restore a snapshot takes real turns of the event loop, in which any virtual time may pass.
-    if ((await runOn(lagMsMax, hasLog)) && (await runOn(recoveryMsMax, hasApplied))) return;
+    if ((await runOn(maxLagMs, hasLog)) && (await runOn(maxRecoveryMs, hasApplied))) return;
     throw new Error(
-      `node ${follower.id} is back since ${Math.round(2 * lagMsMax)} ms and has applied ` +
+      `node ${follower.id} is back since ${Math.round(2 * maxLagMs)} ms and has applied ` +
         `${follower.lastApplied}; ${committed} was committed half of that time ago`,
     );
   }

@@ -20,7 +20,7 @@ const works = [
 /** In transactions, "otherwise" and reads come beside these. */
 const steps = ["put", "put", "put with a lease", "append", "delete"] as const;
 
-const ttlMsMax = 3_000;
+const maxTtlMs = 3_000;
 
 /**
  * Uses everything that the store can do beyond plain puts, appends and gets. All clients share a few keys, so that
@@ -61,7 +61,7 @@ export class StoreWork {
       case "delete range":
         return void (await clerk.delete(this.#range()));
       case "expire":
-        return void (await clerk.put(this.#key(), this.#value(), { ttlMs: prng.int(1, ttlMsMax) }));
+        return void (await clerk.put(this.#key(), this.#value(), { ttlMs: prng.int(1, maxTtlMs) }));
       case "list":
         return void (await clerk
           .list(this.#range(), { reverse: prng.chance(0.5), nearest })
@@ -91,7 +91,7 @@ export class StoreWork {
   }
 
   async #takeLease(): Promise<void> {
-    const lease = await this.#clerk.lease({ ttlMs: this.#prng.int(1_000, ttlMsMax) });
+    const lease = await this.#clerk.lease({ ttlMs: this.#prng.int(1_000, maxTtlMs) });
     this.#lease = lease;
     await this.#clerk.put(this.#ownKey, this.#value(), { lease });
     this.#ownsKey = this.#lease === lease;

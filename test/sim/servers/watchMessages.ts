@@ -20,7 +20,7 @@ type Request = AppendEntries | RequestVote | InstallSnapshot | TimeoutNow;
 /** Calls `leaves` for each request of the core before `peer` sends it. */
 export function watchRequest(peer: RaftPeer, leaves: (request: Request) => void): RaftPeer {
   return {
-    commandBytesMax: peer.commandBytesMax,
+    maxCommandBytes: peer.maxCommandBytes,
     AppendEntries: (request, done, inflightBytes) => {
       leaves(request);
       peer.AppendEntries(request, done, inflightBytes);

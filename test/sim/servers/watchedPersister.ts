@@ -30,8 +30,8 @@ export class WatchedPersister implements Persister {
     return this.#inner.diskSteps;
   }
 
-  get commandBytesMax(): number {
-    return this.#inner.commandBytesMax;
+  get maxCommandBytes(): number {
+    return this.#inner.maxCommandBytes;
   }
 
   get logSyncs(): number {

@@ -17,8 +17,8 @@ class Pair {
   readonly clock = new VirtualClock();
   readonly network = new SimNetwork(this.clock, new Prng(1), 2, {
     ...calmNetwork,
-    delayMsMin: 0,
-    delayMsMax: 0,
+    minDelayMs: 0,
+    maxDelayMs: 0,
   });
   readonly tcp: SimTcp;
   readonly accepted: SimSocket[] = [];
@@ -26,7 +26,7 @@ class Pair {
   readonly arrivals: [ms: number, bytes: number][][] = [];
 
   constructor(tuning: Partial<LinkTuning> = {}) {
-    const links = { mbitsMin: mbits, mbitsMax: mbits, latencyMs, socketBytesMax: 1e9, ...tuning };
+    const links = { minMbits: mbits, maxMbits: mbits, latencyMs, maxSocketBytes: 1e9, ...tuning };
     this.tcp = new SimTcp(this.clock, this.network, new Prng(2), 2, links);
     this.tcp.listen(process(1), (socket) => this.#accept(socket));
   }
@@ -92,7 +92,7 @@ describe("a simulated connection", () => {
   });
 
   test("takes no more than its buffers hold until the other side reads", async () => {
-    const pair = new Pair({ socketBytesMax: 10_000 });
+    const pair = new Pair({ maxSocketBytes: 10_000 });
     const socket = await pair.connect();
     pair.accepted[0]!.pause();
     expect(socket.write(Buffer.alloc(10_000))).toBe(true);

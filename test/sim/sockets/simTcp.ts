@@ -13,18 +13,18 @@ export interface SimProcess {
 /** Each direction between two machines is a link with its own rate. */
 export interface LinkTuning {
   /** The range of rates. Their logarithms are uniformly distributed. */
-  readonly mbitsMin: number;
-  readonly mbitsMax: number;
+  readonly minMbits: number;
+  readonly maxMbits: number;
   /** The latency of a link, to which the delays of `NetworkTuning` are added. */
   readonly latencyMs: number;
   /** The buffers of both kernels for one direction of a connection. */
-  readonly socketBytesMax: number;
+  readonly maxSocketBytes: number;
 }
 
 /** The largest `data` event, as in Node. */
-const segmentBytesMax = 64 * 1024;
+const maxSegmentBytes = 64 * 1024;
 /** How long one connection may use a link before the next one has its turn. */
-const turnMs = 4;
+const tickMs = 4;
 /** TCP repeats a lost segment after this time, and doubles it for each further attempt. */
 const resendMs = 200;
 const synResendMs = 1_000;
@@ -76,7 +76,7 @@ export class SimTcp {
     this.#prng = prng;
     this.#size = size;
     this.tuning = tuning;
-    const [low, high] = [Math.log(tuning.mbitsMin), Math.log(tuning.mbitsMax)];
+    const [low, high] = [Math.log(tuning.minMbits), Math.log(tuning.maxMbits)];
     this.#links = Array.from(
       { length: size * size },
       () => new Link(clock, bytesPerMbitMs * Math.exp(prng.between(low, high))),
@@ -92,7 +92,7 @@ export class SimTcp {
    * by the link, and by the buffers of the kernels.
    */
   slowestOf(machines: number): number {
-    let slowest = this.tuning.socketBytesMax / this.tuning.latencyMs;
+    let slowest = this.tuning.maxSocketBytes / this.tuning.latencyMs;
     for (let from = 0; from < machines; from++)
       for (let to = 0; to < machines; to++)
         if (from !== to) slowest = Math.min(slowest, this.link(from, to).bytesPerMs);
@@ -189,7 +189,7 @@ class Link {
   constructor(clock: VirtualClock, bytesPerMs: number) {
     this.#clock = clock;
     this.bytesPerMs = bytesPerMs;
-    this.#segmentBytes = Math.min(segmentBytesMax, Math.ceil(turnMs * bytesPerMs));
+    this.#segmentBytes = Math.min(maxSegmentBytes, Math.ceil(tickMs * bytesPerMs));
   }
 
   /** Adds a socket with data to send. Further calls before its turn have no effect. */
@@ -363,13 +363,13 @@ export class SimSocket extends EventEmitter {
     return this.#queue.length > 0;
   }
 
-  /** Takes the next segment to send, of at most `bytesMax`. */
-  takeSegment(bytesMax: number): Segment | undefined {
+  /** Takes the next segment to send, of at most `maxBytes`. */
+  takeSegment(maxBytes: number): Segment | undefined {
     const first = this.#queue[0];
-    if (first === undefined || first === "end" || first.length <= bytesMax)
+    if (first === undefined || first === "end" || first.length <= maxBytes)
       return this.#queue.shift();
-    this.#queue[0] = first.subarray(bytesMax);
-    return first.subarray(0, bytesMax);
+    this.#queue[0] = first.subarray(maxBytes);
+    return first.subarray(0, maxBytes);
   }
 
   sendSegment(segment: Segment, transmissionMs: number): void {
@@ -461,10 +461,10 @@ export class SimSocket extends EventEmitter {
   }
 
   #fillKernel(): void {
-    const { socketBytesMax } = this.#tcp.tuning;
-    while (!this.destroyed && this.#writes.length > 0 && this.#kernelBytes < socketBytesMax) {
+    const { maxSocketBytes } = this.#tcp.tuning;
+    while (!this.destroyed && this.#writes.length > 0 && this.#kernelBytes < maxSocketBytes) {
       const write = this.#writes[0]!;
-      const end = Math.min(write.bytes.length, write.taken + socketBytesMax - this.#kernelBytes);
+      const end = Math.min(write.bytes.length, write.taken + maxSocketBytes - this.#kernelBytes);
       if (end > write.taken) this.#enqueue(Buffer.from(write.bytes.subarray(write.taken, end)));
       write.taken = end;
       if (end < write.bytes.length) return;

@@ -3,7 +3,7 @@
  * (`raftstatePersist<i>.txt`) and the snapshot (`snapshotPersist<i>.txt`), both text archives.
  */
 import { ArchiveReader, ArchiveWriter } from "../../../kvserver/cpp/boostArchive.js";
-import type { KeyValue } from "../../../kvserver/skipList.js";
+import type { KeyValuePair } from "../../../kvserver/skipList.js";
 
 /** The lowest version whose grammar is the same as that of version 18, which the original writes. */
 const stateArchiveVersion = 4;
@@ -46,7 +46,7 @@ export function writeOriginalRaftState(
 
 export interface OriginalSnapshot {
   /** In the order of the keys. */
-  readonly pairs: readonly KeyValue[];
+  readonly pairs: readonly KeyValuePair[];
   /** Each client's last request. */
   readonly lastRequests: readonly { readonly clientId: Uint8Array; readonly requestId: number }[];
 }
@@ -97,7 +97,7 @@ export function writeOriginalSnapshot(
   return archive.finish();
 }
 
-function readPairs(inner: Uint8Array): KeyValue[] {
+function readPairs(inner: Uint8Array): KeyValuePair[] {
   const archive = new ArchiveReader(inner);
   archive.beginObject("data");
   const keys = readStrings(archive);

@@ -47,7 +47,7 @@ class Problem(Exception):
 def check_head(data, magic, name, newest=1):
     """The first 64 bytes of every file."""
     if len(data) < 64 or data[:8] != magic or u32(data, 60) != crc(data[:60]):
-        raise Problem("DAMAGED", name, 0)
+        raise Problem("CORRUPT", name, 0)
     if u32(data, 8) > newest:
         raise Problem("NEWER_FORMAT", name)
 
@@ -80,7 +80,7 @@ class Segment:
     def judge_length(self):
         made = u64(self.data, 40)
         if len(self.data) < made:
-            raise Problem("DAMAGED", self.name, len(self.data))
+            raise Problem("CORRUPT", self.name, len(self.data))
 
     @property
     def synced(self):
@@ -142,7 +142,7 @@ class Log:
             if is_first:
                 self.before = before
             elif before != self.last:
-                raise Problem("DAMAGED", name, RECORDS_FROM)
+                raise Problem("CORRUPT", name, RECORDS_FROM)
         elif record["type"] == HARD_STATE:
             self.hard_state(payload)
         elif record["type"] in (ENTRIES, TYPED_ENTRIES):
@@ -182,14 +182,14 @@ def read_log(directory, names, storage_id):
     for at, segment in enumerate(segments):
         is_last = all(not later.is_begun and later.rest_is_zero for later in segments[at + 1 :])
         if segment.synced > segment.end:
-            raise Problem("DAMAGED", segment.name, segment.end)
+            raise Problem("CORRUPT", segment.name, segment.end)
         if not segment.is_sealed and not is_last:
-            raise Problem("DAMAGED", segment.name, segment.end)
+            raise Problem("CORRUPT", segment.name, segment.end)
         if segment.is_sealed and at == len(segments) - 1:
             raise Problem("MISSING", f"wal-{numbers[-1] + 1:016}.log")
         if not segment.rest_is_zero:
             if segment.proof_of_damage() or not is_last or segment.is_sealed:
-                raise Problem("DAMAGED", segment.name, segment.end)
+                raise Problem("CORRUPT", segment.name, segment.end)
             torn = {"file": segment.name, "offset": segment.end}
         for record in segment.records:
             log.apply(record, at == 0, segment.name)
@@ -210,24 +210,24 @@ def read_snapshot(path, name, storage_id):
         version, length, checksum = struct.unpack_from("<III", data, 48)
         start = 64 + length
         if crc(data[64:start]) != checksum:
-            raise Problem("DAMAGED", name, 64)
+            raise Problem("CORRUPT", name, 64)
         cluster = {"version": version, "id": data[64:80].hex()}
     seed = u32(data, 60)
     trailer = data[-32:]
     if trailer[:8] != b"SNAPEND\0" or u32(trailer, 28) != crc(trailer[:28], seed):
-        raise Problem("DAMAGED", name, len(data) - 32)
+        raise Problem("CORRUPT", name, len(data) - 32)
     size, block_bytes = u64(trailer, 8), u32(data, 12)
     blocks = (size + block_bytes - 1) // block_bytes
     if len(data) != start + size + 4 * blocks + 32:
-        raise Problem("DAMAGED", name, len(data))
+        raise Problem("CORRUPT", name, len(data))
     table = data[start + size : start + size + 4 * blocks]
     if u32(trailer, 16) != crc(table, seed):
-        raise Problem("DAMAGED", name, start + size)
+        raise Problem("CORRUPT", name, start + size)
     state = data[start : start + size]
     for block in range(blocks):
         part = state[block * block_bytes : (block + 1) * block_bytes]
         if u32(table, 4 * block) != crc(part, seed):
-            raise Problem("DAMAGED", name, start + block * block_bytes)
+            raise Problem("CORRUPT", name, start + block * block_bytes)
     digest = hashlib.sha256(state).hexdigest()
     content = {"bytes": size, "sha256": digest, "cluster": cluster}
     return {"index": u64(data, 32), "term": u64(data, 40), **content}
@@ -245,7 +245,7 @@ def read_snapshots(directory, names, storage_id):
         try:
             snapshot = read_snapshot(os.path.join(directory, name), name, storage_id)
         except Problem as problem:
-            if problem.told["code"] != "DAMAGED":
+            if problem.told["code"] != "CORRUPT":
                 raise
             broken.append((index, term, problem))
             continue

@@ -18,7 +18,7 @@ afterEach(async () => {
 });
 
 function open(options: object = {}): Promise<WalPersister> {
-  return WalPersister.open(dir, { nodeId: 1, segmentBytes, filledBatchBytesMax: 8192, ...options });
+  return WalPersister.open(dir, { nodeId: 1, segmentBytes, maxFilledBatchBytes: 8192, ...options });
 }
 
 /** Saves entries of so many bytes, each in its own batch, until the log has over two segments. */

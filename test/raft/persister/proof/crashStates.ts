@@ -13,10 +13,10 @@ import type { DiskOperation } from "../../../support/recordingDisk.js";
 
 const sectorBytes = 512;
 /** Tried choices of each kind: only the first ones kept, only the last, all but one, only one. */
-const choicesMax = 12;
+const maxChoices = 12;
 const randomChoices = 6;
 /** With at most this many changes of names every subset is tried. */
-const nameSubsetsMax = 3;
+const maxNameSubsets = 3;
 
 type NameChange = Extract<DiskOperation, { kind: "create" | "rename" | "unlink" }>;
 
@@ -110,7 +110,7 @@ export class DiskImage {
   }
 
   *crashed(random: Prng): Generator<CrashState> {
-    for (const keepsName of choices(this.#nameChanges.length, nameSubsetsMax, random)) {
+    for (const keepsName of choices(this.#nameChanges.length, maxNameSubsets, random)) {
       const names = this.#namesWith(keepsName);
       const isNamed = this.#nameChanges.every((_, change) => keepsName(change));
       const count = this.#sectors(names).length;
@@ -205,7 +205,7 @@ function* choices(
   }
   yield () => false;
   yield () => true;
-  const step = Math.max(1, Math.ceil(count / choicesMax));
+  const step = Math.max(1, Math.ceil(count / maxChoices));
   for (let at = random.int(0, step - 1); at < count; at += step) {
     yield (i) => i < at;
     yield (i) => i >= at;

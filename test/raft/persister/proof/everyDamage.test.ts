@@ -85,7 +85,7 @@ async function judge(files: Files, { whole, torn }: Scene): Promise<string> {
   } catch (error) {
     if (!(error instanceof StorageError)) throw error;
     assert.ok(error.file !== null, "a refusal names the file");
-    assert.ok(error.code !== "DAMAGED" || error.offset !== null, "and the place in it");
+    assert.ok(error.code !== "CORRUPT" || error.offset !== null, "and the place in it");
     return `refused: ${error.code}`;
   }
   const { hardState, snapshot, entries: found } = persister.recovered;
@@ -128,7 +128,7 @@ test.each(scenes)(
     const outcomes = new Set(
       [...counts.keys()].map((row) => row.replace(/.*: (?=[a-zA-Z ]+$)/, "")),
     );
-    expect(outcomes).toContain("DAMAGED");
+    expect(outcomes).toContain("CORRUPT");
     expect(outcomes.has("last write cut")).toBe(!closed);
   },
   isFull ? 1_800_000 : 300_000,

@@ -16,7 +16,7 @@ import { Life, live } from "./workload.js";
 const pageKibibytes = 4;
 const enoughKibibytes = 4096;
 /** More pages than the life needs. */
-const pagesMax = 200;
+const maxPages = 200;
 
 let folder: string;
 
@@ -53,7 +53,7 @@ test.each([true, false])(
   "a full disk loses nothing, at any point; the event loop waits for syncs: %s",
   async (waits) => {
     let full = 0;
-    for (let pages = 1; pages < pagesMax; pages++) {
+    for (let pages = 1; pages < maxPages; pages++) {
       const disk = await Tmpfs.mount(folder, pages * pageKibibytes);
       if (typeof disk === "string") {
         console.log(`not tried: ${disk}`);
@@ -68,6 +68,6 @@ test.each([true, false])(
     }
     console.log(`${full} sizes of a file system that was too small`);
     expect(full).toBeGreaterThan(5);
-    expect(full).toBeLessThan(pagesMax - 1);
+    expect(full).toBeLessThan(maxPages - 1);
   },
 );

@@ -1,5 +1,5 @@
 /** The life of a node in miniature, and what the node has been promised at each moment. */
-import type { Entry, HardState, SnapshotMeta } from "../../../../raft/core/types.js";
+import type { LogEntry, HardState, SnapshotMeta } from "../../../../raft/core/types.js";
 import type { StorageFs } from "../../../../raft/persister/disk/storageFs.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
 import type { Prng } from "../../../support/prng.js";
@@ -80,7 +80,7 @@ export class Life {
   }
 
   /** Resolves when the batch is acknowledged. The promise may be ignored. */
-  save(hardState: HardState | null, entries: readonly Entry[] = []): Promise<void> {
+  save(hardState: HardState | null, entries: readonly LogEntry[] = []): Promise<void> {
     const { states, snapshots } = this.promised;
     const all = [...states, ...statesOf(states.at(-1)!, hardState, entries)];
     this.promised = { states: all, snapshots };
@@ -97,7 +97,7 @@ export class Life {
     return ended;
   }
 
-  entries(from: number, term: number, sizes: readonly number[]): Entry[] {
+  entries(from: number, term: number, sizes: readonly number[]): LogEntry[] {
     return sizes.map((bytes, i) => ({
       index: from + i,
       term,

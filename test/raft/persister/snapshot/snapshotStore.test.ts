@@ -75,8 +75,8 @@ test.each([
   const persister = await open(disk, {
     now: () => clock.now,
     snapshotBufferBytes: 1024,
-    snapshotBufferBytesMax: 8 * 1024,
-    snapshotWriteMsMax: 10,
+    maxSnapshotBufferBytes: 8 * 1024,
+    maxSnapshotWriteMs: 10,
   });
   const state = pattern(block);
   disk.calls.length = 0;
@@ -263,7 +263,7 @@ describe("damage", () => {
     flip(bad, 64 + block + 5, 4);
     disk.replace(pathOf(1, 4), bad);
     await expect(reader.read(block, 10)).rejects.toMatchObject({
-      code: "DAMAGED",
+      code: "CORRUPT",
       file: pathOf(1, 4),
       offset: 64 + block,
     });
@@ -272,11 +272,11 @@ describe("damage", () => {
       const other = whole.slice();
       flip(other, at, 1);
       disk.replace(pathOf(1, 4), other);
-      await expect(persister.openSnapshot()).rejects.toMatchObject({ code: "DAMAGED" });
+      await expect(persister.openSnapshot()).rejects.toMatchObject({ code: "CORRUPT" });
     }
     for (const length of [0, 10, 63, 70, block, whole.length - 1]) {
       disk.replace(pathOf(1, 4), whole.subarray(0, length));
-      await expect(persister.openSnapshot()).rejects.toMatchObject({ code: "DAMAGED" });
+      await expect(persister.openSnapshot()).rejects.toMatchObject({ code: "CORRUPT" });
     }
   });
 
@@ -299,7 +299,7 @@ describe("damage", () => {
     await persister.compact({ index: 150, term: 1 }, 150);
     await persister.close();
     disk.edit(pathOf(1, 150), (bytes) => flip(bytes, 70));
-    expect(await refusal(disk)).toMatchObject({ code: "DAMAGED", file: pathOf(1, 150) });
+    expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", file: pathOf(1, 150) });
 
     const other = new MemoryDisk();
     const second = await open(other);
@@ -307,7 +307,7 @@ describe("damage", () => {
     await writeSnapshot(second, { index: 20, term: 1 }, undefined, "received");
     other.kill();
     other.edit(pathOf(1, 20), (bytes) => flip(bytes, 70));
-    expect(await refusal(other)).toMatchObject({ code: "DAMAGED", file: pathOf(1, 20) });
+    expect(await refusal(other)).toMatchObject({ code: "CORRUPT", file: pathOf(1, 20) });
   });
 
   test("makes the node use an older snapshot, if the log continues from there", async () => {

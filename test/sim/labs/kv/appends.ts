@@ -20,7 +20,7 @@ const roundMs = 3_000;
 /** The longest pause between two operations of a client. Pauses keep the check of the history fast. */
 const maxPauseMs = 150;
 /** The fewest writes of a client in a round. */
-const writesMin = 3;
+const minWrites = 3;
 const randomKeyCount = 10;
 /** The log may be so many times as long as `snapshotLogBytes`, as in the course. */
 export const logBytesFactor = 8;
@@ -87,7 +87,7 @@ async function write(
   let expected = "";
   let done = 0;
   await clerk.put(own, "");
-  while (done < writesMin || !isOver()) {
+  while (done < minWrites || !isOver()) {
     const value = `x ${client} ${round} ${done} y`;
     if (randomKeys) {
       const key = `shared ${lab.prng.int(1, randomKeyCount)}`;

@@ -13,7 +13,7 @@ import type { LinkTuning } from "../../sockets/simTcp.js";
 export const electionMs = 1_000;
 /** The default limit for the simulated time of a story. */
 const storyMsDefault = 300_000;
-const clockDriftMax = 0.01;
+const maxClockDrift = 0.01;
 /** Small, so that compaction drops whole segments soon. */
 const segmentBytes = 4_096;
 
@@ -30,7 +30,7 @@ export interface KvLabOptions {
   /** Overrides the settings of the lab. */
   readonly raft?: Partial<RaftOptions>;
   /** The limit for the simulated time of the story. */
-  readonly storyMsMax?: number;
+  readonly maxStoryMs?: number;
 }
 
 /**
@@ -40,12 +40,12 @@ export interface KvLabOptions {
 export class KvLab {
   readonly cluster: ServerSimulation;
   readonly prng: Prng;
-  readonly #storyMsMax: number;
+  readonly #maxStoryMs: number;
 
   constructor(seed: number, options: KvLabOptions) {
     const { servers, clients, unreliable = false, snapshotLogBytes = -1, links = null } = options;
-    const { storyMsMax = storyMsDefault } = options;
-    this.#storyMsMax = storyMsMax;
+    const { maxStoryMs = storyMsDefault } = options;
+    this.#maxStoryMs = maxStoryMs;
     this.prng = new Prng(seed);
     this.cluster = new ServerSimulation(seed, {
       tuning: {
@@ -53,7 +53,7 @@ export class KvLab {
         oldPrograms: options.isOld === true ? servers : 0,
         raft: {
           readMode: "readIndex",
-          leaseClockDriftPpmMax: tightBoundPpm(clockDriftMax),
+          maxLeaseClockDriftPpm: tightBoundPpm(maxClockDrift),
           // Shorter than the defaults, because lost messages are noticed only by timeouts here.
           snapshotChunkTimeoutMs: 300,
           snapshotInstallTimeoutMs: 1_000,
@@ -66,16 +66,16 @@ export class KvLab {
         members: sameMembers,
         network: unreliable ? unreliableNetwork : calmNetwork,
         disk: { ...calmDisk, keepChance: 0 },
-        clockDriftMax,
-        turnMsMax: 0.2,
+        maxClockDrift,
+        maxTickMs: 0.2,
         client: {
           clients,
-          timeoutMs: storyMsMax,
-          thinkMsMax: 0,
+          timeoutMs: maxStoryMs,
+          maxThinkMs: 0,
           keys: 1,
           readChance: 0,
           appendChance: 0,
-          valueBytesMax: 0,
+          maxValueBytes: 0,
           largeChance: 0,
           storeChance: 0,
           locks: false,
@@ -95,7 +95,7 @@ export class KvLab {
   /** Starts the servers, runs `story`, and checks the invariants and the history. */
   async play(story: () => Promise<void>): Promise<void> {
     const { cluster } = this;
-    const storyMsMax = this.#storyMsMax;
+    const maxStoryMs = this.#maxStoryMs;
     const isUnreliable = cluster.network.tuning.lossChance > 0;
     let end: { readonly error?: unknown } | undefined;
     cluster.begin();
@@ -104,8 +104,8 @@ export class KvLab {
       (error: unknown) => (end = { error }),
     );
     try {
-      if (!(await cluster.runFor(storyMsMax, () => end !== undefined)))
-        throw new Error(`the story does not end within ${storyMsMax} ms`);
+      if (!(await cluster.runFor(maxStoryMs, () => end !== undefined)))
+        throw new Error(`the story does not end within ${maxStoryMs} ms`);
       if (end !== undefined && "error" in end) throw end.error;
       if (isUnreliable && cluster.network.lostCount === 0) throw new Error("no message was lost");
       cluster.invariants.checkAll();

@@ -12,14 +12,18 @@ const seeds = Array.from({ length: sampleOf(5) }, (_, at) => at + 1);
 const timeoutMs = 120_000;
 
 function createLab(seed: number, options: Partial<KvLabOptions> = {}, latencyMs = 0.2): KvLab {
-  const links = { mbitsMin: 1_000, mbitsMax: 1_000, latencyMs, socketBytesMax: 4 * 1024 * 1024 };
+  const links = { minMbits: 1_000, maxMbits: 1_000, latencyMs, maxSocketBytes: 4 * 1024 * 1024 };
   const raft = { ...raftDefaults, ...options.raft };
   return new KvLab(seed, { servers: 3, clients: 3, links, ...options, raft });
 }
 
-function slowDown(servers: readonly SimServer[], syncMsMin: number, syncMsMax = syncMsMin): void {
+function slowDown(
+  servers: readonly SimServer[],
+  minSyncMs: number,
+  slowestSyncMs = minSyncMs,
+): void {
   for (const { diskFaults } of servers)
-    diskFaults.tuning = { ...calmDisk, syncMsMin, syncMsMax, waitChance: 0 };
+    diskFaults.tuning = { ...calmDisk, minSyncMs, maxSyncMs: slowestSyncMs, waitChance: 0 };
 }
 
 /** Returns how long `action` takes, in simulated ms. */
@@ -72,7 +76,7 @@ describe.each(seeds)("seed %s", { timeout: timeoutMs }, (seed) => {
         const electionMs = await measure(lab, () => lab.leader());
         expect(electionMs).toBeGreaterThan(min);
         // A sync that is under way, the candidate's vote, and the other votes. Uneven disks may need a second election.
-        const maxElectionMs = 3 * max + 2 * raftDefaults.electionTimeoutMsMax;
+        const maxElectionMs = 3 * max + 2 * raftDefaults.maxElectionTimeoutMs;
         expect(electionMs).toBeLessThan((min === max ? 1 : 2) * maxElectionMs);
         await expectStableWrites(lab, min);
       });
@@ -97,7 +101,7 @@ describe.each(seeds)("seed %s", { timeout: timeoutMs }, (seed) => {
       await lab.sleep(2 * maxSyncMs);
       await crashLeader(lab);
       const failoverMs = await measure(lab, () => lab.clients[0]!.put("fast", ""));
-      expect(failoverMs).toBeLessThan(2 * raftDefaults.electionTimeoutMsMax);
+      expect(failoverMs).toBeLessThan(2 * raftDefaults.maxElectionTimeoutMs);
     });
   });
 
@@ -152,7 +156,7 @@ describe.each(seeds)("seed %s", { timeout: timeoutMs }, (seed) => {
   });
 
   test("a longer election timeout is enough for a round trip of 1.2 s", async () => {
-    const raft = { heartbeatMs: 250, electionTimeoutMsMin: 3_000, electionTimeoutMsMax: 5_000 };
+    const raft = { heartbeatMs: 250, minElectionTimeoutMs: 3_000, maxElectionTimeoutMs: 5_000 };
     const lab = createLab(seed, { raft }, 600);
     await lab.play(async () => {
       await crashLeader(lab);

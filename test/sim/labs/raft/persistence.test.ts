@@ -9,7 +9,7 @@ import { electionMs, RaftLab } from "./raftLab.js";
 /** Crashes or losses of a leader in one run of Figure 8. */
 const figure8Rounds = 400;
 /** Entries travel one by one, so that many a leader is lost between an older term's and its own. */
-const oneByOne = { appendEntriesMax: 1, inflightMax: 1 };
+const oneByOne = { maxAppendEntries: 1, maxInflightAppends: 1 };
 
 describe.each(seedsOf(2))("seed %s", (seed) => {
   test("TestPersist13C: what was agreed on outlives the crash of all, and of each", () => {

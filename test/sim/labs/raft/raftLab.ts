@@ -12,7 +12,7 @@ export const electionMs = 1_000;
 /** A proposal is repeated after this time. */
 const agreementMs = 2_000;
 /** Nodes must agree on a command within this time, including elections. */
-const agreementMsMax = 10_000;
+const maxAgreementMs = 10_000;
 /** Between two attempts to propose one command. */
 const retryMs = 50;
 /** Between two looks for a leader. */
@@ -23,9 +23,9 @@ export interface RaftLabOptions {
   /** Entries between two snapshots; by default there are none. */
   readonly snapshotEntries?: number;
   /** Entries in one request. */
-  readonly appendEntriesMax?: number;
+  readonly maxAppendEntries?: number;
   /** Unanswered requests to one follower. */
-  readonly inflightMax?: number;
+  readonly maxInflightAppends?: number;
 }
 
 interface Wish {
@@ -116,7 +116,7 @@ export class RaftLab {
     this.cluster.runFor(ms);
   }
 
-  until(what: string, isDone: () => boolean, withinMs = agreementMsMax): void {
+  until(what: string, isDone: () => boolean, withinMs = maxAgreementMs): void {
     if (!this.cluster.runFor(withinMs, isDone))
       throw new Error(`not within ${withinMs} ms: ${what}`);
   }

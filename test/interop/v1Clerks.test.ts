@@ -1,0 +1,132 @@
+import { connect, type Socket } from "node:net";
+import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import { Clerk } from "../../clerk/index.js";
+import { PutAppendArgsCodec, PutAppendReplyCodec } from "../../proto/index.js";
+import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import { eventually } from "../support/eventually.js";
+import { leaderOf, ProcessCluster } from "../support/processCluster.js";
+import { frame } from "../rpc/wireFrames.js";
+
+/**
+ * Revision-1 clerks over plain sockets: all have the same ClientId, and count their requests from
+ * 1.
+ */
+
+const sharedId = Buffer.from("171463691516816927778469308861804289383");
+
+/** Repeats each request on the next node until a node answers OK. */
+class V1Clerk {
+  readonly #ports: readonly number[];
+  readonly #sockets: (Socket | null)[];
+  #node = 0;
+  #requestId = 0;
+  #last: Buffer = Buffer.alloc(0);
+
+  constructor(ports: readonly number[]) {
+    this.#ports = ports;
+    this.#sockets = ports.map(() => null);
+  }
+
+  async append(value: string): Promise<void> {
+    const writer = new ByteWriter();
+    PutAppendArgsCodec.encode(
+      {
+        Key: Buffer.from("log"),
+        Value: Buffer.from(value),
+        Op: Buffer.from("Append"),
+        ClientId: sharedId,
+        RequestId: ++this.#requestId,
+      },
+      writer,
+    );
+    this.#last = frame(
+      { service_name: Buffer.from("kvServerRpc"), method_name: Buffer.from("PutAppend") },
+      writer.finish(),
+    );
+    await this.repeat();
+  }
+
+  /** Sends the last request again, as after a lost reply. */
+  async repeat(): Promise<void> {
+    await eventually("OK", async () => (await this.#ask()) === "OK");
+  }
+
+  lose(): void {
+    this.#sockets[this.#node]?.resetAndDestroy();
+    this.#sockets[this.#node] = null;
+  }
+
+  /** Closes all connections with a FIN, as the kernel does when a process ends. */
+  exit(): void {
+    for (const socket of this.#sockets) socket?.end();
+  }
+
+  async #ask(): Promise<string> {
+    if (this.#sockets[this.#node]?.destroyed === true) this.#sockets[this.#node] = null;
+    const socket = (this.#sockets[this.#node] ??= connect(this.#ports[this.#node]!, "127.0.0.1"));
+    const reply = await new Promise<Buffer | null>((resolve) => {
+      socket.once("data", resolve);
+      socket.once("error", () => resolve(null));
+      socket.once("close", () => resolve(null));
+      socket.write(this.#last);
+    });
+    socket.removeAllListeners();
+    socket.on("error", () => {});
+    const err = reply === null ? "" : Buffer.from(PutAppendReplyCodec.decode(reply).Err).toString();
+    if (reply === null) this.lose();
+    if (err !== "OK") this.#node = (this.#node + 1) % this.#ports.length;
+    return err;
+  }
+}
+
+let cluster: ProcessCluster;
+let clerk: Clerk;
+
+beforeEach(async () => {
+  cluster = await ProcessCluster.create(3);
+  cluster.startAll();
+  clerk = new Clerk(cluster.nodes);
+  await leaderOf(clerk);
+});
+
+afterEach(async () => {
+  await clerk.close();
+  await cluster.destroy();
+});
+
+async function statuses() {
+  return (await clerk.status({ timeoutMs: 500 })).map(({ status }) => status);
+}
+
+describe("revision-1 clerks", () => {
+  it("are served from their first write on, one after the other and side by side", async () => {
+    for (let process = 0; process < 2; process++) {
+      const client = new V1Clerk(cluster.ports);
+      for (const value of ["a;", "b;"]) await client.append(value);
+      client.exit();
+    }
+    // Each session ended with the connections of its client.
+    await eventually("no session", async () =>
+      (await statuses()).every((status) => (status?.Sessions ?? 0) === 0),
+    );
+    const pair = [new V1Clerk(cluster.ports), new V1Clerk(cluster.ports)];
+    for (const value of ["c;", "d;"]) await Promise.all(pair.map((client) => client.append(value)));
+    for (const client of pair) client.exit();
+    expect(await clerk.getString("log")).toBe("a;b;a;b;c;c;d;d;");
+  });
+
+  it("can repeat a write on another connection or at another leader, and it is done once", async () => {
+    const [one, other] = [new V1Clerk(cluster.ports), new V1Clerk(cluster.ports)];
+    await one.append("a;");
+    await other.append("b;");
+    one.lose();
+    await one.repeat();
+    await cluster.stop(await leaderOf(clerk), "SIGKILL");
+    await other.repeat();
+    await one.repeat();
+    await one.append("c;");
+    await other.append("d;");
+    expect(await clerk.getString("log")).toBe("a;b;c;d;");
+    for (const client of [one, other]) client.exit();
+  });
+});

@@ -1,0 +1,305 @@
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import * as fc from "fast-check";
+import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import type { KvOptions } from "../../../config/options.js";
+import { kvServerRpcMethods } from "../../../proto/index.js";
+import { WalPersister } from "../../../raft/persister/walPersister.js";
+import { MprpcController, type CallOrigin } from "../../../rpc/mprpcController.js";
+import { eventually } from "../../support/eventually.js";
+import { commandOf } from "../commands.js";
+import { TestServer } from "../testServer.js";
+import { sampleOf } from "../../support/thorough.js";
+
+/** C++ clerks, which share one ClientId, and one node that is restarted at times. */
+
+let dir: string;
+let server: TestServer;
+let commandCodec: KvOptions["commandCodec"];
+
+async function start(options: Partial<KvOptions> = {}): Promise<void> {
+  const persister = await WalPersister.open(path.join(dir, "node0"), {
+    nodeId: 0,
+    segmentBytes: 65_536,
+  });
+  const raftOptions = { heartbeatMs: 20, minElectionTimeoutMs: 100, maxElectionTimeoutMs: 200 };
+  server = new TestServer(persister, { options: { commandCodec, ...options }, raftOptions });
+  await server.leads();
+}
+
+async function restart(): Promise<void> {
+  await server.stop();
+  await start();
+}
+
+beforeEach(async () => {
+  dir = await mkdtemp(path.join(tmpdir(), "v1-sessions-"));
+});
+
+afterEach(async () => {
+  await server.stop();
+  await rm(dir, { recursive: true, force: true });
+});
+
+const sharedId = Buffer.from("171463691516816927778469308861804289383");
+
+function connect(): CallOrigin {
+  return { revision: 1, peer: "test" };
+}
+
+/** One process with a C++ clerk. */
+class Process {
+  connection = connect();
+  readonly birth: number;
+  requestId = 0;
+  readonly #running = new Set<MprpcController>();
+
+  constructor(birth = 0) {
+    this.birth = birth;
+  }
+
+  append(value: string, key = "log"): Promise<string> {
+    this.requestId++;
+    return this.retry(value, key);
+  }
+
+  async get(): Promise<void> {
+    this.requestId++;
+    await server.get("log", this.connection);
+  }
+
+  /** Repeats the last request. */
+  retry(value: string, key = "log"): Promise<string> {
+    const request = {
+      Key: Buffer.from(key),
+      Value: Buffer.from(value),
+      Op: Buffer.from("Append"),
+      ClientId: sharedId,
+      RequestId: this.requestId,
+      FirstUnfinished: 0,
+    };
+    const controller = new MprpcController();
+    controller.origin = this.connection;
+    this.#running.add(controller);
+    return new Promise((resolve) =>
+      server.plain.callMethod(kvServerRpcMethods.PutAppend, controller, request, (response) => {
+        this.#running.delete(controller);
+        resolve(Buffer.from((response as { Err: Uint8Array }).Err).toString());
+      }),
+    );
+  }
+
+  /** The connection breaks, and the process opens another. */
+  reconnect(): void {
+    // As the server does when a connection ends.
+    for (const controller of this.#running) controller.startCancel();
+    this.#running.clear();
+    this.connection.onEnded?.(false);
+    this.connection = connect();
+  }
+
+  exit(): void {
+    this.connection.onEnded?.(true);
+  }
+}
+
+async function sessions(): Promise<number> {
+  return (await server.status()).Sessions;
+}
+
+const step = fc.record({
+  clerk: fc.nat(3),
+  event: fc.constantFrom(
+    "append",
+    "append",
+    "append",
+    "lose reply",
+    "reconnect",
+    "exit",
+    "restart",
+  ),
+});
+
+describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
+  beforeEach(() => void (commandCodec = codec));
+
+  describe("a second process with the same ClientId, whose first writes the C++ server drops", () => {
+    it("is served after the first one has ended, though it sends the same requests", async () => {
+      await start();
+      for (let process = 0; process < 3; process++) {
+        const clerk = new Process();
+        for (let i = 0; i < 3; i++) expect(await clerk.append(`${i};`)).toBe("OK");
+        clerk.exit();
+      }
+      expect(await server.read("log")).toBe("0;1;2;0;1;2;0;1;2;");
+      await eventually("no session is left", async () => (await sessions()) === 0);
+    });
+
+    it("is served beside the first one, though it sends the same requests", async () => {
+      await start();
+      const clerks = [new Process(), new Process(), new Process()];
+      for (let i = 0; i < 3; i++)
+        expect(await Promise.all(clerks.map((clerk) => clerk.append(`${i};`)))).toEqual(
+          clerks.map(() => "OK"),
+        );
+      expect(await server.read("log")).toBe("0;0;0;1;1;1;2;2;2;");
+    });
+
+    it("is served when the node restarts while both are writing", async () => {
+      await start();
+      const [one, other] = [new Process(), new Process()];
+      await one.append("a1;");
+      await one.append("a2;");
+      await other.append("b1;");
+      await restart();
+      for (const clerk of [one, other]) clerk.reconnect();
+      await other.append("b2;");
+      await one.append("a3;");
+      expect(await server.read("log")).toBe("a1;a2;b1;b2;a3;");
+    });
+
+    it("is not taken for a retry of the first one, because it writes something else", async () => {
+      await start();
+      const vanished = new Process();
+      await vanished.append("a;");
+      vanished.reconnect();
+      const next = new Process();
+      await next.append("b;");
+      expect(await server.read("log")).toBe("a;b;");
+    });
+
+    it("is not taken for a retry after it has read on the same connection", async () => {
+      await start();
+      for (let process = 0; process < 2; process++) {
+        const clerk = new Process();
+        await clerk.get();
+        await clerk.append("a;");
+        clerk.reconnect();
+      }
+      expect(await server.read("log")).toBe("a;a;");
+    });
+  });
+
+  describe("a repeated request", () => {
+    it("is applied once on the same connection", async () => {
+      await start();
+      const clerk = new Process();
+      await Promise.all([clerk.append("a;"), clerk.retry("a;")]);
+      await clerk.retry("a;");
+      expect(await server.read("log")).toBe("a;");
+    });
+
+    it("is applied once on another connection, before or after it was applied", async () => {
+      await start();
+      const clerk = new Process();
+      const first = clerk.append("a;");
+      clerk.reconnect();
+      await Promise.all([first, clerk.retry("a;")]);
+      clerk.reconnect();
+      await clerk.retry("a;");
+      await clerk.append("b;");
+      expect(await server.read("log")).toBe("a;b;");
+      expect(await sessions()).toBe(1);
+    });
+
+    it("is applied once at a later leader, after writes of another process", async () => {
+      await start();
+      const clerk = new Process();
+      await clerk.append("a;");
+      await restart();
+      const other = new Process();
+      await other.append("b;");
+      await other.append("c;");
+      clerk.reconnect();
+      expect(await clerk.retry("a;")).toBe("OK");
+      expect(await server.read("log")).toBe("a;b;c;");
+    });
+
+    it("is applied once after a snapshot has replaced the log", async () => {
+      await start({ snapshotLogBytes: 5_000, trailingEntries: 0 });
+      const clerk = new Process();
+      await clerk.append("a;");
+      const other = new Process();
+      for (let i = 0; i < 30; i++) await other.append("x".repeat(300), "other");
+      await eventually("a snapshot", async () => server.raft.status().snapshotIndex > 5);
+      await restart();
+      clerk.reconnect();
+      expect(await clerk.retry("a;")).toBe("OK");
+      expect(await server.read("log")).toBe("a;");
+    });
+  });
+
+  it("every write of every process is applied exactly once, whatever breaks", async () => {
+    await start();
+    let run = 0;
+    let births = 0;
+    await fc.assert(
+      fc.asyncProperty(fc.array(step, { minLength: 5, maxLength: 30 }), async (steps) => {
+        const key = `log ${run++}`;
+        const clerks = [0, 1, 2, 3].map(() => new Process(++births));
+        const expected: string[] = [];
+        for (const { clerk: at, event } of steps) {
+          const clerk = clerks[at]!;
+          // Each process writes its own text. The same text from another process would count as a retry.
+          const mark = `${clerk.birth};`;
+          if (event === "restart") {
+            await restart();
+            for (const each of clerks) each.reconnect();
+          } else if (event === "exit") {
+            clerk.exit();
+            clerks[at] = new Process(++births);
+          } else if (event === "reconnect") clerk.reconnect();
+          else {
+            const first = clerk.append(mark, key);
+            if (event === "lose reply") {
+              clerk.reconnect();
+              await clerk.retry(mark, key);
+            }
+            await first;
+            expected.push(mark);
+          }
+        }
+        for (const clerk of clerks) clerk.exit();
+        expect((await server.read(key)).split(";").toSorted()).toEqual(
+          expected.join("").split(";").toSorted(),
+        );
+      }),
+      { numRuns: sampleOf(20) },
+    );
+  });
+});
+
+/** The log holds the C++ leader's entry, and after it the write of another client. */
+async function startAfterCppLeader(requestId: number): Promise<void> {
+  commandCodec = "boost";
+  await start();
+  const write = { key: Buffer.from("log"), value: Buffer.from("a;"), clientId: sharedId };
+  server.raft.start(commandOf({ operation: "Append", ...write, requestId }, "boost"));
+  await server.putAppend({ Key: "log", Value: "b;", ClientId: "other", RequestId: 1 });
+}
+
+describe("a write that is identical to the last one at a C++ leader", () => {
+  it("is a retry, and is not applied again", async () => {
+    await startAfterCppLeader(7);
+    const clerk = new Process();
+    clerk.requestId = 7;
+    expect(await clerk.retry("a;")).toBe("OK");
+    await clerk.append("c;");
+    expect(await server.read("log")).toBe("b;c;");
+  });
+
+  it("is applied if it is the first request of a process", async () => {
+    await startAfterCppLeader(1);
+    await new Process().append("a;");
+    expect(await server.read("log")).toBe("b;a;");
+  });
+
+  it("is applied if its process has read on the same connection", async () => {
+    await startAfterCppLeader(2);
+    const clerk = new Process();
+    await clerk.get();
+    await clerk.append("a;");
+    expect(await server.read("log")).toBe("b;a;");
+  });
+});

@@ -1,0 +1,232 @@
+import { connect, type Socket } from "node:net";
+import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
+import type { Clerk } from "../../clerk/index.js";
+import {
+  GetArgsCodec,
+  GetReplyCodec,
+  kvServerRpcMethods,
+  PutAppendArgsCodec,
+  PutAppendReplyCodec,
+} from "../../proto/index.js";
+import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import { MprpcChannel } from "../../rpc/mprpcChannel.js";
+import { MprpcController } from "../../rpc/mprpcController.js";
+import type { Codec } from "../../rpc/api/service.js";
+import { startTestCluster, type TestCluster } from "../../testing/index.js";
+import { patienceMs } from "../support/eventually.js";
+
+/** A client that knows only revision 1 of docs/reference/wire.md, against real nodes. */
+
+function encode<T, Init>(codec: Codec<T, Init>, message: Init): Buffer {
+  const writer = new ByteWriter();
+  codec.encode(message, writer);
+  return writer.finish();
+}
+
+function varint(value: number): number[] {
+  return value < 0x80 ? [value] : [(value & 0x7f) | 0x80, ...varint(value >>> 7)];
+}
+
+function field(number: number, bytes: Buffer): Buffer {
+  return Buffer.concat([Buffer.from([(number << 3) | 2, ...varint(bytes.length)]), bytes]);
+}
+
+function frame(method: string, args: Buffer): Buffer {
+  const header = Buffer.concat([
+    field(1, Buffer.from("kvServerRpc")),
+    field(2, Buffer.from(method)),
+    Buffer.from([0x18, ...varint(args.length)]),
+  ]);
+  return Buffer.concat([Buffer.from(varint(header.length)), header, args]);
+}
+
+class V1Client {
+  readonly #socket: Socket;
+  #received = Buffer.alloc(0);
+  #wake: () => void = () => {};
+
+  private constructor(socket: Socket) {
+    this.#socket = socket;
+    socket.on("data", (chunk: Buffer) => {
+      this.#received = Buffer.concat([this.#received, chunk]);
+      this.#wake();
+    });
+    socket.on("error", () => this.#wake());
+  }
+
+  static async open(port: number): Promise<V1Client> {
+    const socket = connect({ host: "127.0.0.1", port, noDelay: true });
+    await new Promise((resolve, reject) => socket.once("connect", resolve).once("error", reject));
+    return new V1Client(socket);
+  }
+
+  write(bytes: Buffer): void {
+    this.#socket.write(bytes);
+  }
+
+  /** The next reply. Revision 1 does not send its length, so the test has to know it. */
+  async take(length: number): Promise<Buffer> {
+    while (this.#received.length < length)
+      await new Promise<void>((resolve) => {
+        this.#wake = resolve;
+      });
+    const reply = this.#received.subarray(0, length);
+    this.#received = this.#received.subarray(length);
+    return reply;
+  }
+
+  close(): void {
+    this.#socket.destroy();
+  }
+}
+
+const okReply = Buffer.from("0a024f4b", "hex");
+const wrongLeader = "ErrWrongLeader";
+
+let cluster: TestCluster;
+let clerk: Clerk;
+let leader: number;
+let requestId = 0;
+
+beforeAll(async () => {
+  cluster = await startTestCluster({
+    settings: {
+      // This client can read longer replies than the C++ client.
+      maxV1ReplyBytes: 2_097_152,
+      // It does not look for another leader when a busy machine holds this one up.
+      minElectionTimeoutMs: 5_000,
+      maxElectionTimeoutMs: 10_000,
+    },
+  });
+  clerk = cluster.clerk();
+});
+
+beforeEach(async () => {
+  leader = await cluster.leader();
+});
+
+afterAll(() => cluster.close());
+
+function portOf(id: number): number {
+  return cluster.nodes[id]!.port;
+}
+
+function putAppend(op: string, key: string, value: Buffer): Buffer {
+  requestId++;
+  const args = {
+    Key: Buffer.from(key),
+    Value: value,
+    Op: Buffer.from(op),
+    ClientId: Buffer.from("17146369151681692777"),
+    RequestId: requestId,
+  };
+  return frame("PutAppend", encode(PutAppendArgsCodec, args));
+}
+
+function getFrame(key: string): Buffer {
+  return frame("Get", encode(GetArgsCodec, { Key: Buffer.from(key), RequestId: ++requestId }));
+}
+
+function getReply(value: Buffer): Buffer {
+  return encode(GetReplyCodec, { Err: Buffer.from("OK"), Value: value });
+}
+
+/**
+ * The answer of the leader, which begins with OK. On a busy machine another node may lead by the time a large value has
+ * been stored. Then the request is repeated there, as the C++ client does.
+ */
+async function ask(request: Buffer, length: number): Promise<Buffer> {
+  for (;;) {
+    const client = await V1Client.open(portOf(await cluster.leader()));
+    client.write(request);
+    const begin = await client.take(okReply.length);
+    const isAnswered = begin.equals(okReply);
+    const reply = isAnswered ? [begin, await client.take(length - begin.length)] : [];
+    client.close();
+    if (isAnswered) return Buffer.concat(reply);
+  }
+}
+
+const allBytes = Buffer.from(Array.from({ length: 256 }, (_, i) => i));
+
+describe("a revision-1 client", () => {
+  it.each([
+    ["no bytes", Buffer.alloc(0)],
+    ["every byte value", allBytes],
+    ["1 MiB", Buffer.alloc(1 << 20, allBytes)],
+  ])("puts and gets a value of %s", async (name, value) => {
+    await ask(putAppend("Put", name, value), okReply.length);
+    const reply = await ask(getFrame(name), getReply(value).length);
+    expect(value.equals(GetReplyCodec.decode(reply).Value)).toBe(true);
+  });
+
+  it("appends, with a request that arrives one byte at a time", async () => {
+    const client = await V1Client.open(portOf(leader));
+    for (const byte of putAppend("Append", "slow", Buffer.from("ab"))) {
+      client.write(Buffer.from([byte]));
+      await new Promise((resolve) => setImmediate(resolve));
+    }
+    expect(await client.take(okReply.length)).toEqual(okReply);
+    client.write(putAppend("Append", "slow", Buffer.from("cd")));
+    await client.take(okReply.length);
+    expect(await clerk.getString("slow")).toBe("abcd");
+    client.close();
+  });
+
+  it("gets both answers, in order, to two requests in one write", async () => {
+    const client = await V1Client.open(portOf(leader));
+    client.write(Buffer.concat([putAppend("Put", "two", Buffer.from("v")), getFrame("slow")]));
+    expect(await client.take(okReply.length)).toEqual(okReply);
+    const reply = await client.take(getReply(Buffer.from("abcd")).length);
+    expect(Buffer.from(GetReplyCodec.decode(reply).Value).toString()).toBe("abcd");
+    client.close();
+  });
+
+  it("gets ErrWrongLeader from a follower", async () => {
+    const client = await V1Client.open(portOf((leader + 1) % 3));
+    client.write(putAppend("Put", "x", Buffer.from("v")));
+    const expected = encode(PutAppendReplyCodec, {
+      Err: Buffer.from(wrongLeader),
+      LeaderHint: leader + 1,
+    });
+    const reply = PutAppendReplyCodec.decode(await client.take(expected.length));
+    expect(Buffer.from(reply.Err).toString()).toBe(wrongLeader);
+    client.close();
+  });
+});
+
+describe("a request over the limit", () => {
+  it("is refused with a status, and other calls on the connection succeed", async () => {
+    const channel = new MprpcChannel({
+      host: "127.0.0.1",
+      port: portOf(leader),
+      maxRequestBytes: 64 << 20,
+    });
+    const put = (bytes: number): Promise<MprpcController> => {
+      const controller = new MprpcController({ timeoutMs: patienceMs });
+      const request = {
+        Key: Buffer.from("big"),
+        Value: Buffer.alloc(bytes),
+        Op: Buffer.from("Put"),
+      };
+      return new Promise((resolve) =>
+        channel.callMethod(kvServerRpcMethods.PutAppend, controller, request, () =>
+          resolve(controller),
+        ),
+      );
+    };
+    await put(1);
+    const [small, large, other] = await Promise.all([put(10), put(5 << 20), put(20)]);
+    expect(small.failed() || other.failed()).toBe(false);
+    expect(large.error().code).toBe("RESOURCE_EXHAUSTED");
+    expect(large.errorText()).toContain("maxRequestBytes");
+    channel.close();
+  });
+
+  it("is refused by the Clerk before it is sent", async () => {
+    await expect(clerk.put("big", Buffer.alloc(5 << 20))).rejects.toMatchObject({
+      code: "TOO_LARGE",
+      mayHaveHappened: false,
+    });
+  });
+});

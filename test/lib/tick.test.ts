@@ -1,0 +1,115 @@
+import { afterEach, describe, expect, test, vi } from "vitest";
+import { Tick, maxTasksPerTick } from "../../lib/tick.js";
+
+afterEach(() => {
+  vi.restoreAllMocks();
+});
+
+const nextTick = () => new Promise((resolve) => setImmediate(resolve));
+
+describe("Tick", () => {
+  test("runs work before flushes, and in the same turn what the work adds", async () => {
+    const turn = new Tick();
+    const ran: string[] = [];
+    turn.flush(() => ran.push("flush 1"));
+    turn.work(() => {
+      ran.push("work 1");
+      turn.work(() => {
+        ran.push("work of work");
+        turn.flush(() => ran.push("flush 2"));
+      });
+    });
+    turn.work(() => ran.push("work 2"));
+    expect(ran).toEqual([]);
+    await nextTick();
+    expect(ran).toEqual(["work 1", "work 2", "work of work", "flush 1", "flush 2"]);
+  });
+
+  test("work that a flush adds runs in the next turn", async () => {
+    const turn = new Tick();
+    const ran: string[] = [];
+    turn.flush(() => {
+      turn.work(() => ran.push("work"));
+      ran.push("flush");
+    });
+    await nextTick();
+    expect(ran).toEqual(["flush"]);
+    await nextTick();
+    expect(ran).toEqual(["flush", "work"]);
+  });
+
+  test("late tasks run after the flushes, and what they add runs in the same turn", async () => {
+    const turn = new Tick();
+    const ran: string[] = [];
+    turn.late(() => {
+      ran.push("late");
+      turn.work(() => {
+        ran.push("work 2");
+        turn.flush(() => ran.push("flush 2"));
+        turn.late(() => ran.push("late 2"));
+      });
+    });
+    turn.work(() => ran.push("work 1"));
+    turn.flush(() => ran.push("flush 1"));
+    await nextTick();
+    expect(ran).toEqual(["work 1", "flush 1", "late", "work 2", "flush 2"]);
+    await nextTick();
+    expect(ran.at(-1)).toBe("late 2");
+  });
+
+  test("after a task has thrown, the others still run, and its error is thrown later", async () => {
+    const later: (() => void)[] = [];
+    vi.spyOn(globalThis, "queueMicrotask").mockImplementation((task) => void later.push(task));
+    const turn = new Tick();
+    const ran: string[] = [];
+    turn.work(() => {
+      throw new Error("broken");
+    });
+    turn.work(() => ran.push("work"));
+    turn.flush(() => ran.push("flush"));
+    await nextTick();
+    expect(ran).toEqual(["work", "flush"]);
+    expect(later).toHaveLength(1);
+    expect(later[0]).toThrow("broken");
+  });
+
+  test("endless work lets the flushes and the sockets have their share", async () => {
+    const turn = new Tick();
+    let ran = 0;
+    let stop = false;
+    const forever = (): void => {
+      ran++;
+      if (!stop) turn.work(forever);
+    };
+    turn.work(forever);
+    let flushed = false;
+    turn.flush(() => {
+      flushed = true;
+    });
+    await nextTick();
+    expect(ran).toBe(maxTasksPerTick);
+    expect(flushed).toBe(true);
+    stop = true;
+    await nextTick();
+    expect(ran).toBe(maxTasksPerTick + 1);
+  });
+});
+
+test("flushSoon runs a task before the end of the turn", async () => {
+  const turn = new Tick();
+  const order: string[] = [];
+  turn.flush(() => order.push("end of turn"));
+  turn.flushSoon(() => order.push("soon"));
+  await Promise.resolve().then(() => order.push("promise"));
+  await new Promise((resolve) => setImmediate(resolve));
+  expect(order.indexOf("soon")).toBeLessThan(order.indexOf("end of turn"));
+});
+
+test("flushSoon within the end of a turn runs its task with the flushes, before late tasks", async () => {
+  const turn = new Tick();
+  const order: string[] = [];
+  turn.late(() => order.push("late"));
+  turn.work(() => turn.flushSoon(() => order.push("flush")));
+  await new Promise((resolve) => setImmediate(resolve));
+  expect(order).toEqual(["flush", "late"]);
+});

@@ -1,0 +1,114 @@
+import { describe, expect, test } from "vitest";
+import { firstMembers, type Members } from "../../../raft/core/members.js";
+import { PeerDirectory } from "../../../raft/transport/peerDirectory.js";
+
+const three = firstMembers(
+  [0, 1, 2].map((id) => ({ id, addresses: [`n${id}:1`], certificateId: `c${id}` })),
+);
+
+/** The record at `index` of the log, without some of the nodes and with new ones. */
+function later(index: number, removed: readonly number[], ...added: readonly number[]): Members {
+  const left = three.members.filter(({ id }) => !removed.includes(id));
+  const members = [
+    ...left,
+    ...added.map((id) => ({ id, role: "voter" as const, addresses: [`n${id}:1`] })),
+  ];
+  return { ...three, index, members, nextId: Math.max(2, ...added) + 1 };
+}
+
+/** The record at `index` with a node 3, which has this data directory. */
+function withNode3(index: number, storageId: string): Members {
+  const record = later(index, [], 3);
+  const members = record.members.map((one) => (one.id === 3 ? { ...one, storageId } : one));
+  return { ...record, members };
+}
+
+/** The book of node `me`, whose log ends with `record`. */
+function bookOf(me: number, record = three, own = [`n${me}:1`]): PeerDirectory {
+  const book = new PeerDirectory(me, three, own);
+  book.logHas(record, record);
+  return book;
+}
+
+function addressesOf(book: PeerDirectory, member: number): string[] {
+  return book.addressesOf(member).map(({ host, port }) => `${host}:${port}`);
+}
+
+describe("two nodes that meet", () => {
+  test("tell each other the newest members, and where these can be reached", () => {
+    const [old, recent] = [bookOf(0), bookOf(3, later(9, [2], 3))];
+    recent.met(1, bookOf(1, three, ["moved:1"]).introduction);
+    expect(old.find(3)).toBeUndefined();
+    old.met(3, recent.introduction);
+    expect(old.find(3)?.role).toBe("voter");
+    expect(old.wasRemoved(2)).toBe(true);
+    expect(addressesOf(old, 1)).toEqual(["moved:1", "n1:1"]);
+    // What is older changes nothing.
+    old.met(1, bookOf(1).introduction);
+    expect(old.wasRemoved(2)).toBe(true);
+  });
+
+  test("find out that a member has moved, once", () => {
+    const book = bookOf(0);
+    expect(book.met(1, bookOf(1).introduction)).toBe(false);
+    const moved = bookOf(1, three, ["moved:1"]).introduction;
+    expect(book.met(1, moved)).toBe(true);
+    expect(book.met(1, moved)).toBe(false);
+    expect(addressesOf(book, 1)[0]).toBe("moved:1");
+    expect(book.toldBy(1)).toEqual(["moved:1"]);
+  });
+});
+
+test("a node that was removed finds out, once", () => {
+  const book = bookOf(2);
+  let told = 0;
+  book.onRemoved = () => told++;
+  book.met(0, bookOf(0, later(9, [2])).introduction);
+  book.met(1, bookOf(1, later(10, [2], 3)).introduction);
+  expect(told).toBe(1);
+});
+
+describe("a cluster that was restored from a backup", () => {
+  test("believes no record that is older than its log", () => {
+    const book = new PeerDirectory(0, three, ["n0:1"]);
+    let told = 0;
+    book.onRemoved = () => told++;
+    const old = bookOf(1, later(9, [0], 3)).introduction;
+    book.logHas(three, three, 1e12);
+    book.met(1, old);
+    expect(told).toBe(0);
+    expect(book.find(0)?.id).toBe(0);
+  });
+
+  test("has removed a node of the old one whose id it has given to another node", () => {
+    const old = new PeerDirectory(3, withNode3(9, "old"), ["n3:1"]);
+    let told = 0;
+    old.onRemoved = () => told++;
+    old.met(1, bookOf(1, withNode3(20, "old")).introduction);
+    expect([told, old.isRemoved]).toEqual([0, false]);
+    old.met(1, bookOf(1, withNode3(1e12 + 5, "new")).introduction);
+    expect([told, old.isRemoved]).toEqual([1, true]);
+  });
+});
+
+test("nobody is removed by a record that may be taken back", () => {
+  const book = bookOf(0);
+  book.logHas(later(9, [2], 3), three);
+  expect(book.wasRemoved(2)).toBe(false);
+  expect(book.find(3)?.id).toBe(3);
+  book.logHas(three, three);
+  expect(book.find(3)).toBeUndefined();
+});
+
+test("the certificate of a member is that of the log, or else of the node list", () => {
+  const book = bookOf(0, later(9, [], 3));
+  expect([1, 3, 4].map((id) => book.certificateIdOf(id))).toEqual(["c1", undefined, undefined]);
+});
+
+test.each(["rubbish", "null", "{}", '{"index":1,"nextId":1,"oldVoters":[],"members":[null]}'])(
+  "an introduction that makes no sense is an error: %s",
+  (text) => {
+    const introduction = { Addresses: [], Members: Buffer.from(text) };
+    expect(() => bookOf(0).met(1, introduction)).toThrow(/makes no sense|not valid JSON/);
+  },
+);

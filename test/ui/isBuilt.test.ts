@@ -1,0 +1,27 @@
+import { spawnSync } from "node:child_process";
+import { mkdir, mkdtemp, rm, utimes, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { expect, onTestFinished, test } from "vitest";
+
+const script = new URL("../../ui/isBuilt.mjs", import.meta.url).pathname;
+
+test("the first npx mprpc after npm start builds nothing anew", async () => {
+  const folder = await mkdtemp(path.join(tmpdir(), "is-built-"));
+  onTestFinished(() => rm(folder, { recursive: true }));
+  const write = async (file: string, minutesAgo: number): Promise<void> => {
+    const name = path.join(folder, file);
+    await mkdir(path.dirname(name), { recursive: true });
+    await writeFile(name, "");
+    const time = Date.now() / 1000 - 60 * minutesAgo;
+    await utimes(name, time, time);
+  };
+  const isBuilt = (): boolean => spawnSync("node", [script], { cwd: folder }).status === 0;
+  await write("raft/raft.ts", 3);
+  expect(isBuilt()).toBe(false);
+  await write("dist/ui/licenses.txt", 2);
+  await write("data/node0.log", 0);
+  expect(isBuilt()).toBe(true);
+  await write("raft/raft.ts", 1);
+  expect(isBuilt()).toBe(false);
+});

@@ -1,0 +1,294 @@
+/** Clusters in the states that somebody may find them in at night, as the admin server of node 0 describes them. */
+import type {
+  Finding,
+  Forecast,
+  Latency,
+  NodeView,
+  Overview,
+  Point,
+  StageName,
+  TimelineEvent,
+} from "../../kvserver/admin/api/types.js";
+
+const minuteMs = 60_000;
+const dayMs = 24 * 60 * minuteMs;
+const gib = 1024 ** 3;
+
+/** What a state says differently from a healthy cluster of three nodes. */
+interface Accident {
+  overview?: Partial<Overview>;
+  /** Changes of single nodes, by their id. */
+  nodes?: Readonly<Record<number, Partial<NodeView>>>;
+  size?: number;
+  /** How many times longer a stage of a put takes since `sinceMs`. */
+  slower?: Partial<Record<StageName, number>>;
+  /** How many times more writes there are since then. */
+  busier?: number;
+  sinceMs?: number;
+  events?: readonly TimelineEvent[];
+  forecasts?: readonly Forecast[];
+}
+
+export interface RecordedState {
+  overview: Overview;
+  points: Point[];
+  events: TimelineEvent[];
+  forecasts: Forecast[];
+}
+
+const gone = { answers: false, syncP99Ms: -1, memoryBytes: -1, diskFreeBytes: -1, startedMs: -1 };
+
+const accidents: Readonly<Record<string, (nowMs: number) => Accident>> = {
+  healthy: () => ({}),
+  fullDisk: (nowMs) => ({
+    overview: trouble("critical", "The disk of node 0 is full. One more node may fail.", 1, [
+      {
+        id: "disk-full",
+        severity: "critical",
+        node: 0,
+        what: "The disk of node 0 is full",
+        why: "12.1 MiB are free, less than the node keeps in reserve (diskReserveBytes). The cluster refuses writes until there is room",
+        doNext:
+          'Free some space on the disk with /var/lib/mprpc/node0, or enlarge the disk. The node then goes on by itself, and says so in its log: "journalctl -u mprpc" or /var/lib/mprpc/node0.log',
+      },
+    ]),
+    nodes: { 0: { diskFreeBytes: 12.1 * 1024 ** 2 } },
+    busier: 0,
+    sinceMs: nowMs - 4 * minuteMs,
+    events: [{ atMs: nowMs - 4 * minuteMs, kind: "finding", text: "The disk of node 0 is full" }],
+  }),
+  slowDisk: () => ({
+    overview: trouble(
+      "warning",
+      "The cluster works, but the disk of node 0 is slow. One more node may fail.",
+      1,
+      [
+        {
+          id: "disk-slow",
+          severity: "warning",
+          node: 0,
+          what: "The disk of node 0 is slow",
+          why: "its median sync latency is 310.0 ms, compared with 0.9 ms on other nodes. The others confirm writes without it. When some of them fail, writes will wait for this disk",
+          doNext:
+            "On the machine of node 0, look for programs that write much (iostat -x 1, iotop), and for errors of the disk (dmesg, smartctl)",
+        },
+      ],
+    ),
+    nodes: { 0: { syncP99Ms: 480 } },
+  }),
+  expiredCertificate: (nowMs) => ({
+    overview: trouble(
+      "critical",
+      "The cluster works, but the certificate of node 2 has expired. If one more node fails, the cluster stops.",
+      0,
+      [
+        {
+          id: "certificate-expired",
+          severity: "critical",
+          node: 2,
+          what: "The certificate of node 2 has expired",
+          why: "with an expired certificate, neither clients nor the other nodes can connect to the node",
+          doNext:
+            'Run "mprpc cert node DIR -f NODES -i 2", where DIR is the folder with ca.key, and NODES the node list. Copy DIR/node2 to the machine of node 2. The node needs no restart',
+        },
+      ],
+    ),
+    nodes: { 2: { ...gone, behindEntries: 120_442 } },
+    events: [
+      {
+        atMs: nowMs - 42 * minuteMs,
+        kind: "finding",
+        text: "The certificate of node 2 has expired",
+      },
+    ],
+    forecasts: [
+      {
+        what: "The certificate of node 2 has expired",
+        atMs: nowMs,
+        why: "with an expired certificate, neither clients nor the other nodes can connect to the node",
+        doNext: "Renew it",
+      },
+      {
+        what: "The certificate of node 0 ends",
+        atMs: nowMs + 3 * dayMs,
+        why: "certificates are valid for a year, and authorities for ten",
+        doNext:
+          'Run "mprpc cert node DIR -f NODES -i 0", where DIR is the folder with ca.key, and NODES the node list. Copy DIR/node0 to the machine of node 0. The node needs no restart',
+      },
+    ],
+  }),
+  flood: (nowMs) => ({
+    overview: trouble(
+      "warning",
+      "The cluster works, but the user import floods the cluster. One more node may fail.",
+      1,
+      [
+        {
+          id: "client-flood",
+          severity: "warning",
+          node: 0,
+          what: "The user import floods the cluster",
+          why: "it sends 48,200 requests and 11.8 MiB a second, 97 % of all, and node 0 is busy for 99 % of the time. So others wait",
+          doNext:
+            'Stop that program: on 10.0.7.31, "ss -tnp sport = :52144" names it. Or limit this user: "mprpc user set import --requests N"',
+        },
+      ],
+    ),
+    slower: { queue: 900, apply: 12 },
+    busier: 38,
+    sinceMs: nowMs - 3 * minuteMs,
+  }),
+  twoOfFiveGone: (nowMs) => ({
+    size: 5,
+    overview: trouble(
+      "warning",
+      "The cluster works, but nodes 3 and 4 do not answer. If one more node fails, the cluster stops.",
+      0,
+      [3, 4].map((node) => ({
+        id: "node-down",
+        severity: "warning",
+        node,
+        what: `Node ${node} does not answer`,
+        why: "it has not answered in time",
+        doNext: `Start it again. If its process has ended, the last line of its log and its exit code say why (docs/guides/cluster.md, "When a node stops"). If its machine is lost: "mprpc member replace ${node} HOST:PORT"`,
+      })),
+    ),
+    nodes: { 3: { ...gone, behindEntries: 90_113 }, 4: { ...gone, behindEntries: 20_480 } },
+    events: [
+      { atMs: nowMs - 2 * minuteMs, kind: "election", text: "Node 0 leads since term 8" },
+      { atMs: nowMs - 9 * minuteMs, kind: "finding", text: "Node 3 does not answer" },
+    ],
+  }),
+  noLeader: () => ({
+    size: 5,
+    overview: {
+      leader: null,
+      ...trouble("critical", "The cluster has no leader, and answers no requests.", 0, [
+        {
+          id: "no-leader",
+          severity: "critical",
+          what: "The cluster has no leader, and answers no requests",
+          why: "only 2 of 5 voters answer, and 3 are needed",
+          doNext: "Start the nodes that don't answer",
+        },
+      ]),
+    },
+    nodes: { 0: { role: "follower" }, 2: gone, 3: gone, 4: gone },
+  }),
+};
+
+export const stateNames = Object.keys(accidents);
+
+export function recordedState(name: string, nowMs = Date.now()): RecordedState {
+  const accident = accidents[name]!(nowMs);
+  const points = Array.from({ length: 180 }, (_, at) =>
+    pointAt(nowMs - (179 - at) * 5000, accident),
+  );
+  const { put, stages, writesPerS, readsPerS } = points.at(-1)!;
+  return {
+    points,
+    overview: {
+      nowMs,
+      node: 0,
+      leader: 0,
+      term: 8,
+      verdict: "ok",
+      sentence: "Healthy. One more node may fail.",
+      mayFail: 1,
+      findings: [],
+      nodes: nodesOf(nowMs, accident),
+      rates: { writesPerS, readsPerS, watchEventsPerS: 310 },
+      stages,
+      put,
+      store: {
+        revision: 18_204_113 + Math.floor((nowMs / 1000) % 10_000) * 1300,
+        keys: 1_204_331,
+        dataBytes: 3.1 * gib,
+        maxDataBytes: 8 * gib,
+        historyBytes: 0.4 * gib,
+        leases: 212,
+        watchers: 48,
+        sessions: 1309,
+        connections: 1355,
+        maxConnections: 10_000,
+      },
+      ...accident.overview,
+    },
+    events: [
+      ...(accident.events ?? []),
+      { atMs: nowMs - 3 * 60 * minuteMs, kind: "backup", text: "Node 1 wrote a backup of 3.4 GiB" },
+      { atMs: nowMs - 2 * dayMs, kind: "members", text: "Node 2 joined" },
+      { atMs: nowMs - 12 * dayMs, kind: "start", text: "Node 0 started" },
+    ],
+    forecasts: [
+      {
+        what: "The certificate of node 2 has expired",
+        atMs: nowMs,
+        why: "with an expired certificate, neither clients nor the other nodes can connect to the node",
+        doNext: "Renew it",
+      },
+      ...(accident.forecasts ?? []),
+      {
+        what: "The data reaches its limit",
+        atMs: nowMs + 64 * dayMs,
+        why: "3.1 GiB of 8 GiB are used",
+        doNext: "Delete keys, or raise maxDataBytes on all nodes",
+      },
+      { what: "The disk of node 0 is full", atMs: null, why: "181 GiB are free", doNext: "" },
+    ],
+  };
+}
+
+function trouble(
+  verdict: Overview["verdict"],
+  sentence: string,
+  mayFail: number,
+  findings: Finding[],
+): Partial<Overview> {
+  return { verdict, sentence, mayFail, findings };
+}
+
+function nodesOf(nowMs: number, { size = 3, nodes = {} }: Accident): NodeView[] {
+  return Array.from({ length: size }, (_, id) => ({
+    id,
+    addresses: [`10.0.0.${id + 11}:8000`],
+    role: id === 0 ? "leader" : "follower",
+    isSelf: id === 0,
+    answers: true,
+    behindEntries: 0,
+    version: "0.2.0",
+    startedMs: nowMs - (12 - id) * dayMs,
+    syncP99Ms: 1.9 + id * 0.2,
+    diskFreeBytes: (181 - id) * gib,
+    memoryBytes: (4.4 + id / 10) * gib,
+    ...nodes[id],
+  }));
+}
+
+/** The same numbers for the same time, so that two requests agree. */
+function pointAt(atMs: number, { slower = {}, busier = 1, sinceMs = Infinity }: Accident): Point {
+  const slot = Math.floor(atMs / 5000);
+  const noise = (at: number): number =>
+    1 + 0.25 * Math.sin(slot * (0.7 + at)) + 0.15 * Math.sin(slot / 9);
+  const isNow = atMs >= sinceMs;
+  const stages = (["queue", "disk", "network", "apply"] as const).map((name, at) => {
+    const factor = (isNow ? (slower[name] ?? 1) : 1) * noise(at);
+    const [p50Ms, p99Ms] = {
+      queue: [0.05, 0.3],
+      disk: [0.6, 2.1],
+      network: [0.5, 1.4],
+      apply: [0.04, 0.2],
+    }[name];
+    return { name, p50Ms: p50Ms! * factor, p99Ms: p99Ms! * factor };
+  });
+  const sum = (of: (stage: Latency) => number): number =>
+    stages.reduce((all, one) => all + of(one), 0);
+  return {
+    atMs,
+    stages,
+    put: { p50Ms: sum(({ p50Ms }) => p50Ms), p99Ms: sum(({ p99Ms }) => p99Ms) * 0.9 },
+    writesPerS: 1300 * noise(1) * (isNow ? busier : 1),
+    readsPerS: 8400 * noise(2),
+    syncP99Ms: stages[1]!.p99Ms,
+  };
+}

@@ -1,0 +1,156 @@
+import { readdirSync, statSync } from "node:fs";
+import type { Server } from "node:http";
+import type { AddressInfo } from "node:net";
+import type { Browser } from "playwright-core";
+import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import { eventually } from "../support/eventually.js";
+import { chromiumPath, openPage, startBrowser } from "./browser.js";
+import { recordedState, stateNames } from "./recordedStates.js";
+import { createStateServer } from "./stateServer.js";
+
+test("the page is small enough for a bad connection", () => {
+  const sizes = readdirSync("dist/ui").map((name) => statSync(`dist/ui/${name}`).size);
+  expect(sizes.reduce((sum, size) => sum + size, 0)).toBeLessThan(120 * 1024);
+});
+
+describe.skipIf(chromiumPath === null)("the page", () => {
+  let server: Server;
+  let browser: Browser;
+  let address: string;
+
+  beforeAll(async () => {
+    server = createStateServer();
+    await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
+    address = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+    browser = await startBrowser();
+  });
+
+  afterEach(async () => {
+    await Promise.all(browser.contexts().map((context) => context.close()));
+  });
+
+  afterAll(async () => {
+    await browser?.close();
+    server.closeAllConnections();
+    server.close();
+  });
+
+  test.each(stateNames)("says first what is the matter: %s", async (name) => {
+    const { page, complaints } = await openPage(browser, `${address}/${name}/`);
+    const { sentence, findings, verdict } = recordedState(name).overview;
+    await page.getByRole("heading", { level: 1, name: sentence }).waitFor();
+    const text = (await page.getByRole("status").textContent())!.toLowerCase();
+    for (const { what, why } of findings) {
+      expect(text).toContain(what.toLowerCase());
+      expect(text).toContain(`${why}.What to do: `.toLowerCase());
+    }
+    expect((await page.title()).startsWith("⚠")).toBe(verdict !== "ok");
+    expect(complaints).toEqual([]);
+  });
+
+  test("names the nodes that don't answer, also when nobody leads", async () => {
+    const { page } = await openPage(browser, `${address}/noLeader/`);
+    await page.getByRole("heading", { name: "no leader" }).waitFor();
+    expect(await page.getByRole("row", { name: "no answer" }).count()).toBe(3);
+  });
+
+  test("says when the node no longer answers, and where the others are", async () => {
+    const { page } = await openPage(browser, `${address}/healthy/`);
+    await page.getByText("Healthy").waitFor();
+    await page.context().setOffline(true);
+    server.closeAllConnections();
+    await page.getByRole("heading", { name: "Node 0 has not answered since" }).waitFor();
+    expect(await page.getByRole("status").textContent()).toContain("node 1 at 10.0.0.12:8000");
+    await page.context().setOffline(false);
+    await page.getByRole("heading", { name: "Healthy" }).waitFor();
+  });
+
+  test("does not move while its numbers change", async () => {
+    const { page } = await openPage(browser, `${address}/slowDisk/`);
+    await page.getByText("Node 2 joined").waitFor();
+    await page.getByText("The data reaches its limit").waitFor();
+    await page.evaluate(`
+      globalThis.moved = [];
+      new PerformanceObserver((list) => {
+        const nodes = list.getEntries().flatMap(({ sources }) => sources.map(({ node }) => node));
+        moved.push(...nodes.map((node) => node?.parentElement?.outerHTML));
+      }).observe({ type: "layout-shift" });
+    `);
+    const revision = page.locator("dt", { hasText: "Revision" }).locator("+ dd");
+    for (let change = 0; change < 3; change++) {
+      const before = await revision.textContent();
+      await eventually("a change", async () => (await revision.textContent()) !== before);
+    }
+    expect(await page.evaluate("moved")).toEqual([]);
+  });
+
+  test("tells how it was at a time that the arrow keys choose", async () => {
+    const { page } = await openPage(browser, `${address}/flood/`);
+    const altogether = page.getByRole("row", { name: "altogether" }).getByRole("cell").nth(1);
+    await page.getByRole("table", { name: "Latency and load" }).focus();
+    await eventually("before the flood", async () => {
+      await page.keyboard.press("ArrowLeft");
+      return /^\d\.\d ms$/.test((await altogether.textContent()) ?? "");
+    });
+    expect(await page.getByRole("heading", { name: "The last 15 minutes" }).textContent()).toMatch(
+      /At \d\d:\d\d:\d\d\./,
+    );
+    await page.keyboard.press("Escape");
+    expect(await altogether.textContent()).toMatch(/^\d{3} ms$/);
+  });
+
+  test("finds a key with the keyboard alone", async () => {
+    const { page } = await openPage(browser, `${address}/healthy/`);
+    await page.getByText("Healthy").waitFor();
+    await page.keyboard.press("/");
+    await page.locator("input:focus").waitFor();
+    await page.keyboard.type("config/f");
+    await page.getByRole("link", { name: "config/features/" }).waitFor();
+    await page.getByRole("link", { name: "Up" }).focus();
+    await page.keyboard.press("ArrowDown");
+    await page.keyboard.press("Enter");
+    await page.getByRole("link", { name: "config/features/search" }).focus();
+    await page.keyboard.press("Enter");
+    await page.getByRole("heading", { name: "config/features/search" }).waitFor();
+    expect(await page.locator("pre").first().textContent()).toBe("false");
+    await page.goBack();
+    await page.goBack();
+    await eventually("the prefix that was typed", async () => {
+      return (await page.getByRole("searchbox").inputValue()) === "config/f";
+    });
+  });
+
+  test("shows the keys and values of strangers as text", async () => {
+    const { page, complaints } = await openPage(browser, `${address}/healthy/#keys`);
+    await page.getByRole("link", { name: "guests/" }).click();
+    await page.getByRole("link", { name: "<script>" }).click();
+    await page.getByRole("link", { name: "onerror" }).click();
+    await page.getByRole("heading", { name: "<script>" }).waitFor();
+    expect(await page.locator("pre").first().textContent()).toContain("<img src=x onerror=");
+    expect(await page.title()).toBe("mprpc node 0");
+    expect(complaints).toEqual([]);
+  });
+
+  test("shows who holds a lock, and who watches", async () => {
+    const { page } = await openPage(browser, `${address}/healthy/#locks`);
+    const lock = page.getByRole("row", { name: "locks/import" });
+    expect(await lock.getByRole("cell").nth(1).textContent()).toBe("3");
+    const watcher = page.getByRole("row", { name: "10.0.7.4:40112" });
+    expect(await watcher.getByRole("cell").allTextContents()).toEqual([
+      "10.0.7.4:40112",
+      "search",
+      "config/*",
+      "0",
+    ]);
+  });
+
+  test("fits on a phone", async () => {
+    const viewport = { width: 390, height: 844 };
+    const { page } = await openPage(browser, `${address}/twoOfFiveGone/`, { viewport });
+    for (const view of ["Health", "Keys", "Locks and watchers"]) {
+      await page.getByRole("link", { name: view }).click();
+      await page.getByRole("main").locator("section").first().waitFor();
+      expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(viewport.width);
+    }
+  });
+});

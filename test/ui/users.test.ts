@@ -1,0 +1,80 @@
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { Readable } from "node:stream";
+import type { Browser, Page } from "playwright-core";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { command as role } from "../../cli/role.js";
+import { command as user } from "../../cli/user.js";
+import { formatConfigFile } from "../../config/mprpcConfig.js";
+import type { Command } from "../../lib/commandLine.js";
+import { freePorts } from "../support/freePorts.js";
+import { startTestCluster, type TestCluster } from "../../testing/index.js";
+import { runInTerminal } from "../support/terminal.js";
+import { chromiumPath, openPage, startBrowser } from "./browser.js";
+
+describe.skipIf(chromiumPath === null)("in a cluster with users, the page", () => {
+  const folder = mkdtempSync(path.join(tmpdir(), "mprpc-page-"));
+  const nodeList = path.join(folder, "nodes.conf");
+  let cluster: TestCluster;
+  let browser: Browser;
+  let address: string;
+
+  beforeAll(async () => {
+    const [adminPort = 0] = await freePorts(1);
+    address = `http://127.0.0.1:${adminPort}/`;
+    cluster = await startTestCluster({ nodes: 1, settings: { adminPort } });
+    writeFileSync(nodeList, formatConfigFile(cluster.nodes));
+    const clerk = cluster.clerk();
+    for (const key of ["shop/price", "staff/salary"]) await clerk.put(key, "100");
+    await run(role, "set seller --read shop/");
+    await run(user, "set ada --role seller --password", "ada's password");
+    await run(user, "set newcomer --password", "new password");
+    await run(user, "set root --admin --password", "root's password");
+    browser = await startBrowser();
+  });
+
+  afterAll(async () => {
+    await browser?.close();
+    await cluster?.close();
+    rmSync(folder, { recursive: true, force: true });
+  });
+
+  async function run(command: Command, line: string, password = ""): Promise<void> {
+    const stdin = Readable.from([Buffer.from(`${password}\n`)]);
+    const ran = await runInTerminal(command, line.split(" "), {
+      env: { KV_NODES: nodeList },
+      stdin,
+    });
+    expect(ran).toMatchObject({ code: 0, err: "" });
+  }
+
+  async function keysOf(username: string, password: string): Promise<Page> {
+    const httpCredentials = { username, password };
+    const { page } = await openPage(browser, `${address}#keys`, { httpCredentials });
+    return page;
+  }
+
+  test("shows the keys that the user may read", async () => {
+    const root = await keysOf("root", "root's password");
+    await root.getByRole("link", { name: "staff/" }).waitFor();
+    const ada = await keysOf("ada", "ada's password");
+    await ada.getByRole("link", { name: "shop/" }).waitFor();
+    expect(await ada.getByRole("link", { name: "staff/" }).count()).toBe(0);
+  });
+
+  test("does not claim that there are no locks or watchers to a user who can't see them", async () => {
+    const page = await keysOf("ada", "ada's password");
+    await page.getByRole("link", { name: "Locks" }).click();
+    await page.getByText("Only leases on keys that you may read are shown.").waitFor();
+    expect(await page.getByText(/Nobody (holds|watches)/).count()).toBe(0);
+  });
+
+  test("says why somebody sees no keys, and still shows how the cluster is", async () => {
+    const page = await keysOf("newcomer", "new password");
+    await page.getByText(/no read permission for any key/).waitFor();
+    await page.getByRole("link", { name: "Health" }).click();
+    await page.getByRole("heading", { name: "Healthy" }).waitFor();
+    expect(await page.getByRole("row", { name: "this node" }).count()).toBe(1);
+  });
+});

@@ -1,0 +1,76 @@
+import type { KeyEntry, KeyPage } from "../../kvserver/admin/api/types.js";
+import { bytes, count, counted } from "../format.js";
+import { usePolled } from "../node.js";
+import { linkTo } from "../route.js";
+import { parentOf } from "./base64.js";
+import { KeyDetails } from "./keyDetails.js";
+import { Search } from "./search.js";
+
+const pollMs = 5000;
+/** The node counts no more keys than this below a prefix. */
+const maxCounted = 1000;
+
+/** The tree of keys. The prefix and the key that is open stand in the address, so the browser's back button works. */
+export function Keys({ parameters }: { readonly parameters: URLSearchParams }) {
+  const [prefix, after, key] = ["prefix", "after", "key"].map((name) => parameters.get(name));
+  const query = linkTo("", { prefix: prefix!, after: after! }).slice(1);
+  const { value: page, error } = usePolled<KeyPage>(`api/keys${query}`, pollMs);
+  const linkFor = (entry: KeyEntry): string =>
+    entry.kind === "prefix"
+      ? linkTo("keys", { prefix: entry.prefixBase64 })
+      : linkTo("keys", { prefix: prefix!, after: after!, key: entry.keyBase64 });
+  return (
+    <div class={key ? "keys open" : "keys"}>
+      <section class="tree">
+        <Search shown={page?.prefix ?? ""} />
+        {error !== null && <p class="trouble">{error}</p>}
+        {page?.entries.length === 0 && <p class="quiet">No keys here that you may read.</p>}
+        <ul onKeyDown={moveFocus}>
+          {prefix && (
+            <li key="">
+              <a href={linkTo("keys", { prefix: parentOf(prefix) })}>Up</a>
+            </li>
+          )}
+          {page?.entries.map((entry) => (
+            <li key={`${entry.kind} ${entry.name}`}>
+              <a
+                href={linkFor(entry)}
+                aria-current={entry.kind === "key" && entry.keyBase64 === key ? "true" : undefined}
+              >
+                <code>{entry.name}</code>
+                <span class="quiet">
+                  {entry.kind === "prefix" ? keyCount(entry.keys) : bytes(entry.valueBytes)}
+                </span>
+              </a>
+            </li>
+          ))}
+        </ul>
+        {page?.afterBase64 && (
+          <a href={linkTo("keys", { prefix: prefix!, after: page.afterBase64 })}>More keys</a>
+        )}
+      </section>
+      {key && (
+        <KeyDetails keyBase64={key} backLink={linkTo("keys", { prefix: prefix!, after: after! })} />
+      )}
+    </div>
+  );
+}
+
+function keyCount(keys: number): string {
+  if (keys === 0) return "";
+  return keys < maxCounted ? counted(keys, "key") : `${count(maxCounted)} keys or more`;
+}
+
+/** The arrow keys go up and down in the list. */
+function moveFocus(event: KeyboardEvent): void {
+  const item = document.activeElement?.closest("li");
+  const next =
+    event.key === "ArrowDown"
+      ? item?.nextElementSibling
+      : event.key === "ArrowUp"
+        ? item?.previousElementSibling
+        : null;
+  if (!next) return;
+  event.preventDefault();
+  next.querySelector("a")?.focus();
+}
