@@ -1,8 +1,7 @@
 /**
- * Compares this checkout with another one, such as a worktree of an earlier commit. The speed of a
- * machine changes by the minute, so both run at the same time and take turns of a few hundredths of
- * a second. The speed also depends on the core of a process, so all processes are restarted several
- * times.
+ * Compares this checkout with another, such as a worktree of an earlier commit. Machine speed drifts from minute to
+ * minute, so both run side by side and alternate in slices of tens of milliseconds. Speed also depends on core
+ * placement, so all processes are restarted several times.
  */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -19,16 +18,16 @@ import { markdownTable } from "./markdown.js";
 import { median } from "./median.js";
 import { orUsage } from "./usage.js";
 
-const help = `usage: npm run bench:compare -- --with FOLDER [options]
+const help = `usage: npm run bench:compare -- --with DIR [options]
 
-  --with FOLDER  another checkout of this project, in which npm ci has run
-  --work LIST    what to do, and with how many calls in flight: put, get, or rpc for calls of a
-                 service without the store
+  --with DIR     another checkout of this project, in which npm ci has run
+  --work LIST    workloads and their calls in flight: put, get, or rpc (calls to a
+                 service without the store)
                  (put:1,put:16,put:64,put:256,get:1,get:16,get:64,get:256,rpc:1,rpc:64,rpc:256)
-  --starts N     how often everything is started anew (6)
-  --seconds N    for each work after each start (10)
-  --value BYTES  of each value (256)
-  --watch        a watcher gets all changes, in this checkout only`;
+  --starts N     number of times all processes are started (6)
+  --seconds N    duration of each workload per start (10)
+  --value BYTES  value size (256)
+  --watch        watch all keys, in this checkout only`;
 
 const values = orUsage(help, () => {
   const parsed = parseArgs({
@@ -54,18 +53,17 @@ const keys = 10_000;
 const stride = strideOf(keys);
 const tickMs = 30;
 const warmUpMs = 1_000;
-/** For so long V8 goes on compiling the code of a new node that puts and gets. A larger program has more of it. */
+/** Time that V8 needs to finish optimizing a fresh node under puts and gets. */
 const nodesWarmUpMs = 20_000;
 
 type Call = (n: number) => Promise<unknown>;
 
-/** The measurements of one checkout. */
 interface Side {
   readonly calls: Readonly<Record<string, Call>>;
   stop(): Promise<void>;
 }
 
-/** The nodes, the Clerk and the RPC layer of one checkout. */
+/** Starts the cluster, the Clerk and the RPC layer of one checkout. */
 async function start(checkout: string, isWatched = false): Promise<Side> {
   const part = (file: string): string => path.resolve(checkout, "dist", file);
   const { Clerk } = (await import(part("clerk/index.js"))) as typeof ClerkModule;
@@ -80,7 +78,7 @@ async function start(checkout: string, isWatched = false): Promise<Side> {
   const launcher = spawn(process.execPath, [part("kvserver/main.js"), ...args], {
     stdio: ["ignore", "ignore", "inherit"],
   });
-  // The launcher has yet to write the list.
+  // Retry until the launcher has written the config file.
   const clerk = await eventually(async () => new Clerk(nodesFile));
   await inFlight(16, keys, (n) => clerk.put(keyOf(n), value));
   // The watch fails when the Clerk is closed.
@@ -119,7 +117,7 @@ async function inFlight(count: number, total: number, call: Call): Promise<void>
   await Promise.all(Array.from({ length: count }, one));
 }
 
-/** The rate with `count` calls in flight for `ms`, in calls a second. */
+/** Measures calls per second for `ms`, with `count` calls in flight. */
 async function rate(call: Call, count: number, ms: number): Promise<number> {
   let done = 0;
   const began = performance.now();
@@ -130,7 +128,7 @@ async function rate(call: Call, count: number, ms: number): Promise<number> {
   return (done / (performance.now() - began)) * 1000;
 }
 
-/** The median ratio between this checkout and the other one, over consecutive turns. */
+/** Returns the median throughput ratio of this checkout to the other, over alternating time slices. */
 async function compare(ours: Call, other: Call, count: number): Promise<number> {
   await rate(ours, count, warmUpMs);
   await rate(other, count, warmUpMs);
@@ -153,7 +151,7 @@ for (let i = 0; i < Number(values.starts); i++) {
   for (const work of works) {
     const [name = "", count] = work.split(":");
     const call = ours.calls[name];
-    if (call === undefined) throw new Error(`--work ${work}: neither put, get nor rpc`);
+    if (call === undefined) throw new Error(`--work ${work}: must be put, get or rpc`);
     results.get(work)!.push(await compare(call, other.calls[name]!, Number(count ?? 1)));
   }
   await Promise.all([ours.stop(), other.stop()]);
@@ -163,5 +161,7 @@ const rows = [...results].map(([work, ratios]) => [
   median(ratios).toFixed(3),
   `${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)}`,
 ]);
-console.log(markdownTable([["work:in flight", "this / other", "of each start"], ...rows], 1));
+console.log(
+  markdownTable([["workload:in flight", "this / other", "range across starts"], ...rows], 1),
+);
 process.exit(0);

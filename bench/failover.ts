@@ -1,6 +1,6 @@
 /**
- * Measures for how long three nodes serve no writes when their leader is killed, paused or cut off
- * under load, and checks that no acknowledged write is lost.
+ * Measures write downtime of a three-node cluster when its leader is killed, paused or partitioned under load, and
+ * verifies that no acknowledged write is lost.
  */
 import { parseArgs } from "node:util";
 import { Clerk } from "mprpc-raft/clerk";
@@ -12,10 +12,10 @@ import { orUsage } from "./usage.js";
 const signals = ["SIGKILL", "SIGTERM", "SIGSTOP", "VANISH"] as const;
 const help = `usage: npm run bench:failover -- [options]
 
-  --signal S   what happens to the leader (SIGKILL): SIGKILL, SIGTERM, SIGSTOP, or VANISH: its
-               machine leaves the network, without a FIN or a reset. VANISH needs root, and is
-               started by: unshare --net npm run bench:failover -- --signal VANISH
-  --rounds N   how often (10)
+  --signal S   fault to inject into the leader (SIGKILL): SIGKILL, SIGTERM, SIGSTOP, or VANISH (its
+               host drops off the network without a FIN or RST). VANISH requires root;
+               run it with: unshare --net npm run bench:failover -- --signal VANISH
+  --rounds N   number of failovers (10)
   --writers N  writes in flight (8)`;
 
 const values = orUsage(help, () => {
@@ -34,9 +34,9 @@ const values = orUsage(help, () => {
 const { signal } = values;
 const rounds = Number(values.rounds);
 const writers = Number(values.writers);
-/** The time before and after each fault. */
+/** Fault-free period before and after each fault. */
 const calmMs = 2_000;
-/** A gap that begins later after a fault has another cause, such as a disk that stalls. */
+/** A gap that starts later than this after a fault has another cause, such as a disk stall. */
 const beginsWithinMs = 100;
 
 const network = signal === "VANISH" ? await NamespaceCluster.create(3) : null;
@@ -47,10 +47,10 @@ const clerk = new Clerk(cluster.nodes);
 await clerk.put("warm", "up");
 
 const load = { running: true };
-/** When each append was acknowledged, in ms. */
+/** Acknowledgement time of each append, in ms. */
 const acknowledgedAt: number[] = [];
 
-/** Appends numbered marks to the key of this writer, one after the other, and returns them. */
+/** Sequentially appends numbered markers to this writer's key, and returns them. */
 async function write(id: number): Promise<string[]> {
   const marks: string[] = [];
   while (load.running) {
@@ -66,7 +66,7 @@ function sleep(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
-/** The longest time without an acknowledgement that began before `from` or soon after. */
+/** Returns the longest gap between acknowledgements that started before or shortly after `from`. */
 function longestGap(from: number): number {
   let longest = 0;
   let i = acknowledgedAt.findLastIndex((at) => at < from) + 1;
@@ -79,12 +79,12 @@ function longestGap(from: number): number {
 }
 
 interface Round {
-  /** The longest gap without a fault, for comparison. */
+  /** Baseline: the longest gap without a fault. */
   readonly calm: number;
   readonly gap: number;
 }
 
-/** Stops a node; the returned function brings it back. */
+/** Stops a node and returns a function that restores it. */
 function end(node: number): () => Promise<void> {
   if (signal === "SIGSTOP") {
     const { child } = cluster.processes.get(node)!;
@@ -102,7 +102,7 @@ function end(node: number): () => Promise<void> {
   };
 }
 
-/** A busy node may not answer in time. */
+/** Retries, because a busy node may not respond in time. */
 async function leaderNow(): Promise<number> {
   for (;;) {
     const nodes = await clerk.status({ timeoutMs: 1_000 });
@@ -135,21 +135,22 @@ const results: Round[] = [];
 for (let round = 1; round <= rounds; round++) {
   const result = await endLeader();
   results.push(result);
-  const shown = `${result.gap.toFixed(1)} ms, calm ${result.calm.toFixed(1)} ms`;
+  const shown = `${result.gap.toFixed(1)} ms, baseline ${result.calm.toFixed(1)} ms`;
   process.stderr.write(`round ${round} of ${rounds}: ${shown}\n`);
 }
 load.running = false;
 const written = await writing;
 for (const [id, marks] of written.entries())
-  if ((await clerk.getString(`key${id}`)) !== marks.join("")) throw new Error(`key${id} is wrong`);
+  if ((await clerk.getString(`key${id}`)) !== marks.join(""))
+    throw new Error(`key${id} does not match the acknowledged appends`);
 
 console.log(
-  `longest time between two acknowledged writes, of ${writers} writers, begun within ${beginsWithinMs} ms`,
+  `longest gap between acknowledged writes (${writers} writers, gaps starting within ${beginsWithinMs} ms)`,
 );
 console.log(
-  `  leader ended by ${signal}, ${rounds} times: ${range(results.map((one) => one.gap))}`,
+  `  leader stopped by ${signal}, ${rounds} times: ${range(results.map((one) => one.gap))}`,
 );
-console.log(`  while nothing happened:          ${range(results.map((one) => one.calm))}`);
-console.log(`  ${acknowledgedAt.length} acknowledged appends, each there once`);
+console.log(`  baseline without faults: ${range(results.map((one) => one.calm))}`);
+console.log(`  ${acknowledgedAt.length} acknowledged appends, each applied exactly once`);
 await clerk.close();
 await cluster.destroy();

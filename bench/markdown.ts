@@ -1,6 +1,4 @@
-/**
- * A Markdown table whose head is the first row. The first `left` columns are aligned to the left.
- */
+/** Formats a Markdown table with the first row as its header. The first `left` columns are left-aligned. */
 export function markdownTable(rows: readonly (readonly string[])[], left: number): string {
   const widths = rows[0]!.map((_, i) => Math.max(...rows.map((row) => row[i]!.length)));
   const pad = (text: string, i: number): string =>

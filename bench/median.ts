@@ -1,4 +1,4 @@
-/** For an even count this is the mean of the two values in the middle, and without values it is 0. */
+/** Averages the two middle values for an even count, and returns 0 for an empty list. */
 export function median(values: readonly number[]): number {
   const sorted = values.toSorted((a, b) => a - b);
   const middle = sorted.length >> 1;

@@ -1,6 +1,6 @@
 /**
- * Measures for how long a cluster serves no writes while its nodes are replaced by new ones, under load, and
- * checks that no acknowledged write is lost.
+ * Measures write downtime while the nodes of a cluster are replaced under load, and verifies that no acknowledged write
+ * is lost.
  */
 import { parseArgs } from "node:util";
 import { Clerk } from "../clerk/index.js";
@@ -11,7 +11,7 @@ import { orUsage } from "./usage.js";
 
 const help = `usage: npm run bench:members -- [options]
 
-  --rounds N   how often each of the three nodes is replaced (3)
+  --rounds N   number of times each of the three nodes is replaced (3)
   --writers N  writes in flight (8)`;
 
 const values = orUsage(help, () =>
@@ -23,7 +23,7 @@ const values = orUsage(help, () =>
     },
   }),
 );
-/** The time without a change, for comparison. */
+/** Duration of the baseline period without membership changes. */
 const calmMs = 3_000;
 
 const processes = await ProcessCluster.create(3);
@@ -45,7 +45,7 @@ for (let round = 1; round <= Number(values.rounds); round++) {
     pauses.push(appenders.longestPause(from));
     const seconds = ((performance.now() - from) / 1_000).toFixed(1);
     process.stderr.write(
-      `round ${round}: node ${id} replaced in ${seconds} s, longest pause ${pauses.at(-1)!.toFixed(1)} ms, calm ${calm.at(-1)!.toFixed(1)} ms\n`,
+      `round ${round}: node ${id} replaced in ${seconds} s, longest pause ${pauses.at(-1)!.toFixed(1)} ms, baseline ${calm.at(-1)!.toFixed(1)} ms\n`,
     );
   }
 }
@@ -56,9 +56,9 @@ function range(times: readonly number[]): string {
   return `${least.toFixed(1)} to ${most.toFixed(1)} ms, median ${median(times).toFixed(1)} ms`;
 }
 
-console.log(`longest time between two acknowledged writes, of ${values.writers} writers`);
+console.log(`longest gap between acknowledged writes (${values.writers} writers)`);
 console.log(`  while a node is replaced, ${pauses.length} times: ${range(pauses)}`);
-console.log(`  while nothing happened:          ${range(calm)}`);
-console.log(`  ${appenders.acknowledgedAt.length} acknowledged appends, each there once`);
+console.log(`  baseline without changes: ${range(calm)}`);
+console.log(`  ${appenders.acknowledgedAt.length} acknowledged appends, each applied exactly once`);
 await clerk.close();
 await processes.destroy();

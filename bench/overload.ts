@@ -1,6 +1,6 @@
 /**
- * Gives a leader more load than it can serve, for minutes. Measures how much it serves and refuses,
- * and whether the memory of the nodes grows.
+ * Overloads a leader for several minutes. Measures the rates of served and rejected writes, and whether the nodes'
+ * memory grows.
  */
 import { writeFile } from "node:fs/promises";
 import { parseArgs } from "node:util";
@@ -15,10 +15,10 @@ import { orUsage } from "./usage.js";
 
 const help = `usage: npm run bench:overload -- [options]
 
-  --minutes N      how long (10)
+  --minutes N      duration (10)
   --callers N      writes in flight (16384)
   --value-bytes N  size of a value (8192)
-  --keys N         different keys (2000)
+  --keys N         number of keys (2000)
   --out FILE       writes FILE.json`;
 
 const values = orUsage(help, () =>
@@ -37,12 +37,12 @@ const callers = Number(values.callers);
 const keys = Number(values.keys);
 const value = Buffer.alloc(Number(values["value-bytes"]), "v");
 const seconds = Number(values.minutes) * 60;
-/** The limit of a server for one connection. */
+/** The server's per-connection limit on calls in flight. */
 const callersOfChannel = 1_024;
 const sampleMs = 10_000;
 const samplesOfMinute = 6;
 const callTimeoutMs = 30_000;
-/** A refused write is repeated after this time. */
+/** Delay before a rejected write is retried. */
 const refusedPauseMs = 20;
 const MiB = 1024 * 1024;
 
@@ -55,7 +55,7 @@ const leader = states.findIndex(({ status }) => status?.Role === "leader");
 const address = cluster.nodes[leader]!;
 
 const counts = { done: 0, refused: 0, other: 0 };
-/** The number of writes by any other outcome. */
+/** Write counts for all other outcomes. */
 const others = new Map<string, number>();
 const load = { running: true };
 
@@ -92,9 +92,9 @@ for (let id = 0; id < callers; id++) {
 
 interface Sample {
   readonly seconds: number;
-  /** MiB by node. */
+  /** MiB per node. */
   readonly memory: readonly number[];
-  /** Since the start. */
+  /** Cumulative since the start. */
   readonly done: number;
   readonly refused: number;
 }
@@ -118,7 +118,7 @@ load.running = false;
 await Promise.all(calling);
 const after = await clerk.status();
 
-/** The median memory of a node in one fifth of the run. */
+/** Returns a node's median memory use during one fifth of the run. */
 function fifth(which: number, node: number): number {
   const from = Math.floor((which * samples.length) / 5);
   const to = Math.max(from + 1, Math.floor(((which + 1) * samples.length) / 5));
@@ -127,7 +127,7 @@ function fifth(which: number, node: number): number {
 
 const names = cluster.nodes.map((_, id) => (id === leader ? "leader" : `node ${id}`));
 
-/** For each minute: the memory at its end, and the rates of served and refused writes. */
+/** Returns one row per minute: final memory use, and the rates of served and rejected writes. */
 function minutes(): string[][] {
   const rows: string[][] = [];
   let before: Sample = { seconds: 0, memory: [], done: 0, refused: 0 };
@@ -149,12 +149,12 @@ const rows = cluster.nodes.map((_, id) => {
 });
 console.log(
   `${callers} writes of ${value.length} B in flight for ${values.minutes} min: ` +
-    `${(counts.done / seconds).toFixed(0)} a second done, ` +
-    `${(counts.refused / seconds).toFixed(0)} refused with RESOURCE_EXHAUSTED, ` +
-    `${counts.other} ended in another way; a get meanwhile: median ${median(gets).toFixed(0)} ms; ` +
+    `${(counts.done / seconds).toFixed(0)}/s served, ` +
+    `${(counts.refused / seconds).toFixed(0)}/s rejected with RESOURCE_EXHAUSTED, ` +
+    `${counts.other} other outcomes; concurrent gets: median ${median(gets).toFixed(0)} ms; ` +
     `term ${states[leader]!.status?.Term} before, ${after[leader]!.status?.Term} after\n`,
 );
-console.log(markdownTable([["MiB", "second fifth", "last fifth", "most"], ...rows], 1));
+console.log(markdownTable([["MiB", "second fifth", "last fifth", "max"], ...rows], 1));
 console.log();
 console.log(markdownTable([["minute", ...names, "done/s", "refused/s"], ...minutes()], 0));
 if (values.out !== undefined)

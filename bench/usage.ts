@@ -3,9 +3,7 @@ interface Helpful {
   readonly values: { readonly help?: boolean | undefined };
 }
 
-/**
- * What `parse` makes of the command line; where that is a request for help, or wrong, the run ends.
- */
+/** Returns the result of `parse`. Prints the usage and exits on --help or invalid arguments. */
 export function orUsage<T extends Helpful>(help: string, parse: () => T): T["values"] {
   try {
     const { values } = parse();

@@ -13,8 +13,8 @@ import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import type { DataClient, KeyRange, Lease, Swapped } from "./client.js";
 
 /**
- * A Clerk. Its own leases renew themselves, so this makes the calls for leases. It also reads lists without making
- * the objects that applications get, because the client of etcd makes none.
+ * Wraps a Clerk. It issues lease RPCs directly, because the Clerk's leases renew automatically, and it reads ranges
+ * without building result objects, because the etcd client builds none either.
  */
 export class ClerkClient implements DataClient {
   readonly #clerk: Clerk;

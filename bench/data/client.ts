@@ -1,39 +1,39 @@
 import type { Caller } from "../kv/target.js";
 
-/** What a swap has found. */
+/** Result of a compare-and-swap. */
 export interface Swapped {
   readonly ok: boolean;
   /** The revision that last changed the key. */
   readonly revision: number;
 }
 
-/** The keys from the first up to, but not including, the second. */
+/** A half-open key range. */
 export type KeyRange = readonly [from: string, to: string];
 
 /** A client of a store that has revisions, ranges, leases and locks. */
 export interface DataClient extends Caller {
-  /** Sets `key` if `revision` is still its newest; 0: if there is no such key. */
+  /** Sets `key` if its mod revision equals `revision`; 0 requires that the key does not exist. */
   swap(key: string, value: Uint8Array, revision: number): Promise<Swapped>;
   delete(key: string): Promise<unknown>;
-  /** Adds 1 to the number in `key`. Null: the store can't. */
+  /** Increments the number in `key`. Null if the store does not support this. */
   readonly add: ((key: string) => Promise<unknown>) | null;
-  /** Replaces the value of `key`, which depends on the present one. Null: the store's client has nothing for this. */
+  /** Performs a read-modify-write of `key`. Null if the store's client does not support this. */
   readonly update: ((key: string, value: Uint8Array) => Promise<unknown>) | null;
-  /** Reads all entries of a range, and returns how many there are. */
+  /** Reads all entries of a range and returns their count. */
   list(range: KeyRange): Promise<number>;
   count(range: KeyRange): Promise<number>;
   isEmpty(range: KeyRange): Promise<boolean>;
-  /** Creates a lease and a key that belongs to it. Returns the lease. */
+  /** Grants a lease, attaches a new key to it, and returns the lease. */
   putWithLease(key: string, value: Uint8Array, ttlMs: number): Promise<Lease>;
-  /** Sets keys with a time to live of their own, in one transaction. Null: the store can't. */
+  /** Sets keys with a per-key TTL in one transaction. Null if the store does not support this. */
   readonly putFor:
     ((keys: readonly string[], value: Uint8Array, ttlMs: number) => Promise<unknown>) | null;
-  /** Renews leases as the store's own client does: this project's with one call for all of them. */
+  /** Renews leases the way the store's own client does; the Clerk batches them into one call. */
   keepAlive(leases: readonly Lease[]): Promise<unknown>;
-  /** Gets the lock `name` and releases it. Calls at the same time wait for each other. */
+  /** Acquires and releases the lock `name`. Concurrent calls contend for it. */
   lockAndUnlock(name: string): Promise<unknown>;
   close(): Promise<void>;
 }
 
-/** As the store names it. */
+/** A store-specific lease ID. */
 export type Lease = Uint8Array | number;

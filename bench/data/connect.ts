@@ -2,7 +2,7 @@ import type { DataClient } from "./client.js";
 import { ClerkClient } from "./clerkClient.js";
 import { EtcdDataClient } from "./etcdDataClient.js";
 
-/** `address`: of the node that leads. */
+/** @param address the leader's address. */
 export function connectTo(store: string, address: string): DataClient {
   return store.startsWith("etcd") ? new EtcdDataClient(address) : new ClerkClient(address);
 }

@@ -22,10 +22,10 @@ const unlockResponse = etcdType("UnlockResponse");
 const putRequest = etcdType("PutRequest");
 const putResponse = etcdType("PutResponse");
 
-/** In `Compare`: the revision that last changed the key. */
+/** The `Compare` target that selects the key's mod revision. */
 const modRevision = 2;
 
-/** The time to live of the leases that locks belong to. */
+/** TTL of the leases that back locks. */
 const lockTtlSeconds = 60;
 
 interface RangeFields {
@@ -39,13 +39,13 @@ interface TxnFields {
   readonly responses: readonly { readonly response_range: RangeFields }[];
 }
 
-/** The calls of etcd's API that correspond to those of the Clerk. */
+/** The etcd API equivalents of the Clerk's calls. */
 export class EtcdDataClient extends EtcdClient implements DataClient {
   readonly add = null;
   readonly update = null;
   readonly putFor = null;
   #keepAlives: KeepAlives | null = null;
-  /** Each caller needs one of its own. */
+  /** Each concurrent caller needs its own lease. */
   readonly #lockLeasesFree: number[] = [];
   readonly #puts: LeanEtcdClient;
 
@@ -129,7 +129,7 @@ export class EtcdDataClient extends EtcdClient implements DataClient {
     return ID;
   }
 
-  /** @param options other fields of the request. */
+  /** @param options additional request fields. */
   async #range([from, to]: KeyRange, options: object = {}): Promise<RangeFields> {
     const fields = { key: Buffer.from(from), range_end: Buffer.from(to), ...options };
     const request = rangeRequest.encode(fields).finish();
@@ -138,17 +138,17 @@ export class EtcdDataClient extends EtcdClient implements DataClient {
   }
 }
 
-/** One stream for all renewals, which the server answers in order. */
+/** One stream for all renewals; the server replies in order. */
 class KeepAlives {
   readonly #stream: ClientHttp2Stream;
   readonly #waiting = new Fifo<() => void>();
-  /** Bytes of replies that have not been counted yet. */
+  /** Reply bytes that have not been parsed yet. */
   #received: Buffer = Buffer.alloc(0);
 
   constructor(stream: ClientHttp2Stream) {
     this.#stream = stream;
     stream.on("data", (chunk: Buffer) => this.#onData(chunk));
-    // Closing the client ends the stream with an error.
+    // Closing the client aborts the stream with an error.
     stream.on("error", () => {});
   }
 

@@ -1,4 +1,4 @@
-/** A thread that reads single keys while the main thread reads long ranges. */
+/** A worker thread that reads single keys while the main thread scans large ranges. */
 import { parentPort, workerData } from "node:worker_threads";
 import { keyOf } from "../kv/keys.js";
 import { openLoop, type LoadTimes } from "../kv/load.js";

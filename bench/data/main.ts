@@ -1,6 +1,6 @@
 /**
- * Compares what the data model offers with etcd: transactions, ranges, leases. Each store runs as three
- * processes. Each work is warmed up by itself, because V8 compiles the code for it only when it is used.
+ * Compares transactions, ranges and leases with etcd. Each store runs as three processes. Each workload has its own
+ * warm-up, because V8 optimizes code only once it is used.
  */
 import { randomBytes } from "node:crypto";
 import { parseArgs } from "node:util";
@@ -19,12 +19,12 @@ import { works, type Bench, type Figure, type Work } from "./works.js";
 
 const help = `usage: npm run bench:data -- [options]
 
-  --targets LIST  of mprpc-raft, etcd, and etcd-port, which is mprpc-raft with
+  --targets LIST  any of mprpc-raft, etcd, and etcd-port, which is mprpc-raft with
                   etcd's API (mprpc-raft,etcd)
-  --work PATTERN  only works whose name matches this regular expression
-  --warm-up S     seconds of each work before anything is counted (5)
-  --seconds S     seconds of each work that are counted (3)
-  --rounds N      runs of each work; the table shows medians (1)`;
+  --work PATTERN  run only workloads that match this regular expression
+  --warm-up S     warm-up seconds per workload (5)
+  --seconds S     measured seconds per workload (3)
+  --rounds N      runs per workload; the table shows medians (1)`;
 
 const values = orUsage(help, () =>
   parseArgs({
@@ -47,12 +47,12 @@ const times = {
 };
 const chosen = Object.entries(works).filter(([name]) => new RegExp(values.work).test(name));
 
-/** Starts the nodes, and writes all keys. */
+/** Starts the nodes and preloads all keys. */
 async function open(target: MprpcCluster | EtcdCluster): Promise<Bench> {
   await target.start();
   const address = await target.leaderAddress();
   const client = connectTo(target.name, address);
-  // A new cluster of this project knows transactions as soon as all its nodes have met.
+  // Wait until the new cluster accepts transactions.
   await eventually(() => client.swap("warm", value, 0));
   let written = 0;
   const put = (): Promise<unknown> => client.put(keys[written++ % keys.length]!, value);
@@ -60,7 +60,7 @@ async function open(target: MprpcCluster | EtcdCluster): Promise<Bench> {
   return { store: target.name, address, client, keys, value, times };
 }
 
-/** The stores take turns, because the speed of a machine changes by the minute. Returns a figure for each. */
+/** Returns one result per store. The runs are interleaved, because machine speed drifts over time. */
 async function measure(
   name: string,
   work: Work,
@@ -92,7 +92,7 @@ function textOf(figure: Figure | undefined): string[] {
   return [text, p99 === undefined ? "" : inMs(p99)];
 }
 
-/** How much better the first figure is than the second one. */
+/** Formats the factor by which `one` outperforms `other`. */
 function ratioOf(one: Figure | undefined, other: Figure | undefined): string {
   if (one === undefined || other === undefined) return "";
   const ratio = one.unit === "/s" ? one.value / other.value : other.value / one.value;

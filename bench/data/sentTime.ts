@@ -1,4 +1,4 @@
-/** The time at which a value was sent, in its first bytes. Threads have the same clock. */
+/** Embeds the send time in the first bytes of a value. All threads share the same clock. */
 const timeMs = new Float64Array(1);
 const timeBytes = new Uint8Array(timeMs.buffer);
 const originMs = Number(process.hrtime.bigint()) / 1e6 - performance.now();
@@ -7,7 +7,7 @@ export function monotonicMs(): number {
   return originMs + performance.now();
 }
 
-/** Returns a copy of `value` that holds `sentMs`. */
+/** Returns a copy of `value` stamped with `sentMs`. */
 export function stamped(value: Uint8Array, sentMs: number): Uint8Array {
   const copy = Uint8Array.from(value);
   timeMs[0] = sentMs;
@@ -15,7 +15,7 @@ export function stamped(value: Uint8Array, sentMs: number): Uint8Array {
   return copy;
 }
 
-/** Reads the time in a value that begins at `start`. */
+/** Reads the timestamp of the value at offset `start`. */
 export function sentMsOf(bytes: Uint8Array, start: number): number {
   for (let i = 0; i < timeBytes.length; i++) timeBytes[i] = bytes[start + i]!;
   return timeMs[0]!;

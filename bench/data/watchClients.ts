@@ -1,7 +1,4 @@
-/**
- * Clients that open many watches and read only the times in the values that arrive, because they share the CPU
- * with the nodes.
- */
+/** Lightweight watch clients. They share the CPU with the nodes, so they decode only the timestamp of each value. */
 import { prefixRange, type WatchRequest } from "../../proto/keyValue.js";
 import { watchMethod, type Init } from "../../proto/keyValueCodecs.js";
 import { MessageReader } from "../../rpc/protobuf/messageReader.js";
@@ -13,12 +10,12 @@ import { LeanEtcdClient } from "../kv/leanEtcdClient.js";
 import { sentMsOf } from "./sentTime.js";
 
 export interface Watches {
-  /** Called for each reply, with the time in each value. Replies without any show that a watch has begun. */
+  /** Called for each reply with the timestamps of its values. An empty reply confirms that a watch has started. */
   onTimes: (sentMs: readonly number[]) => void;
   close(): void;
 }
 
-/** Opens `count` watches of the keys that begin with `prefix`, on a few connections. */
+/** Opens `count` watches on `prefix`, spread over a few connections. */
 export function openWatches(
   store: string,
   address: string,
@@ -31,7 +28,7 @@ export function openWatches(
 
 const connectionCount = 4;
 
-/** Tags of the fields that lead to a value: number * 8 + wire type. */
+/** Protobuf tags (field number * 8 + wire type) on the path to a value. */
 type Path = readonly [events: number, entry: number, value: number];
 
 const reader = new MessageReader(new Uint8Array(0));
@@ -46,7 +43,7 @@ function timesIn(bytes: Uint8Array, start: number, end: number, path: Path): num
   return times;
 }
 
-/** Goes to the content of the next field with this tag. Returns where the field ends; -1 if none comes before `end`. */
+/** Seeks to the content of the next field with `tag`. Returns its end offset, or -1 if there is none before `end`. */
 function enter(tag: number, end: number): number {
   while (reader.pos < end) {
     const found = reader.uint32();
@@ -132,13 +129,13 @@ class EtcdWatches implements Watches {
   }
 }
 
-/** Finds the values in the replies of a stream. */
+/** Extracts the values from a stream of replies. */
 class Replies {
   readonly #onTimes: Watches["onTimes"];
-  /** The beginning of a message whose end has not arrived yet, as it came. */
+  /** Buffered chunks of an incomplete message. */
   #parts: Buffer[] = [];
   #bytes = 0;
-  /** With fewer bytes there is no whole message. */
+  /** Bytes required to complete the next message. */
   #needed = prefixBytes;
 
   constructor(onTimes: Watches["onTimes"]) {

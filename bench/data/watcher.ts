@@ -1,4 +1,4 @@
-/** A thread that watches, and measures the time from each put to the arrival of its event. */
+/** A worker thread that measures the latency from each put to the delivery of its watch event. */
 import { parentPort, workerData } from "node:worker_threads";
 import { LatencyRecorder, type Latency } from "../kv/latency.js";
 import { monotonicMs } from "./sentTime.js";
@@ -11,7 +11,7 @@ export interface WatcherData {
   readonly prefix: string;
 }
 
-/** What the thread answers to the number of events that it should have received. */
+/** The worker's report, sent once it has been given the expected event count. */
 export interface Delivered extends Latency {
   readonly missing: number;
 }

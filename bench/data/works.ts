@@ -13,10 +13,10 @@ import type { GetterData } from "./getter.js";
 import { monotonicMs, stamped } from "./sentTime.js";
 import type { Delivered, WatcherData } from "./watcher.js";
 
-/** What a work needs: a cluster that has been warmed up, with all keys in it. */
+/** Context of a workload: a warmed-up cluster with all keys preloaded. */
 export interface Bench {
   readonly store: string;
-  /** The address of the node that leads. */
+  /** The leader's address. */
   readonly address: string;
   readonly client: DataClient;
   readonly keys: readonly string[];
@@ -31,7 +31,7 @@ export interface Figure {
   readonly p99?: number;
 }
 
-/** Null: the store has nothing like it. */
+/** Resolves to null if the store does not support the workload. */
 export type Work = (bench: Bench) => Promise<Figure | null>;
 
 function loop(inFlight: number, operationOf: (bench: Bench) => Operation | null): Work {
@@ -53,7 +53,7 @@ const put = ({ client, keys, value }: Bench): Operation => {
   return (n) => client.put(keys[(n * stride) % keys.length]!, value);
 };
 
-/** Nobody else writes these keys, so that all but the first swap of each key succeed. */
+/** Uncontended compare-and-swap: only the first swap of each key fails. */
 const swap = ({ client, keys, value }: Bench): Operation => {
   const stride = strideOf(keys.length);
   const revisions = keys.map(() => 0);
@@ -71,7 +71,7 @@ const putAndDelete = ({ client, value }: Bench): Operation => {
   };
 };
 
-/** Each call swaps until it succeeds, so that successes are counted. */
+/** Each call retries until its swap succeeds, so only successes are counted. */
 const swapHotKey = ({ client, value }: Bench): Operation => {
   let newest = 0;
   return async () => {
@@ -93,7 +93,7 @@ function rangeFrom(first: number, count: number): KeyRange {
   return [keyOf(first), keyOf(first + count)];
 }
 
-/** Reads `count` neighbours, from another place each time. */
+/** Reads `count` consecutive keys, starting at a different key each time. */
 function list(count: number): (bench: Bench) => Operation {
   return ({ client, keys }) => {
     const places = keys.length - count + 1;
@@ -110,7 +110,7 @@ const countAll = ({ client, keys }: Bench): Operation => {
   return () => client.count(all);
 };
 
-/** How long single gets take while all keys are read again and again. */
+/** Measures get latency during continuous full scans. */
 const getsBesideLists: Work = async (bench) => {
   const { store, address, keys, times } = bench;
   const workerData: GetterData = { store, address, keys: keys.length, ...times };
@@ -138,7 +138,7 @@ const keepOneAlive: Work = async (bench) => {
   return loop(leasesKept, () => renew)(bench);
 };
 
-/** Counts the leases, not the calls. */
+/** Throughput is counted in leases, not calls. */
 const keepAllAlive: Work = async (bench) => {
   const leases = await grantKept(bench);
   const calls = await closedLoop(() => bench.client.keepAlive(leases), 1, bench.times);
@@ -147,7 +147,7 @@ const keepAllAlive: Work = async (bench) => {
 
 const pollMs = 20;
 
-/** Waits until the range is empty, and returns how long after `due` that was. */
+/** Waits until the range is empty, and returns the delay after `due`. */
 async function latenessOf(client: DataClient, range: KeyRange, due: number): Promise<Figure> {
   while (!(await client.isEmpty(range)))
     await new Promise((resolve) => setTimeout(resolve, pollMs));
@@ -157,7 +157,7 @@ async function latenessOf(client: DataClient, range: KeyRange, due: number): Pro
 const leasesEnding = 10_000;
 const shortTtlMs = 5_000;
 
-/** How long after its time the last of many leases has ended. */
+/** Measures how late the last of many leases expires. */
 const endLeases: Work = async ({ client, value }) => {
   let next = 0;
   const grant = async (): Promise<void> => {
@@ -172,7 +172,7 @@ const keysEnding = 100_000;
 const keysPerWrite = 50;
 const dueInMs = 20_000;
 
-/** How long after its time the last of many keys that are due in the same moment has ended. */
+/** Measures how late the last of many keys with the same deadline expires. */
 const endKeys: Work = async ({ client, value }) => {
   const { putFor } = client;
   if (putFor === null) return null;
@@ -209,14 +209,14 @@ const putsPerSecond = 1_000;
 const prefix = "watched/";
 const keyCount = 1_000;
 
-/** How long it takes from a put until each of `watchers` watchers has its event. */
+/** Measures the latency from a put to its delivery to each of `watchers` watchers. */
 function watchedPuts(watchers: number): Work {
   return async ({ store, address, client, value, times }) => {
     const workerData: WatcherData = { store, address, watchers, prefix };
     const worker = new Worker(new URL("watcher.js", import.meta.url), {
       workerData,
-      // With more, buffers of the sockets pile up until a full collection holds up the thread for many ms.
-      // For the same reason the npm script begins with a large old generation.
+      // With a larger young generation, socket buffers pile up until a full GC stalls the thread for many ms. The npm
+      // script sets a large initial old generation for the same reason.
       resourceLimits: { maxYoungGenerationSizeMb: 3 },
     });
     await once(worker, "message");
@@ -232,7 +232,7 @@ function watchedPuts(watchers: number): Work {
       });
     };
     await openLoop(putStamped, putsPerSecond, times);
-    if (failure !== null) throw new Error("a put has failed", { cause: failure });
+    if (failure !== null) throw new Error("a put failed", { cause: failure });
     const delivery = once(worker, "message") as Promise<[Delivered]>;
     worker.postMessage(measured * watchers, []);
     const [{ missing, p50, p99 }] = await delivery;
@@ -242,8 +242,7 @@ function watchedPuts(watchers: number): Work {
 }
 
 /**
- * In the order of the table. Many callers come before one caller of the same work, who would need a minute to warm up
- * the nodes.
+ * In table order. Concurrent variants run before the sequential one, which would need a minute to warm up the nodes.
  */
 export const works: Readonly<Record<string, Work>> = {
   "put, 64 in flight": loop(64, put),
@@ -259,14 +258,14 @@ export const works: Readonly<Record<string, Work>> = {
   "list 10 keys, 16 in flight": loop(16, list(10)),
   "list 1,000 keys, 1 in flight": loop(1, list(1_000)),
   "list 10,000 keys, 1 in flight": loop(1, list(10_000)),
-  "get, while 10,000 keys are listed": getsBesideLists,
+  "get, during scans of 10,000 keys": getsBesideLists,
   "count 10,000 keys, 16 in flight": loop(16, countAll),
-  "100 watchers, 1,000 puts/s: an event takes": watchedPuts(100),
-  "1,000 watchers, 1,000 puts/s: an event takes": watchedPuts(1_000),
+  "100 watchers, 1,000 puts/s: event latency": watchedPuts(100),
+  "1,000 watchers, 1,000 puts/s: event latency": watchedPuts(1_000),
   "renew a lease, 64 in flight": keepOneAlive,
-  "renew 64 leases at once: leases": keepAllAlive,
-  "10,000 leases of 5 s: the last ends late by": endLeases,
-  "100,000 keys due together: the last ends late by": endKeys,
+  "renew 64 leases per batch: leases": keepAllAlive,
+  "10,000 leases of 5 s: max expiry delay": endLeases,
+  "100,000 keys due together: max expiry delay": endKeys,
   "lock and unlock, 64 callers of different locks": loop(64, lockAndUnlockOwn),
   "lock and unlock, 1 in flight": loop(1, lockAndUnlock),
   "lock and unlock, 16 callers of one lock": loop(16, lockAndUnlock),

@@ -1,8 +1,8 @@
 /**
- * A process that does the least that a replicated write needs: it passes the bytes on to its followers, writes and
- * syncs them, and answers with one byte. It has no protocol, no checksums and no store.
+ * The minimal implementation of a replicated write: forwards the bytes to its followers, writes and
+ * fsyncs them, and replies with one byte. It has no protocol, no checksums and no store.
  *
- *     node bareNode.js FILE RECORD_BYTES [PORT_OF_FOLLOWER ...]
+ *     node bareNode.js FILE RECORD_BYTES [FOLLOWER_PORT ...]
  */
 import { once } from "node:events";
 import { fdatasyncSync, openSync, writeSync } from "node:fs";
@@ -11,7 +11,7 @@ import { connect, createServer, type AddressInfo, type Socket } from "node:net";
 const fileBytes = 32 * 1024 * 1024;
 const [name, recordBytes, ...ports] = process.argv.slice(2);
 
-// A sync is fastest in a file that is filled with zeros already.
+// fsync is fastest on a file that was preallocated with zeros.
 const file = openSync(name!, "w");
 writeSync(file, Buffer.alloc(fileBytes));
 fdatasyncSync(file);
@@ -20,7 +20,7 @@ const followers = ports.map((port) => connect({ host: "127.0.0.1", port: +port, 
 let received = 0;
 let answered = 0;
 
-/** Sends one byte for each of the first `records` that has no answer yet. */
+/** Sends a one-byte acknowledgement for each of the first `records` records that lacks one. */
 function answer(client: Socket, records: number): void {
   if (records <= answered) return;
   client.write(Buffer.alloc(records - answered));
@@ -37,7 +37,7 @@ const server = createServer({ noDelay: true }, (client) => {
   });
   for (const follower of followers) {
     let synced = 0;
-    // One follower and the leader are a majority.
+    // The leader and one follower form a quorum.
     follower.on("data", (answers: Buffer) => answer(client, (synced += answers.length)));
   }
 });

@@ -1,6 +1,6 @@
 /**
- * Compares one client's puts with the least that three Node.js processes need for a replicated write on this machine.
- * No work that needs one write after the other, such as a lock and its release, can be faster than that.
+ * Compares a single client's puts with the minimum cost of a replicated write across three Node.js processes on this
+ * machine. This bounds any workload of sequential writes, such as lock and unlock.
  */
 import { fork, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
@@ -71,7 +71,7 @@ const row = (name: string, rates: readonly number[]): string[] => [
   `${whole(Math.min(...rates))} to ${whole(Math.max(...rates))}`,
   `${(median(rates) / median(bareRates)).toFixed(2)}x`,
 ];
-const head = ["one write after the other", "writes/s", "of each round", "ratio"];
+const head = ["sequential writes", "writes/s", "range across rounds", "ratio"];
 console.log(
   markdownTable([head, row("bare sockets and syncs", bareRates), row("mprpc-raft", putRates)], 1),
 );

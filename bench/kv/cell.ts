@@ -5,23 +5,23 @@ import type { Setup, Work } from "./plan.js";
 import { cpuSeconds } from "./processes.js";
 import type { Caller, Target } from "./target.js";
 
-/** One measurement: a target, a kind of work, and a load. */
+/** One measurement: a target, a workload and a load level. */
 export interface Cell extends LoadResult {
   readonly target: string;
   readonly work: Work;
-  /** Calls in flight, or calls a second in the open loop. */
+  /** Calls in flight (closed loop) or calls per second (open loop). */
   readonly load: number;
   readonly loop: "closed" | "open";
   /** CPU use; 1 is one busy core. */
   readonly clientCpu: number;
   readonly leaderCpu: number;
-  /** CPU use of one follower, on average. */
+  /** Mean CPU use per follower. */
   readonly followerCpu: number;
-  /** Log entries for each sync on the leader. */
+  /** Log entries per fsync on the leader. */
   readonly batch: number | null;
 }
 
-/** Puts in flight while the keys are written. */
+/** Puts in flight while the keys are preloaded. */
 const fillInFlight = 64;
 
 /** Drives one running target. */
@@ -30,7 +30,7 @@ export class Bench {
   readonly #setup: Setup;
   readonly #value: Uint8Array;
   readonly #stride: number;
-  /** All keys, made beforehand because the client shares the CPU with the nodes. */
+  /** Precomputed, because the client shares the CPU with the nodes. */
   readonly #keys: readonly string[];
 
   constructor(target: Target, setup: Setup) {
@@ -60,7 +60,7 @@ export class Bench {
     return cell;
   }
 
-  /** The callers take turns, and stay open. */
+  /** Distributes calls round-robin over the callers, and leaves them open. */
   async drive(
     callers: readonly Caller[],
     work: Work,

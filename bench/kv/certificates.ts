@@ -2,7 +2,7 @@ import path from "node:path";
 import { Authority, type Issued } from "../../cli/cert/authority.js";
 import { writeIdentity } from "../../cli/cert/identityFolder.js";
 
-/** Makes a folder with a certificate for each server, in `node<i>`, and one for clients, in `client`. */
+/** Creates a directory with a certificate per server, in `node<i>`, and a client certificate, in `client`. */
 export async function issueCertificates(
   folder: string,
   servers: number,
@@ -15,10 +15,10 @@ export async function issueCertificates(
   await write("client", await authority.issueClient("client"));
 }
 
-/** This one process can't finish more TLS handshakes before a server ends them. */
+/** With more concurrent TLS handshakes, this process would hit the server's handshake timeout. */
 const maxHandshakes = 50;
 
-/** Opens connections with TLS a few at a time, and others all at once. */
+/** Opens TLS connections in small batches, and plaintext connections all concurrently. */
 export async function openAll<T>(
   count: number,
   tls: boolean,

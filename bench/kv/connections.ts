@@ -1,6 +1,6 @@
 /**
- * Measures the cost of many connections: first all are opened at once, then most are idle, and then
- * they take turns. One process holds all of them, each with its own client.
+ * Measures the cost of many connections: opening them concurrently, keeping most of them idle, and using all of them
+ * round-robin. One process holds all connections, with one client each.
  */
 import { writeFile } from "node:fs/promises";
 import { cpus } from "node:os";
@@ -17,14 +17,14 @@ import { note, targetOf } from "./targets.js";
 
 const help = `usage: npm run bench:connections -- [options]
 
-  --connections LIST  open at once, ascending (64,1000,10000)
-  --targets LIST      of mprpc-raft, mprpc-raft-tls, etcd, etcd-tls
+  --connections LIST  connection counts, ascending (64,1000,10000)
+  --targets LIST      any of mprpc-raft, mprpc-raft-tls, etcd, etcd-tls
                       (mprpc-raft,etcd)
   --active N          calls in flight, and connections in use while the others are idle (64)
   --nodes N           size of a cluster (3)
-  --keys N            different keys (10000)
+  --keys N            number of keys (10000)
   --value-bytes N     size of a value (256)
-  --seconds S         that are counted, of each kind of work (4)
+  --seconds S         measured seconds per workload (4)
   --out FILE          writes FILE.json`;
 
 const values = orUsage(help, () =>
@@ -46,9 +46,9 @@ const counts = values.connections.split(",").map(Number);
 const active = Number(values.active);
 const nodes = Number(values.nodes);
 const works: readonly Work[] = ["put", "get"];
-/** Enough files for everything but the connections. */
+/** File descriptors reserved for everything but the connections. */
 const otherFiles = 200;
-/** Time for garbage collections. After twice this time all idle connections were pinged. */
+/** Time for garbage collection. Every idle connection is pinged within twice this time. */
 const settleMs = 5_000;
 const KiB = 1024;
 
@@ -64,16 +64,16 @@ const setup: Setup = {
 interface Row {
   readonly target: string;
   readonly connections: number;
-  /** The new sockets of the leader. */
+  /** Additional sockets on the leader. */
   readonly open: number;
   readonly connectSeconds: number;
-  /** Memory of the leader for each connection. */
+  /** Leader memory per connection. */
   readonly kibEach: number;
-  /** CPU use of the leader without calls. */
+  /** Leader CPU use while idle. */
   readonly idleCpu: number;
   /** Whether the leader changed during the benchmark. */
   readonly leaderLost: boolean;
-  /** First some connections are used, then all in turn. */
+  /** Results with a few active connections, then with all of them. */
   readonly cells: readonly { readonly used: number; readonly cell: Cell }[];
 }
 
@@ -81,7 +81,7 @@ async function sleep(ms: number): Promise<void> {
   await new Promise((resolve) => setTimeout(resolve, ms));
 }
 
-/** Opens all connections at once. Each one counts as connected after a put and a get. */
+/** Opens all connections concurrently. Each counts as connected after a put and a get. */
 async function connect(target: Target, count: number): Promise<Caller[]> {
   const callers = await target.connect(count);
   await Promise.all(callers.map((caller) => caller.get("warm")));
@@ -92,7 +92,7 @@ async function measure(target: Target, bench: Bench, count: number): Promise<Row
   const { leader } = await target.processes();
   await sleep(settleMs);
   const [filesBefore, bytesBefore] = [openFiles(leader), residentBytes(leader)];
-  note(`${target.name}: making ${count} connections`);
+  note(`${target.name}: opening ${count} connections`);
   const startedAt = performance.now();
   const callers = await connect(target, count);
   const connectSeconds = (performance.now() - startedAt) / 1000;
@@ -115,7 +115,7 @@ async function measure(target: Target, bench: Bench, count: number): Promise<Row
   return { target: target.name, connections: count, ...cost, cells };
 }
 
-/** Leaves out what a target can't do, and prints the reason. */
+/** Skips the sizes that a target can't handle, and prints the reason. */
 async function measureAll(target: Target): Promise<Row[]> {
   const rows: Row[] = [];
   await target.start();
@@ -124,7 +124,7 @@ async function measureAll(target: Target): Promise<Row[]> {
     await bench.fill();
     for (const count of counts) rows.push(await measure(target, bench, count));
   } catch (error) {
-    note(`${target.name}: given up: ${(error as Error).message}\n`);
+    note(`${target.name}: aborted: ${(error as Error).message}\n`);
   } finally {
     await target.stop();
   }
@@ -134,7 +134,7 @@ async function measureAll(target: Target): Promise<Row[]> {
 const needed = Math.max(...counts) + otherFiles;
 if (platform.maxOpenFiles() < needed) {
   console.error(
-    `ulimit -n is ${platform.maxOpenFiles()}, and ${needed} files are needed: raise it`,
+    `${needed} file descriptors are needed, but the limit is ${platform.maxOpenFiles()}: raise ulimit -n`,
   );
   process.exit(2);
 }
@@ -149,7 +149,14 @@ console.log(
   `${nodes} nodes, ${setup.valueBytes} B values, ${setup.keys} keys, ${active} calls in flight, ` +
     `${values.seconds} s each; ${cpus().length} cores, Node ${process.versions.node}\n`,
 );
-const head = ["target", "connections", "at the leader", "connected s", "KiB each", "idle leader"];
+const head = [
+  "target",
+  "connections",
+  "leader sockets",
+  "connect s",
+  "KiB each",
+  "idle leader CPU",
+];
 const connecting = rows.map((row) => [
   row.target,
   whole(row.connections),
@@ -159,7 +166,7 @@ const connecting = rows.map((row) => [
   percent(row.idleCpu),
 ]);
 console.log(`${markdownTable([head, ...connecting], 1)}\n`);
-const columns = ["work", "target", "connections", "in use", "ops/s", "p50", "p99", "max ms"];
+const columns = ["workload", "target", "connections", "in use", "ops/s", "p50", "p99", "max ms"];
 const working = works.flatMap((work) =>
   rows.flatMap(({ target, connections, cells }) =>
     cells
@@ -175,6 +182,6 @@ const working = works.flatMap((work) =>
   ),
 );
 console.log(markdownTable([columns, ...working], 2));
-console.log(`\nnew leaders: ${rows.filter(({ leaderLost }) => leaderLost).length}`);
+console.log(`\nleader changes: ${rows.filter(({ leaderLost }) => leaderLost).length}`);
 if (values.out !== undefined)
   await writeFile(`${values.out}.json`, `${JSON.stringify({ values, rows }, null, 1)}\n`);

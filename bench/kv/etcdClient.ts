@@ -10,8 +10,8 @@ import protobuf from "protobufjs";
 import type { Caller } from "./target.js";
 
 /**
- * The measured part of etcd's v3 API (api/etcdserverpb/rpc.proto). The ids and revisions have 64 bits
- * there; here they have 32, because their lower halves are enough.
+ * The benchmarked subset of etcd's v3 API (api/etcdserverpb/rpc.proto). IDs and revisions are declared with 32 instead
+ * of 64 bits, because the lower half is sufficient here.
  */
 const definition = `
   syntax = "proto3";
@@ -50,7 +50,7 @@ const definition = `
 `;
 const api = protobuf.parse(definition, { keepCase: true }).root;
 
-/** A message of etcd's API. */
+/** Looks up a message type of etcd's API. */
 export function etcdType(name: string): protobuf.Type {
   return api.lookupType(`etcdserverpb.${name}`);
 }
@@ -67,10 +67,10 @@ interface StatusFields {
   readonly leader: number;
 }
 
-/** gRPC over HTTP/2: a flag for compression and the length, before each message. */
+/** The gRPC message prefix: compression flag and length. */
 export const prefixBytes = 5;
 
-/** Holds the largest reply, so that the server never waits for the client. */
+/** Fits the largest reply, so that flow control never blocks the server. */
 const windowBytes = 16 * 1024 * 1024;
 
 export function framed(message: Uint8Array): Buffer {
@@ -82,14 +82,14 @@ export function framed(message: Uint8Array): Buffer {
 }
 
 /**
- * gRPC directly on node:http2, because @grpc/grpc-js is the bottleneck: with it etcd reaches only a
- * third to a half of its speed.
+ * Speaks gRPC directly over node:http2. With @grpc/grpc-js the client is the bottleneck, and etcd reaches only a third
+ * to half of its throughput.
  */
 export class EtcdClient implements Caller {
   readonly #session: ClientHttp2Session;
   #failure: Error | null = null;
 
-  /** @param tls the certificates for a URL that begins with "https". */
+  /** @param tls the certificates for an https URL. */
   constructor(url: string, tls: SecureClientSessionOptions = {}) {
     this.#session = connect(url, { ...tls, settings: { initialWindowSize: windowBytes } });
     this.#session.once("connect", () => this.#session.setLocalWindowSize(windowBytes));
@@ -122,7 +122,7 @@ export class EtcdClient implements Caller {
     await closed;
   }
 
-  /** Makes a call; `method` is a path such as `/etcdserverpb.KV/Put`. */
+  /** @param method a path such as `/etcdserverpb.KV/Put`. */
   protected call(
     method: string,
     request: Uint8Array,

@@ -95,9 +95,7 @@ export class EtcdCluster implements Target {
     await Promise.all(this.#killed.map(({ program }) => program.stop()));
   }
 
-  /**
-   * A linearizable read through a member waits until the member has applied all committed entries.
-   */
+  /** A linearizable read blocks until the member has applied all committed entries. */
   async revive(): Promise<void> {
     for (const { program } of this.#killed) program.start();
     await Promise.all(
@@ -135,11 +133,11 @@ export class EtcdCluster implements Target {
         await client.close();
       }
     }
-    throw new Error("no etcd member leads");
+    throw new Error("the etcd cluster has no leader");
   }
 }
 
-/** With a trusted authority, etcd also asks clients and other members for a certificate. */
+/** With a trusted CA, etcd also requires certificates from clients and peers. */
 function tlsFlags(folder: string): Readonly<Record<string, string>> {
   const file = (name: string): string => path.join(folder, name);
   return {

@@ -3,7 +3,7 @@ import { connectLeanly } from "./leanEtcdClient.js";
 import { MprpcCluster } from "./mprpcCluster.js";
 import type { Caller } from "./target.js";
 
-/** A cluster of this project that the clients take for etcd. */
+/** An mprpc-raft cluster that is accessed through its etcd-compatible API. */
 export class EtcdPortCluster extends MprpcCluster {
   override readonly name = "etcd-port";
 

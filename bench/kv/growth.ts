@@ -1,6 +1,6 @@
 /**
- * Measures puts and gets while the data grows: in a cluster with and without snapshots, and in the
- * state machine alone.
+ * Measures puts and gets as the data set grows: in a cluster with and without snapshots, and in the state machine
+ * alone.
  */
 import { randomBytes } from "node:crypto";
 import { writeFile } from "node:fs/promises";
@@ -17,12 +17,12 @@ import { note } from "./targets.js";
 
 const help = `usage: npm run bench:growth -- [options]
 
-  --keys LIST      numbers of keys, ascending (1000,10000,100000,1000000)
+  --keys LIST      key counts, ascending (1000,10000,100000,1000000)
   --value-bytes N  size of a value (256)
   --in-flight N    calls in flight (64)
   --nodes N        size of the cluster (3)
-  --seconds S      that are counted, of each kind of work at each size (15)
-  --passes LIST    of off, on: without snapshots, and with them as by default (off,on)
+  --seconds S      measured seconds per workload and key count (15)
+  --passes LIST    any of off (no snapshots), on (default snapshot settings) (off,on)
   --out FILE       writes FILE.json`;
 
 const values = orUsage(help, () =>
@@ -45,7 +45,7 @@ const nodes = Number(values.nodes);
 const valueBytes = Number(values["value-bytes"]);
 const passes = values.passes.split(",").filter((pass) => pass !== "");
 const works: readonly Work[] = ["put", "get"];
-/** Time for the snapshots and garbage collections after the initial writes. */
+/** Time for snapshots and garbage collection after the initial writes. */
 const settleMs = 5_000;
 
 interface Row {
@@ -98,8 +98,8 @@ async function measure(pass: string): Promise<Row[]> {
 const rows: Row[] = [];
 for (const pass of passes) rows.push(...(await measure(pass)));
 const value = randomBytes(valueBytes);
-note("the state machine alone");
-// A first run gives V8 time to compile the code.
+note("state machine only");
+// Warm up the JIT.
 stepTimes(sizes[0]!, value);
 const steps = sizes.map((keys) => ({ keys, ...stepTimes(keys, value) }));
 note("");
@@ -118,7 +118,7 @@ const shown = rows.map(({ snapshots, keys, cell, compacted }) => [
   ...[cell.leaderCpu, cell.followerCpu].map((cpu) => cpuMicros(cpu, cell)),
 ]);
 console.log(markdownTable([["work", "snapshots", "keys", ...columns], ...shown], 2));
-console.log("\nthe state machine alone, us a step\n");
+console.log("\nstate machine only, us per operation\n");
 const alone = steps.map(({ keys, put, newKey, get }) => [
   whole(keys),
   ...[put, newKey, get].map(inMs),

@@ -1,6 +1,6 @@
 export const keyOf = (n: number): string => `key-${String(n).padStart(9, "0")}`;
 
-/** Adding this step again and again (modulo `keys`) visits every key, and no neighbours in a row. */
+/** Returns a stride that visits every key (modulo `keys`) without touching adjacent keys consecutively. */
 export function strideOf(keys: number): number {
   const gcd = (a: number, b: number): number => (b === 0 ? a : gcd(b, a % b));
   let stride = Math.max(1, Math.floor(keys * 0.618));

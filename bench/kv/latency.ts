@@ -7,9 +7,9 @@ export interface Latency {
 
 const pieceLength = 65_536;
 
-/** Stores each latency in ms: a histogram would need more CPU time, which the nodes need. */
+/** Stores raw latencies in ms, because a histogram would take CPU time away from the nodes. */
 export class LatencyRecorder {
-  /** One growing array would have to be copied, which would hold up the measurement for many ms. */
+  /** Chunked, because growing a single array would stall the measurement for many ms. */
   #pieces: Float64Array[] = [];
   #last = new Float64Array(0);
   #length = 0;

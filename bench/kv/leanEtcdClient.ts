@@ -31,8 +31,8 @@ interface Call {
 }
 
 /**
- * Puts and gets of etcd's API with the least HTTP/2 that is possible. With `node:http2` the client needs several times
- * the CPU time of the server, and so would be all that is measured. Replies are counted, not read. Keys are ASCII.
+ * A minimal HTTP/2 client for etcd puts and gets. `node:http2` uses several times the server's CPU time and would
+ * dominate the measurement. Replies are counted but not decoded. Keys must be ASCII.
  */
 export class LeanEtcdClient implements Caller {
   readonly #socket: Socket;
@@ -41,10 +41,10 @@ export class LeanEtcdClient implements Caller {
   readonly #getHeaders: Buffer;
   readonly #calls = new Map<number, Call>();
   readonly #streams = new Map<number, (chunk: Buffer) => void>();
-  /** DATA frames for which the server has no room yet. */
+  /** DATA frames blocked by flow control. */
   readonly #waiting: ByteWriter[] = [];
   readonly #output = new ByteWriter();
-  /** The beginning of a frame whose end has not arrived yet. */
+  /** Buffered bytes of an incomplete frame. */
   #input: Buffer = emptyBuffer;
   #lastStream = -1;
   #window = windowBytesDefault;
@@ -53,7 +53,7 @@ export class LeanEtcdClient implements Caller {
     this.#authority = `${host}:${port}`;
     this.#putHeaders = headersOf(this.#authority, "/etcdserverpb.KV/Put");
     this.#getHeaders = headersOf(this.#authority, "/etcdserverpb.KV/Range");
-    // With a new buffer for each read, the garbage collector would take much of the CPU.
+    // Reuse the read buffer: allocating one per read makes GC a large share of CPU time.
     const callback = (bytes: number, buffer: Uint8Array): boolean => {
       this.#read(Buffer.from(buffer.buffer, buffer.byteOffset, bytes));
       return true;
@@ -85,8 +85,8 @@ export class LeanEtcdClient implements Caller {
   }
 
   /**
-   * Opens etcd's Watch, and returns the function that sends a request to it. @param onData gets the replies. The
-   * chunk is valid only until it returns.
+   * Opens a Watch stream and returns a function that sends requests on it.
+   * @param onData receives the replies. The chunk is only valid during the call.
    */
   watch(onData: (chunk: Buffer) => void): (request: Uint8Array) => void {
     const stream = this.#begin(headersOf(this.#authority, "/etcdserverpb.Watch/Watch"));
@@ -98,14 +98,14 @@ export class LeanEtcdClient implements Caller {
     this.#socket.destroy();
   }
 
-  /** Streams must begin in the order of their numbers, so the headers never wait for room. */
+  /** Streams must be opened in ID order, so headers are never queued behind flow control. */
   #begin(headers: Buffer): number {
     this.#lastStream += 2;
     writeHeaders(this.#open(), this.#lastStream, headers, false);
     return this.#lastStream;
   }
 
-  /** Begins a DATA frame with one message, and returns the writer for the `size` bytes of that message. */
+  /** Starts a DATA frame with one message of `size` bytes, and returns the writer for it. */
   #message(stream: number, flags: number, size: number): ByteWriter {
     const bytes = prefixBytes + size;
     const hasCapacity = this.#waiting.length === 0 && bytes <= this.#window;
@@ -133,7 +133,7 @@ export class LeanEtcdClient implements Caller {
     }
   }
 
-  /** What is written to the result is sent at the end of this turn. */
+  /** Returns the output buffer, which is flushed at the end of this tick. */
   #open(): ByteWriter {
     if (this.#output.length === 0)
       setImmediate(() => {
@@ -145,7 +145,7 @@ export class LeanEtcdClient implements Caller {
 
   #read(chunk: Buffer): void {
     let at = 0;
-    // Only the rest of a frame that has begun in an earlier chunk is copied.
+    // Copy only the remainder of a frame that started in an earlier chunk.
     while (this.#input.length > 0 && at < chunk.length) {
       const end = at + frameBytes(this.#input, 0) - this.#input.length;
       this.#input = Buffer.concat([this.#input, chunk.subarray(at, end)]);
@@ -178,9 +178,9 @@ export class LeanEtcdClient implements Caller {
       if (!hasEnded) this.#streams.get(stream)?.(bytes.subarray(start, end));
     } else if (hasEnded) {
       this.#calls.delete(stream);
-      // An error has no message.
+      // An error response carries no message.
       if (call.hasReply) call.resolve();
-      else call.reject(new Error("the call has failed"));
+      else call.reject(new Error("the call failed"));
     } else call.hasReply = true;
   }
 
@@ -188,8 +188,7 @@ export class LeanEtcdClient implements Caller {
     if ((flags & Flag.ACK) !== 0) return;
     if (type === FrameType.SETTINGS) writeSettingsAck(this.#open());
     else if (type === FrameType.PING) writePing(this.#open(), Flag.ACK, content);
-    else if (type === FrameType.GOAWAY)
-      this.#fail(new Error("the server has ended the connection"));
+    else if (type === FrameType.GOAWAY) this.#fail(new Error("the server closed the connection"));
     else if (type === FrameType.WINDOW_UPDATE) {
       this.#window += content.readUInt32BE();
       this.#sendWaiting();
@@ -214,12 +213,12 @@ export function connectLeanly(address: string, connections: number): Promise<Cal
   );
 }
 
-/** The size of a frame, or of its header while that is incomplete. */
+/** Returns the size of a frame, or of the frame header while that is incomplete. */
 function frameBytes(bytes: Buffer, at: number): number {
   return frameHeaderBytes + (bytes.length - at < frameHeaderBytes ? 0 : bytes.readUIntBE(at, 3));
 }
 
-/** The size of a field with its tag and its length. */
+/** Returns the encoded size of a field, including its tag and length. */
 function fieldBytes(length: number): number {
   return 1 + varintBytes(length) + length;
 }
@@ -231,7 +230,7 @@ function writeKey(writer: ByteWriter, key: string): ByteWriter {
   return writer;
 }
 
-/** RFC 7541: the numbers are places in the static table, and nothing is compressed. */
+/** Encodes headers with HPACK (RFC 7541), without compression. The numbers are static table indexes. */
 function headersOf(authority: string, path: string): Buffer {
   return Buffer.concat([
     Buffer.from([0x83, 0x86, 0x04]),

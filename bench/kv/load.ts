@@ -6,11 +6,10 @@ export interface LoadResult extends Latency {
   readonly failures: number;
 }
 
-/** Makes one call; `n` is its number in the run, which selects key and caller. */
+/** Issues one call. `n` is its sequence number, which selects the key and the caller. */
 export type Operation = (n: number) => Promise<unknown>;
 
 export interface LoadTimes {
-  /** The time before the measurement. */
   readonly warmUpMs: number;
   readonly measureMs: number;
 }
@@ -26,7 +25,7 @@ class Meter {
     this.until = this.#from + measureMs;
   }
 
-  /** Records the end of a call that was sent at `startedAt`, or should have been. */
+  /** Records the completion of a call that was sent, or scheduled to be sent, at `startedAt`. */
   ended(startedAt: number, failed: boolean): void {
     const now = performance.now();
     if (now < this.#from || now >= this.until) return;
@@ -68,8 +67,8 @@ export async function closedLoop(
 }
 
 /**
- * Sends calls at a fixed rate. A latency counts from the planned start of the call, so that a stall
- * shows in all calls that it delayed, and not only in one (coordinated omission).
+ * Sends calls at a fixed rate. Latency is measured from each call's scheduled start, so that a stall shows up in every
+ * call it delays (this avoids coordinated omission).
  */
 export async function openLoop(
   operation: Operation,

@@ -1,6 +1,6 @@
 /**
- * Compares puts and linearizable gets of this project and of other stores. They run in turn on the
- * same machine, as real processes, and sync before every acknowledgement.
+ * Compares puts and linearizable gets with other stores. The stores run one after another on the same machine, as real
+ * processes, and fsync before every acknowledgement.
  */
 import { writeFile } from "node:fs/promises";
 import { cpus } from "node:os";
@@ -41,7 +41,7 @@ for (let round = 1; round <= plan.rounds; round++)
 note("");
 
 const shown = medians(cells);
-const sockets = plan.ownConnections ? "one a caller" : `${plan.connections}`;
+const sockets = plan.ownConnections ? "one per caller" : `${plan.connections}`;
 console.log(
   `${plan.nodes} nodes, ${plan.valueBytes} B values, ${plan.keys} keys, client sockets: ${sockets}, ` +
     `${plan.measureMs / 1000} s each, medians of ${plan.rounds}; ` +

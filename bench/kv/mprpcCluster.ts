@@ -7,10 +7,10 @@ import { issueCertificates, openAll } from "./certificates.js";
 import { eventually, maxRevivalMs, revivalPollMs } from "./processes.js";
 import type { Caller, Counters, Processes, Target } from "./target.js";
 
-/** Enough for all nodes but a paused one. */
+/** Only a paused node exceeds this timeout. */
 const statusTimeoutMs = 1_000;
 
-/** A cluster of this project, and its Clerk. */
+/** An mprpc-raft cluster and its Clerk. */
 export class MprpcCluster implements Target {
   readonly name: string;
   readonly #size: number;
@@ -19,10 +19,10 @@ export class MprpcCluster implements Target {
   #cluster: ProcessCluster | null = null;
   #clerk: Clerk | null = null;
   #killed: readonly number[] = [];
-  /** When the nodes were killed. */
+  /** The commit index at the time the nodes were killed. */
   #committed = 0;
 
-  /** @param options extra lines of the node list. */
+  /** @param options extra lines for the config file. */
   constructor(size: number, options: readonly string[] = [], tls = false) {
     this.name = tls ? "mprpc-raft-tls" : "mprpc-raft";
     this.#size = size;
@@ -62,7 +62,7 @@ export class MprpcCluster implements Target {
     const nodes = await this.#clerk!.status();
     const leader = nodes.findIndex(({ status }) => status?.Role === "leader");
     const node = this.#cluster!.nodes[leader];
-    if (node === undefined) throw new Error("no node leads");
+    if (node === undefined) throw new Error("the cluster has no leader");
     return node;
   }
 
@@ -125,7 +125,8 @@ export class MprpcCluster implements Target {
 
   async #caughtUp(node: number): Promise<void> {
     const [one] = await this.#clerk!.status({ node, timeoutMs: 1_000 });
-    if ((one?.status?.LastApplied ?? 0) < this.#committed) throw new Error("it has not caught up");
+    if ((one?.status?.LastApplied ?? 0) < this.#committed)
+      throw new Error("the node has not caught up");
   }
 
   async stop(): Promise<void> {

@@ -2,7 +2,7 @@ import { parseArgs } from "node:util";
 
 export type Work = "put" | "get";
 
-/** The measurements of one target. */
+/** Benchmark parameters for one target. */
 export interface Setup {
   readonly connections: number;
   readonly ownConnections: boolean;
@@ -25,19 +25,19 @@ export interface Plan extends Setup {
 
 const help = `usage: npm run bench -- [options]
 
-  --targets LIST      of mprpc-raft, mprpc-raft-tls, etcd, etcd-tls, redis, and
+  --targets LIST      any of mprpc-raft, mprpc-raft-tls, etcd, etcd-tls, redis, and
                       etcd-port: mprpc-raft with etcd's API (mprpc-raft)
-  --work LIST         of put, get (put,get)
+  --work LIST         workloads: put, get (put,get)
   --in-flight LIST    calls in flight, closed loop (1,16,64,256)
-  --rates LIST        calls a second instead, open loop
+  --rates LIST        calls per second instead, open loop
   --connections N     sockets that the calls share (1)
-  --own-connections   a socket for each call in flight
+  --own-connections   one socket per call in flight
   --nodes N           size of a cluster (3)
-  --keys N            different keys, all written before (10000)
+  --keys N            number of preloaded keys (10000)
   --value-bytes N     size of a value (256)
-  --rounds N          runs of everything; the table shows medians (1)
-  --warm-up S         seconds before anything is counted (1)
-  --seconds S         seconds that are counted (4)
+  --rounds N          number of runs; the table shows medians (1)
+  --warm-up S         warm-up seconds (1)
+  --seconds S         measured seconds (4)
   --out FILE          writes FILE.json, and FILE.svg with a plot`;
 
 function fail(reason: string): never {
@@ -52,7 +52,7 @@ function list(text: string): string[] {
 function numberOf(name: string, text: string, least: number): number {
   const value = Number(text);
   if (text === "" || !Number.isFinite(value) || value < least)
-    fail(`--${name}: ${text} is not a number of at least ${least}`);
+    fail(`--${name}: expected a number of at least ${least}, got ${text}`);
   return value;
 }
 
@@ -91,7 +91,7 @@ export function planOf(argv: readonly string[]): Plan {
   }
   const work = list(values.work);
   const unknown = work.find((item) => item !== "put" && item !== "get");
-  if (unknown !== undefined) fail(`--work: there is no ${unknown}`);
+  if (unknown !== undefined) fail(`--work: unknown workload ${unknown}`);
   return {
     targets: list(values.targets),
     work: work as Work[],

@@ -4,11 +4,11 @@ import type { Work } from "./plan.js";
 const panel = { width: 400, height: 300, left: 56, right: 76, top: 44, bottom: 44 };
 const colours = ["#0b6e4f", "#c1121f", "#6b7280", "#8a5a00"];
 const titles: Readonly<Record<Work, string>> = {
-  put: "Writes a second",
-  get: "Linearizable reads a second",
+  put: "Writes per second",
+  get: "Linearizable reads per second",
 };
 
-/** Whole powers of ten around `values`. */
+/** Returns the powers of ten that span `values`. */
 function powersAround(values: readonly number[]): number[] {
   const least = Math.floor(Math.log10(Math.min(...values)));
   const most = Math.ceil(Math.log10(Math.max(...values)));
@@ -20,7 +20,7 @@ function label(value: number): string {
   return value >= 1000 ? `${value / 1000}k` : `${value}`;
 }
 
-/** One kind of work: a line for each target, which shows its throughput for each load. */
+/** Plots one workload, with one line of throughput against load per target. */
 function panelOf(work: Work, cells: readonly Cell[], ticks: readonly number[]): string[] {
   const { width, height, left, right, top, bottom } = panel;
   const loads = [...new Set(cells.map((cell) => cell.load))].toSorted((a, b) => a - b);
@@ -57,7 +57,7 @@ function panelOf(work: Work, cells: readonly Cell[], ticks: readonly number[]): 
   return parts;
 }
 
-/** Throughput against load, on one logarithmic scale for all kinds of work. */
+/** Plots throughput against load, with a shared logarithmic scale for all workloads. */
 export function plot(all: readonly Cell[]): string {
   const cells = all.filter((cell) => cell.opsPerSecond > 0);
   const works = [...new Set(cells.map((cell) => cell.work))];

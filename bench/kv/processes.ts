@@ -8,7 +8,7 @@ const pageBytes = 4096;
 
 function statFields(pid: number): string[] {
   const text = readFileSync(`/proc/${pid}/stat`, "latin1");
-  // The name, in parentheses, may hold anything.
+  // The process name, in parentheses, may contain any character.
   return text.slice(text.lastIndexOf(")") + 2).split(" ");
 }
 
@@ -23,12 +23,12 @@ export function residentBytes(pid: number): number {
   return Number(statFields(pid)[21]) * pageBytes;
 }
 
-/** Files and sockets that a process holds. */
+/** Counts the open file descriptors of a process. */
 export function openFiles(pid: number): number {
   return readdirSync(`/proc/${pid}/fd`).length;
 }
 
-/** Where `program` lies on PATH, or null. */
+/** Resolves an executable on PATH; returns null if it is not found. */
 export function findProgram(program: string): string | null {
   for (const folder of (process.env["PATH"] ?? "").split(path.delimiter)) {
     const file = path.join(folder, program);
@@ -42,7 +42,7 @@ export function findProgram(program: string): string | null {
   return null;
 }
 
-/** A child process that ends with this process. */
+/** A child process that is killed when this process exits. */
 export class Program {
   readonly #file: string;
   readonly #args: readonly string[];
@@ -55,7 +55,7 @@ export class Program {
     this.start();
   }
 
-  /** Again, after `stop`. */
+  /** Restarts the process after `stop`. */
   start(): void {
     const child = spawn(this.#file, this.#args, { stdio: "ignore" });
     this.#child = child;
@@ -78,12 +78,12 @@ export class Program {
   }
 }
 
-/** Short, because the benchmark measures the time until a node serves. */
+/** Short, because the benchmark measures the time until a node is ready. */
 export const revivalPollMs = 5;
-/** A node must serve again within this time. */
+/** Timeout for a restarted node to become ready. */
 export const maxRevivalMs = 120_000;
 
-/** Tries until `attempt` does not throw. */
+/** Retries `attempt` until it succeeds. */
 export async function eventually<T>(
   attempt: () => Promise<T>,
   timeoutMs = 30_000,

@@ -7,7 +7,7 @@ import { freePorts } from "../../lib/freePorts.js";
 import { Program, eventually, maxRevivalMs, revivalPollMs } from "./processes.js";
 import type { Caller, Processes, Target } from "./target.js";
 
-/** One Redis that syncs before it answers. Without replication it shows only what is possible. */
+/** A single Redis that fsyncs before replying. It is not replicated, so it only serves as an upper bound. */
 export class RedisNode implements Target {
   readonly name = "redis";
   readonly #file: string;
@@ -50,7 +50,7 @@ export class RedisNode implements Target {
     await this.#program?.stop();
   }
 
-  /** Redis answers with LOADING until it has read all data. */
+  /** Redis replies with LOADING until it has loaded all data. */
   async revive(): Promise<void> {
     this.#program!.start();
     await eventually(
@@ -74,11 +74,11 @@ interface Waiting {
   readonly reject: (error: Error) => void;
 }
 
-/** So many answered calls may stay in the list of waiting calls. */
+/** Completed calls that may accumulate in the pending list before it is compacted. */
 const maxAnswered = 4096;
 const lineEnd = Buffer.from("\r\n");
 
-/** Pipelined RESP. The commands of one turn of the event loop are sent in one write. */
+/** A pipelining RESP client. Commands issued in the same tick are sent in one write. */
 class RedisClient implements Caller {
   readonly #socket: Socket;
   readonly #waiting: Waiting[] = [];
@@ -91,7 +91,7 @@ class RedisClient implements Caller {
     socket.on("data", (chunk) => this.#read(chunk));
     socket.on("close", () => {
       for (const { reject } of this.#waiting.splice(this.#answered))
-        reject(new Error("Redis closed"));
+        reject(new Error("Redis closed the connection"));
     });
   }
 

@@ -16,7 +16,7 @@ function middleOf(values: readonly (number | null)[]): number | null {
   return known.length === 0 ? null : median(known);
 }
 
-/** Combines the cells of several rounds: each figure becomes a median. */
+/** Merges the cells of several rounds into their medians. */
 export function medians(cells: readonly Cell[]): Cell[] {
   const result: Cell[] = [];
   for (const cell of cells) {
@@ -29,14 +29,14 @@ export function medians(cells: readonly Cell[]): Cell[] {
   return result;
 }
 
-const columns = ["work", "load", "target", "ops/s", "p50", "p90", "p99", "max ms"];
+const columns = ["workload", "load", "target", "ops/s", "p50", "p90", "p99", "max ms"];
 const cpuColumns = ["client", "leader", "follower", "batch", "ratio"];
 
 export function whole(value: number): string {
   return Math.round(value).toLocaleString("en-US");
 }
 
-/** CPU time of a process for each operation, in us. */
+/** CPU time per operation, in us. */
 export function cpuMicros(cpu: number, { opsPerSecond }: Cell): string {
   return ((cpu * 1e6) / opsPerSecond).toFixed(1);
 }
@@ -66,8 +66,7 @@ function row(cell: Cell, base: Cell | undefined): string[] {
 }
 
 /**
- * A Markdown table, in which the targets of one load follow each other. `ratio` is the throughput
- * of the first target divided by that of the row.
+ * Formats a Markdown table, grouped by load. `ratio` is the throughput of the first target divided by that of the row.
  */
 export function table(cells: readonly Cell[]): string {
   const rows = [[...columns, ...cpuColumns]];

@@ -1,7 +1,4 @@
-/**
- * Measures how a follower that is paused, or runs only a tenth of the time, slows down writes, and
- * how long it needs to catch up.
- */
+/** Measures how a paused or throttled (10% duty cycle) follower affects writes, and how long it takes to catch up. */
 import { writeFile } from "node:fs/promises";
 import { cpus } from "node:os";
 import { parseArgs } from "node:util";
@@ -17,12 +14,12 @@ import { note } from "./targets.js";
 const help = `usage: npm run bench:slow -- [options]
 
   --in-flight LIST  puts in flight (16,64)
-  --faults LIST     of stopped, slow: a follower does nothing, or runs a tenth of the time
+  --faults LIST     any of stopped (a follower is paused), slow (it runs 10% of the time)
                     (stopped,slow)
   --nodes N         size of the cluster (3)
-  --keys N          different keys (10000)
+  --keys N          number of keys (10000)
   --value-bytes N   size of a value (256)
-  --seconds S       of each of the three parts (10)
+  --seconds S       duration of each of the three phases (10)
   --out FILE        writes FILE.json`;
 
 const faults = ["stopped", "slow"] as const;
@@ -42,7 +39,8 @@ const values = orUsage(help, () => {
     },
   });
   for (const fault of parsed.values.faults.split(","))
-    if (!faults.some((known) => known === fault)) throw new Error(`--faults: there is no ${fault}`);
+    if (!faults.some((known) => known === fault))
+      throw new Error(`--faults: unknown fault ${fault}`);
   return parsed;
 });
 const loads = values["in-flight"].split(",").map(Number);
@@ -50,7 +48,7 @@ const wanted = values.faults.split(",") as Fault[];
 const nodes = Number(values.nodes);
 const MiB = 1024 * 1024;
 const settleMs = 5_000;
-/** How long a slow follower is paused, and then runs. */
+/** Duty cycle of a slow follower: time paused, then time running. */
 const stillMs = 90;
 const runsMs = 10;
 const maxCatchUpMs = 120_000;
@@ -75,14 +73,14 @@ interface Run {
   readonly fault: Fault;
   readonly load: number;
   readonly parts: readonly Part[];
-  /** How many entries the follower lacked when it continued. */
+  /** The follower's lag in entries when it resumed. */
   readonly behind: number;
   readonly caughtUpMs: number;
-  /** How often the leader changed. */
+  /** Number of leader changes. */
   readonly elections: number;
 }
 
-/** Slows the follower down; the returned function ends that. */
+/** Injects the fault and returns a function that clears it. */
 function begin(fault: Fault, pid: number): () => void {
   process.kill(pid, "SIGSTOP");
   if (fault === "stopped") return () => process.kill(pid, "SIGCONT");
@@ -108,21 +106,22 @@ interface Lag {
   readonly entries: number;
 }
 
-/** How many committed entries `follower` lacks. */
+/** Returns the lag of `follower` in committed entries. */
 async function lagOf(target: MprpcCluster, follower?: number): Promise<Lag> {
   const status = await target.leaderStatus();
   const peer = status?.Peers.find(({ NodeId }) => follower === undefined || NodeId === follower);
-  if (status === null || peer === undefined) throw new Error("no node leads");
+  if (status === null || peer === undefined) throw new Error("the cluster has no leader");
   const entries = Math.max(0, status.CommitIndex - peer.MatchIndex);
   return { term: status.Term, follower: peer.NodeId, entries };
 }
 
-/** Waits until the follower lacks only the newest entries. */
+/** Waits until the follower lags only by the entries in flight. */
 async function caughtUp(target: MprpcCluster, follower: number, load: number): Promise<number> {
   const startedAt = performance.now();
   await eventually(
     async () => {
-      if ((await lagOf(target, follower)).entries > 2 * load) throw new Error("it is behind");
+      if ((await lagOf(target, follower)).entries > 2 * load)
+        throw new Error("the follower has not caught up");
     },
     maxCatchUpMs,
     catchUpPollMs,
@@ -136,7 +135,7 @@ async function run(target: MprpcCluster, fault: Fault, load: number): Promise<Ru
   const { leader } = await target.processes();
   const parts: Part[] = [];
   const measure = async (name: Part["name"]): Promise<void> => {
-    note(`${load} in flight, a follower ${fault}: ${name}`);
+    note(`${load} in flight, follower ${fault}: ${name}`);
     const cell = await bench.drive(callers, "put", load);
     parts.push({ name, cell, leaderBytes: residentBytes(leader) });
   };
@@ -170,7 +169,7 @@ console.log(
   `${nodes} nodes, ${setup.valueBytes} B values, ${setup.keys} keys, ${values.seconds} s each; ` +
     `${cpus().length} cores, Node ${process.versions.node}\n`,
 );
-const columns = ["puts/s", "p50", "p99", "max ms", "leader MiB", "behind", "caught up s"];
+const columns = ["puts/s", "p50", "p99", "max ms", "leader MiB", "behind", "catch-up s"];
 const rows = runs.flatMap(({ fault, load, parts, behind, caughtUpMs }) =>
   parts.map(({ name, cell, leaderBytes }) => [
     fault,
@@ -183,7 +182,7 @@ const rows = runs.flatMap(({ fault, load, parts, behind, caughtUpMs }) =>
     name === "after" ? (caughtUpMs / 1000).toFixed(2) : "",
   ]),
 );
-console.log(markdownTable([["a follower", "in flight", "part", ...columns], ...rows], 3));
-console.log(`\nnew leaders: ${runs.reduce((sum, { elections }) => sum + elections, 0)}`);
+console.log(markdownTable([["follower", "in flight", "phase", ...columns], ...rows], 3));
+console.log(`\nleader changes: ${runs.reduce((sum, { elections }) => sum + elections, 0)}`);
 if (values.out !== undefined)
   await writeFile(`${values.out}.json`, `${JSON.stringify({ values, runs }, null, 1)}\n`);

@@ -1,7 +1,4 @@
-/**
- * Measures the memory that nodes need for their data, and the time until a restarted process serves
- * all of it, for this project and other stores.
- */
+/** Compares memory use and restart time (until all data is served again) with other stores. */
 import { cpus } from "node:os";
 import { randomBytes } from "node:crypto";
 import { parseArgs } from "node:util";
@@ -14,12 +11,12 @@ import { orUsage } from "../usage.js";
 
 const help = `usage: npm run bench:state -- [options]
 
-  --keys N         keys that are there (200000)
+  --keys N         number of keys (200000)
   --value-bytes N  size of a value (256)
-  --overwrites N   how often each key is written again, which fills the history (0)
+  --overwrites N   overwrites per key, which fill the history (0)
   --nodes N        size of the clusters; Redis is one process (3)
-  --targets A,B    of mprpc-raft, etcd, redis (all)
-  --restarts N     of one node, and of all at once; the median is shown (5)`;
+  --targets A,B    any of mprpc-raft, etcd, redis (all)
+  --restarts N     restarts of one node and of the whole cluster; shows medians (5)`;
 
 const values = orUsage(help, () =>
   parseArgs({
@@ -40,7 +37,7 @@ const nodes = Number(values.nodes);
 const restarts = Number(values.restarts);
 const value = randomBytes(Number(values["value-bytes"]));
 const fillInFlight = 256;
-/** Time for garbage collections and for writing data back to the disk. */
+/** Time for garbage collection and disk writeback. */
 const settleMs = 10_000;
 const MiB = 1024 * 1024;
 
@@ -99,7 +96,7 @@ for (const name of values.targets.split(",")) {
   if (target !== null) rows.push(await row(target));
 }
 note("");
-const columns = ["leader MiB", "follower", "after restart", "one restarted s", "all"];
+const columns = ["leader MiB", "follower", "after restart", "restart one s", "restart all s"];
 console.log(
   `${nodes} node(s), ${keys} keys of ${value.length} B, overwritten ${overwrites} times, medians of ${restarts} restarts after ` +
     `kill -9; ${cpus().length} cores, Node ${process.versions.node}\n`,

@@ -4,7 +4,7 @@ import { encodeOp } from "../../kvserver/op/opCodec.js";
 import { KvStateMachine } from "../../kvserver/state/stateMachine.js";
 import { keyOf, strideOf } from "./keys.js";
 
-/** The time that the state machine needs for one step, in us. */
+/** State machine time per operation, in us. */
 export interface StepTimes {
   readonly put: number;
   readonly newKey: number;
@@ -12,12 +12,12 @@ export interface StepTimes {
 }
 
 const clientId = randomBytes(16);
-/** Commands are made in advance, so that this is not measured. */
+/** Commands are built in batches beforehand, outside the timed section. */
 const batch = 10_000;
-/** Enough steps for V8 to compile the code, and for a stable mean. */
+/** Enough iterations for JIT warm-up and a stable mean. */
 const batches = 30;
 
-/** Puts of one session, numbered as by a Clerk. */
+/** Puts of one session, with sequence numbers as a Clerk assigns them. */
 class Steps {
   readonly #machine = new KvStateMachine();
   readonly #value: Uint8Array;
@@ -29,7 +29,7 @@ class Steps {
     this.#machine.apply(encodeOp({ ...open, requestId: 0, ...this.#marks() }, "compact"), 1);
   }
 
-  /** Applies a put of each key; returns ms. */
+  /** Applies a put for each key and returns the elapsed ms. */
   put(keys: readonly Uint8Array[]): number {
     const commands = keys.map((key) => this.#command(key));
     const startedAt = performance.now();
@@ -55,11 +55,11 @@ class Steps {
   }
 }
 
-/** Mean times in a state of `keys` keys, which are visited in an order without locality. */
+/** Measures mean operation times in a store of `keys` keys, accessed without locality. */
 export function stepTimes(keys: number, value: Uint8Array): StepTimes {
   const steps = new Steps(value);
   const stride = strideOf(keys);
-  // Every second number is a key; the numbers between are new keys.
+  // Existing keys use every other number; the numbers in between are new keys.
   const some = (from: number, count: number, shift = 0): Uint8Array[] =>
     Array.from({ length: count }, (_, i) =>
       Buffer.from(keyOf(2 * (((from + i) * stride) % keys) + shift)),

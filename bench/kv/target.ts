@@ -1,19 +1,16 @@
-/** A store to measure: its processes and clients. */
+/** A store under test, with its processes and clients. */
 export interface Target {
   readonly name: string;
-  /** Starts it with empty data, and resolves when it serves. */
+  /** Starts the store empty, and resolves when it is ready. */
   start(): Promise<void>;
-  /**
-   * Callers over `connections` sockets to the node that serves writes. Any number of calls may be
-   * in flight on each.
-   */
+  /** Opens `connections` sockets to the leader. Each allows any number of calls in flight. */
   connect(connections: number): Promise<Caller[]>;
   processes(): Promise<Processes>;
-  /** The counters of the leader since its start, if it has them. */
+  /** The leader's counters since startup, or null if the store has none. */
   counters(): Promise<Counters | null>;
   /** Kills one follower, if there is one, or all nodes. */
   kill(which: "one" | "all"): Promise<void>;
-  /** Starts the killed nodes, and resolves when they serve all their data. */
+  /** Restarts the killed nodes, and resolves when they serve all their data. */
   revive(): Promise<void>;
   stop(): Promise<void>;
 }

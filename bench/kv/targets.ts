@@ -5,20 +5,20 @@ import { findProgram } from "./processes.js";
 import { RedisNode } from "./redisNode.js";
 import type { Target } from "./target.js";
 
-/** Prints progress, on a terminal in one line. */
+/** Prints progress; on a terminal it overwrites the current line. */
 export function note(text: string): void {
   process.stderr.write(process.stderr.isTTY ? `\r\x1b[K${text}` : `${text}\n`);
 }
 
-/** Finds a program of a Debian package. If it is missing, prints that and returns null. */
+/** Finds an executable from a Debian package. Prints a notice and returns null if it is missing. */
 function debianProgram(program: string, packageName: string): string | null {
   const file = findProgram(program);
   if (file === null)
-    note(`${program} is not on PATH: left out (Debian's package ${packageName} has it)\n`);
+    note(`skipping ${program}: not found on PATH (install the Debian package ${packageName})\n`);
   return file;
 }
 
-/** Returns null, and prints the reason, if the program is missing. */
+/** Returns null, and prints the reason, if the target's executable is missing. */
 export function targetOf(name: string, nodes: number): Target | null {
   switch (name) {
     case "mprpc-raft":
@@ -36,6 +36,6 @@ export function targetOf(name: string, nodes: number): Target | null {
       return file === null ? null : new RedisNode(file);
     }
     default:
-      throw new Error(`there is no target ${name}`);
+      throw new Error(`unknown target ${name}`);
   }
 }

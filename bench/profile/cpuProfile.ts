@@ -1,7 +1,7 @@
 import { readFile } from "node:fs/promises";
 import { layerOf, type Layer } from "./layers.js";
 
-/** The used part of a file of `node --cpu-prof`. Times are in us of the monotonic clock. */
+/** The relevant fields of a `node --cpu-prof` file. Times are in us on the monotonic clock. */
 interface CpuProfile {
   readonly nodes: readonly {
     readonly id: number;
@@ -19,7 +19,7 @@ export interface LayerTimes {
   readonly idleUs: number;
 }
 
-/** Where a process spent the time between two moments of the monotonic clock, in us. */
+/** Attributes a process's CPU time between two monotonic timestamps to layers, in us. */
 export async function layerTimes(file: string, fromUs: number, toUs: number): Promise<LayerTimes> {
   const profile = JSON.parse(await readFile(file, "utf8")) as CpuProfile;
   const layerOfNode = layersByNode(profile);

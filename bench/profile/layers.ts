@@ -1,4 +1,4 @@
-/** In the order in which a put passes them. */
+/** In the order in which a put traverses them. */
 export const layers = [
   "socket",
   "frame",
@@ -16,7 +16,7 @@ export const layers = [
 
 export type Layer = (typeof layers)[number];
 
-/** The first pattern that matches counts. Code of Node.js itself has `node:` addresses. */
+/** The first matching pattern wins. Node.js internals have `node:` URLs. */
 const places: readonly (readonly [RegExp, Layer])[] = [
   [/^node:(fs|internal\/fs)|\/persister\/disk\//, "sync"],
   [/^node:(net|internal\/(stream_base_commons|streams|net))/, "socket"],
@@ -33,9 +33,7 @@ const places: readonly (readonly [RegExp, Layer])[] = [
   [/\/kvserver\//, "apply"],
 ];
 
-/**
- * The layer of a function by its file; null for built-in functions, which belong to their callers.
- */
+/** Maps a function to a layer by its file. Returns null for built-ins, which are attributed to their callers. */
 export function layerOf(functionName: string, url: string): Layer | null {
   if (functionName === "(garbage collector)") return "collector";
   const found = places.find(([pattern]) => pattern.test(url));

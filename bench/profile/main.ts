@@ -1,6 +1,6 @@
 /**
- * Measures how much CPU time each layer of a leader and of a follower needs for an operation. The
- * nodes run with Node's sampling profiler, while a Clerk keeps a number of calls in flight.
+ * Measures CPU time per operation for each layer, on the leader and on a follower. The nodes run under Node's sampling
+ * profiler while a Clerk keeps a fixed number of calls in flight.
  */
 import { randomBytes } from "node:crypto";
 import { mkdtemp, readdir, rm } from "node:fs/promises";
@@ -20,7 +20,7 @@ const help = `usage: npm run bench:profile -- [options]
   --work W         put or get (put)
   --in-flight N    calls in flight (256)
   --value-bytes N  size of a value (256)
-  --keys N         number of keys, all written before (10000)
+  --keys N         number of preloaded keys (10000)
   --seconds S      measured seconds (5)`;
 
 const values = orUsage(help, () => {
@@ -42,12 +42,12 @@ const inFlight = Number(values["in-flight"]);
 const keys = Number(values.keys);
 const measureMs = Number(values.seconds) * 1000;
 const value = randomBytes(Number(values["value-bytes"]));
-/** Gives V8 time to compile the code. */
+/** JIT warm-up time. */
 const warmUpMs = 3_000;
 const sampleUs = 200;
 const keyOf = (n: number): string => `key-${String(n % keys).padStart(9, "0")}`;
 
-/** By the monotonic clock, as in profiles. */
+/** Uses the monotonic clock, as CPU profiles do. */
 function nowUs(): number {
   return Number(process.hrtime.bigint() / 1000n);
 }
@@ -78,7 +78,7 @@ async function load(cluster: ProcessCluster): Promise<Run> {
   return { leader, fromUs, toUs, operations: (opsPerSecond * measureMs) / 1000 };
 }
 
-/** Ends the nodes, the leader last, and returns the times of their profiles in that order. */
+/** Stops the nodes, the leader last, and returns their profiled times in that order. */
 async function profilesOf(
   cluster: ProcessCluster,
   folder: string,
@@ -93,7 +93,7 @@ async function profilesOf(
   return Promise.all(
     pids.map((pid) => {
       const file = files.find((name) => name.split(".").includes(`${pid}`));
-      if (file === undefined) throw new Error(`node ${pid} left no profile`);
+      if (file === undefined) throw new Error(`node ${pid} did not write a profile`);
       return layerTimes(path.join(folder, file), run.fromUs, run.toUs);
     }),
   );

@@ -41,7 +41,7 @@ function serve(): Promise<number> {
   });
 }
 
-/** With a deadline, as calls of mprpc have one. */
+/** mprpc calls always have a deadline, so gRPC calls get one too. */
 const timeoutMs = 30_000;
 
 class GrpcCaller implements Caller {

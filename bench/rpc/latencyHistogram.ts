@@ -1,4 +1,4 @@
-/** Steps in which a latency doubles: a bucket is 2 % wide. */
+/** Buckets per doubling of latency, which makes each bucket 2% wide. */
 const stepsPerDoubling = 36;
 const buckets = 40 * stepsPerDoubling;
 
@@ -13,7 +13,7 @@ export class LatencyHistogram {
     this.#count++;
   }
 
-  /** The latency that `share` (0 to 1) of all samples don't exceed; 0 without samples. */
+  /** Returns the quantile `share` (0 to 1), or 0 if there are no samples. */
   percentile(share: number): number {
     let rest = Math.ceil(this.#count * share);
     for (let bucket = 0; bucket < buckets && this.#count > 0; bucket++) {

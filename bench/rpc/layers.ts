@@ -1,7 +1,4 @@
-/**
- * Measures the cost of each layer for one call, in one process. Each line includes the layers above
- * it.
- */
+/** Measures the per-call cost of each layer in a single process. Each row includes the layers above it. */
 import { performance } from "node:perf_hooks";
 import { MprpcController, type Codec } from "../../rpc/index.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
@@ -22,13 +19,13 @@ import { echo, EchoMessageCodec, echoMethods } from "./gen/services.js";
 export interface LayerCost {
   readonly payloadBytes: number;
   readonly layer: string;
-  /** The cost of one call. */
+  /** Nanoseconds per call. */
   readonly ns: number;
 }
 
 const limits = { maxHeaderBytes: 16_384, maxBodyBytes: 1 << 22 };
 const timeoutMs = 30_000;
-/** Frames in one chunk, as with so many calls in flight. */
+/** Frames per chunk, which simulates this many calls in flight. */
 const frames = 64;
 
 class EchoService extends echo {
@@ -37,7 +34,7 @@ class EchoService extends echo {
   }
 }
 
-/** Repeats `batch`, which does the work of `calls` calls. */
+/** Runs `batch` repeatedly; each run performs `calls` calls. */
 function nsPerCall(calls: number, durationMs: number, batch: () => void): number {
   const warm = performance.now() + durationMs / 2;
   while (performance.now() < warm) batch();
@@ -57,14 +54,14 @@ function repeat(action: (index: number) => void): () => void {
 }
 
 function onFailure(): never {
-  throw new Error("the stream is broken");
+  throw new Error("the stream is malformed");
 }
 
 function sinkOf<H extends FrameHeader>(onFrame: FrameSink<H>["onFrame"]): FrameSink<H> {
   return { onFrame, onOversized: onFailure, onGarbage: onFailure };
 }
 
-/** `frames` frames in a row. */
+/** Concatenates `frames` frames. */
 function stream(write: (writer: ByteWriter, id: number) => void): Buffer {
   const writer = new ByteWriter();
   for (let id = 1; id <= frames; id++) write(writer, id);
@@ -115,7 +112,7 @@ function layersFor(payloadBytes: number): Layers {
       writeReply(id === 1 ? writer.reset() : writer, id);
     }),
     "reply: read frame": () => replyReader.push(replyStream),
-    "client call: make and end": repeat(() => {
+    "client call: create and complete": repeat(() => {
       const controller = new MprpcController();
       new ClientCall(owner, kind, controller, message, () => {}, timeoutMs).succeed(message);
     }),
@@ -123,7 +120,7 @@ function layersFor(payloadBytes: number): Layers {
   };
 }
 
-/** Everything that a provider does for a call, without the connection. */
+/** The provider's entire per-call path, excluding the socket. */
 function serverLayer(requestStream: Buffer, replies: ReplyFramer): () => void {
   const methods = new MethodTable();
   const service = new EchoService();

@@ -6,14 +6,12 @@ export interface LoadResult {
   readonly callsPerSecond: number;
   readonly p50Us: number;
   readonly p99Us: number;
-  /** CPU time of this process for each call. */
+  /** CPU time of this process per call. */
   readonly cpuUsPerCall: number;
   readonly calls: number;
 }
 
-/**
- * Only one of so many calls is timed, because reading the clock costs a tenth of the fastest call.
- */
+/** Latency sampling interval, in calls. Reading the clock costs a tenth of the fastest call. */
 const sampleEvery = 8;
 
 /** Keeps `inFlight` calls in flight for `durationMs`: each reply starts the next call. */

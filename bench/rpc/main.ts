@@ -1,7 +1,6 @@
 /**
- * Compares mprpc with @grpc/grpc-js and with plain sockets. Servers and clients run in separate
- * processes. The results are medians of several rounds, because the speed of a machine changes by a
- * fifth within hours.
+ * Compares mprpc with @grpc/grpc-js and with plain sockets. Servers and clients run in separate processes. Results are
+ * medians of several rounds, because machine speed can drift by 20% within hours.
  */
 import { writeFileSync } from "node:fs";
 import { parseArgs } from "node:util";
@@ -14,14 +13,14 @@ import { formatLayers, formatTable, type Cell } from "./report.js";
 
 const usage = `usage: npm run bench:rpc -- [options]
 
-  --duration MS    of one measurement (default 1000)
-  --warm-up MS     before each (default 300)
-  --rounds N       medians are of so many (default 5)
-  --in-flight N,N  calls at a time (default 1,16,64,256)
-  --payload N,N    bytes of each request's and reply's payload (default 64,1024)
-  --only NAME,...  of: ${kinds.join(", ")}
-  --layers         only what each layer costs
-  --json FILE      also writes all of it there (default build/rpc.json)
+  --duration MS    duration of one measurement (default 1000)
+  --warm-up MS     warm-up before each measurement (default 300)
+  --rounds N       number of runs; results are medians (default 5)
+  --in-flight N,N  calls in flight (default 1,16,64,256)
+  --payload N,N    payload bytes per request and reply (default 64,1024)
+  --only NAME,...  any of: ${kinds.join(", ")}
+  --layers         measure only the per-layer costs
+  --json FILE      output file for the full results (default build/rpc.json)
 `;
 
 function readOptions() {
@@ -54,25 +53,26 @@ function readOptions() {
 
 function positive(name: string, text: string): number {
   const value = Number(text);
-  if (!Number.isInteger(value) || value < 1) throw new RangeError(`--${name}: ${text} is no count`);
+  if (!Number.isInteger(value) || value < 1)
+    throw new RangeError(`--${name}: ${text} is not a positive integer`);
   return value;
 }
 
 function kindOf(text: string): Kind {
-  if (!isKind(text)) throw new RangeError(`--only: there is no ${text}`);
+  if (!isKind(text)) throw new RangeError(`--only: unknown implementation ${text}`);
   return text;
 }
 
-/** V8 needs time to optimise the code, most of all for grpc-js. */
+/** JIT warm-up time; grpc-js needs the most. */
 const compileMs = 4_000;
 
 type Options = ReturnType<typeof readOptions>;
 
-/** Measures all kinds one after the other, for each setting and round. */
+/** Measures each implementation in sequence, for every setting and round. */
 async function measureAll(options: Options): Promise<Cell[]> {
   const pairs = await Promise.all(options.only.map((kind) => Pair.start(kind)));
   for (const pair of pairs) {
-    progress(`compiling: ${pair.kind}`);
+    progress(`warming up: ${pair.kind}`);
     await pair.measure({ inFlight: 64, payloadBytes: 64, warmUpMs: 100, durationMs: compileMs });
   }
   const settings = options.payloadBytes.flatMap((payloadBytes) =>

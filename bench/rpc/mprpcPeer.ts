@@ -4,7 +4,7 @@ import { echo, echo_Stub, echoMethods } from "./gen/services.js";
 import { MprpcController } from "../../rpc/index.js";
 import { failed, type Caller, type Peer } from "./peer.js";
 
-/** With all defaults: deadlines, limits and statuses. */
+/** Runs with default deadlines, limits and status handling. */
 class EchoService extends echo {
   override Echo(request: EchoMessage): EchoMessage {
     return request;
@@ -17,7 +17,7 @@ async function serve(): Promise<number> {
   return (await provider.run("127.0.0.1", 0)).port;
 }
 
-/** With the generated stub, which returns a promise for each call. */
+/** Uses the generated stub, which returns a promise per call. */
 class StubCaller implements Caller {
   readonly #channel: MprpcChannel;
   readonly #stub: echo_Stub;
@@ -40,7 +40,7 @@ class StubCaller implements Caller {
   }
 }
 
-/** With `callMethod`, as in hot paths. */
+/** Uses `callMethod` directly, as hot paths do. */
 class MethodCaller implements Caller {
   readonly #channel: RpcChannel & { close(): void };
   readonly #payload: Uint8Array;

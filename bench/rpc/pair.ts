@@ -10,7 +10,7 @@ export interface Measured extends LoadResult {
 
 const worker = fileURLToPath(new URL("worker.js", import.meta.url));
 
-/** A server and a client of one kind, each in its own process. */
+/** A server and a client of one implementation, each in its own process. */
 export class Pair {
   readonly kind: Kind;
   readonly #server: ChildProcess;
@@ -62,7 +62,7 @@ function nextMessage<T>(child: ChildProcess): Promise<T> {
   return new Promise((resolve, reject) => {
     const onExit = (code: number | null): void => {
       child.off("message", onMessage);
-      reject(new Error(`a process of the benchmark ended with ${code}`));
+      reject(new Error(`a benchmark process exited with code ${code}`));
     };
     const onMessage = (message: unknown): void => {
       child.off("exit", onExit);

@@ -1,4 +1,4 @@
-/** One kind of RPC to compare. */
+/** An RPC implementation under test. */
 export interface Peer {
   /** Listens on a free loopback port, and returns the port. */
   serve(): Promise<number>;
@@ -11,7 +11,7 @@ export interface Caller {
   close(): void;
 }
 
-/** Ends the process, because a failed call makes the measurement worthless. */
+/** Exits the process, because a failed call invalidates the measurement. */
 export function failed(error: unknown): never {
   process.nextTick(() => {
     throw error;

@@ -2,7 +2,7 @@ import type { LayerCost } from "./layers.js";
 import type { Measured } from "./pair.js";
 import type { Kind } from "./peers.js";
 
-/** The medians of one kind for one setting. */
+/** Median results of one implementation for one setting. */
 export interface Cell extends Measured {
   readonly kind: Kind;
   readonly payloadBytes: number;
@@ -23,7 +23,7 @@ const columns = [
   "p99 / grpc-js",
 ];
 
-/** `client us` and `server us` are CPU time for each call. */
+/** `client us` and `server us` are CPU time per call. */
 export function formatTable(cells: readonly Cell[]): string {
   return alignColumns([columns, ...cells.map((cell) => row(cell, cells))]);
 }
@@ -52,7 +52,7 @@ function row(cell: Cell, cells: readonly Cell[]): string[] {
   ];
 }
 
-/** Nanoseconds for one call, by layer and payload. */
+/** Formats nanoseconds per call, by layer and payload size. */
 export function formatLayers(layers: readonly LayerCost[]): string {
   const rows = layers.map(({ payloadBytes, layer, ns }) => [
     `${payloadBytes} B`,

@@ -1,6 +1,6 @@
 /**
- * Shows what the machine can do: echoes frames that consist of a length and bytes. All frames of
- * one chunk are answered in one write. There are no ids, messages, limits or deadlines.
+ * The upper bound for this machine: echoes length-prefixed frames, with one write per received chunk. There are no call
+ * IDs, message codecs, limits or deadlines.
  */
 import { once } from "node:events";
 import { connect as connectSocket, createServer, type AddressInfo, type Socket } from "node:net";
@@ -8,7 +8,7 @@ import type { Caller, Peer } from "./peer.js";
 
 const lengthBytes = 4;
 
-/** Splits a stream into frames, and passes those of a chunk on before `push` returns. */
+/** Splits a stream into frames, and emits them synchronously from `push`. */
 class Frames {
   #rest: Buffer = Buffer.alloc(0);
   readonly #onFrame: (chunk: Buffer, start: number, end: number) => void;
@@ -30,7 +30,7 @@ class Frames {
   }
 }
 
-/** Output gathered until `flush`. */
+/** Buffers output until `flush`. */
 class Output {
   #bytes = Buffer.allocUnsafeSlow(1 << 20);
   #length = 0;
@@ -77,7 +77,7 @@ class SocketCaller implements Caller {
   readonly #socket: Socket;
   readonly #output: Output;
   readonly #frame: Buffer;
-  /** Replies come in order, so the oldest call is answered first. */
+  /** Replies arrive in order, so pending calls form a FIFO queue. */
   #waiting: (() => void)[] = [];
   #first = 0;
   #reading = false;

@@ -1,4 +1,4 @@
-/** One process of the benchmark: a server, or a client that makes calls on request. */
+/** A benchmark child process: either a server, or a client that generates load on request. */
 import { load, type LoadResult } from "./load.js";
 import { isKind, peers, type Kind } from "./peers.js";
 
@@ -10,7 +10,7 @@ export interface LoadOrder {
   readonly durationMs: number;
 }
 
-/** Asks a server for its CPU time. */
+/** Requests a server's CPU time. */
 export interface CpuOrder {
   readonly cpu: true;
 }
@@ -32,7 +32,7 @@ async function runLoad(kind: Kind, order: LoadOrder): Promise<LoadResult> {
 }
 
 const [role, kind = ""] = process.argv.slice(2);
-if (!isKind(kind)) throw new Error(`there is no ${kind}`);
+if (!isKind(kind)) throw new Error(`unknown implementation ${kind}`);
 process.on("disconnect", () => process.exit());
 process.on("message", (order: Order) => {
   if ("cpu" in order) answer(process.cpuUsage());

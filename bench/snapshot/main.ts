@@ -1,6 +1,6 @@
 /**
- * Measures how snapshots of many keys slow a cluster down: the delays of the event loops, and the
- * latency of puts at a fixed rate, before, during and after the snapshots.
+ * Measures the impact of large snapshots: event-loop delay and put latency at a fixed rate, before, during and after
+ * the snapshots.
  */
 import { fork, type ChildProcess } from "node:child_process";
 import { randomBytes } from "node:crypto";
@@ -20,9 +20,9 @@ const help = `usage: npm run bench:snapshot -- [options]
 
   --keys N         number of keys (1000000)
   --value-bytes N  size of a value (256)
-  --nodes N        size of the cluster; all take snapshots at once (1)
-  --rate N         puts a second (2000)
-  --seconds S      for each of the three parts (20)`;
+  --nodes N        size of the cluster; all take snapshots concurrently (1)
+  --rate N         puts per second (2000)
+  --seconds S      duration of each of the three phases (20)`;
 
 const values = orUsage(help, () =>
   parseArgs({
@@ -42,11 +42,11 @@ const rate = Number(values.rate);
 const times = { warmUpMs: 1_000, measureMs: Number(values.seconds) * 1000 };
 const value = randomBytes(Number(values["value-bytes"]));
 const fillInFlight = 256;
-/** Odd, and no multiple of five: keys are visited in an order without locality. */
+/** Coprime to 10, so that all keys are visited, and without locality. */
 const stride = 618_033;
 
 const script = fileURLToPath(new URL("node.js", import.meta.url));
-// Nodes take snapshots only when this benchmark asks for them.
+// Disable automatic snapshots; the benchmark triggers them.
 const cluster = await ProcessCluster.create(size, ["snapshotLogBytes=-1"]);
 const nodes = Array.from({ length: size }, (_, id) =>
   fork(script, [cluster.nodesFile, `${id}`, path.join(cluster.dir, "data")]),
@@ -105,7 +105,7 @@ function ms(time: number): string {
   return time.toFixed(1);
 }
 
-/** The delays of the leader, and the longest delay of the other nodes. */
+/** Formats the leader's delays and the maximum delay of the followers. */
 function row({ name, load, reports }: Part, leader: number): string[] {
   const others = reports.filter((_, id) => id !== leader);
   const { delayP50, delayP99, maxDelay, maxGc, snapshots, snapshotMs } = reports[leader]!;
@@ -122,7 +122,7 @@ function row({ name, load, reports }: Part, leader: number): string[] {
 
 console.error(`writing ${keys} keys`);
 await fill();
-// The first snapshot removes the log of the initial writes, which is unusually long.
+// The first snapshot compacts the unusually long log of the initial writes.
 tell({ kind: "snapshots", on: true });
 tell({ kind: "snapshots", on: false });
 await compacted();

@@ -2,19 +2,19 @@
 export type Order =
   /** Starts a new measurement. */
   | { readonly kind: "reset" }
-  /** Asks for a `Report` of the measurement. */
+  /** Requests a `Report` of the current measurement. */
   | { readonly kind: "report" }
-  /** Starts or stops taking snapshots, one after the other. */
+  /** Starts or stops taking snapshots back to back. */
   | { readonly kind: "snapshots"; readonly on: boolean };
 
 export interface Report {
-  /** Delays of the event loop in ms. */
+  /** Event-loop delay, in ms. */
   readonly delayP50: number;
   readonly delayP99: number;
   readonly maxDelay: number;
-  /** The longest stop for the garbage collector, in ms. */
+  /** The longest GC pause, in ms. */
   readonly maxGc: number;
-  /** Finished snapshots, and their average time in ms. */
+  /** Number of completed snapshots, and their mean duration in ms. */
   readonly snapshots: number;
   readonly snapshotMs: number;
 }

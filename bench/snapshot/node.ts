@@ -1,6 +1,6 @@
 /**
- * A node as `main.ts` runs it, in a process that watches its own event loop and takes snapshots
- * when it is told to: node.js NODE_LIST ID DATA_DIR
+ * The node process started by `main.ts`. It monitors its event-loop delay and takes snapshots on request. Usage:
+ * node.js CONFIG_FILE ID DATA_DIR
  */
 import { monitorEventLoopDelay, PerformanceObserver } from "node:perf_hooks";
 import { silentLogger } from "../../lib/logger.js";
@@ -12,9 +12,9 @@ import { captureState } from "../../kvserver/state/stateSnapshot.js";
 import type { KvStateMachine } from "../../kvserver/state/stateMachine.js";
 import type { Order, Report } from "./messages.js";
 
-/** Between two looks at the loop; a delay shows with what is left of it. */
+/** Sampling interval of the event-loop delay monitor. Reported delays include the rest of an interval. */
 const resolutionMs = 1;
-/** As by default: see `KvOptions`. */
+/** The defaults of `KvOptions`. */
 const trailing = { maxEntries: 10_000, maxBytes: 16 * 1024 * 1024 };
 
 const [configPath = "", id = "0", dataDir = ""] = process.argv.slice(2);

@@ -1,6 +1,6 @@
 /**
- * Compares durable appends to this project's log with those to other stores, in turn and on the
- * same file system. Each batch must be durable before the next one is written.
+ * Compares durable appends to the WAL with other stores, run one after another on the same file system. Each batch must
+ * be durable before the next one is written.
  */
 import { randomBytes } from "node:crypto";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
@@ -18,11 +18,11 @@ import { orUsage } from "../usage.js";
 const help = `usage: npm run bench:storage -- [options]
 
   --install        installs better-sqlite3 and classic-level first (bench/storage/peers)
-  --batches LIST   entries that share a sync (1,8,64,512)
+  --batches LIST   entries per fsync (1,8,64,512)
   --entry-bytes N  size of an entry (256)
-  --rounds N       runs of everything; the table shows medians (3)
-  --seconds S      of each measurement (2)
-  --dir DIR        where the stores are made (the system's temporary folder)
+  --rounds N       number of runs; the table shows medians (3)
+  --seconds S      duration of each measurement (2)
+  --dir DIR        parent directory of the stores (the system's temp directory)
   --out FILE       writes FILE.json`;
 
 const values = orUsage(help, () =>
@@ -43,7 +43,7 @@ const batches = values.batches.split(",").map(Number);
 const entryBytes = Number(values["entry-bytes"]);
 const rounds = Number(values.rounds);
 const measureMs = Number(values.seconds) * 1000;
-/** Time for V8 to compile the code, and for the first segments of a log. */
+/** Time for JIT warm-up and for allocating the first segments. */
 const warmUpMs = measureMs / 4;
 
 if (values.install && !installPeers()) process.exit(1);
@@ -53,10 +53,7 @@ if (peersInstalled())
     () => new SqliteStore(),
     () => new LevelStore(),
   );
-else
-  console.error(
-    "better-sqlite3 and classic-level are left out: npm run bench:storage -- --install gets them",
-  );
+else console.error("skipping better-sqlite3 and classic-level: pass --install to install them");
 
 async function measure(store: Store, batch: number): Promise<Cell> {
   const entries = Array.from({ length: batch }, () => randomBytes(entryBytes));
@@ -99,7 +96,7 @@ for (let round = 1; round <= rounds; round++)
   for (const batch of batches)
     for (const make of makers) {
       const store = make();
-      console.error(`round ${round} of ${rounds}: ${batch} a sync, ${store.name}`);
+      console.error(`round ${round} of ${rounds}: ${batch} entries per fsync, ${store.name}`);
       cells.push(await measureAnew(store, batch));
     }
 

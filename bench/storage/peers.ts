@@ -5,7 +5,7 @@ import { createRequire } from "node:module";
 import path from "node:path";
 import type { Store } from "./store.js";
 
-/** Relative to the root of the package, where npm runs scripts. */
+/** Relative to the package root, where npm runs scripts. */
 const folder = path.resolve("bench/storage/peers");
 const requirePeer = createRequire(path.join(folder, "package.json"));
 
@@ -45,18 +45,13 @@ export function peersInstalled(): boolean {
   return existsSync(path.join(folder, "node_modules"));
 }
 
-/**
- * Compiles packages without a binary for this machine, which takes minutes and needs a compiler.
- */
+/** Packages without a prebuilt binary are compiled, which takes minutes and requires a compiler. */
 export function installPeers(): boolean {
   const { status } = spawnSync("npm", ["ci", "--prefix", folder], { stdio: "inherit" });
   return status === 0;
 }
 
-/**
- * One transaction for each batch, with a synced commit: `synchronous` is FULL, and the journal a
- * WAL.
- */
+/** One durable transaction per batch, with `synchronous=FULL` and `journal_mode=WAL`. */
 export class SqliteStore implements Store {
   readonly name = "better-sqlite3";
   #database: SqliteDatabase | null = null;
@@ -84,7 +79,7 @@ export class SqliteStore implements Store {
   }
 }
 
-/** One synced LevelDB batch for each batch. */
+/** One synchronous LevelDB write batch per batch. */
 export class LevelStore implements Store {
   readonly name = "classic-level";
   #database: LevelDatabase | null = null;

@@ -5,7 +5,7 @@ import type { Store } from "./store.js";
 const zeros = new Uint8Array(1024 * 1024);
 const fileBytes = 64 * zeros.length;
 
-/** Shows the limit: one write and one fdatasync into a file of zeros, without any format. */
+/** The upper bound: one unformatted write and one fdatasync into a zero-filled file. */
 export class RawStore implements Store {
   readonly name = "write + fdatasync";
   #fd = -1;

@@ -1,10 +1,10 @@
 import { markdownTable } from "../markdown.js";
 import { median } from "../median.js";
 
-/** The result of one store with one size of batches. */
+/** The result for one store and one batch size. */
 export interface Cell {
   readonly store: string;
-  /** Entries that share a sync. */
+  /** Entries per fsync. */
   readonly batch: number;
   readonly syncsPerSecond: number;
   /** The time until a batch is durable, in ms. */
@@ -16,7 +16,7 @@ function sameWork(a: Cell, b: Cell): boolean {
   return a.store === b.store && a.batch === b.batch;
 }
 
-/** Combines the cells of several rounds: each figure becomes a median. */
+/** Merges the cells of several rounds into their medians. */
 export function medians(cells: readonly Cell[]): Cell[] {
   const firsts = cells.filter((cell, at) => cells.findIndex((one) => sameWork(one, cell)) === at);
   return firsts.map((first) => {

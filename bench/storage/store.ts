@@ -1,4 +1,4 @@
-/** A log to measure. The entries of one `write` share a sync. */
+/** A log under test. The entries of one `write` share an fsync. */
 export interface Store {
   readonly name: string;
   /** Opens an empty log in its own directory. */

@@ -2,7 +2,7 @@ import type { LogEntry } from "../../raft/core/index.js";
 import { WalPersister } from "../../raft/persister/walPersister.js";
 import type { Store } from "./store.js";
 
-/** This project's log as Raft uses it. */
+/** The project's WAL, driven the way Raft drives it. */
 export class WalStore implements Store {
   readonly name = "mprpc-raft";
   #persister: WalPersister | null = null;

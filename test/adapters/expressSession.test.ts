@@ -25,7 +25,7 @@ function dataOf(user: string, cookie: Partial<Cookie> = {}): SessionData {
   return { cookie: Object.assign(new Cookie(), { originalMaxAge: null }, cookie), user };
 }
 
-/** The methods of a store with promises instead of callbacks. */
+/** Returns the promisified methods of a store. */
 function storeOf(prefix: string): Record<string, (...values: unknown[]) => Promise<unknown>> {
   const store = new ClerkStore(cluster.clerk(), { prefix, ttlMs: hourMs });
   const names = ["get", "set", "touch", "destroy", "clear", "length", "all"] as const;
@@ -44,7 +44,7 @@ function ttlOf(key: string): Promise<number | undefined> {
     .then((entry) => entry?.ttlMs);
 }
 
-test("set, get, destroy, all, length and clear do what express-session says of them", async () => {
+test("set, get, destroy, all, length and clear follow the express-session store contract", async () => {
   const store = storeOf("plain/");
   expect(await store.get!("a")).toBe(null);
   await store.set!("a", dataOf("Ada"));
@@ -67,7 +67,7 @@ test("clear deletes more sessions than fit into a transaction", async () => {
   expect(await store.length!()).toBe(0);
 });
 
-test("a session lives as long as its cookie, or else for ttlMs", async () => {
+test("a session expires with its cookie, or after ttlMs if the cookie has no expiry", async () => {
   const store = storeOf("ttl/");
   await store.set!("a", dataOf("Ada"));
   expect(await ttlOf("ttl/a")).toBeGreaterThan(hourMs / 2);
@@ -78,7 +78,7 @@ test("a session lives as long as its cookie, or else for ttlMs", async () => {
   expect(await store.get!("a")).toBe(null);
 });
 
-test("touch prolongs a session, keeps what others wrote, and brings none back", async () => {
+test("touch extends a session, preserves concurrent writes, and does not resurrect a deleted session", async () => {
   const store = storeOf("touch/");
   await store.set!("a", dataOf("Ada"));
   const expires = new Date(Date.now() + 10 * hourMs);
@@ -108,7 +108,7 @@ test("touch stores the renewed cookie, so that a later save does not expire the 
   expect(await ttlOf("rolling/a")).toBeGreaterThan(hourMs / 2);
 });
 
-test("a request that outlasts its cookie saves a session that others renewed, and revives none", async () => {
+test("a request that outlives its cookie saves a concurrently renewed session, but not an expired one", async () => {
   const store = storeOf("slow/");
   const renewed = rolling("Ada", hourMs);
   await store.set!("a", renewed);
@@ -146,14 +146,14 @@ test("sessions can be regenerated and destroyed by requests", async () => {
   );
   const url = await listen(server);
   const login = await fetch(`${url}/login`);
-  // The body ends when the session is saved.
+  // The response body completes only after the session is saved.
   expect(await login.text()).toBe("Ada");
   const cookie = login.headers.get("set-cookie")!.split(";")[0]!;
   const visit = async (path: string): Promise<string> =>
     (await fetch(`${url}${path}`, { headers: { cookie } })).text();
   expect(await visit("/")).toBe("Ada");
   await visit("/logout");
-  await eventually("the session is gone", async () => (await visit("/")) === "");
+  await eventually("the session is deleted", async () => (await visit("/")) === "");
   server.close();
 });
 

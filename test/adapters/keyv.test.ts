@@ -15,7 +15,7 @@ function store(): KeyvClerk {
   return new KeyvClerk(cluster.clerk());
 }
 
-describe("the tests of Keyv for its stores", () => {
+describe("Keyv's store compliance suite", () => {
   keyvTestSuite(vitest, Keyv, store);
   keyvIteratorTests(vitest, Keyv, store);
 });
@@ -62,7 +62,7 @@ describe("KeyvClerk", () => {
     expect(await cluster.clerk().count("keyv/large0")).toBe(1);
   });
 
-  test("the cluster deletes expired keys by itself", async () => {
+  test("the cluster deletes expired keys automatically", async () => {
     const cache = new Keyv({ store: store(), namespace: "short" });
     await cache.set("x", 1, 60_000.5);
     const entry = await cluster.clerk().getEntry("keyv/short/short:x");
@@ -70,13 +70,13 @@ describe("KeyvClerk", () => {
     expect(entry?.ttlMs).toBeLessThanOrEqual(60_001);
   });
 
-  test("may be all that Keyv is given", async () => {
+  test("can be passed to Keyv as its only argument", async () => {
     const cache = new Keyv(store());
     await cache.set("alone", 1);
     expect(await cache.getMany(["alone", "none"])).toEqual([1, undefined]);
   });
 
-  test("values that are not serialized are refused", async () => {
+  test("rejects unserialized values", async () => {
     const cache = new Keyv({ store: store(), throwOnErrors: true });
     cache.serialize = undefined;
     cache.on("error", () => {});

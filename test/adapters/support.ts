@@ -1,6 +1,6 @@
 import type { Clerk } from "../../clerk/index.js";
 
-/** Puts `count` keys that begin with `prefix`, as many at a time as a transaction takes. */
+/** Puts `count` keys under `prefix`, in transactions of the maximum size. */
 export async function putMany(clerk: Clerk, prefix: string, count: number): Promise<void> {
   for (let begin = 0; begin < count; begin += 1_024) {
     const steps = clerk.transaction();

@@ -17,7 +17,7 @@ beforeAll(async () => (cluster = await startTestCluster()));
 afterAll(() => cluster.close());
 
 describe("examples/kv", () => {
-  it("rateLimiter.ts allows so many requests in a window, in all processes together", async () => {
+  it("rateLimiter.ts enforces one limit per window across all processes", async () => {
     const clerks = [cluster.clerk(), cluster.clerk()];
     const limit = { maxRequests: 5, windowMs: 600_000 };
     const answers = await Promise.all(
@@ -30,7 +30,7 @@ describe("examples/kv", () => {
     await eventually("a new window", () => isAllowed(clerks[1]!, "10.0.0.3", short));
   });
 
-  it("liveConfig.ts follows each change, and ignores what can't be read", async () => {
+  it("liveConfig.ts applies each change and ignores malformed values", async () => {
     const clerk = cluster.clerk();
     const seen: object[] = [];
     const stop = new AbortController();
@@ -43,7 +43,7 @@ describe("examples/kv", () => {
     await eventually("a change", async () => seen.length === 2);
     await clerk.put("config/shop", '{"discount": ');
     await clerk.delete("config/shop");
-    await eventually("the end", async () => seen.length === 3);
+    await eventually("the last update", async () => seen.length === 3);
     expect(seen).toEqual([defaults, { discount: 0.1, currency: "EUR" }, defaults]);
     expect(complain).toHaveBeenCalledOnce();
     complain.mockRestore();
@@ -51,7 +51,7 @@ describe("examples/kv", () => {
     await expect(following).rejects.toMatchObject({ code: "CANCELLED" });
   });
 
-  it("cronJob.ts runs the job in one process at a time, and goes on in another one", async () => {
+  it("cronJob.ts runs the job in one process at a time, and fails over to another", async () => {
     const runs: number[] = [];
     let running = 0;
     const stops = [new AbortController(), new AbortController()];
@@ -74,7 +74,7 @@ describe("examples/kv", () => {
     expect(running).toBe(0);
   });
 
-  it("cronJob.ts runs the job once in each period, also if the clock is slow or the period long", async () => {
+  it("cronJob.ts runs the job once per period, even with a slow clock or a long period", async () => {
     const { now } = Date;
     const begin = now();
     const clock = vi
@@ -84,14 +84,14 @@ describe("examples/kv", () => {
     const start = (name: string, everyMs: number): { runs: number[]; end: Promise<unknown> } => {
       const runs: number[] = [];
       const clerk = cluster.clerk();
-      // On a busy machine, a job may begin when the next period has begun.
+      // On a busy machine, a job may not start until the next period.
       const run = async (): Promise<void> => {
         const timeMs = Number(await clerk.getString(`cron/${name}/last`));
         runs.push(Math.floor(timeMs / everyMs));
       };
       return { runs, end: failureOf(runCronJob(clerk, { name, everyMs, run }, stop.signal)) };
     };
-    // The next multiple of the long period is 50 days away. Node's timers can wait for 24 days.
+    // The next multiple of the long period is 50 days away, beyond the 24-day limit of Node's timers.
     const long = start("long", begin + 2 ** 32);
     const short = start("short", 50);
     await eventually("some runs", async () => short.runs.length >= 5);
@@ -102,7 +102,7 @@ describe("examples/kv", () => {
     expect(long.runs).toEqual([]);
   });
 
-  it("featureFlags.ts turns features on for some users while it runs", async () => {
+  it("featureFlags.ts enables features for a share of users at run time", async () => {
     const clerk = cluster.clerk();
     const stop = new AbortController();
     const flags = new FeatureFlags();
@@ -111,7 +111,10 @@ describe("examples/kv", () => {
     const having = (): number => users.filter((user) => flags.isOn("search", user)).length;
     expect(having()).toBe(0);
     await clerk.put("flag/search", '{"percent": 50, "users": ["user 1", "user 2"]}');
-    await eventually("half of the users have it", async () => having() > 60 && having() < 140);
+    await eventually(
+      "the flag is on for half of the users",
+      async () => having() > 60 && having() < 140,
+    );
     expect(flags.isOn("search", "user 1") && flags.isOn("search", "user 2")).toBe(true);
     const complain = vi.spyOn(console, "error").mockImplementation(() => {});
     await clerk.put("flag/search", '{"percent": 5');
@@ -121,12 +124,12 @@ describe("examples/kv", () => {
     complain.mockRestore();
     expect(flags.isOn("search", "user 1")).toBe(true);
     await clerk.delete("flag/search");
-    await eventually("nobody has it", async () => having() === 0);
+    await eventually("the flag is off for all users", async () => having() === 0);
     stop.abort();
     await expect(following).rejects.toMatchObject({ code: "CANCELLED" });
   });
 
-  it("sharedSessions.ts: two web servers know the same sessions", async () => {
+  it("sharedSessions.ts shares sessions between two web servers", async () => {
     const servers = [cluster.clerk(), cluster.clerk()].map((clerk) => webServer(clerk, "secret"));
     const urls = await Promise.all(servers.map(listen));
     const first = await fetch(urls[0]!);
@@ -138,7 +141,7 @@ describe("examples/kv", () => {
     for (const server of servers) server.close();
   });
 
-  it("worker.ts works in one process, and then in the next one", async () => {
+  it("worker.ts runs in one process and fails over to the next", async () => {
     const stops = [new AbortController(), new AbortController()];
     const clerk = cluster.clerk();
     const ended = stops.map(({ signal }, process) => {
@@ -149,15 +152,18 @@ describe("examples/kv", () => {
       const worker = { name: "count", address: `process ${process}`, work };
       return failureOf(leadAndWork(cluster.clerk(), worker, signal));
     });
-    const first = Number(await eventually("the first", () => clerk.getString("worker")));
+    const first = Number(await eventually("the first worker", () => clerk.getString("worker")));
     expect(await clerk.election("count").leader()).toBe(`process ${first}`);
     stops[first]!.abort();
-    await eventually("the next", async () => (await clerk.getString("worker")) !== `${first}`);
+    await eventually(
+      "the next worker",
+      async () => (await clerk.getString("worker")) !== `${first}`,
+    );
     stops[1 - first]!.abort();
     await Promise.all(ended);
   });
 
-  it("cronJob.ts and worker.ts go on after the cluster was away", async () => {
+  it("cronJob.ts and worker.ts resume after a cluster outage", async () => {
     await using lonely = await startTestCluster({ nodes: 1 });
     await lonely.stop(0);
     const clerk = lonely.clerk({ timeoutMs: 1_000 });
@@ -167,7 +173,7 @@ describe("examples/kv", () => {
     const work = async (): Promise<void> => void done.add("work");
     const job = failureOf(runCronJob(clerk, { name: "a", everyMs: 50, run }, stop.signal));
     const working = leadAndWork(clerk, { name: "b", address: "", work }, stop.signal);
-    // Its deadline comes after those of the calls above.
+    // This call times out after the calls above.
     await failureOf(clerk.get("x"));
     await lonely.start(0);
     await working;

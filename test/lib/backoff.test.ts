@@ -1,7 +1,7 @@
 import { expect, it } from "vitest";
 import { backoffMs } from "../../lib/backoff.js";
 
-it("is spread over the whole range, which doubles up to its bound", () => {
+it("jitters over the full range, which doubles up to the maximum", () => {
   expect(backoffMs(0, 5, 250, 0)).toBe(5);
   expect(backoffMs(0, 5, 250, 1)).toBe(10);
   expect(backoffMs(3, 5, 250, 1)).toBe(80);

@@ -4,7 +4,7 @@ import { crc32c } from "../../lib/crc32c.js";
 
 const text = (value: string) => new TextEncoder().encode(value);
 
-/** CRC-32C by its definition. */
+/** Bitwise reference implementation of CRC-32C. */
 function bitwise(bytes: Uint8Array): number {
   let crc = 0xffffffff;
   for (const byte of bytes) {
@@ -14,7 +14,7 @@ function bitwise(bytes: Uint8Array): number {
   return ~crc >>> 0;
 }
 
-test("the published check values", () => {
+test("matches the published test vectors", () => {
   expect(crc32c(text("123456789"))).toBe(0xe3069283);
   // RFC 3720, B.4.
   expect(crc32c(new Uint8Array(32))).toBe(0x8a9136aa);
@@ -22,7 +22,7 @@ test("the published check values", () => {
   expect(crc32c(Uint8Array.from({ length: 32 }, (_, i) => i))).toBe(0x46dd794e);
 });
 
-test("equals the definition at every length and alignment", () => {
+test("matches the reference at every length and alignment", () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 64 }), fc.nat(8), (bytes, start) => {
       const from = Math.min(start, bytes.length);
@@ -31,7 +31,7 @@ test("equals the definition at every length and alignment", () => {
   );
 });
 
-/** Slices around the length from which words are used, at every alignment. */
+/** Slices at every alignment, around the length at which the word-wise path takes over. */
 function longSlices(): { bytes: Uint8Array; start: number; end: number }[] {
   const memory = Uint8Array.from({ length: 400 }, (_, i) => (i * 167 + (i >> 3)) & 0xff);
   const slices = [];
@@ -46,13 +46,13 @@ function longSlices(): { bytes: Uint8Array; start: number; end: number }[] {
   return slices;
 }
 
-test("equals the definition when it reads words, at every length and alignment", () => {
+test("the word-wise path matches the reference at every length and alignment", () => {
   for (const { bytes, start, end } of longSlices()) {
     expect(crc32c(bytes, start, end)).toBe(bitwise(bytes.subarray(start, end)));
   }
 });
 
-test("is the same on a big-endian machine", async () => {
+test("gives the same result on a big-endian machine", async () => {
   vi.resetModules();
   vi.doMock("node:os", () => ({ endianness: () => "BE" }));
   try {
@@ -66,14 +66,14 @@ test("is the same on a big-endian machine", async () => {
   }
 });
 
-test("goes on from a seed as if both parts were one, in words too", () => {
+test("can be computed incrementally from a seed on the word-wise path", () => {
   for (const { bytes, start, end } of longSlices()) {
     const seed = crc32c(bytes, 0, start + 1);
     expect(crc32c(bytes, start + 1, end, seed)).toBe(bitwise(bytes.subarray(0, end)));
   }
 });
 
-test("goes on from a seed as if both parts were one", () => {
+test("can be computed incrementally from a seed", () => {
   fc.assert(
     fc.property(fc.uint8Array(), fc.uint8Array(), (a, b) => {
       expect(crc32c(b, 0, b.length, crc32c(a))).toBe(crc32c(Buffer.concat([a, b])));

@@ -6,13 +6,13 @@ import { join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { Platform } from "../../lib/platform.js";
 
-test("the limit of open files is known on Linux alone", () => {
+test("the file descriptor limit is only available on Linux", () => {
   expect(new Platform("linux").maxOpenFiles()).toBeGreaterThan(64);
   expect(new Platform("linux").maxOpenFiles()).toBeLessThan(Infinity);
   expect(new Platform("darwin").maxOpenFiles()).toBe(Infinity);
 });
 
-test("a key file's mode means nothing on Windows", () => {
+test("a key file's mode is ignored on Windows", () => {
   expect(new Platform("linux").isOpenToOthers(0o100644)).toBe(true);
   expect(new Platform("linux").isOpenToOthers(0o100600)).toBe(false);
   expect(new Platform("win32").isOpenToOthers(0o100666)).toBe(false);
@@ -35,7 +35,7 @@ describe.each(["linux", "darwin", "win32"] as const)("%s", (name) => {
     await rm(dir, { recursive: true });
   });
 
-  test("a child process is asked to stop, and is known to have ended", async () => {
+  test("stops a child process gracefully and detects its exit", async () => {
     const script = `
       const stop = () => process.exit(7);
       process.once("SIGTERM", stop).once("disconnect", stop);

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { readAhead } from "../../lib/readAhead.js";
 import { deferred, type Deferred } from "../rpc/support.js";
 
-/** A disk whose reads end when the test calls `end`. */
+/** A disk whose reads complete when the test calls `end`. */
 class Disk {
   readonly begun: number[] = [];
   readonly bad = new Set<number>();
@@ -30,7 +30,7 @@ async function collect(parts: AsyncIterable<number>): Promise<number[]> {
   return found;
 }
 
-/** Whether `promise` is settled after all other callbacks have run. */
+/** Returns whether `promise` is settled once all pending callbacks have run. */
 async function isSettled(promise: Promise<unknown>): Promise<boolean> {
   let settled = false;
   promise.then(
@@ -46,7 +46,7 @@ test("yields the parts in order, and nothing for a count of 0", async () => {
   expect(await collect(readAhead(0, async (part) => part))).toEqual([]);
 });
 
-test("reads one part ahead of the one in use, and no further", async () => {
+test("prefetches exactly one part", async () => {
   const disk = new Disk();
   const parts = readAhead(3, disk.read);
   const first = parts.next();
@@ -59,7 +59,7 @@ test("reads one part ahead of the one in use, and no further", async () => {
   expect(disk.begun).toEqual([0, 1, 2]);
 });
 
-test("a failure is reported when the read after it has ended", async () => {
+test("a failure is reported only after the prefetch has completed", async () => {
   const disk = new Disk();
   disk.bad.add(0).add(1);
   const all = collect(readAhead(3, disk.read));
@@ -69,7 +69,7 @@ test("a failure is reported when the read after it has ended", async () => {
   await expect(all).rejects.toThrow("bad block 0");
 });
 
-test("stopping early waits for the running read", async () => {
+test("stopping early waits for the read in flight", async () => {
   const disk = new Disk();
   const parts = readAhead(3, disk.read);
   const first = parts.next();

@@ -8,7 +8,7 @@ afterEach(() => {
 const nextTick = () => new Promise((resolve) => setImmediate(resolve));
 
 describe("Tick", () => {
-  test("runs work before flushes, and in the same turn what the work adds", async () => {
+  test("runs tasks before flushes, including tasks scheduled during the same tick", async () => {
     const turn = new Tick();
     const ran: string[] = [];
     turn.flush(() => ran.push("flush 1"));
@@ -25,7 +25,7 @@ describe("Tick", () => {
     expect(ran).toEqual(["work 1", "work 2", "work of work", "flush 1", "flush 2"]);
   });
 
-  test("work that a flush adds runs in the next turn", async () => {
+  test("a task scheduled by a flush runs in the next tick", async () => {
     const turn = new Tick();
     const ran: string[] = [];
     turn.flush(() => {
@@ -38,7 +38,7 @@ describe("Tick", () => {
     expect(ran).toEqual(["flush", "work"]);
   });
 
-  test("late tasks run after the flushes, and what they add runs in the same turn", async () => {
+  test("late tasks run after the flushes, and tasks they schedule run in the same tick", async () => {
     const turn = new Tick();
     const ran: string[] = [];
     turn.late(() => {
@@ -57,7 +57,7 @@ describe("Tick", () => {
     expect(ran.at(-1)).toBe("late 2");
   });
 
-  test("after a task has thrown, the others still run, and its error is thrown later", async () => {
+  test("a throwing task does not stop the others, and its error is rethrown later", async () => {
     const later: (() => void)[] = [];
     vi.spyOn(globalThis, "queueMicrotask").mockImplementation((task) => void later.push(task));
     const turn = new Tick();
@@ -73,7 +73,7 @@ describe("Tick", () => {
     expect(later[0]).toThrow("broken");
   });
 
-  test("endless work lets the flushes and the sockets have their share", async () => {
+  test("endlessly rescheduled tasks do not starve flushes or sockets", async () => {
     const turn = new Tick();
     let ran = 0;
     let stop = false;
@@ -95,7 +95,7 @@ describe("Tick", () => {
   });
 });
 
-test("flushSoon runs a task before the end of the turn", async () => {
+test("flushSoon runs a task before the end of the tick", async () => {
   const turn = new Tick();
   const order: string[] = [];
   turn.flush(() => order.push("end of turn"));
@@ -105,7 +105,7 @@ test("flushSoon runs a task before the end of the turn", async () => {
   expect(order.indexOf("soon")).toBeLessThan(order.indexOf("end of turn"));
 });
 
-test("flushSoon within the end of a turn runs its task with the flushes, before late tasks", async () => {
+test("flushSoon during the end-of-tick phase runs its task with the flushes, before late tasks", async () => {
   const turn = new Tick();
   const order: string[] = [];
   turn.late(() => order.push("late"));

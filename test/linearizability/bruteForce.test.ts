@@ -1,4 +1,4 @@
-/** The checker against the definition, on many small histories. */
+/** Cross-checks the checker against a brute-force search on many small histories. */
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { Prng } from "../support/prng.js";
@@ -10,10 +10,9 @@ import { checkHistory } from "./index.js";
 import { sampleOf } from "../support/thorough.js";
 
 /**
- * The definition of linearizability: there is an order of the operations that obeys real time and
- * explains every answer; operations with an unknown outcome may be left out. This shares no code
- * with the checker. Only for a handful of operations on one key: the work grows with their
- * factorial.
+ * Applies the definition of linearizability directly: some order of the operations respects real time and explains
+ * every result; operations with an unknown outcome may be omitted. Shares no code with the checker. Takes factorial
+ * time, so it only suits a handful of operations on one key.
  */
 function isLinearizableByBruteForce(operations: readonly Operation[]): boolean {
   return extend(
@@ -50,7 +49,7 @@ const isLegal = (history: readonly Operation[]): boolean => {
   return verdict === "legal";
 };
 
-/** Few values, so that many operations could explain one answer; few times, so that many tie. */
+/** Few distinct values make results ambiguous, and few distinct times produce ties. */
 const span = fc
   .tuple(fc.nat(10), fc.nat(5))
   .map(([call, duration]): [number, number] => [call, call + duration]);
@@ -81,7 +80,7 @@ const smallShape: fc.Arbitrary<HistoryShape> = fc.record({
   ),
 });
 
-/** One thing that a broken store, or a broken client, would do. */
+/** Injects one anomaly that a faulty store or client could cause. */
 function mutate(history: readonly Operation[], seed: number): Operation[] {
   const random = new Prng(seed).float;
   const pick = <T>(from: readonly T[]): T => from[Math.floor(random() * from.length)]!;
@@ -99,7 +98,7 @@ function mutate(history: readonly Operation[], seed: number): Operation[] {
 }
 
 describe("the checker agrees with the definition", () => {
-  test("on histories of any operations", () => {
+  test("on arbitrary histories", () => {
     fc.assert(
       fc.property(fc.array(anyOperation, { maxLength: 7 }), (history) => {
         expect(isLegal(history)).toBe(isLinearizableByBruteForce(history));
@@ -108,7 +107,7 @@ describe("the checker agrees with the definition", () => {
     );
   });
 
-  test("on histories of a store that works, which are legal", () => {
+  test("on legal histories of a correct store", () => {
     fc.assert(
       fc.property(smallShape, (shape) => {
         const history = generateHistory(shape);
@@ -119,7 +118,7 @@ describe("the checker agrees with the definition", () => {
     );
   });
 
-  test("on such histories with one thing wrong", () => {
+  test("on legal histories with one injected anomaly", () => {
     fc.assert(
       fc.property(smallShape, fc.nat(), (shape, seed) => {
         const history = mutate(generateHistory(shape), seed);
@@ -130,8 +129,8 @@ describe("the checker agrees with the definition", () => {
   });
 });
 
-/** Too large for brute force, and of values that leave many ways to explain each answer. */
-describe("longer histories of a store that works are legal", () => {
+/** These are too large for brute force, and their values make each result highly ambiguous. */
+describe("longer histories of a correct store are legal", () => {
   const vague: readonly (readonly string[])[] = [
     ["", "a", "b"],
     ["a", "b", "ab"],
@@ -166,8 +165,8 @@ describe("longer histories of a store that works are legal", () => {
   });
 });
 
-describe("every illegal verdict proves itself", () => {
-  test("its order is one, and leaves the value it names", () => {
+describe("every illegal verdict has a valid witness", () => {
+  test("the reported order is a linearization and yields the reported value", () => {
     let illegal = 0;
     const property = fc.property(fc.array(anyOperation, { maxLength: 12 }), (history) => {
       const verdict = checkHistory(history);
@@ -176,7 +175,7 @@ describe("every illegal verdict proves itself", () => {
       const { linearized, value, unexplained, operations } = verdict;
       expect(linearized).not.toContain(unexplained);
       expect(operations).toContain(unexplained);
-      // One operation at a time: there is but one order for brute force to find.
+      // Make the operations sequential, so that brute force can find only this order.
       const sequence = linearized.map((operation, at) => ({
         ...operation,
         outcome: "ok" as const,

@@ -15,13 +15,13 @@ import type { Illegal, Legal, Undecided, Verdict } from "./verdict.js";
 
 export interface CheckOptions {
   readonly limits?: Partial<CheckLimits>;
-  /** Milliseconds; `performance.now` unless a test has another. */
+  /** Clock in milliseconds. Defaults to `performance.now`. */
   readonly now?: () => number;
 }
 
 /**
- * The history is illegal if the operations on one key are, else undecided if those on one key are.
- * `operations` may come in any order.
+ * The history is illegal if any key is illegal, otherwise undecided if any key is undecided. `operations` may be in any
+ * order.
  * @throws HistoryError with INVALID_OPERATION.
  */
 export function checkHistory(
@@ -48,7 +48,7 @@ export function checkHistory(
 }
 
 export interface AssertOptions extends CheckOptions {
-  /** The HTML file in which an illegal or undecided history is drawn. */
+  /** Path of the HTML visualization written for an illegal or undecided history. */
   readonly drawTo?: string;
 }
 
@@ -67,7 +67,7 @@ export function assertLinearizable(
   throw new HistoryError("NOT_LINEARIZABLE", detail);
 }
 
-/** Counts the steps of the search, and stops it at a limit. */
+/** Counts search steps and enforces the limits. */
 class Budget {
   steps = 0;
   reached: keyof CheckLimits | null = null;
@@ -88,7 +88,7 @@ class Budget {
       if (this.steps >= end) this.reached = "maxStepsPerKey";
       else if (memoryBytes > this.#limits.maxMemoryPerKeyBytes)
         this.reached = "maxMemoryPerKeyBytes";
-      // Reading the clock takes longer than a step.
+      // Reading the clock costs more than a step, so check it only periodically.
       else if ((this.steps & 1023) === 0 && this.#now() > this.#deadline)
         this.reached = "maxCheckMs";
       this.steps++;

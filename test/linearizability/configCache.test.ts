@@ -5,7 +5,7 @@ import { ConfigCache } from "./configCache.js";
 const words = (...values: number[]): Int32Array => Int32Array.from(values);
 
 describe("ConfigCache", () => {
-  test("tells configurations apart by each of their parts", () => {
+  test("distinguishes configurations by each component", () => {
     const cache = new ConfigCache(2, 1);
     const none = words(0);
     expect(cache.add(1, 1, words(0, 1), none)).toBe(true);
@@ -16,7 +16,7 @@ describe("ConfigCache", () => {
     expect(cache.add(1, 1, words(0, 3), none)).toBe(true);
   });
 
-  test("answers for those that used more optional operations, not for other ones", () => {
+  test("subsumes only configurations that consumed more optional operations", () => {
     const cache = new ConfigCache(1, 2);
     expect(cache.add(0, 0, words(0), words(0b0110, 0))).toBe(true);
     expect(cache.add(0, 0, words(0), words(0b0111, 1 << 31))).toBe(false);
@@ -25,7 +25,7 @@ describe("ConfigCache", () => {
     expect(cache.add(0, 0, words(0), words(0b1110, 0))).toBe(false);
   });
 
-  test("keeps all of them, exactly, as it grows", () => {
+  test("retains every configuration when it grows", () => {
     const cache = new ConfigCache(1, 1);
     const all = Array.from({ length: 5_000 }, (_, at) => [at % 50, at % 7, at] as const);
     const add = ([position, state, set]: (typeof all)[number]): boolean =>
@@ -35,8 +35,8 @@ describe("ConfigCache", () => {
     expect(cache.memoryBytes).toBeGreaterThan(5_000 * 6 * 4);
   });
 
-  // All differ, and are so many that the hashes of some don't.
-  test.each(["positions", "sets"])("compares %s and not their hashes alone", (part) => {
+  // All are distinct, but numerous enough to cause hash collisions.
+  test.each(["positions", "sets"])("compares %s and not just their hashes", (part) => {
     const random = new Prng(1).float;
     const cache = new ConfigCache(2, 0);
     const none = words();

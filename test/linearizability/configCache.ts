@@ -1,14 +1,13 @@
 /**
- * The configurations that a search has been in, exactly (Lowe, "Testing for linearizability",
- * 2017). A configuration is how far the search has come, the state, and two sets of operations:
- * `required`, linearized though they have not returned yet, and `optional`, linearized though they
- * need never have happened. What a configuration leads to can be reached as well from one that
- * differs from it only by fewer optional operations used up, so the cache answers for those too.
+ * The exact set of configurations that a search has visited (Lowe, "Testing for linearizability", 2017). A
+ * configuration consists of the search position, the state, and two sets of linearized operations: `required` ones that
+ * have not returned yet, and `optional` ones that need not have happened at all. A configuration subsumes any other
+ * that differs only by having consumed more optional operations, so the cache reports those as visited too.
  */
 export class ConfigCache {
   readonly #requiredWords: number;
   readonly #entryWords: number;
-  /** Entries of: next entry in the bucket, hash, position, state, required set, optional set. */
+  /** Entry layout: next entry in the bucket, hash, position, state, required set, optional set. */
   #pool: Int32Array;
   #count = 0;
   #buckets = new Int32Array(64).fill(-1);
@@ -23,7 +22,7 @@ export class ConfigCache {
     return (this.#pool.length + this.#buckets.length) * 4;
   }
 
-  /** Stores the configuration and returns true, or false when what it leads to is known. */
+  /** Stores the configuration and returns true, or returns false if a visited one subsumes it. */
   add(position: number, state: number, required: Int32Array, optional: Int32Array): boolean {
     const hash = this.#hash(position, state, required);
     const bucket = hash & (this.#buckets.length - 1);

@@ -1,19 +1,16 @@
-/** Finds the answer that makes a history illegal. */
+/** Finds the result that makes a history illegal. */
 import type { SearchResult } from "./keySearch.js";
 import type { Operation } from "./operation.js";
 
 export interface Contradiction {
-  /**
-   * An order of all operations that returned before `unexplained`, and of the unknown writes they
-   * saw.
-   */
+  /** A linearization of all operations that returned before `unexplained`, and of the unknown writes they observed. */
   readonly linearized: readonly Operation[];
   readonly unexplained: Operation;
 }
 
 /**
- * Bisects over the returns, because later operations can't repair a contradiction. The operation
- * found is a get unless a limit stopped a search: a write that returns could always be placed last.
+ * Bisects over the returns, because later operations can't resolve a contradiction. The culprit is a get unless a
+ * search hit a limit: a write that returns can always be linearized last.
  */
 export function findContradiction(
   operations: readonly Operation[],
@@ -39,9 +36,7 @@ export function findContradiction(
   return { linearized, unexplained: answered[illegal - 1]! };
 }
 
-/**
- * The history as known when `count` operations had returned; each maps to the original operation.
- */
+/** Returns the history as of the first `count` returns; each operation maps to its original. */
 function upToReturn(
   operations: readonly Operation[],
   answered: readonly Operation[],

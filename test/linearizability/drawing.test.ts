@@ -26,8 +26,8 @@ const staleRead = [
   get("D", "after it", [8, 9]),
 ];
 
-describe("the drawing of an illegal history", () => {
-  test("marks what is in the order, what is not, and the answer without a place", () => {
+describe("the visualization of an illegal history", () => {
+  test("marks linearized operations, the remaining ones, and the result that can't be linearized", () => {
     const html = drawHtml(illegal(staleRead));
     expect(bars(html, "placed").map((tip) => tip.split("\n")[0])).toEqual([
       "A: put &quot;old&quot;",
@@ -41,14 +41,14 @@ describe("the drawing of an illegal history", () => {
     expect(html.match(/<circle/g)).toHaveLength(2);
   });
 
-  test("is one page without anything outside of it, and escapes what clients wrote", () => {
+  test("is a self-contained page and escapes client data", () => {
     const html = drawHtml(illegal(staleRead));
     expect(html).toMatch(/^<!doctype html>/);
     expect(html).not.toMatch(/(src|href)=/);
     expect(html).not.toContain("<new>");
   });
 
-  test("gives operations that overlap within a client rows of their own", () => {
+  test("puts a client's overlapping operations on separate rows", () => {
     const html = drawHtml(
       illegal([put("A", "x", [0, 9]), put("A", "y", [1, 8]), get("B", "z", [2, 3])]),
     );
@@ -56,7 +56,7 @@ describe("the drawing of an illegal history", () => {
     expect(new Set(rows.map((row) => row[1])).size).toBe(3);
   });
 
-  test("of a large history shows its end up to the contradiction", () => {
+  test("shows only the last operations before the contradiction of a large history", () => {
     const shape = { seed: 3, operations: 2_000, clients: 4, keys: 1, unknownShare: 0.01 };
     const weights = { put: 1, append: 1, get: 2 };
     const history = generateHistory({ ...shape, weights, value: distinctValue });
@@ -68,7 +68,7 @@ describe("the drawing of an illegal history", () => {
     expect(html.match(/<tr><td>/g)).toHaveLength(drawingDefaults.maxShownRows);
   });
 
-  test("of an undecided one shows what there is", () => {
+  test("can also be drawn for an undecided history", () => {
     const limits = { maxStepsPerKey: 1 };
     const history = hardHistory(10);
     const verdict = checkHistory(history, { limits });
@@ -84,15 +84,15 @@ describe("assertLinearizable", () => {
   });
   afterEach(() => rmSync(directory, { recursive: true }));
 
-  test("says why, and writes the drawing where it is told", () => {
+  test("explains the violation and writes the visualization to drawTo", () => {
     const drawTo = join(directory, "history.html");
     const check = (): unknown => assertLinearizable(staleRead, { drawTo });
-    expect(check).toThrow('key "k": get = "old" by D has no place');
+    expect(check).toThrow('key "k": get = "old" by D cannot be linearized');
     expect(check).toThrow(`drawn in ${drawTo}`);
     expect(readFileSync(drawTo, "utf8")).toBe(drawHtml(illegal(staleRead)));
   });
 
-  test("returns the verdict on a history that is legal, and writes nothing", () => {
+  test("returns the verdict for a legal history and writes nothing", () => {
     const drawTo = join(directory, "history.html");
     expect(assertLinearizable(staleRead.slice(0, 4), { drawTo })).toMatchObject({ operations: 4 });
     expect(() => readFileSync(drawTo)).toThrow("ENOENT");

@@ -1,4 +1,4 @@
-/** Draws a history that is not legal, so that a reader sees why. */
+/** Visualizes an illegal or undecided history. */
 import { writeFileSync } from "node:fs";
 import type { Illegal, Undecided } from "./verdict.js";
 import { describe, explain, showBytes, valueAfter } from "./explain.js";
@@ -7,12 +7,12 @@ import type { Operation } from "./operation.js";
 import type { Bar, Timeline } from "./timeline.js";
 import { layOut } from "./timeline.js";
 
-/** Writes `drawHtml` to `path`. */
+/** Writes the output of `drawHtml` to `path`. */
 export function drawVerdict(path: string, verdict: Illegal | Undecided): void {
   writeFileSync(path, drawHtml(verdict));
 }
 
-/** A complete page that loads no other files. */
+/** Returns a self-contained HTML page. */
 export function drawHtml(verdict: Illegal | Undecided): string {
   const title = `Key ${showBytes(verdict.key)}: ${verdict.verdict}`;
   const linearized = verdict.verdict === "illegal" ? verdict.linearized : [];
@@ -25,8 +25,8 @@ export function drawHtml(verdict: Illegal | Undecided): string {
 <style>${css}</style>
 <h1>${escape(title)}</h1>
 <p>${escape(explain(verdict))}.</p>
-<p>${drawn.length} of ${verdict.operations.length} operations are drawn. Events stand in order and
-not to scale; point at a bar for its times and its whole value.</p>
+<p>${drawn.length} of ${verdict.operations.length} operations are drawn. Events are in order but
+not to scale; hover over a bar for its times and full value.</p>
 <p class="legend">${legend()}</p>
 <div class="scroll">${drawSvg(drawn, ranks, verdict)}</div>
 ${drawOrder(linearized)}
@@ -34,9 +34,7 @@ ${drawOrder(linearized)}
 `;
 }
 
-/**
- * The last operations before the unexplained one returned; the first ones of an undecided history.
- */
+/** Selects the last operations before the unexplained one returned, or the first operations of an undecided history. */
 function selectDrawn(verdict: Illegal | Undecided): Operation[] {
   const byCall = [...verdict.operations].sort((a, b) => a.callTime - b.callTime);
   const { maxOperationsDrawn } = drawingDefaults;
@@ -98,7 +96,7 @@ function drawBar({ operation, label, left, right, row }: Bar, part: string): str
   );
 }
 
-/** Connects one moment of each linearized operation, each as early as the order allows. */
+/** Connects the linearization points, each placed as early as the order allows. */
 function drawOrderLine(order: readonly Operation[], { bars }: Timeline): string {
   let x = 0;
   const points = order.map((operation) => {
@@ -120,17 +118,17 @@ function drawOrder(linearized: readonly Operation[]): string {
     const cells = [String(rank), operation.client, describe(operation), value];
     return `<tr>${cells.map((cell) => `<td>${escape(cell)}</td>`).join("")}</tr>`;
   });
-  return `<h2>The end of the order without it</h2>
-<table><tr><th>#</th><th>client</th><th>operation</th><th>value after it</th></tr>
+  return `<h2>End of the longest linearization</h2>
+<table><tr><th>#</th><th>client</th><th>operation</th><th>resulting value</th></tr>
 ${rows.join("\n")}
 </table>`;
 }
 
 function legend(): string {
   const parts = [
-    ["placed ok", "in the order, with its number"],
-    ["unexplained ok", "has no place in any order of these"],
-    ["left ok", "not in that order"],
+    ["placed ok", "linearized, with its position"],
+    ["unexplained ok", "cannot be linearized"],
+    ["left ok", "not linearized"],
     ["left unknown", "outcome unknown"],
     ["left failed", "did not happen"],
   ];

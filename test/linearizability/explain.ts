@@ -1,9 +1,9 @@
-/** Verdicts in words. */
+/** Formats verdicts as text. */
 import type { Verdict } from "./verdict.js";
 import { drawingDefaults } from "./limits.js";
 import type { Operation } from "./operation.js";
 
-/** The value that `operations` leave in this order; `undefined` for a missing key. */
+/** Returns the value after applying `operations` in order; `undefined` for a missing key. */
 export function valueAfter(operations: readonly Operation[]): Uint8Array | undefined {
   const start = operations.findLastIndex(({ kind }) => kind === "put");
   const parts: Uint8Array[] = [];
@@ -13,7 +13,7 @@ export function valueAfter(operations: readonly Operation[]): Uint8Array | undef
   return parts.length > 0 ? Buffer.concat(parts) : undefined;
 }
 
-/** One or two sentences for a person. */
+/** Returns a human-readable summary. */
 export function explain(verdict: Verdict): string {
   const count = verdict.verdict === "legal" ? verdict.operations : verdict.operations.length;
   if (verdict.verdict === "legal") {
@@ -25,23 +25,20 @@ export function explain(verdict: Verdict): string {
   }
   const { unexplained, linearized, value } = verdict;
   return (
-    `key ${key}: ${describe(unexplained)} by ${unexplained.client} has no place. ` +
-    `What was answered before it fits into an order of ${linearized.length} operations that ` +
-    `leaves ${showBytes(value)}; no such order has this answer as well`
+    `key ${key}: ${describe(unexplained)} by ${unexplained.client} cannot be linearized. ` +
+    `The earlier results have a linearization of ${linearized.length} operations that ` +
+    `yields ${showBytes(value)}, but no linearization also explains this result`
   );
 }
 
-/** `put "a"`, `get = "ab"`. */
+/** Formats an operation, for example `put "a"` or `get = "ab"`. */
 export function describe(operation: Operation, maxBytes?: number): string {
   if (operation.kind !== "get") return `${operation.kind} ${showBytes(operation.value, maxBytes)}`;
   if (operation.outcome !== "ok") return "get";
   return `get = ${showBytes(operation.output, maxBytes)}`;
 }
 
-/**
- * In quotes, with \xNN for bytes that are not printable ASCII, and without the middle of a long
- * value.
- */
+/** Quotes a value, escapes non-printable bytes as \xNN, and elides the middle of a long value. */
 export function showBytes(
   bytes: Uint8Array | undefined,
   maxBytes: number = drawingDefaults.maxShownValueBytes,

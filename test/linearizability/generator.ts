@@ -1,6 +1,4 @@
-/**
- * Histories of a correct store: each operation takes effect at one moment between call and return.
- */
+/** Generates histories of a correct store: each operation takes effect atomically between its call and return. */
 import { Prng } from "../support/prng.js";
 import type { Operation, Outcome } from "./operation.js";
 
@@ -9,18 +7,15 @@ export interface HistoryShape {
   readonly operations: number;
   readonly clients: number;
   readonly keys: number;
-  /** How often each kind occurs, relative to the others. */
+  /** Relative frequency of each kind of operation. */
   readonly weights: { readonly put: number; readonly append: number; readonly get: number };
-  /**
-   * Share of operations whose outcome the client never learns; half of those take effect, some
-   * late.
-   */
+  /** Fraction of operations with an unknown outcome. Half of them take effect, some of them late. */
   readonly unknownShare: number;
   /** The value of write number `index`. */
   readonly value: (index: number, random: () => number) => string;
 }
 
-/** Each write has its own value. */
+/** Gives each write a unique value. */
 export const distinctValue = (index: number): string => `${index};`;
 
 interface Draft {
@@ -35,14 +30,14 @@ interface Draft {
   readonly effectTime: number;
 }
 
-/** A linearizable history. */
+/** Generates a linearizable history. */
 export function generateHistory(shape: HistoryShape): Operation[] {
   const random = new Prng(shape.seed).float;
   const clientTimes = Array.from({ length: shape.clients }, () => random());
   const drafts = Array.from({ length: shape.operations }, (_, index) => {
     const client = Math.floor(random() * shape.clients);
     const draft = draftOperation(shape, index, client, clientTimes[client]!, random);
-    // Most clients go on at once, to keep one operation of each client in flight.
+    // Most clients continue immediately, so that nearly every client has an operation in flight.
     const pause = random() < 0.2 ? random() * 3 : random() * 0.1;
     clientTimes[client] = draft.callTime + (draft.returnTime - draft.callTime || 1) + pause;
     return draft;

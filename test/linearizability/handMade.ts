@@ -1,4 +1,4 @@
-/** Short forms for histories written by hand, all on the key "k". */
+/** Shorthands for hand-written histories, all on the key "k". */
 import type { Operation } from "./operation.js";
 
 export const bytes = (text: string): Uint8Array => Buffer.from(text, "latin1");
@@ -24,17 +24,17 @@ export function get(client: string, output: string | null, span: Span): Operatio
   return { ...answered(client, span), kind: "get", output: found };
 }
 
-/** The same operation with an unknown outcome. */
+/** Returns a copy of the operation with an unknown outcome. */
 export function unknown(operation: Operation): Operation {
   return { ...operation, outcome: "unknown", returnTime: Infinity };
 }
 
-/** The same operation, but it failed. */
+/** Returns a copy of the operation, marked as failed. */
 export function failed(operation: Operation): Operation {
   return { ...operation, outcome: "failed" };
 }
 
-/** Each order of the appends gives other values on the way, and no order explains the get. */
+/** A worst case for the search: each order of the appends yields different values, and none explains the get. */
 export function hardHistory(clients: number): Operation[] {
   const appends = Array.from({ length: clients }, (_, at) =>
     append(`client ${at}`, "a".repeat(at + 1), [0, 9]),

@@ -6,7 +6,7 @@
  *     handle.ok(await clerk.get(key));            // or failed(), or unknown()
  *     assertLinearizable(recorder.operations(), { drawTo: "history.html" });
  *
- * The service `KeyValue` answers with revisions, so its checkers are simpler and say more:
+ * `KeyValue` responses carry revisions, so its checkers are simpler and more precise:
  *
  *     const calls = new CallRecorder();
  *     const clerk = new Clerk(nodes, { connect: (node) => calls.record("client 1", connect(node)) });
@@ -14,7 +14,7 @@
  *     log.follow(stateMachine);                   // after each entry that any replica applies
  *     checkTransactions(log, calls.calls);
  *     checkWatcher(log, { ranges, from, previous }, events);
- *     checkExclusion(spans);                      // who held a lock, by fenced writes
+ *     checkExclusion(spans);                      // lock holders, derived from fenced writes
  */
 export { assertLinearizable, checkHistory } from "./checker.js";
 export type { AssertOptions, CheckOptions } from "./checker.js";

@@ -1,4 +1,4 @@
-/** The operations on one key as the search wants them: numbered by call, in arrays. */
+/** The operations on one key, prepared for the search: indexed by call order and stored in arrays. */
 import type { Operation } from "./operation.js";
 import { sortBytes } from "./sortedBytes.js";
 import type { Ranked, WriteFacts } from "./writeFacts.js";
@@ -10,17 +10,14 @@ export const noOutput = -1;
 const never = 0x7fffffff;
 
 export interface Events {
-  /**
-   * Calls and returns are numbered together by time. A write that need not happen never returns.
-   */
+  /** Calls and returns share one numbering in time order. An optional write never returns. */
   readonly calls: Int32Array;
   readonly returns: Int32Array;
-  /** The operations that return, in that order. */
+  /** The operations that return, in return order. */
   readonly byReturn: Int32Array;
   /**
-   * The bit of each operation in a set. Operations that return may share a bit if they don't
-   * overlap, so the set of those in flight stays small. Operations that never return have bits in a
-   * second set.
+   * Each operation's bit in a bitset. Non-overlapping operations that return may share a bit, which keeps the in-flight
+   * set small. Operations that never return use a second bitset.
    */
   readonly bits: Int32Array;
   readonly requiredBits: number;
@@ -31,7 +28,7 @@ export interface KeyHistory extends Ranked, Events {
   readonly facts: WriteFacts;
 }
 
-/** @param operations on one key, valid, in any order. */
+/** @param operations valid operations on one key, in any order. */
 export function keyHistory(operations: readonly Operation[]): KeyHistory {
   const happened = operations
     .filter(({ outcome, kind }) => outcome === "ok" || (outcome === "unknown" && kind !== "get"))
@@ -75,7 +72,7 @@ function numberEvents(operations: readonly Operation[], returnTimes: Float64Arra
   const returnBefore = (time: number): void => {
     for (; returned < byReturn.length; returned++) {
       const op = byReturn[returned]!;
-      // At equal times the call comes first: neither operation precedes the other.
+      // On a tie the call comes first, so that the operations count as concurrent.
       if (returnTimes[op]! >= time) return;
       returns[op] = event++;
       free.push(bits[op]!);

@@ -1,18 +1,18 @@
 /**
- * Searches an order of the operations on one key that obeys real time and explains every answer.
+ * Searches for a linearization of the operations on one key.
  *
- * This is the search of Wing and Gong ("Testing and verifying concurrent objects", 1993) with
- * Lowe's cache of visited configurations. It linearizes one operation after the other and
- * backtracks; each must have been called before the first return among the remaining operations.
- * These shortcuts skip orders that can't succeed, or that are as good as another one:
- * - An operation that changes nothing is linearized at once: a get whose answer is the current
- *   value, and an unseen write while no remaining get can see the value.
- * - Of equal writes, the one that returns first goes first.
+ * This is the algorithm of Wing and Gong ("Testing and verifying concurrent objects", 1993) with
+ * Lowe's cache of visited configurations. It linearizes one operation at a time and backtracks;
+ * each must have been called before the first return among the remaining operations.
+ * These rules prune orders that can't succeed or are equivalent to another one:
+ * - No-ops are linearized eagerly: a get that returned the current value, and an unobserved write
+ *   while no remaining get can observe the value.
+ * - Among equal writes, the one that returns first is linearized first.
  * - An unknown write is tried last, and configurations reachable without it are not searched again.
- * - The output of the get that returns next must begin with the current value, or with the value of
- *   a put that can still come before the get.
- * - There is no put while gets of the current lineage remain, and an append that a get saw comes
- *   only where it was seen (see `WriteFacts`).
+ * - The output of the get that returns next must start with the current value, or with the value of
+ *   a put that can still precede the get.
+ * - No put is linearized while gets of the current lineage remain, and an observed append is
+ *   linearized only at the position where it was observed (see `WriteFacts`).
  */
 import { ConfigCache } from "./configCache.js";
 import type { KeyHistory } from "./keyHistory.js";
@@ -22,13 +22,13 @@ import { OpLists } from "./opLists.js";
 import { ValueStates, lost, missing } from "./valueStates.js";
 import { firstLineage, unseen, unseenByRead } from "./writeFacts.js";
 
-/** Called at each step; returns whether the search may go on. */
+/** Called at each step; returns whether the search may continue. */
 export type Permit = (memoryBytes: number) => boolean;
 
-/** An order of all operations that must have happened; null if there is none. */
+/** A linearization of all required operations, or null if there is none. */
 export type SearchResult = readonly Operation[] | null | "stopped";
 
-// Lists of the remaining operations, by call.
+// Lists of the remaining operations, in call order.
 const getList = 0;
 const requiredList = 1;
 const optionalList = 2;
@@ -38,11 +38,11 @@ export class KeySearch {
   readonly #states: ValueStates;
   readonly #cache: ConfigCache;
   readonly #byCall: OpLists;
-  /** List 0: the remaining gets by return. List 1 + rank: the remaining puts of that value. */
+  /** List 0 holds the remaining gets in return order; list 1 + rank holds the remaining puts of that value. */
   readonly #byNeed: OpLists;
   /** The remaining gets of each lineage, the shortest output first. */
   readonly #byLineage: OpLists;
-  /** In `#byLineage`, the list of the gets that belong to no lineage. */
+  /** Index in `#byLineage` of the list of gets that belong to no lineage. */
   readonly #unread: number;
   /** The remaining optional writes; equal writes share a list. */
   readonly #alike: OpLists;
@@ -51,17 +51,17 @@ export class KeySearch {
   readonly #inFlight: Int32Array;
   readonly #optionalUsed: Int32Array;
 
-  /** How many operations of `byReturn` are done. The next one is not linearized yet. */
+  /** Number of completed operations in `byReturn`. The next one is not linearized yet. */
   #position = 0;
   #state = missing;
   #lineage = firstLineage;
-  /** The linearized operations, and the configuration before each. */
+  /** The search stack: the linearized operations, and the configuration before each. */
   #depth = 0;
   readonly #order: Int32Array;
   readonly #positionsBefore: Int32Array;
   readonly #statesBefore: Int32Array;
   readonly #lineagesBefore: Int32Array;
-  /** 1 if the operation was chosen among others, 0 if it was linearized at once. */
+  /** 1 if the operation was a backtracking choice, 0 if it was linearized eagerly. */
   readonly #chosen: Uint8Array;
 
   constructor(history: KeyHistory) {
@@ -113,7 +113,7 @@ export class KeySearch {
         continue;
       }
       const isRequired = this.#isRequired(op);
-      // No get would see a difference.
+      // No get could observe this write.
       if (!isRequired && facts.sightings[op] === unseen) continue;
       this.#byCall.push(isRequired ? requiredList : optionalList, op);
       if (kind === "put") this.#byNeed.push(1 + ranks[op]!, op);
@@ -129,7 +129,7 @@ export class KeySearch {
     return this.#history.facts.returnTimes[op]! < Infinity;
   }
 
-  /** Puts of one value are alike, and appends of one value. */
+  /** Writes of the same kind and value form an equivalence class. */
   #classOf(op: number): number {
     const { operations, ranks, puts } = this.#history;
     return operations[op]!.kind === "put" ? ranks[op]! : puts.length + ranks[op]!;
@@ -139,9 +139,7 @@ export class KeySearch {
     return this.#history.outputs[this.#history.ranks[get]!]?.length ?? -1;
   }
 
-  /**
-   * The first choice in a configuration just reached, or -1 when there is nothing to find in it.
-   */
+  /** Returns the first choice in a newly reached configuration, or -1 if it is a dead end. */
   #enter(): number {
     if (this.#position === this.#history.byReturn.length || !this.#canGoOn()) return -1;
     if (!this.#cache.add(this.#position, this.#state, this.#inFlight, this.#optionalUsed))
@@ -161,7 +159,7 @@ export class KeySearch {
     return this.#canBecome(output) || this.#canBePutFor(get, output);
   }
 
-  /** Whether `output` can come of the current value without a put. */
+  /** Returns whether the current value can become `output` without a put. */
   #canBecome(output: number): boolean {
     if (output === noOutput) return this.#state === missing;
     return this.#states.isPrefixOf(this.#state, output);
@@ -176,7 +174,7 @@ export class KeySearch {
     });
   }
 
-  /** Passes all returns of linearized operations, and linearizes operations that change nothing. */
+  /** Advances past the returns of linearized operations, and eagerly linearizes no-ops. */
   #advance(): void {
     const { byReturn, bits } = this.#history;
     while (this.#position < byReturn.length) {
@@ -224,8 +222,7 @@ export class KeySearch {
     return this.#history.returns[this.#history.byReturn[this.#position]!]!;
   }
 
-  // The order of choices: the write that must return next, the other required writes, the optional
-  // ones.
+  // Choices are tried in this order: the write that returns next, other required writes, optional writes.
   #choiceAfter(op: number): number {
     if (!this.#isRequired(op)) return this.#optionalChoice(this.#byCall.next(op));
     const isDue = op === this.#history.byReturn[this.#position]!;
@@ -299,9 +296,7 @@ export class KeySearch {
     }
   }
 
-  /**
-   * Undoes everything since the latest choice, and returns that operation, or -1 if there is none.
-   */
+  /** Backtracks to the latest choice and returns its operation, or -1 if there is none. */
   #undoChoice(): number {
     while (this.#depth > 0) {
       const op = this.#undo();

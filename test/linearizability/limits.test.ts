@@ -1,4 +1,4 @@
-/** Histories of the sizes that tests record; and what happens when one is too hard. */
+/** Histories of realistic sizes, and histories that exceed the checker's limits. */
 import { describe, expect, test } from "vitest";
 import type { HistoryShape } from "./generator.js";
 import { distinctValue, generateHistory } from "./generator.js";
@@ -16,7 +16,7 @@ const mixed: HistoryShape = {
   value: distinctValue,
 };
 
-/** The answer of a late get comes from long ago. */
+/** Makes a late get return a much older value. */
 function withStaleRead(history: readonly Operation[]): Operation[] {
   const gets = history.filter(({ kind, outcome }) => kind === "get" && outcome === "ok");
   const late = gets[Math.floor(gets.length * 0.9)]!;
@@ -43,7 +43,7 @@ describe("large histories", () => {
     });
   });
 
-  test("a stale read among them is found", () => {
+  test("a stale read is detected", () => {
     const verdict = checkHistory(withStaleRead(generateHistory(mixed)));
     expect(verdict).toMatchObject({ verdict: "illegal", unexplained: { kind: "get" } });
   });
@@ -62,7 +62,7 @@ const assertHard = (): unknown =>
   assertLinearizable(hardHistory(18), { limits: { maxStepsPerKey: 1_000 } });
 
 describe("limits", () => {
-  test("of steps", () => {
+  test("enforces the step limit", () => {
     expect(checkHistory(hardHistory(18), { limits: { maxStepsPerKey: 1_000 } })).toMatchObject({
       verdict: "undecided",
       limit: "maxStepsPerKey",
@@ -70,7 +70,7 @@ describe("limits", () => {
     });
   });
 
-  test("of memory", () => {
+  test("enforces the memory limit", () => {
     const limits = { maxMemoryPerKeyBytes: 4_096 };
     expect(checkHistory(hardHistory(18), { limits })).toMatchObject({
       verdict: "undecided",
@@ -78,7 +78,7 @@ describe("limits", () => {
     });
   });
 
-  test("of time", () => {
+  test("enforces the time limit", () => {
     let time = 0;
     const options = { limits: { maxCheckMs: 10 }, now: () => (time += 6) };
     expect(checkHistory(hardHistory(18), options)).toMatchObject({
@@ -87,12 +87,12 @@ describe("limits", () => {
     });
   });
 
-  test("an undecided history does not pass for a linearizable one", () => {
+  test("an undecided history does not count as linearizable", () => {
     expect(assertHard).toThrow(expect.objectContaining({ code: "NOT_LINEARIZABLE" }));
     expect(assertHard).toThrow("undecided, maxStepsPerKey reached");
   });
 
-  test("an illegal key outweighs one that could not be decided", () => {
+  test("an illegal key takes precedence over an undecided one", () => {
     const other = [get("A", "never written", [0, 1])].map((o) => ({ ...o, key: Buffer.from("z") }));
     const limits = { maxStepsPerKey: 1_000 };
     expect(checkHistory([...hardHistory(18), ...other], { limits }).verdict).toBe("illegal");

@@ -1,10 +1,10 @@
 /** Limits of one check. A check that reaches a limit is undecided, never legal. */
 export interface CheckLimits {
-  /** Operations that the search of one key may try to place. */
+  /** Maximum number of linearization attempts per key. */
   readonly maxStepsPerKey: number;
-  /** Memory that the search of one key may hold, beside the history itself. */
+  /** Maximum search memory per key, excluding the history itself. */
   readonly maxMemoryPerKeyBytes: number;
-  /** Time for the whole history. */
+  /** Time limit for the whole history. */
   readonly maxCheckMs: number;
 }
 
@@ -15,12 +15,12 @@ export const checkDefaults: CheckLimits = {
 };
 
 export const recorderDefaults = {
-  /** Operations that one recorder holds; a further `begin` throws. */
+  /** Capacity of one recorder; `begin` throws once it is reached. */
   maxOperations: 2_000_000,
 } as const;
 
 export const drawingDefaults = {
-  /** Operations in the drawing: the last ones up to the unexplained answer. */
+  /** Number of operations drawn, counting back from the unexplained result. */
   maxOperationsDrawn: 300,
   /** Rows of the table that lists the end of the linearized prefix. */
   maxShownRows: 40,

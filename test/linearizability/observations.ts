@@ -1,27 +1,26 @@
 /**
- * What the output of a get tells about the writes before it. An output consists of the value of a
- * put (or of nothing, before the first put) and the values of the appends after it. If an output
- * can be split into such parts in only one way, it was made in that way in every order of the
- * operations. This alone decides nearly all histories in which each write has its own value.
+ * Infers the preceding writes from the output of a get. An output is the value of a put (or nothing, before the first
+ * put) followed by the values of later appends. If an output has only one such decomposition, every linearization must
+ * produce it that way. This alone decides nearly all histories in which each write has a unique value.
  */
 import { PrefixIndex } from "./sortedBytes.js";
 
-/** The base of outputs that consist of appends alone. */
+/** The base of outputs that consist only of appends. */
 export const noPut = -1;
 
-/** One append of an output. Outputs with the same beginning share its links. */
+/** One append within an output. Outputs with a common prefix share its links. */
 export interface Link {
   readonly previous: Link | null;
   readonly append: number;
   readonly start: number;
   readonly end: number;
-  /** Rank of an output that it was found in. */
+  /** Rank of an output that contains this append. */
   readonly output: number;
-  /** The earliest return of a get that saw the append; the user of this class sets it. */
+  /** The earliest return of a get that observed the append; set by the caller. */
   seenBy: number;
 }
 
-/** How an output was made: `ambiguous` if in one of several ways, `impossible` if in none. */
+/** The decomposition of an output: `ambiguous` if there are several, `impossible` if there is none. */
 export type Reading = "ambiguous" | "impossible" | UniqueReading;
 
 export interface UniqueReading {
@@ -37,14 +36,14 @@ export class OutputReader {
   readonly readings: Reading[] = [];
   /** All links; each comes after its `previous`. */
   readonly links: Link[] = [];
-  /** For each output, the puts that it begins with. */
+  /** For each output, the puts whose values are a prefix of it. */
   readonly basesOf: readonly (readonly number[])[];
   readonly #outputs: readonly Buffer[];
   readonly #puts: readonly Buffer[];
   readonly #appends: readonly Buffer[];
   readonly #appendIndex: PrefixIndex;
 
-  /** All three arrays are sorted and without duplicates; a rank is an index in one of them. */
+  /** All three arrays are sorted and deduplicated; a rank is an index into one of them. */
   constructor(outputs: readonly Buffer[], puts: readonly Buffer[], appends: readonly Buffer[]) {
     this.#outputs = outputs;
     this.#puts = puts;
@@ -58,10 +57,10 @@ export class OutputReader {
     }
   }
 
-  /** `parent`: the longest output that this one begins with, or -1. */
+  /** @param parent the longest output that is a prefix of this one, or -1. */
   #read(output: number, parent: number): Reading {
     const known = parent >= 0 ? this.readings[parent]! : "impossible";
-    // An ambiguous beginning may be unique in the whole output; treating it as ambiguous is safe.
+    // An ambiguous prefix may be unique within the full output; treating it as ambiguous is safe.
     if (known === "ambiguous") return known;
     const bases = this.basesOf[output]!;
     const orNoPut = this.#puts[bases.at(-1) ?? -1]?.length === 0;
@@ -77,10 +76,7 @@ export class OutputReader {
     return found;
   }
 
-  /**
-   * The last link behind which every append that fits was considered when only `length` bytes were
-   * known.
-   */
+  /** Returns the last link whose candidate appends could all be evaluated from the first `length` bytes. */
   #settled(last: Link | null, length: number): Link | null {
     let link = last;
     while (link && link.start + this.#appendIndex.maxLength > length) link = link.previous;

@@ -10,7 +10,7 @@ export class OpLists {
 
   constructor(size: number, lists: number) {
     this.#size = size;
-    // List k is a ring through the sentinel `size + k`; a number in no list is a ring of its own.
+    // List k is a ring through the sentinel `size + k`; an unlisted number links to itself.
     this.#nexts = Int32Array.from({ length: size + lists }, (_, at) => at);
     this.#previouses = this.#nexts.slice();
   }
@@ -25,12 +25,12 @@ export class OpLists {
     this.#previouses[end] = op;
   }
 
-  /** The first of `list`, or -1. */
+  /** Returns the head of `list`, or -1. */
   first(list: number): number {
     return this.#orNone(this.#nexts[this.#size + list]!);
   }
 
-  /** The one after `op` in its list, or -1. */
+  /** Returns the successor of `op` in its list, or -1. */
   next(op: number): number {
     return this.#orNone(this.#nexts[op]!);
   }
@@ -42,7 +42,7 @@ export class OpLists {
     this.#previouses[next] = previous;
   }
 
-  /** Undoes the latest `remove` that is not undone. */
+  /** Undoes the most recent outstanding `remove`. */
   restore(op: number): void {
     this.#nexts[this.#previouses[op]!] = op;
     this.#previouses[this.#nexts[op]!] = op;

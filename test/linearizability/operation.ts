@@ -1,19 +1,19 @@
-/** What a client asked of the store, and what the client knows about the outcome. */
+/** A client operation and its outcome, as known to the client. */
 
 /**
- * `ok`: the store answered. `failed`: the operation did not happen and never will. `unknown`: it
- * may happen at any time after the call, or never.
+ * `ok`: the store responded. `failed`: the operation did not happen and never will. `unknown`: it may take effect at
+ * any time after the call, or never.
  */
 export type Outcome = "ok" | "failed" | "unknown";
 
 interface Call {
-  /** Names a lane of the drawing; a client may have several operations in flight. */
+  /** Names a lane in the visualization. A client may have several operations in flight. */
   readonly client: string;
   readonly key: Uint8Array;
   readonly outcome: Outcome;
   /**
-   * In any unit, by one clock for the whole history. Operations are concurrent unless one returned
-   * before the other was called; equal times count as concurrent.
+   * In any unit, on a single clock for the whole history. Operations are concurrent unless one returned before the
+   * other was called; equal times count as concurrent.
    */
   readonly callTime: number;
   /** Not before `callTime`; Infinity when the outcome is unknown. */
@@ -35,22 +35,22 @@ export interface GetOperation extends Call {
 export type Operation = WriteOperation | GetOperation;
 
 export const historyErrorCodes = {
-  /** An operation whose times or fields make no sense. */
+  /** An operation has invalid times or fields. */
   INVALID_OPERATION: "the operation is not valid",
-  /** `HistoryRecorder` holds `maxOperations` operations. */
+  /** `HistoryRecorder` has reached `maxOperations`. */
   FULL: "the history is full",
-  /** An operation was ended twice. */
-  ENDED: "the operation has ended already",
+  /** An operation was completed twice. */
+  ENDED: "the operation has already completed",
   /** `assertLinearizable` got a verdict other than legal. */
   NOT_LINEARIZABLE: "the history is not linearizable",
-  /** Two replicas did different things at one revision. */
+  /** Two replicas applied different changes at the same revision. */
   DIVERGED: "the replicas have diverged",
-  /** What a client was answered fits to no order of all transactions, or not to the order in time. */
+  /** A response is inconsistent with every serial order of the transactions, or with real time. */
   NOT_SERIALIZABLE: "the transactions are not strictly serializable",
-  /** A watcher did not see exactly what has changed. */
-  WRONG_EVENTS: "a watcher has missed something, or seen too much",
-  /** A lock had more holders than it may have. */
-  NOT_EXCLUSIVE: "a lock did not exclude others",
+  /** A watcher's events do not match the committed changes. */
+  WRONG_EVENTS: "a watcher received wrong events or missed some",
+  /** A lock had more holders than permitted. */
+  NOT_EXCLUSIVE: "mutual exclusion was violated",
 } as const;
 
 export type HistoryErrorCode = keyof typeof historyErrorCodes;

@@ -6,7 +6,7 @@ import { machineMicros } from "./recorder.js";
 const key = bytes("k");
 
 describe("HistoryRecorder", () => {
-  test("keeps what each client asked and learned", () => {
+  test("records each client's calls and results", () => {
     let time = 0;
     const recorder = new HistoryRecorder({ now: () => (time += 10) });
     recorder.begin({ client: "A", kind: "put", key, value: bytes("x") }).ok();
@@ -40,7 +40,7 @@ describe("HistoryRecorder", () => {
     );
   });
 
-  test("orders what one process sees while its clock stands still", () => {
+  test("orders events within a process even when the clock does not advance", () => {
     for (const now of [0, 5, -5, 1e12]) {
       const recorder = new HistoryRecorder({ now: () => now });
       recorder.begin({ client: "A", kind: "put", key, value: bytes("x") }).ok();
@@ -49,7 +49,7 @@ describe("HistoryRecorder", () => {
     }
   });
 
-  test("its own clock does not stand still for long, and is the machine's", () => {
+  test("the default clock is the machine's monotonic clock, and advances", () => {
     const before = machineMicros();
     const recorder = new HistoryRecorder();
     recorder.begin({ client: "A", kind: "get", key }).ok(undefined);
@@ -59,7 +59,7 @@ describe("HistoryRecorder", () => {
     expect(operation!.returnTime).toBeLessThan(machineMicros() + 1);
   });
 
-  test("does not keep the caller's buffers", () => {
+  test("copies the caller's buffers", () => {
     const recorder = new HistoryRecorder();
     const shared = Buffer.from("before");
     recorder.begin({ client: "A", kind: "put", key: shared, value: shared }).ok();
@@ -72,7 +72,7 @@ describe("HistoryRecorder", () => {
     expect(checkHistory(recorder.operations())).toMatchObject({ verdict: "legal", keys: 1 });
   });
 
-  test("an operation ends once", () => {
+  test("an operation can be completed only once", () => {
     const recorder = new HistoryRecorder();
     const handle = recorder.begin({ client: "A", kind: "get", key });
     handle.ok(undefined);
@@ -80,7 +80,7 @@ describe("HistoryRecorder", () => {
     expect(recorder.operations()).toMatchObject([{ outcome: "ok" }]);
   });
 
-  test("holds no more than it may", () => {
+  test("enforces maxOperations", () => {
     const recorder = new HistoryRecorder({ maxOperations: 1 });
     recorder.begin({ client: "A", kind: "get", key });
     const more = (): unknown => recorder.begin({ client: "A", kind: "get", key });

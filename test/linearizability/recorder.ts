@@ -3,14 +3,14 @@ import { recorderDefaults } from "./limits.js";
 import type { GetOperation, Operation, WriteOperation } from "./operation.js";
 import { HistoryError } from "./operation.js";
 
-/** What is known of an operation when it is called. */
+/** The fields of an operation that are known at call time. */
 export type OperationCall =
   | Pick<WriteOperation, "client" | "kind" | "key" | "value">
   | Pick<GetOperation, "client" | "kind" | "key">;
 
 /** Call exactly one of these methods, once. @throws HistoryError with ENDED. */
 export interface OperationHandle {
-  /** `output`: what a get returned, `undefined` for a missing key. It is copied. */
+  /** @param output the result of a get, or `undefined` for a missing key. It is copied. */
   ok(output?: Uint8Array): void;
   /** The operation did not happen and never will. */
   failed(): void;
@@ -19,7 +19,7 @@ export interface OperationHandle {
 }
 
 export interface RecorderOptions {
-  /** A clock that never goes backwards. The default is the same in all processes of the machine. */
+  /** A monotonic clock. The default is shared by all processes on the machine. */
   readonly now?: () => number;
   readonly maxOperations?: number;
 }
@@ -32,14 +32,14 @@ interface Recorded {
 }
 
 /**
- * A clock whose times are never equal: within one process the order of calls and returns is known even
- * while the clock stands still, as in a simulation.
+ * A strictly increasing clock. It preserves the order of calls and returns within a process even when the underlying
+ * clock does not advance, as in a simulation.
  */
 export class OrderedClock {
   readonly #now: () => number;
   #lastTime = -Infinity;
 
-  /** @param now a clock that never goes backwards. */
+  /** @param now a monotonic clock. */
   constructor(now: () => number) {
     this.#now = now;
   }
@@ -86,7 +86,7 @@ export class HistoryRecorder {
     };
   }
 
-  /** All operations by call time; the outcome of those that have not ended is unknown. */
+  /** Returns all operations by call time. Pending operations have an unknown outcome. */
   operations(): Operation[] {
     return this.#recorded.map(({ call, callTime, end, output }) => {
       const times = { callTime, ...(end ?? { outcome: "unknown" as const, returnTime: Infinity }) };
@@ -116,7 +116,7 @@ function copyCall(call: OperationCall): OperationCall {
 const float = new Float64Array(1);
 const bits = new BigInt64Array(float.buffer);
 
-/** The least double above `time`. */
+/** Returns the smallest double greater than `time`. */
 function nextAfter(time: number): number {
   if (time === -Infinity) return time;
   if (time === 0) return Number.MIN_VALUE;

@@ -1,11 +1,11 @@
-/** Byte strings in order, each once; where a string stands is its rank. */
+/** Sorted, deduplicated byte strings. The rank of a string is its index. */
 export interface SortedBytes {
   readonly sorted: readonly Buffer[];
-  /** The rank of each string that was given. */
+  /** The rank of each input string. */
   readonly ranks: Int32Array;
 }
 
-/** The strings are kept, not copied. */
+/** The strings are referenced, not copied. */
 export function sortBytes(strings: readonly Uint8Array[]): SortedBytes {
   const views = strings.map((bytes) => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length));
   const order = [...views.keys()].sort((a, b) => views[a]!.compare(views[b]!));
@@ -19,11 +19,11 @@ export function sortBytes(strings: readonly Uint8Array[]): SortedBytes {
   return { sorted, ranks };
 }
 
-/** Finds which of some strings others begin with. */
+/** Finds the strings of a set that are prefixes of a given string. */
 export class PrefixIndex {
   readonly maxLength: number;
   readonly #sorted: readonly Buffer[];
-  /** For each string, the rank of the longest other one that it begins with, or -1. */
+  /** For each string, the rank of its longest proper prefix in the set, or -1. */
   readonly #parents: Int32Array;
 
   constructor(sorted: readonly Buffer[]) {
@@ -31,7 +31,7 @@ export class PrefixIndex {
     this.maxLength = sorted.reduce((max, { length }) => Math.max(max, length), 0);
     this.#parents = new Int32Array(sorted.length);
     for (const [rank, bytes] of sorted.entries()) {
-      // Whatever a string begins with, its predecessor is that or begins with it as well.
+      // Any prefix of a string either is its predecessor or is a prefix of that predecessor.
       this.#parents[rank] = this.#longestPrefix(rank - 1, bytes, 0);
     }
   }
@@ -40,7 +40,7 @@ export class PrefixIndex {
     return this.#parents[rank]!;
   }
 
-  /** The ranks of all strings that stand in `bytes` at `offset`, the longest first. */
+  /** Returns the ranks of all strings that occur in `bytes` at `offset`, longest first. */
   prefixesAt(bytes: Buffer, offset: number): number[] {
     let low = 0;
     let high = this.#sorted.length;
@@ -56,7 +56,7 @@ export class PrefixIndex {
     return found;
   }
 
-  /** `from` or the longest string that it begins with, such that `bytes` begin with that. */
+  /** Returns the longest of `from` and its prefixes that occurs in `bytes` at `offset`. */
   #longestPrefix(from: number, bytes: Buffer, offset: number): number {
     let rank = from;
     while (rank >= 0 && !standsAt(this.#sorted[rank]!, bytes, offset)) rank = this.#parents[rank]!;

@@ -1,4 +1,4 @@
-/** Places the operations of a drawing. */
+/** Lays out the operations of a visualization. */
 import { describe } from "./explain.js";
 import { drawingDefaults } from "./limits.js";
 import type { Operation } from "./operation.js";
@@ -7,7 +7,7 @@ export interface Bar {
   readonly operation: Operation;
   readonly label: string;
   left: number;
-  /** The end of the drawing if the operation has not returned. */
+  /** The right edge of the drawing if the operation has not returned. */
   right: number;
   row: number;
 }
@@ -29,7 +29,7 @@ const eventPx = 12;
 const characterPx = 6.7;
 const paddingPx = 12;
 
-/** @param rankOf the position in the linearized order, from 1; 0 for an operation outside of it. */
+/** @param rankOf the 1-based position in the linearization, or 0 if the operation is not linearized. */
 export function layOut(
   operations: readonly Operation[],
   rankOf: (operation: Operation) => number,
@@ -47,15 +47,14 @@ export function layOut(
 }
 
 /**
- * Events stand at equal distances, not to scale, so that overlaps can be seen. A bar that would be
- * too short for its label is made longer.
+ * Events are evenly spaced rather than to scale, so that overlaps are visible. Bars are widened to fit their labels.
  */
 function placeInTime(bars: readonly Bar[]): number {
   const events = bars.flatMap((bar) => [
     { bar, isReturn: false, time: bar.operation.callTime },
     { bar, isReturn: true, time: bar.operation.returnTime },
   ]);
-  // At equal times calls come first, as in the check; `sort` is stable.
+  // On a tie, calls come first, as in the checker; `sort` is stable.
   events.sort((a, b) =>
     a.time === b.time ? Number(a.isReturn) - Number(b.isReturn) : a.time < b.time ? -1 : 1,
   );
@@ -73,7 +72,7 @@ function placeInTime(bars: readonly Bar[]): number {
   return x + eventPx;
 }
 
-/** Each client has a lane, with a row for each operation that it had in flight at the same time. */
+/** Each client gets a lane, with one row per concurrent operation. */
 function placeInLanes(bars: readonly Bar[]): { lanes: Lane[]; rows: number } {
   const lanes: Lane[] = [];
   let rows = 0;

@@ -1,8 +1,7 @@
 /**
- * The values that a key can have, as far as gets can tell them apart. If a value is not the
- * beginning of any get's output, no get can see it or anything that appends make of it: all such
- * values are one state, `lost`. Any other state is a range of the sorted outputs and a length. That
- * makes comparisons exact without storing the value.
+ * The values of a key, up to what gets can distinguish. If a value is not a prefix of any get's output, no get can
+ * observe it, even after appends, so all such values collapse into the state `lost`. Every other state is a range of
+ * the sorted outputs plus a length, which allows exact comparison without storing the value.
  */
 export const missing = 0;
 export const lost = 1;
@@ -14,14 +13,14 @@ export class ValueStates {
   readonly #outputs: readonly Buffer[];
   readonly #puts: readonly Buffer[];
   readonly #appends: readonly Buffer[];
-  /** The outputs that begin with the state: ranks from low to before high. */
+  /** The half-open rank range of the outputs that have the state as a prefix. */
   readonly #lows: number[];
   readonly #highs: number[];
   readonly #lengths: number[];
   readonly #byRange = new Map<number, number>();
   readonly #appended = new Map<number, number>();
 
-  /** All three arrays are sorted and without duplicates; a rank is an index in one of them. */
+  /** All three arrays are sorted and deduplicated; a rank is an index into one of them. */
   constructor(outputs: readonly Buffer[], puts: readonly Buffer[], appends: readonly Buffer[]) {
     this.#outputs = outputs;
     this.#puts = puts;
@@ -31,7 +30,7 @@ export class ValueStates {
     this.#lengths = [0, 0];
   }
 
-  /** An estimate. */
+  /** Estimated memory use. */
   get memoryBytes(): number {
     return this.#lows.length * bytesPerState + this.#appended.size * bytesPerTransition;
   }
@@ -49,7 +48,7 @@ export class ValueStates {
     );
   }
 
-  /** Whether the state is `output`, or can become it by appends. */
+  /** Returns whether the state equals `output` or can become it through appends. */
   isPrefixOf(state: number, output: number): boolean {
     return this.#lows[state]! <= output && output < this.#highs[state]!;
   }
@@ -77,7 +76,7 @@ export class ValueStates {
     return low < high ? this.#intern(low, high, offset + value.length) : lost;
   }
 
-  /** The first output within the range whose bytes at `offset` compare to `value` as `least`. */
+  /** Binary search for the first output in the range whose bytes at `offset` compare to `value` as at least `least`. */
   #bound(
     [from, to]: readonly [number, number],
     offset: number,

@@ -1,4 +1,4 @@
-/** What a check finds out about a history. */
+/** The result of checking a history. */
 import type { CheckLimits } from "./limits.js";
 import type { Operation } from "./operation.js";
 
@@ -6,30 +6,25 @@ export interface Legal {
   readonly verdict: "legal";
   readonly keys: number;
   readonly operations: number;
-  /** Operations that the search tried to place, over all keys. */
+  /** Number of linearization attempts, summed over all keys. */
   readonly steps: number;
 }
 
 export interface Illegal {
   readonly verdict: "illegal";
   readonly key: Uint8Array;
-  /** All operations on the key, as given. */
+  /** All operations on the key, in input order. */
   readonly operations: readonly Operation[];
-  /**
-   * An order of all operations answered before `unexplained`, and of the unknown writes they saw.
-   */
+  /** A linearization of all operations completed before `unexplained`, and of the unknown writes they observed. */
   readonly linearized: readonly Operation[];
   /** The value after `linearized`; `undefined` for a missing key. */
   readonly value: Uint8Array | undefined;
-  /**
-   * The earliest answer that no order of the operations explains; a later one if a limit stopped
-   * the search for the earliest.
-   */
+  /** The earliest result that no linearization explains, or a later one if the search for the earliest hit a limit. */
   readonly unexplained: Operation;
   readonly steps: number;
 }
 
-/** The check reached a limit before it had an answer. Tests must treat that as a failure. */
+/** The check hit a limit before reaching a verdict. Tests must treat this as a failure. */
 export interface Undecided {
   readonly verdict: "undecided";
   readonly key: Uint8Array;

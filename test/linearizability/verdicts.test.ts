@@ -15,7 +15,7 @@ const legal: readonly Case[] = [
   { name: "one client", history: [put("A", "x", [0, 1]), get("A", "x", [2, 3])] },
   { name: "a get of a key never written", history: [get("A", null, [0, 1])] },
   {
-    name: "gets beside a put see it or not",
+    name: "gets concurrent with a put may or may not see it",
     history: [put("A", "x", [0, 9]), get("B", null, [1, 2]), get("B", "x", [3, 4])],
   },
   {
@@ -35,11 +35,11 @@ const legal: readonly Case[] = [
     history: [append("A", "a", [0, 1]), get("A", "a", [2, 3])],
   },
   {
-    name: "an empty value is a value",
+    name: "an empty value",
     history: [get("A", null, [0, 1]), put("A", "", [2, 3]), get("A", "", [4, 5])],
   },
   {
-    name: "appending nothing makes the key",
+    name: "an empty append creates the key",
     history: [append("A", "", [0, 1]), get("A", "", [2, 3])],
   },
   {
@@ -61,7 +61,7 @@ const legal: readonly Case[] = [
     ],
   },
   {
-    name: "an unknown append of a client that went on",
+    name: "an unknown append of a client that continued",
     history: [
       unknown(append("A", "1", [0, 1])),
       append("A", "2", [2, 3]),
@@ -74,7 +74,7 @@ const legal: readonly Case[] = [
     history: [failed(put("A", "x", [0, 1])), get("B", null, [2, 3])],
   },
   {
-    name: "an unknown get says nothing",
+    name: "an unknown get imposes no constraint",
     history: [unknown(get("A", "never", [0, 1])), put("B", "x", [2, 3])],
   },
   {
@@ -93,7 +93,7 @@ const legal: readonly Case[] = [
     ],
   },
   {
-    name: "an append that begins as another one does",
+    name: "appends with a common prefix",
     history: [
       put("A", "x", [0, 1]),
       append("A", "a", [2, 3]),
@@ -157,7 +157,7 @@ const illegal: readonly Case[] = [
     ],
   },
   {
-    name: "appends against their order in time",
+    name: "appends applied against real-time order",
     history: [append("A", "a", [0, 1]), append("B", "b", [2, 3]), get("C", "ba", [4, 5])],
   },
   {
@@ -169,7 +169,7 @@ const illegal: readonly Case[] = [
     history: [get("A", "", [0, 1])],
   },
   {
-    name: "an unknown put that un-happened",
+    name: "an unknown put that was observed and then reverted",
     history: [unknown(put("A", "x", [0, 1])), get("B", "x", [2, 3]), get("B", null, [4, 5])],
   },
   {
@@ -193,7 +193,7 @@ describe("verdicts", () => {
     expect(checkHistory(history.toReversed()).verdict).toBe("illegal");
   });
 
-  test("each key is judged alone, and the one at fault is named", () => {
+  test("keys are checked independently, and the offending key is reported", () => {
     const other = bytes("other");
     const good = [put("A", "x", [0, 1]), get("B", "x", [2, 3])];
     const bad = [put("A", "y", [0, 1]), get("B", "x", [2, 3])].map((o) => on(other, o));
@@ -211,7 +211,7 @@ describe("verdicts", () => {
     });
   });
 
-  test("keys are bytes: those that are no text are told apart", () => {
+  test("distinguishes keys that are not valid text", () => {
     const history = [
       on(Uint8Array.of(0x80), put("A", "x", [0, 1])),
       on(Uint8Array.of(0x81), get("A", null, [2, 3])),
@@ -219,7 +219,7 @@ describe("verdicts", () => {
     expect(checkHistory(history)).toMatchObject({ verdict: "legal", keys: 2 });
   });
 
-  test("the longest order and the answer without a place are named", () => {
+  test("reports the longest linearization and the unexplained result", () => {
     const first = put("A", "x", [0, 1]);
     const second = put("A", "y", [2, 3]);
     const stale = get("B", "x", [4, 5]);
@@ -235,7 +235,7 @@ describe("verdicts", () => {
     { callTime: 2, returnTime: 1 },
     { callTime: Number.NaN, returnTime: 1 },
     { callTime: 0, returnTime: Infinity },
-  ])("times that make no sense are refused: %o", (times) => {
+  ])("rejects invalid times: %o", (times) => {
     const operation: Operation = { ...put("A", "x", [0, 1]), ...times };
     expect(() => checkHistory([operation])).toThrow(HistoryError);
   });

@@ -1,8 +1,7 @@
 /**
- * What is known about the operations on a key before any order is tried.
- *
- * A lineage is the time from one put to the next. A get belongs to a lineage if its output can be
- * split in only one way, and only one put writes the value that the output begins with.
+ * Facts about the operations on a key that can be derived before the search. A lineage is the period from one put to
+ * the next. A get belongs to a lineage if its output has a unique decomposition and exactly one put writes its base
+ * value.
  */
 import type { Link, UniqueReading } from "./observations.js";
 import { OutputReader, noPut } from "./observations.js";
@@ -11,10 +10,7 @@ import type { Operation } from "./operation.js";
 /** The operations with their values, which all later steps refer to by rank. */
 export interface Ranked {
   readonly operations: readonly Operation[];
-  /**
-   * By operation: the rank of its output among the outputs, or of its value among the puts or
-   * appends.
-   */
+  /** Per operation: the rank of its output among the outputs, or of its value among the puts or appends. */
   readonly ranks: Int32Array;
   readonly outputs: readonly Buffer[];
   readonly puts: readonly Buffer[];
@@ -22,8 +18,8 @@ export interface Ranked {
 }
 
 /**
- * The lineage before the first put. The lineage of a put is 1 + the rank of its value. The number
- * after the last of those stands for gets that belong to no lineage.
+ * The lineage before the first put. A put's lineage is 1 + the rank of its value. The number after the last lineage is
+ * used for gets that belong to none.
  */
 export const firstLineage = 0;
 
@@ -34,22 +30,20 @@ export const unseenByRead = 1;
 export const unseen = 2;
 
 export interface WriteFacts {
-  /** No order of the writes gives one of the outputs. */
+  /** True if some output can't be produced by any order of the writes. */
   readonly isImpossible: boolean;
-  /** By get. */
+  /** Indexed by get. */
   readonly lineages: Int32Array;
   /**
-   * By when each operation must have happened: its own return, or the return of a get that saw it,
-   * which proves that an unknown write happened. Infinity if the operation need not have happened.
+   * The latest time at which each operation can take effect: its own return, or the return of a get that observed it,
+   * which proves that an unknown write happened. Infinity for an optional operation.
    */
   readonly returnTimes: Float64Array;
-  /** By write: `seen`, `unseenByRead` or `unseen`. */
+  /** Per write: `seen`, `unseenByRead` or `unseen`. */
   readonly sightings: Uint8Array;
-  /**
-   * By append: where gets saw it; null if they did not, or if another append has the same value.
-   */
+  /** Per append: where gets observed it. Null if none did, or if another append has the same value. */
   readonly links: readonly (Link | null)[];
-  /** By output: the ranks of the puts that it begins with. */
+  /** Per output: the ranks of the puts that are a prefix of it. */
   readonly basesOf: readonly (readonly number[])[];
 }
 
@@ -89,7 +83,7 @@ function readGets({ operations, ranks, appends }: Ranked, { readings }: OutputRe
     if (kind !== "get") continue;
     let reading: GetReading = readings[ranks[op]!] ?? "missing";
     if (isUnique(reading) && reading.orNoPut && callTime <= firstPutReturn) {
-      // Before the first put a key comes to exist by an append only.
+      // Before the first put, only an append can create the key.
       if (reading.last || canAppendNothing) reading = "ambiguous";
     }
     gets.push({ op, reading });
@@ -115,7 +109,7 @@ function isUnique(reading: GetReading): reading is UniqueReading {
   return typeof reading === "object";
 }
 
-/** By value: the operation of this kind that writes it, or -1 if there are several. */
+/** Maps each value to the operation of this kind that writes it, or to -1 if there are several. */
 function soloOperations(
   { operations, ranks }: Ranked,
   kind: "put" | "append",
@@ -147,7 +141,7 @@ function linksOf(ranked: Ranked, links: readonly Link[]): (Link | null)[] {
   const found = ranked.operations.map((): Link | null => null);
   for (const link of links) {
     const op = solo[link.append]!;
-    // An append seen in two places makes the history illegal; either place will show that.
+    // An append observed at two positions makes the history illegal; either position reveals that.
     if (op >= 0 && link.seenBy < Infinity) found[op] ??= link;
   }
   return found;
@@ -161,7 +155,7 @@ function findReturnTimes(
 ): Float64Array {
   const times = Float64Array.from(operations, ({ returnTime }) => returnTime);
   const see = (op: number, time: number): void => {
-    // A write seen before its call makes the history illegal; the search will find that.
+    // A write observed before its call makes the history illegal; the search detects that.
     times[op] = Math.min(times[op]!, Math.max(time, operations[op]!.callTime));
   };
   for (const { op, reading } of gets) {

@@ -133,7 +133,7 @@ const replies = {
   },
 };
 
-/** The message with the names of the .proto, and with its bytes as text, which is compared faster. */
+/** Normalizes a message to the .proto field names, with bytes as strings for faster comparison. */
 function plain(message: unknown, text = true): unknown {
   if (message instanceof Uint8Array)
     return text ? Buffer.from(message).toString("latin1") : message;
@@ -152,7 +152,7 @@ function encode(codec: AnyCodec, message: unknown, borrows = false): Buffer {
   return writer.finish();
 }
 
-/** Why the codec refuses `garbage`; null if it accepts it. */
+/** Returns the codec's error for `garbage`, or null if it decodes. */
 function refusal(codec: AnyCodec, garbage: Uint8Array): string | null {
   try {
     codec.decode(garbage);
@@ -171,7 +171,7 @@ describe.each(Object.entries({ ...requests, ...replies }))("%s", (name, codecs) 
   const theirs = codecs.theirs as unknown as AnyCodec;
   const anyMessage: fc.Arbitrary<object> = codecs.message;
 
-  test("is read the same by this codec and the generated one, whichever has written it", () => {
+  test("round-trips between this codec and the generated one, in both directions", () => {
     fc.assert(
       fc.property(anyMessage, flag, (message, borrows) => {
         const written = encode(ours, message, borrows);
@@ -184,7 +184,7 @@ describe.each(Object.entries({ ...requests, ...replies }))("%s", (name, codecs) 
     );
   });
 
-  test("names the message when it refuses garbage", () => {
+  test("names the message type when it rejects garbage", () => {
     fc.assert(
       fc.property(anyMessage, fc.nat(), fc.nat(255), (message, place, byte) => {
         const garbage = encode(ours, message);
@@ -203,7 +203,7 @@ describe.each(Object.entries({ ...requests, ...replies }))("%s", (name, codecs) 
   });
 });
 
-test("a decoded WriteRequest has its own bytes, also from the middle of a log entry", () => {
+test("a decoded WriteRequest owns its bytes, even when decoded from within a log entry", () => {
   const operations = [{ key: Buffer.from("k"), value: Buffer.from("v") }];
   const request = encode(writeRequestCodec, { requestId: 7, operations });
   const entryBytes = Buffer.concat([Buffer.alloc(7), request]);
@@ -218,7 +218,7 @@ test.each([
   ["reads", readRequestCodec, "0a00"],
   ["ranges", watchRequestCodec, "0a00"],
   ["leases", keepAliveRequestCodec, "0a00"],
-])("a request with too many %s is refused", (items, codec, item) => {
+])("rejects a request with too many %s", (items, codec, item) => {
   const most = Buffer.from(item.repeat(replicated.maxRequestItems), "hex");
   expect(refusal(codec, most)).toBeNull();
   const tooMany = Buffer.concat([most, Buffer.from(item, "hex")]);

@@ -57,7 +57,7 @@ const messages = {
   },
 };
 
-/** The values of all fields, with the defaults of missing ones. */
+/** Returns all field values, with defaults for missing fields. */
 function plain(message: object, fields: readonly string[]): unknown[] {
   return fields.map((name): unknown => {
     const value: unknown = Reflect.get(message, name);
@@ -71,7 +71,7 @@ function encode(codec: Codec<object>, message: object, borrows = false): Buffer 
   return writer.finish();
 }
 
-/** Why the codec refuses `garbage`; null if it accepts it. */
+/** Returns the codec's error for `garbage`, or null if it decodes. */
 function refusal(codec: Codec<object>, garbage: Uint8Array): string | null {
   try {
     codec.decode(garbage);
@@ -92,7 +92,7 @@ describe.each(Object.entries(messages))("%s", (name, { fields, ...codecs }) => {
     requiredKeys: [],
   });
 
-  test("is read the same by this codec and the generated one, whichever has written it", () => {
+  test("round-trips between this codec and the generated one, in both directions", () => {
     fc.assert(
       fc.property(anyMessage, fc.boolean(), (message, borrows) => {
         const written = encode(ours, message, borrows);
@@ -117,14 +117,14 @@ describe.each(Object.entries(messages))("%s", (name, { fields, ...codecs }) => {
     );
   });
 
-  test("refuses no garbage that the generated codec accepts, and is named in the error", () => {
+  test("accepts all input that the generated codec accepts, and names the message type in errors", () => {
     fc.assert(
       fc.property(anyMessage, fc.nat(), fc.nat(255), (message, place, byte) => {
         const garbage = encode(ours, message);
         if (garbage.length > 0) garbage[place % garbage.length] = byte;
         const refused = refusal(ours, garbage);
         expect(refused === null || refused.startsWith(`${name}: `)).toBe(true);
-        // The generated codec also refuses fields with another wire type than their own.
+        // The generated codec is stricter: it also rejects fields with the wrong wire type.
         expect(refused !== null && refusal(generated, garbage) === null).toBe(false);
       }),
     );
@@ -135,13 +135,13 @@ function decoded(op: string): Uint8Array | undefined {
   return putAppendArgsCodec.decode(encode(putAppendArgsCodec, { Op: Buffer.from(op) })).Op;
 }
 
-test("a decoded Op is always the same array", () => {
+test("decoded Op values are interned", () => {
   expect(decoded("Put")).toBe(writes.Put);
   expect(decoded("Append")).toBe(writes.Append);
   expect(Buffer.from(decoded("Puts")!).toString()).toBe("Puts");
 });
 
-test("a value that is no byte array is refused with the message's name", () => {
+test("rejects a value that is not a byte array, and names the message type", () => {
   expect(() => encode(putAppendArgsCodec, { Key: "text" })).toThrow(
     "PutAppendArgs: not a Uint8Array",
   );

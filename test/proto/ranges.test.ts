@@ -1,7 +1,7 @@
 import { expect, it } from "vitest";
 import { endOfKeys, prefixRange } from "../../proto/keyValue.js";
 
-it("prefixRange ends with the next prefix of the same length, and changes no given bytes", () => {
+it("prefixRange ends at the next prefix of the same length, and does not mutate its input", () => {
   const prefix = Buffer.from("ab");
   expect(prefixRange(prefix)).toEqual({ key: Buffer.from("ab"), end: new Uint8Array([97, 99]) });
   expect(prefix.toString()).toBe("ab");

@@ -6,7 +6,7 @@ import { CallRecorder } from "./callRecorder.js";
 import { counted, logOf } from "./handMade.js";
 import { checkTransactions } from "./transactions.js";
 
-test("records each transaction once, with the answer that the client got in the end", async () => {
+test("records each transaction once, with the final response that the client received", async () => {
   const { clerk, clock, nodes } = harness(1);
   const recorder = new CallRecorder(() => clock.now());
   const node = recorder.record("client", nodes[0]!);

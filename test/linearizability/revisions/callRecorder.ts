@@ -14,7 +14,7 @@ import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import { machineMicros, OrderedClock } from "../recorder.js";
 import type { Answer, ReadCall, StoreCall, WriteCall } from "./storeCall.js";
 
-/** The outcomes that say what became of a transaction. The others come from nodes that did not look at it. */
+/** The definitive outcomes of a transaction. All others come from nodes that did not evaluate it. */
 const final: ReadonlySet<Outcome> = new Set([
   Outcome.ok,
   Outcome.comparedFalse,
@@ -25,19 +25,19 @@ const final: ReadonlySet<Outcome> = new Set([
   Outcome.tooManyKeys,
 ]);
 
-/** Records what Clerks ask the nodes, and the answers. All attempts of a transaction are one call. */
+/** Records the requests of Clerks and the responses. All attempts of a transaction count as one call. */
 export class CallRecorder {
   readonly #clock: OrderedClock;
   readonly #unitsPerMs: number;
   readonly #networkRepeats: boolean;
-  /** By the session and the number of the request. */
+  /** Keyed by session and request number. */
   readonly #writes = new Map<string, WriteCall>();
   readonly #reads: ReadCall[] = [];
 
   /**
    * @param now as for `HistoryRecorder`.
-   * @param unitsPerMs how much `now` grows in a millisecond of the fastest clock of a node.
-   * @param networkRepeats whether a request may reach a node twice. To the node, that is a retry.
+   * @param unitsPerMs units of `now` per millisecond on the fastest node clock.
+   * @param networkRepeats whether the network may duplicate a request, which a node treats as a retry.
    */
   constructor(now: () => number = machineMicros, unitsPerMs = 1000, networkRepeats = false) {
     this.#clock = new OrderedClock(now);
@@ -49,7 +49,7 @@ export class CallRecorder {
     return [...this.#writes.values(), ...this.#reads];
   }
 
-  /** From now on, records the calls that `client` makes to this node. */
+  /** Starts recording the calls from `client` to this node. */
   record<Node extends Pick<ServerNode, "write" | "read" | "putAppend">>(
     client: string,
     node: Node,
@@ -62,7 +62,7 @@ export class CallRecorder {
     node.read = (request, timeoutMs, done) =>
       read(request, timeoutMs, this.#reading(client, request, done));
     node.putAppend = (request, timeoutMs, done) => {
-      // Its reply has no revision, so that the checker has to find out when it happened.
+      // This reply has no revision, so the checker must infer when the write took effect.
       this.#writing(client, asTransaction(request), () => {});
       return putAppend(request, timeoutMs, done);
     };
@@ -79,10 +79,10 @@ export class CallRecorder {
     }
     return (reply, failure) => {
       const call = this.#writes.get(id)!;
-      // The revision is 0 when the client has given the request up, and gone on, before this late answer.
+      // The revision is 0 if the client abandoned the request and moved on before this late reply.
       const isFinal = reply !== null && final.has(reply.outcome) && reply.revision > 0;
       if (isFinal && call.answer === null) {
-        // After a retry, the history may have lost what the results were read from.
+        // After a retry, the revisions that the results were read from may have been compacted.
         const mayLack = (isRetry || this.#networkRepeats) && reply.results.length === 0;
         const answer = mayLack ? { ...reply, results: null } : reply;
         this.#writes.set(id, { ...call, returnTime: this.#clock.time(), answer });
@@ -96,7 +96,7 @@ export class CallRecorder {
     const beginTime = this.#clock.time();
     return (reply, failure) => {
       if (reply?.outcome === Outcome.ok) {
-        // The answer may be as old as it says, as if the call had begun earlier.
+        // A reply may be stale by its reported age, so backdate the call accordingly.
         const callTime = beginTime - (reply.ageMs ?? 0) * this.#unitsPerMs;
         const answer: Answer = reply;
         const times = { callTime, returnTime: this.#clock.time() };
@@ -113,7 +113,7 @@ function asTransaction(request: PutAppendRequest): Init<WriteRequest> {
   return { clientId, requestId, operations: [{ kind, key, value }] };
 }
 
-/** The request with all its fields, and bytes of its own. */
+/** Returns a deep copy of the request with all fields populated. */
 function asReceived<Request, Given>(codec: Codec<Request, Given>, request: Given): Request {
   const writer = new ByteWriter();
   codec.encode(request, writer);

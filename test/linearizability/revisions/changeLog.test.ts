@@ -15,7 +15,7 @@ const write = ({ data }: { data: SkipList }, key: string, value: string): void =
   data.commit();
 };
 
-test("follows several replicas, and knows the state at each revision", () => {
+test("follows several replicas and reconstructs the state at each revision", () => {
   const log = new ChangeLog();
   const [first, second] = [replica(), replica()];
   for (const value of ["2", "3"]) {
@@ -29,7 +29,7 @@ test("follows several replicas, and knows the state at each revision", () => {
   expect([1, 2, 3].map(valuesAt)).toEqual([["1"], ["1", "2"], ["1", "3"]]);
 });
 
-test("refuses a replica that did something else", () => {
+test("rejects a replica that has diverged", () => {
   const log = new ChangeLog();
   const [first, second] = [replica(), replica()];
   write(first, "a", "2");
@@ -38,7 +38,7 @@ test("refuses a replica that did something else", () => {
   expect(() => log.follow(second)).toThrow("two replicas differ at revision 2");
 });
 
-test("refuses a gap that nobody has seen", () => {
+test("rejects a gap in the observed revisions", () => {
   const log = new ChangeLog();
   const { data, leases } = replica();
   write({ data }, "a", "2");

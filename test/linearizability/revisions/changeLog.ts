@@ -1,4 +1,4 @@
-/** What the replicas of a store did at each revision. The checkers compare with it what clients saw. */
+/** The changes that the replicas applied at each revision: the ground truth for the checkers. */
 import { equalBytes, latin1Of, noBytes } from "../../../lib/bytes.js";
 import { endOfKeys, type Range } from "../../../proto/keyValue.js";
 import type { Version, VersionedStore } from "../../../kvserver/store/versionedStore.js";
@@ -6,18 +6,18 @@ import { isInRange, itemsOf } from "../../support/modelStore.js";
 import { showBytes } from "../explain.js";
 import { HistoryError } from "../operation.js";
 
-/** A key that exists. */
+/** An existing key and its value. */
 export interface Item {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
   readonly createRevision: number;
   readonly modRevision: number;
   readonly version: number;
-  /** The id of the key's lease; empty for a time to live of its own; null for neither. */
+  /** The key's lease ID; empty for a per-key TTL, null if the key does not expire. */
   readonly lease: Uint8Array | null;
 }
 
-/** All keys of a store at one revision, by the key's bytes in latin1, which sort like the bytes. */
+/** The store's contents at one revision, indexed by the key in latin1, which preserves byte order. */
 export type State = ReadonlyMap<string, Item>;
 
 /** A change of one key. */
@@ -28,7 +28,7 @@ export interface LoggedChange {
   readonly now: Item | undefined;
 }
 
-/** What the log needs of `KvStateMachine`. */
+/** The subset of `KvStateMachine` that the log uses. */
 export interface Replica {
   readonly data: Pick<VersionedStore, "revision" | "floor" | "range" | "changes">;
   readonly leases: { idOf(lease: number): Uint8Array };
@@ -37,23 +37,23 @@ export interface Replica {
 const allKeys: Range = { key: noBytes, end: endOfKeys };
 
 export class ChangeLog {
-  /** The keys at revision 1, which the store had before it began to count. */
+  /** The keys at revision 1, written before the store started counting revisions. */
   #first: State | null = null;
-  /** A replica that has not begun to count: the last one that was followed. */
+  /** The most recently followed replica that does not count revisions yet. */
   #uncounted: Replica | null = null;
   /** The changes of revision 2, 3 and so on. */
   readonly #revisions: (readonly LoggedChange[])[] = [];
   #newest = new Map<string, Item>();
   readonly #followed = new WeakMap<Replica["data"], number>();
 
-  /** The newest revision. */
+  /** The latest revision. */
   get revision(): number {
     return this.#revisions.length + 1;
   }
 
   /**
-   * Adds what is new in `replica`, and compares the rest with what the other replicas did. Call this after
-   * each log entry that the replica has applied, and after it has restored a snapshot.
+   * Records new revisions of `replica`, and verifies known ones against the other replicas. Call this after each
+   * applied log entry and after each snapshot restore.
    * @throws HistoryError with DIVERGED.
    */
   follow(replica: Replica): void {
@@ -94,7 +94,7 @@ export class ChangeLog {
     for (const change of changes) {
       if (!isSame(change.before, this.#newest.get(latin1Of(change.key)))) {
         const key = showBytes(change.key);
-        throw diverged(`revision ${revision} has replaced a wrong version of ${key}`);
+        throw diverged(`revision ${revision} replaced the wrong version of ${key}`);
       }
       applyChanges(this.#newest, [change]);
     }
@@ -118,7 +118,7 @@ function firstStateOf({ data, leases }: Replica): State {
   return new Map(items.map((item) => [latin1Of(item.key), item]));
 }
 
-/** Changes `state`. */
+/** Mutates `state`. */
 export function applyChanges(state: Map<string, Item>, changes: readonly LoggedChange[]): void {
   for (const { key, now } of changes) {
     if (now === undefined) state.delete(latin1Of(key));
@@ -132,7 +132,7 @@ export function itemsIn(state: State, range: Range): Item[] {
   return items.sort((a, b) => Buffer.compare(a.key, b.key));
 }
 
-/** A copy, because a version of the store has views. */
+/** Copies the data, because a stored version only holds views. */
 function itemOf(stored: Version, leases: Replica["leases"]): Item {
   const { key, value, createRevision, modRevision, version, lease } = stored;
   return {
@@ -145,7 +145,7 @@ function itemOf(stored: Version, leases: Replica["leases"]): Item {
   };
 }
 
-/** Without the lease, because its number in an outdated version may belong to another one by now. */
+/** Ignores the lease, because the lease number in a superseded version may have been reused. */
 export function isSame(a: Item | undefined, b: Item | undefined): boolean {
   if (a === b) return true;
   return (

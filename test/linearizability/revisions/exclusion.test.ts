@@ -4,7 +4,7 @@ import { checkExclusion, fencedSpans } from "./exclusion.js";
 const writesBy = (...tokens: readonly number[]) =>
   tokens.map((token, at) => ({ token, revision: at + 100 }));
 
-test("accepts holders that come one after the other, and as many as a semaphore has permits", () => {
+test("accepts sequential holders, and concurrent holders up to a semaphore's permits", () => {
   checkExclusion([]);
   checkExclusion(fencedSpans(writesBy(10, 10, 12, 20, 20)));
   checkExclusion(fencedSpans(writesBy(10, 12, 10, 20, 12, 20)), 2);
@@ -15,12 +15,12 @@ test("accepts holders that come one after the other, and as many as a semaphore 
 });
 
 test.each([
-  { name: "two holders that take turns", tokens: [10, 12, 10], permits: 1 },
-  { name: "a holder within the time of another", tokens: [10, 12, 12, 10], permits: 1 },
-  { name: "a third holder of two permits", tokens: [10, 12, 20, 10, 12], permits: 2 },
-  { name: "holders against the order of their tokens", tokens: [12, 10], permits: 1 },
-])("refuses $name", ({ tokens, permits }) => {
+  { name: "two interleaved holders", tokens: [10, 12, 10], permits: 1 },
+  { name: "a holder nested within another", tokens: [10, 12, 12, 10], permits: 1 },
+  { name: "three holders of two permits", tokens: [10, 12, 20, 10, 12], permits: 2 },
+  { name: "holders out of token order", tokens: [12, 10], permits: 1 },
+])("rejects $name", ({ tokens, permits }) => {
   expect(() => checkExclusion(fencedSpans(writesBy(...tokens)), permits)).toThrow(
-    "a lock did not exclude others",
+    "mutual exclusion was violated",
   );
 });

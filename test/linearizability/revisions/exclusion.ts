@@ -1,22 +1,22 @@
-/** Whether a lock had one holder at a time, or a semaphore not too many. */
+/** Checks mutual exclusion for locks and the permit limit for semaphores. */
 import { HistoryError } from "../operation.js";
 
-/** Somebody held a permit at both ends, and so all the time between them. */
+/** An interval during which a permit was held continuously. */
 export interface Span {
   /** The fencing token. */
   readonly token: number;
-  /** Revisions, or times by one clock. */
+  /** Revisions, or timestamps from a single clock. */
   readonly from: number;
   readonly to: number;
 }
 
-/** A write that demanded, in the same transaction, that the holder of `token` still holds the lock. */
+/** A write guarded, in the same transaction, by a check that `token` still holds the lock. */
 export interface FencedWrite {
   readonly token: number;
   readonly revision: number;
 }
 
-/** What successful writes say about who held the lock: each holder from its first to its last one. */
+/** Derives holding intervals from successful fenced writes: from each holder's first write to its last. */
 export function fencedSpans(writes: readonly FencedWrite[]): Span[] {
   const spans = new Map<number, Span>();
   for (const { token, revision } of writes) {
@@ -27,8 +27,7 @@ export function fencedSpans(writes: readonly FencedWrite[]): Span[] {
 }
 
 /**
- * At most `permits` spans overlap. The holders of a lock, which has one permit, also come in the order of
- * their tokens.
+ * Checks that at most `permits` spans overlap. For a lock (one permit), holders must also appear in token order.
  * @throws HistoryError with NOT_EXCLUSIVE.
  */
 export function checkExclusion(spans: readonly Span[], permits = 1): void {
@@ -38,7 +37,7 @@ export function checkExclusion(spans: readonly Span[], permits = 1): void {
     holders = [...holders.filter(({ to }) => to >= span.from), span];
     if (holders.length > permits) fail(`${holders.length} holders at ${span.from}`, holders);
     if (permits === 1 && newest !== undefined && newest.token > span.token)
-      fail("a newer token came first", [newest, span]);
+      fail("a newer token preceded an older one", [newest, span]);
     newest = span;
   }
 }

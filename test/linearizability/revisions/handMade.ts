@@ -1,4 +1,4 @@
-/** Short forms for transactions and logs written by hand. Keys and values are text. */
+/** Shorthands for hand-written transactions and logs. Keys and values are strings. */
 import { noBytes } from "../../../lib/bytes.js";
 import {
   OperationKind,
@@ -21,7 +21,7 @@ export const bytes = (text: string): Uint8Array => Buffer.from(text, "latin1");
 /** A change of a key; null deletes it. */
 type Write = readonly [key: string, value: string | null, lease?: number];
 
-/** The log of a store that makes these changes, those of each revision together, from revision 2 on. */
+/** Builds a change log with one list of changes per revision, starting at revision 2. */
 export function logOf(...revisions: readonly (readonly Write[])[]): ChangeLog {
   const data = new SkipList();
   const log = new ChangeLog();
@@ -90,7 +90,7 @@ export const read = (key: string, end = ""): KvOperation => ({
   read: rangeRead(key, end),
 });
 
-/** Demands that the key has not changed since `revision`; 0: that there is none. */
+/** Requires that the key is unchanged since `revision`; 0 requires that it does not exist. */
 export const unchanged = (key: string, revision: number): Compare => ({
   key: bytes(key),
   end: noBytes,
@@ -141,7 +141,7 @@ export const comparedFalse = (revision: number, ...results: readonly Result[]): 
 
 type Span = readonly [callTime: number, returnTime: number];
 
-/** A transaction; without an answer its outcome is unknown. */
+/** Builds a transaction. Without a response, its outcome is unknown. */
 export function write(
   [callTime, returnTime]: Span,
   request: Steps,

@@ -1,4 +1,4 @@
-/** What a client asked of the service `KeyValue`, and what it was answered. */
+/** A call to the `KeyValue` service, and its response. */
 import type { Outcome, ReadRequest, Result } from "../../../proto/keyValue.js";
 import { showBytes } from "../explain.js";
 import type { Steps } from "./transactionModel.js";
@@ -6,22 +6,22 @@ import type { Steps } from "./transactionModel.js";
 export interface Answer {
   readonly outcome: Outcome;
   readonly revision: number;
-  /** Null when the client did not get them, so that they are not checked. */
+  /** Null if the client did not receive the results; they are then not checked. */
   readonly results: readonly Result[] | null;
 }
 
 interface Timed {
   readonly client: string;
-  /** By one clock for all calls, in any unit. Calls are concurrent unless one returned before the other began. */
+  /** In any unit, on a single clock. Calls are concurrent unless one returned before the other started. */
   readonly callTime: number;
-  /** Infinity without an answer. */
+  /** Infinity if there was no response. */
   readonly returnTime: number;
 }
 
 export interface WriteCall extends Timed {
   readonly kind: "write";
   readonly request: Steps;
-  /** Null: the transaction may happen at any time after the call, or never. */
+  /** Null if the outcome is unknown: the transaction may take effect at any time after the call, or never. */
   readonly answer: Answer | null;
 }
 
@@ -31,21 +31,21 @@ export interface ReadCall extends Timed {
   readonly answer: Answer;
 }
 
-/** Leave out calls that certainly did not happen, and reads without an answer. */
+/** Omit calls that definitely failed, and reads without a response. */
 export type StoreCall = WriteCall | ReadCall;
 
-/** The call in one line, for a person. */
+/** Formats a call as one human-readable line. */
 export function describeCall({ client, kind, request, answer }: StoreCall): string {
-  const end = answer === null ? "without an answer" : `answered ${describe(answer)}`;
+  const end = answer === null ? "without a response" : `returned ${describe(answer)}`;
   return `${client}'s ${kind} ${describe(request)}, ${end}`;
 }
 
-/** Without fields that are empty or 0, as on the wire. */
+/** Omits empty and zero fields, as the wire format does. */
 export function describe(message: unknown): string {
   return JSON.stringify(message, shown).replaceAll(/\\?"/g, "");
 }
 
-/** Reads the field itself, because `JSON.stringify` would pass a Buffer as an object. */
+/** Reads the original field, because `JSON.stringify` converts a Buffer to an object first. */
 function shown(this: Record<string, unknown>, name: string): unknown {
   const field = this[name];
   if (field instanceof Uint8Array) return field.length === 0 ? undefined : showBytes(field, 40);

@@ -1,6 +1,6 @@
 /**
- * What a transaction does, by the rules in keyValue.proto: a second, simple implementation, which knows
- * nothing of the first. It copies the state each time, and does not know which leases exist.
+ * An independent reference model of the transaction semantics in keyValue.proto. It copies the state on every step and
+ * does not track which leases exist.
  */
 import { replicated } from "../../../config/options.js";
 import { latin1Of, noBytes } from "../../../lib/bytes.js";
@@ -19,9 +19,9 @@ import { itemsIn, type Item, type State } from "./changeLog.js";
 
 export type Steps = Pick<WriteRequest, "compares" | "operations" | "otherwise">;
 
-/** What the result of an operation must hold. */
+/** The expected result of an operation. */
 export interface ExpectedResult {
-  /** Without any limit. */
+  /** All matching items, before any limit is applied. */
   readonly items: readonly Item[];
   readonly keysOnly: boolean;
   readonly limit: number;
@@ -38,7 +38,7 @@ export interface Effect {
 
 const noResult: ExpectedResult = { items: [], keysOnly: false, limit: 0, count: 0 };
 
-/** Why one of `operations` is refused when those before it have led to `state`; null if it is not. */
+/** Returns why an operation is rejected in `state`, the result of the preceding operations, or null. */
 export type Refusal = (
   operation: KvOperation,
   state: State,
@@ -46,8 +46,8 @@ export type Refusal = (
 ) => Outcome | null;
 
 /**
- * What the transaction does to the state `before`, if its changes get this revision.
- * @param refusalOf refuses operations for reasons that this model does not know, such as a missing lease.
+ * Applies the transaction to the state `before`, at the given revision.
+ * @param refusalOf rejects operations for reasons outside this model, such as a missing lease.
  */
 export function carryOut(
   steps: Steps,
@@ -90,7 +90,7 @@ function isTrue(compare: Compare, state: State): boolean {
   return items.length === 0 ? holds() : items.every(holds);
 }
 
-/** Without an item: the key does not exist. */
+/** A missing item means that the key does not exist. */
 export function holdsFor(
   { target, relation, number, value }: Compare,
   item?: Omit<Item, "key">,
@@ -113,7 +113,7 @@ export function holdsFor(
 
 // --- writing
 
-/** Changes `state`, unless it returns why the operation is refused. */
+/** Mutates `state`, or returns the reason why the operation is rejected. */
 function write(operation: KvOperation, state: Map<string, Item>, revision: number): Outcome | null {
   const { kind, key, value, keepValue, number } = operation;
   const old = state.get(latin1Of(key));

@@ -38,7 +38,7 @@ const swap = {
 const right: readonly Case[] = [
   { name: "nothing", log: logOf(), calls: [] },
   {
-    name: "two keys in one transaction, which a read sees together",
+    name: "a two-key transaction that a read observes atomically",
     log: logOf([
       ["a", "1"],
       ["b", "2"],
@@ -49,7 +49,7 @@ const right: readonly Case[] = [
     ],
   },
   {
-    name: "of two swaps, the second finds what the first has written",
+    name: "a second swap that observes the first",
     log: logOf([["a", "old"]], [["a", "new"]]),
     calls: [
       write([0, 1], steps(put("a", "old")), ok(2)),
@@ -58,7 +58,7 @@ const right: readonly Case[] = [
     ],
   },
   {
-    name: "appends, sums, deletions and refusals",
+    name: "appends, additions, deletions and rejections",
     log: logOf([["a", "x"]], [["a", "xy"]], [["n", "5"]], [["a", null]]),
     calls: [
       write([0, 1], steps(append("a", "x")), ok(2)),
@@ -70,22 +70,22 @@ const right: readonly Case[] = [
     ],
   },
   {
-    name: "a transaction without an answer that has happened, and one that has not",
+    name: "one indeterminate transaction that was applied, and one that was not",
     log: logOf([["a", "1"]]),
     calls: [write([0, 1], steps(put("a", "1"))), write([0, 1], steps(put("a", "2")))],
   },
   {
-    name: "one without an answer that happened late",
+    name: "an indeterminate transaction that was applied late",
     log: logOf([["a", "1"]], [["a", "late"]]),
     calls: [write([0, 1], steps(put("a", "late"))), write([2, 3], steps(put("a", "1")), ok(2))],
   },
   {
-    name: "of two equal ones, each has happened once",
+    name: "two identical transactions, each applied once",
     log: logOf([["a", "x"]], [["a", "xx"]]),
     calls: [write([0, 1], steps(append("a", "x"))), write([0, 1], steps(append("a", "x")))],
   },
   {
-    name: "keys that end with their lease",
+    name: "keys that expire with their lease",
     log: logOf([["a", "1", 7]], [["a", null]], [["b", "1", 7]], [["b", null]]),
     calls: [
       write([0, 1], steps(put("a", "1", "lease7")), ok(2)),
@@ -99,12 +99,12 @@ const right: readonly Case[] = [
 
 const wrong: readonly Case[] = [
   {
-    name: "a transaction that has happened only in part",
+    name: "a partially applied transaction",
     log: logOf([["a", "1"]]),
     calls: [write([0, 1], steps(put("a", "1"), put("b", "2")), ok(2))],
   },
   {
-    name: "two swaps that have both succeeded",
+    name: "two conflicting swaps that both succeeded",
     log: logOf([["a", "old"]], [["a", "new"]], [["a", "new"]]),
     calls: [
       write([0, 1], steps(put("a", "old")), ok(2)),
@@ -126,22 +126,22 @@ const wrong: readonly Case[] = [
     calls: [write([0, 1], steps(put("a", "1")), ok(2))],
   },
   {
-    name: "a write that nobody has asked for",
+    name: "a write that no client requested",
     log: logOf([["a", "1"]]),
     calls: [],
   },
   {
-    name: "a retried transaction that was evaluated anew",
+    name: "a retried transaction that was evaluated again",
     log: logOf([["a", "x"]], [["a", "xx"]]),
     calls: [write([0, 1], steps(append("a", "x")), ok(3))],
   },
   {
-    name: "one without an answer that has happened twice",
+    name: "an indeterminate transaction that was applied twice",
     log: logOf([["a", "x"]], [["a", "xx"]]),
     calls: [write([0, 1], steps(append("a", "x")))],
   },
   {
-    name: "one without an answer that happened before it was asked for",
+    name: "an indeterminate transaction that was applied before its call",
     log: logOf([["a", "1"]]),
     calls: [
       readCall([0, 1], "a", ok(2, found(entry("a", "1", 2)))),
@@ -149,7 +149,7 @@ const wrong: readonly Case[] = [
     ],
   },
   {
-    name: "an order of revisions that is not the order in time",
+    name: "a revision order that contradicts real time",
     log: logOf([["a", "1"]], [["b", "1"]]),
     calls: [write([0, 1], steps(put("b", "1")), ok(3)), write([2, 3], steps(put("a", "1")), ok(2))],
   },
@@ -197,12 +197,12 @@ describe("checkTransactions", () => {
     checkTransactions(log, calls.toReversed());
   });
 
-  test.each(wrong)("refuses $name", ({ log, calls }) => {
+  test.each(wrong)("rejects $name", ({ log, calls }) => {
     expect(() => checkTransactions(log, calls)).toThrow(HistoryError);
     expect(() => checkTransactions(log, calls.toReversed())).toThrow(HistoryError);
   });
 
-  test("names the wrong call and says what is wrong with it", () => {
+  test("reports the offending call and the violation", () => {
     const stale = readCall([2, 3], "a", ok(2, found()));
     const calls = [write([0, 1], steps(put("a", "1")), ok(2)), stale];
     expect(() => checkTransactions(logOf([["a", "1"]]), calls)).toThrow(

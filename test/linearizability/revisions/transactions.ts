@@ -1,7 +1,7 @@
 /**
- * Strict serializability of transactions over several keys. The revisions in the answers say in which
- * order the transactions took effect, so there is nothing to search: the checker carries them out again in
- * this order, with a simple model, and compares every answer and every change.
+ * Checks strict serializability of multi-key transactions. The revisions in the responses give the serial order, so no
+ * search is needed: the checker replays the transactions against a reference model and compares every response and
+ * every change.
  */
 import { equalBytes, noBytes } from "../../../lib/bytes.js";
 import { Outcome, type Result } from "../../../proto/keyValue.js";
@@ -23,19 +23,19 @@ import {
 } from "./storeCall.js";
 import { carryOut, resultOfRead, type Effect, type ExpectedResult } from "./transactionModel.js";
 
-/** A call with an answer. */
+/** A call that received a response. */
 type Answered = StoreCall & { readonly answer: Answer };
 
 /**
- * Each revision of `log` must have exactly one cause: an answered transaction, one without an answer, or
- * the end of leases. Answers with revision 1 are not checked: the store did not count yet.
+ * Each revision of `log` must have exactly one cause: a completed transaction, an indeterminate one, or lease expiry.
+ * Responses at revision 1 predate revision counting and are not checked.
  * @throws HistoryError with NOT_SERIALIZABLE.
  */
 export function checkTransactions(log: ChangeLog, calls: readonly StoreCall[]): void {
   new Replay(log, calls).run();
 }
 
-/** The state before a revision, and the state at it. */
+/** The states before and after a revision. */
 interface Step {
   readonly before: State;
   readonly after: State;
@@ -43,19 +43,19 @@ interface Step {
 }
 
 /**
- * What an answered call did at its revision: it made the revision, or it changed nothing. Both can
- * explain the answer to a deletion, because it does not tell whether the key was still there.
+ * Whether a completed call created its revision or only observed it. A deletion can be either, because its response
+ * does not say whether the key still existed.
  */
 type Role = "cause" | "observer" | "either";
 
 class Replay {
   readonly #log: ChangeLog;
-  /** By the revision in the answer. */
+  /** Keyed by response revision. */
   readonly #answered = new Map<number, Answered[]>();
   readonly #unknown: readonly WriteCall[];
-  /** The newest revision that anybody had been answered when a call began. */
+  /** For each call, the highest revision returned to any client before the call started. */
   readonly #seenBefore: ReadonlyMap<StoreCall, number>;
-  /** The revisions that only a call without an answer can explain, and all calls that would do. */
+  /** Revisions that only an indeterminate call can explain, each with its candidate calls. */
   readonly #unexplained = new Map<number, readonly WriteCall[]>();
 
   constructor(log: ChangeLog, calls: readonly StoreCall[]) {
@@ -98,7 +98,7 @@ class Replay {
     if (call.kind === "read") {
       const expected = call.request.reads.map((read) => resultOfRead(read, after));
       if (!areResults(call.answer.results, expected))
-        fail(`at this revision there was ${describe(expected)}: ${describeCall(call)}`);
+        fail(`expected ${describe(expected)} at this revision: ${describeCall(call)}`);
       const isNewest = call.request.revision === 0 && !call.request.stale;
       return isNewest && revision < seen ? failStale(call, seen) : "observer";
     }
@@ -111,12 +111,12 @@ class Replay {
     if (isCause) return isObserver ? "either" : "cause";
     if (isObserver) return "observer";
     const { outcome, results } = made;
-    const expected = `the answer had to be ${describe({ outcome, results })}`;
+    const expected = `expected the response ${describe({ outcome, results })}`;
     const changes = describe(this.#log.changesOf(revision));
     return fail(`${expected}, and the changes are ${changes}: ${describeCall(call)}`);
   }
 
-  /** The transactions without an answer that make `after` from `before`. */
+  /** Returns the indeterminate transactions that transform `before` into `after`. */
   #causesOf({ before, after, revision }: Step): readonly WriteCall[] {
     const causes = this.#unknown.filter(
       (call) =>
@@ -124,10 +124,10 @@ class Replay {
         isEqual(carryOut(call.request, before, revision).after, after),
     );
     if (causes.length > 0) return causes;
-    return fail(`nobody has asked for ${describe(this.#log.changesOf(revision))}`);
+    return fail(`no client requested ${describe(this.#log.changesOf(revision))}`);
   }
 
-  /** Finds a different cause for each revision, by augmenting paths. */
+  /** Assigns a distinct cause to each revision by bipartite matching (augmenting paths). */
   #assignCauses(): void {
     const revisionOf = new Map<WriteCall, number>();
     const assign = (revision: number, tried: Set<WriteCall>): boolean => {
@@ -144,14 +144,14 @@ class Replay {
     for (const [revision, [call]] of this.#unexplained) {
       if (!assign(revision, new Set()))
         fail(
-          `it has happened twice, the last time at revision ${revision}: ${describeCall(call!)}`,
+          `a transaction was applied twice, last at revision ${revision}: ${describeCall(call!)}`,
         );
     }
   }
 }
 
 function failStale(call: StoreCall, seen: number): never {
-  return fail(`somebody had been answered revision ${seen} before it began: ${describeCall(call)}`);
+  return fail(`revision ${seen} had been returned before this call started: ${describeCall(call)}`);
 }
 
 function fail(detail: string): never {
@@ -175,7 +175,7 @@ function seenBefore(calls: readonly StoreCall[]): Map<StoreCall, number> {
   return seen;
 }
 
-/** The end of leases deletes keys that have one, and does nothing else. */
+/** Lease expiry only deletes keys that have a lease. */
 function isExpiry(changes: readonly LoggedChange[]): boolean {
   return changes.every(({ before, now }) => now === undefined && before?.lease !== null);
 }
@@ -193,9 +193,9 @@ function isSameLease(a: Item, b: Item): boolean {
   return a.lease === null || b.lease === null ? a.lease === b.lease : equalBytes(a.lease, b.lease);
 }
 
-// --- answers
+// --- responses
 
-/** The model does not know which leases exist, so it believes these refusals. */
+/** The model does not track leases, so it accepts lease-related rejections as given. */
 function isRefusedForLease({ request, answer }: WriteCall & Answered): boolean {
   if (answer.outcome !== Outcome.leaseNotFound && answer.outcome !== Outcome.leaseExists)
     return false;
@@ -231,7 +231,7 @@ function isResult({ entries, count, more }: Result, expected: ExpectedResult): b
       entry.createRevision === item.createRevision &&
       entry.modRevision === item.modRevision &&
       entry.version === item.version &&
-      // The lease of an outdated version is not known.
+      // The lease of a superseded version is unknown.
       (entry.lease.length === 0 || equalBytes(entry.lease, item.lease ?? noBytes))
     );
   });

@@ -59,30 +59,30 @@ describe("checkWatcher", () => {
 
   test.each([
     { name: "a missed event", events: [put(a1), put(newA1)] },
-    { name: "an event that comes twice", events: [put(a1), put(a1)] },
+    { name: "a duplicate event", events: [put(a1), put(a1)] },
     { name: "events in the wrong order", events: [put(a2), put(a1)] },
     { name: "an event outside of the ranges", events: [put(a1), put(seen("b", "?", 2))] },
     { name: "a wrong value", events: [put(seen("a1", "?", 2))] },
     { name: "a wrong version", events: [put(seen("a1", "x", 2, 2, 2))] },
-    { name: "an event that the log does not have", events: [...all, gone("a1", 6)] },
+    { name: "an event that is not in the log", events: [...all, gone("a1", 6)] },
     { name: "a deletion that looks like a put", events: [put(a1), put(a2), gone("a1", 4)] },
-    { name: "a previous entry that was not asked for", events: [put(a1), put(a2), put(newA1, a1)] },
-    { name: "a reset without a key", events: [reset(4, newA1)] },
+    { name: "a previous entry that was not requested", events: [put(a1), put(a2), put(newA1, a1)] },
+    { name: "a reset that omits a key", events: [reset(4, newA1)] },
     { name: "a reset with a deleted key", events: [reset(5, newA1, a2)] },
     { name: "a reset to an older revision", events: [...all.slice(0, 3), reset(2, a1, a2)] },
     { name: "an event from before a reset", events: [reset(4, newA1, a2), put(newA1)] },
-  ])("refuses $name", ({ events }) => {
+  ])("rejects $name", ({ events }) => {
     expect(() => checkWatcher(log, watched, events)).toThrow(HistoryError);
   });
 
-  test("a watch that asked for previous entries must get them", () => {
+  test("a watch that requested previous entries must receive them", () => {
     const withPrevious = { ...watched, from: 4, previous: true };
     const events = [put(newA1, a1), gone("a2", 5, a2)];
     expect(checkWatcher(log, withPrevious, events)).toEqual({ resets: 0, missing: 0 });
     expect(() => checkWatcher(log, withPrevious, [put(newA1)])).toThrow(HistoryError);
   });
 
-  test("a watch without a first revision begins with a whole one", () => {
+  test("a watch without a start revision must start at a revision boundary", () => {
     const { from: _, ...anywhere } = watched;
     expect(checkWatcher(log, anywhere, all.slice(2))).toEqual({ resets: 0, missing: 0 });
     expect(() => checkWatcher(log, anywhere, all.slice(1))).toThrow(HistoryError);
@@ -98,15 +98,15 @@ describe("checkWatchReplies", () => {
     history: bytes(""),
   });
 
-  test("accepts replies with whole revisions, and with none", () => {
+  test("accepts replies with complete revisions, and empty replies", () => {
     checkWatchReplies(log, watched, [reply(2, 0, 2), reply(3, 0, 0), reply(4, 2, 3)]);
     const end = { ...reply(5, 0, 0), outcome: Outcome.revisionGone };
     checkWatchReplies(log, watched, [reply(4, 0, 3), end]);
   });
 
-  test("refuses a revision in two replies, and a lost change", () => {
+  test("rejects a revision split across replies, and a lost change", () => {
     expect(() => checkWatchReplies(log, watched, [reply(2, 0, 1), reply(4, 1, 3)])).toThrow(
-      "1 changes up to revision 2 were left out",
+      "1 changes up to revision 2 are missing",
     );
     expect(() => checkWatchReplies(log, watched, [reply(5, 0, 3)])).toThrow(HistoryError);
   });

@@ -1,4 +1,4 @@
-/** Whether watchers saw exactly what the log has, in order. */
+/** Checks that watchers received exactly the changes in the log, in order. */
 import { equalBytes, latin1Of, noBytes } from "../../../lib/bytes.js";
 import { Outcome, type KvEntry, type Range, type WatchReply } from "../../../proto/keyValue.js";
 import { showBytes } from "../explain.js";
@@ -7,7 +7,7 @@ import { isInRange } from "../../support/modelStore.js";
 import { type ChangeLog, type Item, type LoggedChange } from "./changeLog.js";
 import { describe } from "./storeCall.js";
 
-/** What the checker needs of an entry from the Clerk. */
+/** The fields of a Clerk entry that the checker uses. */
 export interface SeenEntry {
   readonly keyBytes: Uint8Array;
   readonly value: Uint8Array;
@@ -29,21 +29,21 @@ export type SeenEvent =
 
 export interface Watched {
   readonly ranges: readonly Range[];
-  /** The first revision that the watcher had to see. Undefined: that of its first event. */
+  /** The start revision of the watch. Defaults to the revision of its first event. */
   readonly from?: number | undefined;
-  /** Whether it asked for previous entries. */
+  /** Whether the watch requested previous entries. */
   readonly previous: boolean;
 }
 
 export interface Progress {
-  /** How often the watcher was told the present state, because it had missed something. */
+  /** Number of times the watcher was sent the current state because it had missed changes. */
   readonly resets: number;
-  /** Changes of the log that it has not seen yet. */
+  /** Number of logged changes that have not been delivered yet. */
   readonly missing: number;
 }
 
 /**
- * The events of one watch of a Clerk.
+ * Checks the events of one Clerk watch.
  * @throws HistoryError with WRONG_EVENTS.
  */
 export function checkWatcher(
@@ -66,7 +66,7 @@ export function checkWatcher(
 }
 
 /**
- * The replies of one stream from a node, which must hold whole revisions.
+ * Checks the replies of one watch stream, which must contain complete revisions.
  * @throws HistoryError with WRONG_EVENTS.
  */
 export function checkWatchReplies(
@@ -82,7 +82,7 @@ export function checkWatchReplies(
       expected.take(entry.modRevision, entry.key, now, previous ? seenEntry(previous) : undefined);
     }
     const missing = expected.countMissing(revision);
-    if (missing > 0) fail(`${missing} changes up to revision ${revision} were left out`);
+    if (missing > 0) fail(`${missing} changes up to revision ${revision} are missing`);
   }
 }
 
@@ -94,13 +94,13 @@ interface Expected extends LoggedChange {
   readonly revision: number;
 }
 
-/** The changes that a watcher of some ranges must see, one after the other. */
+/** The sequence of changes that a watcher of the given ranges must receive. */
 class ExpectedChanges {
   readonly #log: ChangeLog;
   readonly #watched: Watched;
   /** The revision after the last one in `#next`. */
   #revision: number | undefined;
-  /** Changes that come next. */
+  /** Lookahead buffer of expected changes. */
   #next: Expected[] = [];
 
   constructor(log: ChangeLog, watched: Watched) {
@@ -114,12 +114,12 @@ class ExpectedChanges {
     this.#readUpTo(this.#log.revision, 1);
     const change = this.#next.shift();
     const seen = `revision ${revision} of ${showBytes(key)}`;
-    if (change === undefined) return fail(`${seen} came after all changes of the log`);
+    if (change === undefined) return fail(`received ${seen} after the last change in the log`);
     const isNext =
       revision === change.revision && equalBytes(key, change.key) && isItem(now, change.now);
     const before = this.#watched.previous ? change.before : undefined;
     if (isNext && isItem(previous, before)) return;
-    return fail(`${seen} came as ${describe({ now, previous })}, instead of ${describe(change)}`);
+    return fail(`received ${seen} as ${describe({ now, previous })}, expected ${describe(change)}`);
   }
 
   reset(revision: number, entries: readonly SeenEntry[]): void {
@@ -131,7 +131,7 @@ class ExpectedChanges {
       seen.size !== state.length ||
       !state.every((item) => isItem(seen.get(latin1Of(item.key)), item))
     )
-      fail(`a reset to ${revision} had ${describe(entries)}, instead of ${describe(state)}`);
+      fail(`a reset to ${revision} contained ${describe(entries)}, expected ${describe(state)}`);
     this.#next = [];
     this.#revision = revision + 1;
   }
@@ -141,7 +141,7 @@ class ExpectedChanges {
     return this.#next.filter(({ revision }) => revision <= upTo).length;
   }
 
-  /** Reads whole revisions until there are `count` changes. */
+  /** Reads complete revisions until `count` changes are buffered. */
   #readUpTo(last: number, count: number): void {
     if (this.#revision === undefined) return;
     for (; this.#next.length < count && this.#revision <= last; this.#revision++) {

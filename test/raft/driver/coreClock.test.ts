@@ -9,7 +9,7 @@ import {
   TestNode,
 } from "../core/harness.js";
 
-/** A core with the clock that its driver uses. */
+/** A Raft core with its driver's clock. */
 class Driven {
   readonly node: TestNode;
   readonly #clock: CoreClock;
@@ -21,7 +21,7 @@ class Driven {
     this.#clock = new CoreClock(environment, minElectionTimeoutMs, () => {});
   }
 
-  /** The process runs again after `ms`. */
+  /** Simulates the process resuming after a pause of `ms`. */
   wakeAfter(ms: number): void {
     this.node.now += ms;
     this.#clock.tick(this.node.core, this.#diskSteps);
@@ -38,8 +38,8 @@ class Driven {
 
 const longSleep = 10 * maxElectionTimeoutMs;
 
-describe("a process that did not run", () => {
-  test("a leader reads the replies that have come before it counts them", () => {
+describe("after a process pause", () => {
+  test("a leader reads pending replies before it checks for a quorum", () => {
     const driven = new Driven(new TestNode().electAndSync());
     const { node } = driven;
     driven.wakeAfter(heartbeatMs);
@@ -51,7 +51,7 @@ describe("a process that did not run", () => {
     expect(node.core.role).toBe("leader");
   });
 
-  test("a leader without replies steps down a little later", () => {
+  test("a leader without replies steps down shortly afterwards", () => {
     const driven = new Driven(new TestNode().electAndSync());
     driven.wakeAfter(longSleep);
     const { deadline, node } = driven;
@@ -61,7 +61,7 @@ describe("a process that did not run", () => {
     expect(node.core.role).toBe("follower");
   });
 
-  test("a leader whose process is always late steps down all the same", () => {
+  test("a leader whose timers always fire late still steps down", () => {
     const driven = new Driven(new TestNode().electAndSync());
     const { node } = driven;
     for (let turn = 0; turn < 20; turn++) {
@@ -71,7 +71,7 @@ describe("a process that did not run", () => {
     expect(node.core.role).not.toBe("leader");
   });
 
-  test("a follower reads messages of its leader before it asks for votes", () => {
+  test("a follower reads pending messages from its leader before it requests votes", () => {
     const driven = new Driven(new TestNode());
     const { node } = driven;
     driven.wakeAfter(longSleep);
@@ -80,7 +80,7 @@ describe("a process that did not run", () => {
     expect(node.core.role).toBe("pre-candidate");
   });
 
-  test("a disk counts as stalled only after its answers were read", () => {
+  test("a disk counts as stalled only after pending completions were processed", () => {
     const driven = new Driven(new TestNode().electAndSync());
     const { node } = driven;
     node.propose("a");
@@ -93,7 +93,7 @@ describe("a process that did not run", () => {
   });
 });
 
-test("a timeout expires at once if the process runs in time", () => {
+test("a timeout fires immediately if the process was not paused", () => {
   const driven = new Driven(new TestNode());
   driven.wakeAfter(driven.deadline - driven.node.now);
   expect(driven.node.core.role).toBe("pre-candidate");

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { FollowerReads } from "../../../raft/driver/followerReads.js";
 
-/** Reads of a node, with the requests that the leader has not answered yet. */
+/** Sets up follower reads, and exposes the pending requests to the leader. */
 function start(): {
   reads: FollowerReads;
   requests: ((index: number) => void)[];
@@ -15,7 +15,7 @@ function start(): {
   return { reads, requests, served, read };
 }
 
-test("reads that come while a request is under way share the next one", () => {
+test("reads that arrive while a request is in flight share the next one", () => {
   const { requests, served, read } = start();
   for (const name of ["a", "b", "c"]) read(name);
   expect(requests).toHaveLength(1);
@@ -31,7 +31,7 @@ test("reads that come while a request is under way share the next one", () => {
   expect(requests).toHaveLength(3);
 });
 
-test("all reads ask the new leader, and a late answer of the old one has no effect", () => {
+test("all reads are retried at the new leader, and a late reply from the old one is ignored", () => {
   const { reads, requests, served, read } = start();
   reads.leaderChanged();
   for (const name of ["a", "b"]) read(name);

@@ -1,12 +1,12 @@
 /**
- * The answer to the last chunk of a snapshot is lost: the leader finds out that the follower has
- * it, and the follower installs it once.
+ * The reply to the last snapshot chunk is lost. The leader must discover that the follower has the snapshot, and the
+ * follower must install it only once.
  */
 import { afterEach, beforeEach, expect, it } from "vitest";
 import { eventually } from "../../support/eventually.js";
 import { RaftCluster, takeSnapshot, type Chunk, type RaftNode } from "../../support/raftCluster.js";
 
-/** So small that a snapshot has many. */
+/** Small enough that a snapshot spans many chunks. */
 const snapshotChunkBytes = 100;
 
 let cluster: RaftCluster;
@@ -30,14 +30,14 @@ function isLast({ request }: Chunk): boolean {
   return request.done;
 }
 
-/** A follower that has to get a snapshot, and is not there. */
+/** Leaves one follower offline until it needs a snapshot to catch up. */
 async function leaveOneBehind(): Promise<number> {
   await commit("first");
   const id = ((await leaderOf()).raft.id + 1) % 3;
   await cluster.stop(id);
   for (let i = 0; i < 50; i++) await commit(`command ${i}`);
   for (const node of cluster.running()) {
-    await eventually("all of it", async () => node.applied.includes("command 49"));
+    await eventually("all entries to be applied", async () => node.applied.includes("command 49"));
     expect(await takeSnapshot(node)).toBe(true);
   }
   return id;
@@ -45,9 +45,9 @@ async function leaveOneBehind(): Promise<number> {
 
 async function catchesUp(node: RaftNode): Promise<void> {
   await commit("last");
-  await eventually("it to have all", async () => node.applied.includes("last"));
+  await eventually("the follower to catch up", async () => node.applied.includes("last"));
   expect(node.applied).toEqual((await leaderOf()).applied);
-  await eventually("the leader to know", async () => {
+  await eventually("the leader to see the follower's progress", async () => {
     const leader = await leaderOf();
     const { followers, lastLogIndex } = leader.raft.status();
     const follower = followers.find(({ id }) => id === node.raft.id);
@@ -68,7 +68,7 @@ function bytesSent(): number {
 
 it.each([
   ["once", 1],
-  ["as often as one transfer asks", 5],
+  ["on every retry of one transfer", 5],
   ["in two transfers", 7],
 ])("%s", async (_, times) => {
   const id = await leaveOneBehind();
@@ -77,12 +77,12 @@ it.each([
   await catchesUp(await cluster.start(id));
   expect(lost).toBeGreaterThanOrEqual(times);
   expect(unfinished(id)).toEqual([]);
-  // What is asked again is the last chunk, and what a new transfer asks first has no data.
+  // Retries resend the last chunk, and a new transfer starts with an empty probe.
   const { totalSize } = cluster.chunks[0]!.request;
   expect(bytesSent()).toBeLessThanOrEqual(totalSize + times * snapshotChunkBytes);
 });
 
-it("while the follower still stores it: what comes again behind it is not taken for another", async () => {
+it("while the follower is still storing it: a resent chunk does not start a new transfer", async () => {
   const id = await leaveOneBehind();
   let isDone = false;
   cluster.losesAnswer = ({ request }) => {
@@ -94,7 +94,7 @@ it("while the follower still stores it: what comes again behind it is not taken 
   const back = await cluster.start(id);
   const asksAgain = async (): Promise<boolean> =>
     cluster.chunks.some(isLast) && !isLast(cluster.chunks.at(-1)!);
-  await eventually("the leader to ask how much the follower holds", asksAgain);
+  await eventually("the leader to probe the follower's offset", asksAgain);
   cluster.disks[id]!.resume();
   await catchesUp(back);
   expect(unfinished(id)).toEqual([]);
@@ -102,12 +102,12 @@ it("while the follower still stores it: what comes again behind it is not taken 
   expect(bytesSent()).toBeLessThanOrEqual(totalSize + 2 * snapshotChunkBytes);
 });
 
-it("and the leader with it: the next one sends none", async () => {
+it("together with the leader: the next leader sends no snapshot", async () => {
   const id = await leaveOneBehind();
   const old = await leaderOf();
   cluster.losesAnswer = ({ request }) => request.done;
   const back = await cluster.start(id);
-  await eventually("it to be installed", async () => back.installed === 1);
+  await eventually("the snapshot to be installed", async () => back.installed === 1);
   cluster.cut.add(old.raft.id);
   await eventually("another leader", async () => cluster.leader() !== undefined);
   cluster.losesAnswer = () => false;
@@ -115,7 +115,7 @@ it("and the leader with it: the next one sends none", async () => {
   expect(cluster.chunks.filter(({ request }) => request.from !== old.raft.id)).toEqual([]);
 });
 
-it("and the chunk comes once more, long after", async () => {
+it("and a duplicate of the chunk arrives much later", async () => {
   const id = await leaveOneBehind();
   const back = await cluster.start(id);
   await catchesUp(back);
@@ -127,7 +127,7 @@ it("and the chunk comes once more, long after", async () => {
     expect(reply).toMatchObject({ accepted: true, nextOffset: request.totalSize });
   }
   await commit("at last");
-  await eventually("one more", async () => back.applied.includes("at last"));
+  await eventually("the next entry", async () => back.applied.includes("at last"));
   expect(back.applied).toEqual([...before, "at last"]);
   expect(back.installed).toBe(1);
   expect(unfinished(id)).toEqual([]);

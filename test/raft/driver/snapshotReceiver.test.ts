@@ -7,7 +7,7 @@ import { SnapshotReceiver } from "../../../raft/driver/snapshotReceiver.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { open, readSnapshot } from "../persister/support.js";
 
-/** How a follower receives the chunks of a snapshot, in any order. */
+/** A follower receives snapshot chunks, in any order. */
 
 const timeoutMs = 1_000;
 
@@ -27,7 +27,7 @@ afterEach(async () => {
   await persister.close();
 });
 
-/** Two letters of "abcdef" from `offset` on, sent by the leader of term 2. */
+/** Returns the two-byte chunk of "abcdef" at `offset`, from the leader of term 2. */
 function chunk(offset: number, other: Partial<InstallSnapshot> = {}): InstallSnapshot {
   const whole = "abcdef";
   return {
@@ -56,14 +56,14 @@ async function snapshot(): Promise<string> {
   return Buffer.from((await readSnapshot(persister)) ?? []).toString();
 }
 
-test("chunks in order make a snapshot", async () => {
+test("assembles in-order chunks into a snapshot", async () => {
   expect(await receiver.receive(chunk(0))).toEqual(stored(2));
   expect(await receiver.receive(chunk(2))).toEqual(stored(4));
   expect(await receiver.receive(chunk(4))).toEqual(stored(6, true));
   expect(await snapshot()).toBe("abcdef");
 });
 
-test("a repeated chunk and one that comes too early are refused", async () => {
+test("rejects duplicate and out-of-order chunks", async () => {
   await receiver.receive(chunk(0));
   expect(await receiver.receive(chunk(0))).toEqual(refused(2));
   expect(await receiver.receive(chunk(4))).toEqual(refused(2));
@@ -73,18 +73,18 @@ test("a repeated chunk and one that comes too early are refused", async () => {
   expect(await snapshot()).toBe("abcdef");
 });
 
-test("chunks that come at once are stored in their order", async () => {
+test("stores concurrently received chunks in order", async () => {
   const results = await Promise.all([0, 2, 4].map((offset) => receiver.receive(chunk(offset))));
   expect(results).toEqual([stored(2), stored(4), stored(6, true)]);
   expect(await snapshot()).toBe("abcdef");
 });
 
-test("a chunk beyond the announced size is refused", async () => {
+test("rejects a chunk beyond the announced size", async () => {
   await receiver.receive(chunk(0));
   expect(await receiver.receive(chunk(2, { data: Buffer.alloc(5) }))).toEqual(refused(2));
 });
 
-test("a last chunk that comes too early ends the transfer", async () => {
+test("a premature last chunk aborts the transfer", async () => {
   await receiver.receive(chunk(0));
   expect(await receiver.receive(chunk(2, { done: true }))).toEqual(refused(0));
   expect(await snapshot()).toBe("");
@@ -95,14 +95,14 @@ test.each([
   ["from another leader", { from: 2, term: 3 }],
   ["of another snapshot", { lastIncludedIndex: 11 }],
   ["of another size", { totalSize: 7 }],
-])("a chunk %s ends the transfer", async (_, other) => {
+])("a chunk %s aborts the transfer", async (_, other) => {
   await receiver.receive(chunk(0));
   expect(await receiver.receive(chunk(2, other))).toEqual(refused(0));
   expect(await receiver.receive(chunk(0, other))).toEqual(stored(2));
   expect(await receiver.receive(chunk(2))).toEqual(refused(0));
 });
 
-test("a repeated last chunk finds that the snapshot is complete", async () => {
+test("a duplicate last chunk reports the snapshot as complete", async () => {
   for (const offset of [0, 2, 4]) await receiver.receive(chunk(offset));
   expect(await receiver.receive(chunk(4))).toEqual(stored(6, true));
   expect(await snapshot()).toBe("abcdef");
@@ -131,7 +131,7 @@ test("a transfer whose file can't be closed does not prevent the next one", asyn
   await other.close();
 });
 
-test("an unfinished transfer ends after the timeout, not before", async () => {
+test("an incomplete transfer is aborted after the timeout, not before", async () => {
   await receiver.receive(chunk(0));
   now = timeoutMs - 1;
   receiver.expire();

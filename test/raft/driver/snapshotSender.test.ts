@@ -1,4 +1,4 @@
-/** How a leader sends the chunks of a snapshot. The test answers for the follower. */
+/** A leader sends snapshot chunks; the test plays the follower. */
 import { setImmediate } from "node:timers/promises";
 import { beforeEach, expect, test } from "vitest";
 import type { InstallSnapshot, InstallSnapshotReply } from "../../../raft/core/types.js";
@@ -32,7 +32,7 @@ beforeEach(async () => {
   sending = sender.send(1, 0, events);
 });
 
-/** Waits until so many chunks were sent since the last call, and returns them. */
+/** Waits for the next `count` chunks and returns them. */
 async function next(count: number): Promise<Sent[]> {
   await eventually(`${count} chunks`, async () => sent.length >= count);
   return sent.splice(0);
@@ -47,7 +47,7 @@ function answer({ request, reply }: Sent, accepted = true, nextOffset?: number):
   reply({ type: "InstallSnapshotReply", term: 1, accepted, nextOffset: nextOffset ?? end });
 }
 
-test("as many chunks as fit the window are unanswered, and each reply makes room for another one", async () => {
+test("keeps one window of chunks in flight, and sends another for each reply", async () => {
   const [question] = await next(1);
   expect(question!.request.data).toHaveLength(0);
   answer(question!);
@@ -58,7 +58,7 @@ test("as many chunks as fit the window are unanswered, and each reply makes room
   expect([fifth!.request.offset, more]).toEqual([40, []]);
 });
 
-test("after a refusal the transfer goes on where the follower is", async () => {
+test("after a rejection the transfer resumes at the follower's offset", async () => {
   answer((await next(1))[0]!, false, 50);
   const window = await next(4);
   expect(offsets(window)).toEqual([50, 60, 70, 80]);
@@ -66,7 +66,7 @@ test("after a refusal the transfer goes on where the follower is", async () => {
   const [last] = await next(1);
   expect(last!.request).toMatchObject({ offset: 90, done: true });
   window[1]!.reply(null);
-  // The chunks behind it are still on their way, and must not arrive amid those of the next attempt.
+  // Later chunks are still in flight, and must not interleave with those of the next attempt.
   await setImmediate();
   expect(sent).toEqual([]);
   for (const chunk of [...window.slice(2), last!]) answer(chunk, false, 60);
@@ -77,7 +77,7 @@ test("after a refusal the transfer goes on where the follower is", async () => {
   expect(await sending).toMatchObject({ installed: true });
 });
 
-test("a snapshot whose last chunk is refused is not installed", async () => {
+test("a snapshot whose last chunk is rejected does not count as installed", async () => {
   answer((await next(1))[0]!, true, 90);
   answer((await next(1))[0]!, false, 90);
   await setImmediate();

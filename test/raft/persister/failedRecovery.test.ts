@@ -1,4 +1,4 @@
-/** A recovery that fails half way does not harm the next one. */
+/** A recovery that fails midway must not affect the next one. */
 import { expect, test } from "vitest";
 import type { DiskOpName } from "../../support/memoryDisk.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
@@ -31,7 +31,7 @@ test.each([
   ["rename", () => true],
   ["syncDirectory", () => true],
 ] as const)(
-  "a torn last write does not come back after a failed %s during its removal",
+  "a torn write does not reappear after a failed %s during its truncation",
   async (at, isMeant) => {
     const disk = await tornWithWholeRecord();
     fail(disk, at, isMeant);
@@ -40,7 +40,7 @@ test.each([
     disk.kill();
     const persister = await open(disk);
     expect(outline(persister.recovered.entries)).toBe("1@1 2@1 3@1");
-    // This record is as long as the lost one, so the log now ends where the torn record begins.
+    // This record is as long as the lost one, so the log now ends where the torn record starts.
     await save(persister, { hardState });
     disk.crash(() => false);
     const again = await open(disk);

@@ -1,4 +1,4 @@
-/** A failed write or sync is final, since the content of the disk is unknown after it. */
+/** A failed write or fsync is fatal, because it leaves the on-disk state unknown. */
 import { beforeEach, describe, expect, test, vi } from "vitest";
 import { StorageError } from "../../../raft/persister/disk/storageError.js";
 import type { WalPersister } from "../../../raft/persister/walPersister.js";
@@ -31,14 +31,14 @@ async function expectStopped(persister: WalPersister, error: Error): Promise<voi
   await persister.close();
 }
 
-describe.each([true, false])("when the event loop waits for syncs: %s", (waits) => {
+describe.each([true, false])("with blocking fsync: %s", (waits) => {
   const syncPolicy = { waits: () => waits, observe: () => {} };
 
   test.each([
     ["write", "ENOSPC", "DISK_FULL"],
     ["write", "EIO", "IO"],
     ["sync", "EIO", "IO"],
-  ] as const)("a %s that fails with %s is final", async (operation, errno, code) => {
+  ] as const)("a %s that fails with %s is fatal", async (operation, errno, code) => {
     const persister = await open(disk, { syncPolicy });
     await save(persister, { entries: entries(1, 3) });
     const onFailure = vi.fn<(error: Error) => void>();
@@ -56,13 +56,13 @@ describe.each([true, false])("when the event loop waits for syncs: %s", (waits) 
     expect(onDurable).not.toHaveBeenCalled();
     expect(onFailure).toHaveBeenCalledOnce();
     const tried = disk.calls.filter((call) => call.startsWith(operation));
-    expect(tried, "never tried again").toHaveLength(1);
-    // After a restart everything acknowledged is there.
+    expect(tried, "never retried").toHaveLength(1);
+    // All acknowledged data survives a restart.
     disk.crash(() => false);
     expect((await open(disk)).recovered.entries).toEqual(entries(1, 3));
   });
 
-  test("batches that waited for a failed sync are not acknowledged either", async () => {
+  test("batches queued behind a failed fsync are not acknowledged either", async () => {
     const persister = await open(disk, { syncPolicy });
     persister.onFailure = vi.fn<(error: Error) => void>();
     failOnce("sync", "EIO");
@@ -78,7 +78,7 @@ describe.each([true, false])("when the event loop waits for syncs: %s", (waits) 
   });
 });
 
-test("a failure rejects a resetLog that is under way", async () => {
+test("a failure rejects a pending resetLog", async () => {
   const persister = await open(disk);
   await writeSnapshot(persister, { index: 5, term: 1 }, undefined, "received");
   failOnce("sync", "EIO");
@@ -86,7 +86,7 @@ test("a failure rejects a resetLog that is under way", async () => {
   await persister.close();
 });
 
-test("a failure to make the next segment is final, and close still unlocks the directory", async () => {
+test("a failure to create the next segment is fatal, and close still unlocks the directory", async () => {
   const fs = disk.mount();
   const persister = await open(disk, { fs });
   const onFailure = vi.fn<(error: Error) => void>();
@@ -102,7 +102,7 @@ test("a failure to make the next segment is final, and close still unlocks the d
   expect(disk.paths().filter((path) => path.endsWith(".tmp"))).toEqual([]);
 });
 
-test("a sync that ends after another failure is not acknowledged", async () => {
+test("an fsync that completes after another failure is not acknowledged", async () => {
   const persister = await open(disk, { syncPolicy: { waits: () => false, observe: () => {} } });
   const onFailure = vi.fn<(error: Error) => void>();
   const onDurable = vi.fn<() => void>();
@@ -125,7 +125,7 @@ test("a sync that ends after another failure is not acknowledged", async () => {
 });
 
 test.each(["write", "sync", "rename", "syncDirectory", "read"] as const)(
-  "a failed %s of a snapshot is final, and the older snapshot stays",
+  "a failed %s of a snapshot is fatal, and the older snapshot is kept",
   async (operation) => {
     const persister = await open(disk);
     const onFailure = vi.fn<(error: Error) => void>();
@@ -147,7 +147,7 @@ test.each(["write", "sync", "rename", "syncDirectory", "read"] as const)(
   },
 );
 
-test("a callback that throws is a final failure", async () => {
+test("an exception in a callback is fatal", async () => {
   const persister = await open(disk);
   const onFailure = vi.fn<(error: Error) => void>();
   persister.onFailure = onFailure;

@@ -1,8 +1,8 @@
-/** A model of the log, to check what recovery finds. */
+/** A reference model of the log, used to verify recovery. */
 import type { LogEntry, HardState, SnapshotMeta } from "../../../raft/core/types.js";
 import { outline } from "./support.js";
 
-/** The log at one moment. There is a state after each entry, since a crash may cut between two. */
+/** The log at one point in time. Each entry yields a state, because a crash may occur between any two. */
 export interface LogState {
   readonly hardState: HardState;
   readonly log: readonly LogEntry[];
@@ -16,7 +16,7 @@ export const nothing: LogState = {
   base: { index: 0, term: 0 },
 };
 
-/** The states that a save goes through. A crash may leave any of them. */
+/** Returns the intermediate states of a save. A crash may leave any of them. */
 export function statesOf(
   from: LogState,
   hardState: HardState | null,
@@ -32,7 +32,7 @@ export function statesOf(
   return states;
 }
 
-/** Whether this state recovers to what was found. */
+/** Returns whether the recovered data matches this state. */
 export function matches(
   { hardState, log }: LogState,
   foundState: HardState,
@@ -51,7 +51,7 @@ export function matches(
 function holds(log: readonly LogEntry[], snapshot: SnapshotMeta | null): boolean {
   if (snapshot === null) return true;
   const at = log.find(({ index }) => index === snapshot.index);
-  // The entry may be compacted; then the log begins right after the snapshot.
+  // If the entry was compacted, the log starts right after the snapshot.
   return at === undefined ? log[0]?.index === snapshot.index + 1 : at.term === snapshot.term;
 }
 

@@ -1,6 +1,6 @@
 /**
- * Random histories against a model, with crashes that keep any part of the unsynced data: nothing
- * acknowledged is missing afterwards, and there is nothing that was never saved.
+ * Checks random histories against a model, with crashes that keep any subset of the unsynced data. Recovery must return
+ * all acknowledged data, and nothing that was never saved.
  */
 import assert from "node:assert/strict";
 import * as fc from "fast-check";
@@ -67,7 +67,7 @@ class Run {
   #persister!: WalPersister;
   /** The states that a crash may leave; the first is the last acknowledged one. */
   #states: LogState[] = [nothing];
-  /** Snapshots that may be the newest after a crash: the committed one, then those under way. */
+  /** Snapshots that may be the newest after a crash: the committed one, then those in progress. */
   #snapshots: (SnapshotMeta | null)[] = [null];
   readonly #work: Promise<void>[] = [];
   #crashes = 0;
@@ -167,7 +167,7 @@ class Run {
     this.#snapshots.splice(0, this.#snapshots.indexOf(meta));
   }
 
-  /** Starts an operation that runs beside the next steps; a crash ends it. */
+  /** Starts an operation that runs concurrently with the next steps; a crash aborts it. */
   #begin(what: (persister: WalPersister) => Promise<void>): void {
     const persister = this.#persister;
     const crashes = this.#crashes;

@@ -1,4 +1,4 @@
-/** Recovery after crashes and damage. */
+/** Recovery after crashes and corruption. */
 import { describe, expect, test, vi } from "vitest";
 import type { LogEntry } from "../../../raft/core/types.js";
 import { putU32 } from "../../../lib/bytes.js";
@@ -67,7 +67,7 @@ async function recoverAndGoOn(disk: MemoryDisk): Promise<{ found: string; expect
 }
 
 describe("a torn last write", () => {
-  test("is not assumed when the file is shorter than it was made", async () => {
+  test("is not assumed when the file is shorter than its preallocated size", async () => {
     const { disk, end } = await threeBatches();
     const whole = disk.contents(path);
     for (const length of [whole.length - 1, end, end - 1, 200, 100, 10]) {
@@ -76,7 +76,7 @@ describe("a torn last write", () => {
     }
   });
 
-  test("is removed wherever the file ends, when a large entry had made the file longer", async () => {
+  test("is truncated at any file length, if a large entry had extended the file", async () => {
     const disk = new MemoryDisk();
     const persister = await open(disk);
     await save(persister, { entries: [entry(1)] });
@@ -93,7 +93,7 @@ describe("a torn last write", () => {
     }
   });
 
-  test("is removed when the rest of the last batch reads as zeros", async () => {
+  test("is truncated when the rest of the last batch reads as zeros", async () => {
     const { disk, lastAt, end } = await threeBatches();
     const whole = disk.contents(path);
     for (let length = lastAt; length < end; length++) {
@@ -108,7 +108,7 @@ describe("a torn last write", () => {
     }
   });
 
-  test("is removed when the disk kept only the later part of the last batch", async () => {
+  test("is truncated when the disk kept only the later part of the last batch", async () => {
     const { disk, lastAt } = await threeBatches();
     disk.edit(path, (bytes) => bytes.fill(0, lastAt, lastAt + 8));
     const log = vi.fn<StorageLog>();
@@ -116,7 +116,7 @@ describe("a torn last write", () => {
     expect(outline(persister.recovered.entries)).toBe("1@1 2@1 3@1 4@1 5@1");
     expect(persister.recovered.hardState.term).toBe(1);
     expect(log).toHaveBeenCalledOnce();
-    // The new record is as long as the lost one. The records after it must not come back.
+    // The new record is as long as the lost one. The records after it must not reappear.
     await save(persister, { hardState: { term: 4, votedFor: 1 } });
     disk.kill();
     const again = await open(disk);
@@ -124,7 +124,7 @@ describe("a torn last write", () => {
     expect(outline(again.recovered.entries)).toBe("1@1 2@1 3@1 4@1 5@1");
   });
 
-  test("is ignored when it is an old record from elsewhere in the segment", async () => {
+  test("is ignored when it is a stale record from elsewhere in the segment", async () => {
     const { disk, end } = await threeBatches();
     const older = recordsOf(disk, 1).at(1)!;
     disk.edit(path, (bytes) => bytes.copyWithin(end, older.offset, older.end));
@@ -154,7 +154,7 @@ describe("a torn last write", () => {
     expect(disk.contents(path)).toHaveLength(segmentBytes);
   });
 
-  test("is copied beside earlier ones, at most nine in all", async () => {
+  test("is saved alongside earlier copies, up to nine in total", async () => {
     const { disk } = await threeBatches();
     const kept: string[] = [];
     const log: StorageLog = (_message, fields) => kept.push(String(fields["keptIn"]));
@@ -170,7 +170,7 @@ describe("a torn last write", () => {
     expect(disk.contents(`${path}.broken-9`)).toEqual(new Uint8Array(10).fill(10));
   });
 
-  test("is not found after a clean end, or after a kill between two writes", async () => {
+  test("is not reported after a clean shutdown, or after a kill between two writes", async () => {
     const { disk } = await threeBatches();
     const log = vi.fn<StorageLog>();
     await (await open(disk, { log })).close();
@@ -179,7 +179,7 @@ describe("a torn last write", () => {
     expect(disk.paths().filter((name) => name.endsWith(".broken"))).toEqual([]);
   });
 
-  test("can be the first one to a new segment", async () => {
+  test("can be the first write to a new segment", async () => {
     const disk = new MemoryDisk();
     const persister = await open(disk);
     await save(persister, { entries: [big(1), big(2), big(3)] });
@@ -195,8 +195,8 @@ describe("a torn last write", () => {
   });
 });
 
-describe("damage", () => {
-  test("to any bit before the last batch is refused, with the file and the record", async () => {
+describe("corruption", () => {
+  test("of any bit before the last batch is rejected, with the file and the record offset", async () => {
     const { disk, lastAt } = await threeBatches();
     const whole = disk.contents(path);
     const records = recordsOf(disk, 1);
@@ -213,7 +213,7 @@ describe("damage", () => {
     }
   });
 
-  test("to the last batch is refused when the persister was closed", async () => {
+  test("of the last batch is rejected after a clean shutdown", async () => {
     const disk = new MemoryDisk();
     const persister = await open(disk);
     await save(persister, { entries: entries(1, 3) });
@@ -223,7 +223,7 @@ describe("damage", () => {
     expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", file: path });
   });
 
-  test("to the last batch is refused when the segment's mark lies behind it", async () => {
+  test("of the last batch is rejected when the segment's mark is past it", async () => {
     const disk = new MemoryDisk();
     let now = 0;
     const persister = await open(disk, { now: () => now });
@@ -239,7 +239,7 @@ describe("damage", () => {
     expect(outline((await open(disk)).recovered.entries)).toBe("1@1 2@1 3@1");
   });
 
-  test("to the last batch of a segment is refused when the log continues in the next", async () => {
+  test("of the last batch of a segment is rejected when the log continues in the next", async () => {
     const disk = new MemoryDisk();
     const persister = await open(disk);
     for (let i = 1; i <= 8; i++) await save(persister, { entries: [big(i)] });
@@ -253,7 +253,7 @@ describe("damage", () => {
     expect((await open(disk)).recovered.entries).toHaveLength(8);
   });
 
-  test("to any bit of a segment's header is refused", async () => {
+  test("of any bit of a segment header is rejected", async () => {
     const { disk } = await threeBatches();
     for (let at = 0; at < 64; at++) {
       disk.edit(path, (bytes) => flip(bytes, at, 1 << (at % 8)));
@@ -262,7 +262,7 @@ describe("damage", () => {
     }
   });
 
-  test("to the identity is refused", async () => {
+  test("of the identity file is rejected", async () => {
     const { disk } = await threeBatches();
     const file = `${directory}/identity`;
     for (const at of [0, 8, 12, 20, 32, 63]) {
@@ -286,7 +286,7 @@ async function manySegments(): Promise<MemoryDisk> {
 }
 
 describe("missing and wrong files", () => {
-  test("a missing segment is refused: the first, one in the middle, the last, or all", async () => {
+  test("rejects a missing segment: the first, a middle one, the last, or all", async () => {
     const used = 5;
     for (let sequence = 1; sequence <= used; sequence++) {
       const disk = await manySegments();
@@ -300,7 +300,7 @@ describe("missing and wrong files", () => {
     expect(await refusal(disk)).toMatchObject({ code: "MISSING", file: segmentPath(1) });
   });
 
-  test("a segment of another directory is refused, and so is a renamed one", async () => {
+  test("rejects a segment from another directory, and a renamed segment", async () => {
     const disk = await manySegments();
     const other = await manySegments();
     disk.replace(segmentPath(2), other.contents(segmentPath(2)));
@@ -309,7 +309,7 @@ describe("missing and wrong files", () => {
     expect(await refusal(disk)).toMatchObject({ code: "FOREIGN", file: segmentPath(2) });
   });
 
-  test("a block of another segment in a record's place is damage", async () => {
+  test("a misdirected block from another segment is reported as corruption", async () => {
     const disk = await manySegments();
     const bad = disk.contents(segmentPath(2));
     const { offset, end } = recordsOf(disk, 3).at(1)!;
@@ -318,7 +318,7 @@ describe("missing and wrong files", () => {
     expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", offset });
   });
 
-  test("a newer format is not reported as damage", async () => {
+  test("a newer format is not reported as corruption", async () => {
     const disk = await manySegments();
     const persister = await open(disk);
     await writeSnapshot(persister, { index: 9, term: 1 });
@@ -340,7 +340,7 @@ describe("missing and wrong files", () => {
     }
   });
 
-  test("an unknown type of record is a newer format, if its checksum is right", async () => {
+  test("an unknown record type with a valid checksum is reported as a newer format", async () => {
     const disk = await manySegments();
     const newer = disk.contents(segmentPath(2));
     const { offset, end } = recordsOf(disk, 2).at(1)!;
@@ -357,7 +357,7 @@ describe("missing and wrong files", () => {
 });
 
 describe("snapshot and log", () => {
-  test("a log that ends before the snapshot is dropped, and a new one begins after it", async () => {
+  test("a log that ends before the snapshot is discarded, and a new one starts after it", async () => {
     const disk = new MemoryDisk();
     const persister = await open(disk);
     await save(persister, { hardState: { term: 4, votedFor: 0 }, entries: entries(1, 5) });
@@ -374,7 +374,7 @@ describe("snapshot and log", () => {
     expect((await open(disk)).recovered.entries).toEqual([entry(10, 4)]);
   });
 
-  test("a log with another term at the snapshot's index is dropped as well", async () => {
+  test("a log with a different term at the snapshot's index is discarded", async () => {
     const disk = new MemoryDisk();
     const persister = await open(disk);
     await save(persister, { entries: entries(1, 20) });
@@ -400,7 +400,7 @@ describe("snapshot and log", () => {
     expect((await open(disk)).recovered.entries).toEqual(entries(1, 21));
   });
 
-  test("a log with another term at the index of a damaged snapshot does not replace it", async () => {
+  test("a log with a different term at the index of a corrupt snapshot does not replace it", async () => {
     const disk = new MemoryDisk();
     const persister = await open(disk);
     await save(persister, { entries: entries(1, 20) });
@@ -412,7 +412,7 @@ describe("snapshot and log", () => {
     expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", file });
   });
 
-  test("entries that are in neither are reported as missing", async () => {
+  test("entries in neither the snapshot nor the log are reported as missing", async () => {
     const disk = new MemoryDisk();
     const persister = await open(disk);
     for (let i = 1; i <= 20; i++) await save(persister, { entries: [big(i)] });
@@ -425,7 +425,7 @@ describe("snapshot and log", () => {
     expect(error.message).toMatch(/entries 1 to \d+ are in neither a snapshot nor the log/);
   });
 
-  test("a reset log without its snapshot is refused", async () => {
+  test("rejects a reset log whose snapshot is missing", async () => {
     const disk = new MemoryDisk();
     const persister = await open(disk);
     await writeSnapshot(persister, { index: 18, term: 1 }, undefined, "received");
@@ -443,7 +443,7 @@ function saveOrFail(persister: WalPersister, list: readonly LogEntry[]): Promise
   });
 }
 
-describe("a crash while a directory is made", () => {
+describe("a crash while a directory is initialized", () => {
   test("leaves a directory that can be opened, at any point", async () => {
     for (let steps = 0; ; steps++) {
       const disk = new MemoryDisk();

@@ -13,7 +13,7 @@ import type { MemoryDisk } from "../../support/memoryDisk.js";
 export const directory = "/data";
 export const segmentBytes = 4096;
 
-/** With a clock that stands still, so that no test depends on how long it takes. */
+/** Uses a frozen clock, so that no test depends on timing. */
 export function open(
   disk: MemoryDisk,
   options: Partial<WalPersisterOptions> = {},
@@ -28,7 +28,7 @@ export function open(
   });
 }
 
-/** The error that opening fails with. */
+/** Returns the error with which opening fails. */
 export async function refusal(
   disk: MemoryDisk,
   options: Partial<WalPersisterOptions> = {},
@@ -39,7 +39,7 @@ export async function refusal(
     if (error instanceof StorageError) return error;
     throw error;
   }
-  throw new Error("it was opened");
+  throw new Error("expected open to fail");
 }
 
 export function entry(
@@ -55,7 +55,7 @@ export function entries(from: number, to: number, term = 1): LogEntry[] {
   return Array.from({ length: to - from + 1 }, (_, i) => entry(from + i, term));
 }
 
-/** Resolves when the batch is durable; never when the persister fails first. */
+/** Resolves when the batch is durable. Never settles if the persister fails first. */
 export function save(
   persister: WalPersister,
   batch: { hardState?: HardState; entries?: readonly LogEntry[] },
@@ -108,7 +108,6 @@ export function recordsOf(disk: MemoryDisk, sequence: number): RecordView[] {
   }
 }
 
-/** Flips one bit. */
 export function flip(bytes: Uint8Array, at: number, mask = 1): void {
   bytes.set([bytes.at(at)! ^ mask], at);
 }
@@ -118,7 +117,7 @@ export function sameBytes(a: Uint8Array | null, b: Uint8Array): boolean {
   return a !== null && Buffer.compare(a, b) === 0;
 }
 
-/** Indexes and terms in a form that is easy to read when a test fails. */
+/** Formats indexes and terms compactly, for readable test failures. */
 export function outline(list: readonly LogEntry[]): string {
   return list.map(({ index, term }) => `${index}@${term}`).join(" ");
 }

@@ -26,7 +26,7 @@ beforeEach(() => {
 const big = (index: number, term = 1) => entry(index, term, new Uint8Array(1000).fill(index));
 
 describe("recovery", () => {
-  test("finds the term, the vote, and every byte of the log", async () => {
+  test("restores the term, the vote, and every byte of the log", async () => {
     const saved = [
       entry(1, 1, ""),
       entry(2, 1, Uint8Array.of(0, 255, 32, 0)),
@@ -82,7 +82,7 @@ describe("recovery", () => {
     await second.close();
   });
 
-  test("finds the command as it was when save was called", async () => {
+  test("restores the command as it was when save was called", async () => {
     const persister = await open(disk);
     const command = new Uint8Array([1, 2, 3]);
     const durable = save(persister, { entries: [{ index: 1, term: 1, command }] });
@@ -95,7 +95,7 @@ describe("recovery", () => {
 });
 
 describe("group commit", () => {
-  test("batches of one turn share a write and a sync", async () => {
+  test("batches saved in the same tick share a write and an fsync", async () => {
     const persister = await open(disk);
     disk.calls.length = 0;
     const all = entries(1, 100).map((one) => save(persister, { entries: [one] }));
@@ -104,7 +104,7 @@ describe("group commit", () => {
     expect(disk.calls.map((call) => call.replace(/ .*/, ""))).toEqual(["write", "sync"]);
   });
 
-  test("many bytes are synced in parts, and each part is acknowledged at once", async () => {
+  test("large volumes are synced in parts, and each part is acknowledged immediately", async () => {
     const persister = await open(disk, { segmentBytes: 1 << 20, maxBatchBytes: 1000 });
     disk.calls.length = 0;
     const value = new Uint8Array(400);
@@ -120,7 +120,7 @@ describe("group commit", () => {
     expect(recovered.entries).toHaveLength(7);
   });
 
-  test("callbacks run in order, after the sync, never within save", async () => {
+  test("callbacks run in order, after the fsync, and never synchronously", async () => {
     for (const waits of [true, false]) {
       const persister = await open(disk, {
         syncPolicy: { waits: () => waits, observe: () => {} },
@@ -143,7 +143,7 @@ describe("group commit", () => {
   });
 
   test("batches that arrive during a sync share the next one", async () => {
-    // The clock stands still, so that no mark is due.
+    // The clock is frozen, so no segment mark is due.
     const syncPolicy = { waits: () => false, observe: () => {} };
     const persister = await open(disk, { syncPolicy, now: () => 0 });
     const held: (() => void)[] = [];
@@ -161,7 +161,7 @@ describe("group commit", () => {
     expect(disk.calls.map((call) => call.replace(/ .*/, ""))).toEqual(["sync", "write", "sync"]);
   });
 
-  test("diskSteps stops at a hanging sync, even if the next segment is made meanwhile", async () => {
+  test("diskSteps stops advancing during a hung fsync, even if the next segment is preallocated meanwhile", async () => {
     const persister = await open(disk, { syncPolicy: { waits: () => false, observe: () => {} } });
     const hanging: (() => void)[] = [];
     disk.defer = (task, path) => {
@@ -177,7 +177,7 @@ describe("group commit", () => {
     expect(persister.diskSteps).toBeGreaterThan(before);
   });
 
-  test("an empty batch waits for those before it, without a sync of its own", async () => {
+  test("an empty batch waits for earlier ones, without an fsync of its own", async () => {
     const persister = await open(disk);
     const order: string[] = [];
     const saved = save(persister, { entries: [entry(1)] }).then(() => order.push("entry"));
@@ -201,7 +201,7 @@ describe("segments", () => {
     expect(recovered.entries).toEqual(saved);
   });
 
-  test("one turn that fills several segments", async () => {
+  test("a single tick can fill several segments", async () => {
     const persister = await open(disk);
     const saved = Array.from({ length: 30 }, (_, i) => big(i + 1));
     await save(persister, { entries: saved });
@@ -209,7 +209,7 @@ describe("segments", () => {
     expect((await open(disk)).recovered.entries).toEqual(saved);
   });
 
-  test("an entry that is larger than a segment", async () => {
+  test("an entry can be larger than a segment", async () => {
     const persister = await open(disk);
     const saved = [big(1), entry(2, 1, new Uint8Array(20_000).fill(2)), big(3), big(4)];
     for (const one of saved) await save(persister, { entries: [one] });
@@ -217,7 +217,7 @@ describe("segments", () => {
     expect((await open(disk)).recovered.entries).toEqual(saved);
   });
 
-  test("the next segment is made before it is needed", async () => {
+  test("the next segment is preallocated", async () => {
     const persister = await open(disk);
     expect(segmentPaths(disk)).toHaveLength(1);
     await save(persister, { entries: [big(1), big(2), big(3)] });
@@ -229,7 +229,7 @@ describe("segments", () => {
     expect((await open(disk)).recovered.entries).toHaveLength(4);
   });
 
-  test("a segment that was made in advance is used after a restart", async () => {
+  test("a preallocated segment is reused after a restart", async () => {
     const persister = await open(disk);
     await save(persister, { entries: [big(1), big(2), big(3)] });
     await expect.poll(() => segmentPaths(disk).length).toBe(2);
@@ -241,7 +241,7 @@ describe("segments", () => {
     expect((await open(disk)).recovered.entries).toHaveLength(4);
   });
 
-  test("zeros are synced in steps, so that no sync of the log has to wait for all of them", async () => {
+  test("zero-filling is synced in steps, so that it does not stall fsyncs of the log", async () => {
     await open(disk, { segmentBytes: 1 << 21 });
     const made = disk.calls.filter((call) => call.includes("0001.log.tmp"));
     const kinds = made.map((call) => call.replace(/ .*/, "")).join(" ");
@@ -272,7 +272,7 @@ describe("truncation", () => {
     expect(outline((await open(disk)).recovered.entries)).toBe("1@3");
   });
 
-  test("works in the turn that saved the old entries", async () => {
+  test("works in the same tick in which the old entries were saved", async () => {
     const persister = await open(disk);
     void save(persister, { entries: entries(1, 5) });
     await save(persister, { entries: [entry(2, 1, "again"), entry(3, 2)] });
@@ -325,7 +325,7 @@ describe("compaction", () => {
     expect(again.recovered.snapshot).toEqual({ index: 30, term: 1 });
   });
 
-  test("never deletes the segment that is being written, not even after a restart", async () => {
+  test("never deletes the active segment, even after a restart", async () => {
     await (await filled()).close();
     const persister = await open(disk);
     await writeSnapshot(persister, { index: 30, term: 1 });
@@ -338,7 +338,7 @@ describe("compaction", () => {
     expect((await open(disk)).recovered.entries.at(-1)).toEqual(big(31));
   });
 
-  test("is refused before its snapshot is committed", async () => {
+  test("is rejected before its snapshot is committed", async () => {
     const persister = await filled();
     await expect(persister.compact({ index: 25, term: 1 }, 20)).rejects.toMatchObject({
       code: "MISUSE",
@@ -392,7 +392,7 @@ describe("resetLog", () => {
     });
   });
 
-  test("keeps its place in the order of save", async () => {
+  test("is ordered with respect to save", async () => {
     const persister = await open(disk);
     await writeSnapshot(persister, { index: 10, term: 2 }, undefined, "received");
     void save(persister, { entries: entries(1, 5) });
@@ -416,8 +416,8 @@ describe("resetLog", () => {
   });
 });
 
-describe("a wrong call", () => {
-  test("of save is refused: gaps, and numbers and sizes that no log can hold", async () => {
+describe("API misuse", () => {
+  test("save rejects gaps, and out-of-range numbers and sizes", async () => {
     const persister = await open(disk, { maxRecordBytes: 10_000 });
     const attempt = (batch: Parameters<WalPersister["save"]>[0]) => () =>
       persister.save(batch, () => {});
@@ -433,7 +433,7 @@ describe("a wrong call", () => {
     await save(persister, { entries: [entry(1)] });
   });
 
-  test("after close gets an error, but close may be called twice", async () => {
+  test("calls after close fail, but close is idempotent", async () => {
     const persister = await open(disk);
     const saved = save(persister, { entries: [entry(1)] });
     const closed = persister.close();
@@ -451,7 +451,7 @@ describe("a wrong call", () => {
     expect((await open(disk)).recovered.entries).toHaveLength(1);
   });
 
-  test("of open finds the directory locked", async () => {
+  test("a second open fails on the directory lock", async () => {
     const fs = disk.mount();
     const persister = await open(disk, { fs });
     expect(await refusal(disk, { fs })).toMatchObject({ code: "LOCKED" });
@@ -459,7 +459,7 @@ describe("a wrong call", () => {
     await (await open(disk, { fs })).close();
   });
 
-  test("of open by another node is refused, and does no harm", async () => {
+  test("open by another node is rejected without side effects", async () => {
     const fs = disk.mount();
     await (await open(disk, { fs })).close();
     const error = await refusal(disk, { fs, nodeId: 2 });
@@ -468,13 +468,13 @@ describe("a wrong call", () => {
     await (await open(disk, { fs })).close();
   });
 
-  test("of open with tiny segments is refused", async () => {
+  test("open rejects a tiny segment size", async () => {
     expect(await refusal(disk, { segmentBytes: 100 })).toMatchObject({
       code: "MISUSE",
     });
   });
 
-  test("is not a changed size of segments", async () => {
+  test("changing the segment size is allowed", async () => {
     const first = await open(disk);
     await save(first, { entries: [big(1), big(2)] });
     await first.close();

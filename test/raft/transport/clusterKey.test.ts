@@ -31,7 +31,7 @@ async function loaded(text: string): Promise<ClusterKey> {
   return ClusterKey.load(await written(text));
 }
 
-test("a key file is created with its folder, readable for its user alone, and never overwritten", async () => {
+test("a key file is created with its directory and owner-only permissions, and never overwritten", async () => {
   await ClusterKey.create(file);
   const text = await readFile(file, "utf8");
   expect((await stat(file)).mode & 0o777).toBe(0o600);
@@ -42,16 +42,19 @@ test("a key file is created with its folder, readable for its user alone, and ne
   await ClusterKey.load(file);
 });
 
-test("processes that create the file at the same time get the same key", async () => {
+test("processes that create the file concurrently get the same key", async () => {
   const keys = await Promise.all(Array.from({ length: 8 }, () => ClusterKey.loadOrCreate(file)));
   expect(new Set(keys.map(({ keyId }) => keyId.toString("hex"))).size).toBe(1);
   expect(new Set(keys.map(({ clusterId }) => clusterId.toString("hex"))).size).toBe(1);
 });
 
-test.each([0o640, 0o604, 0o620])("is refused while others have access to it: %o", async (mode) => {
-  const open = await written(`clusterId=${id}\nkey=${first}\n`, mode);
-  await expect(ClusterKey.load(open)).rejects.toThrow(`run: chmod 600 ${open}`);
-});
+test.each([0o640, 0o604, 0o620])(
+  "rejects a key file that other users can access: %o",
+  async (mode) => {
+    const open = await written(`clusterId=${id}\nkey=${first}\n`, mode);
+    await expect(ClusterKey.load(open)).rejects.toThrow(`run: chmod 600 ${open}`);
+  },
+);
 
 test.each([
   ["", 'no line "clusterId="'],
@@ -61,16 +64,16 @@ test.each([
   [`clusterId=${id}\nkey=${first.slice(2)}\n`, ":2: expected"],
   [`# secret\n\nkey ${first}\n`, ":3: expected"],
   [`clusterId=${id}\nclusterId=${id}\nkey=${first}`, ":2: a second clusterId"],
-])("that is not whole is refused, without showing it: %j", async (text, message) => {
+])("rejects a malformed key file without revealing its content: %j", async (text, message) => {
   const error = await loaded(text).then(
-    () => new Error("it was taken"),
+    () => new Error("the key file was accepted"),
     (thrown: unknown) => thrown as Error,
   );
   expect(error.message).toContain(message);
   expect(inspect(error)).not.toContain(first.slice(0, 16));
 });
 
-test("a proof is made with the first key, and proofs with all keys are accepted", async () => {
+test("proofs are signed with the first key and verified against all keys", async () => {
   const before = await loaded(`clusterId=${id}\nkey=${first}\n`);
   const between = await loaded(`clusterId=${id}\r\n # new\r\nkey = ${second}\r\nkey=${first}\r\n`);
   const after = await loaded(`clusterId=${id}\nkey=${second}\n`);
@@ -88,7 +91,7 @@ test("a proof is valid for one direction and one pair of hellos", async () => {
   expect(key.isProof(proof, "client", key.keyId, hellos)).toBe(true);
   expect(key.isProof(proof, "server", key.keyId, hellos)).toBe(false);
   expect(key.isProof(proof.subarray(1), "client", key.keyId, hellos)).toBe(false);
-  // The same bytes, but cut at another place.
+  // The same bytes, split at a different position.
   const other = [Uint8Array.of(1, 2), Uint8Array.of(3)] as const;
   expect(key.isProof(proof, "client", key.keyId, other)).toBe(false);
 });

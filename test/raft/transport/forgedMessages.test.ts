@@ -7,7 +7,7 @@ import { MprpcChannel, RpcError, type RpcChannel } from "../../../rpc/index.js";
 import { startTestCluster, type TestCluster } from "../../../testing/index.js";
 import { eventually } from "../../support/eventually.js";
 
-/** Anybody can connect to a node, but only a member of the cluster may send it Raft messages. */
+/** Anyone can connect to a node, but only cluster members may send it Raft messages. */
 
 let cluster: TestCluster;
 let clerk: Clerk;
@@ -31,7 +31,7 @@ interface Seen {
 }
 
 function observe(): Promise<Seen> {
-  return eventually("a leader that all follow", async () => {
+  return eventually("all nodes to agree on a leader", async () => {
     const statuses = (await clerk.status()).map(({ status }) => status);
     const leader = statuses.findIndex((status) => status?.Role === "leader");
     const terms = new Set(statuses.map((status) => status?.Term));
@@ -46,7 +46,7 @@ function forgedState(): Uint8Array {
   return Buffer.concat([...captureState(machine)].map((chunk) => Buffer.from(chunk)));
 }
 
-/** Sends a request to each node. Returns the status of each refusal, or "answered". */
+/** Sends a request to each node. Returns each error status, or "answered" on success. */
 function sendToAll(send: (stub: raftRpc_Stub, id: number) => Promise<unknown>): Promise<string[]> {
   return Promise.all(
     channels.map((channel: RpcChannel, id) =>
@@ -61,7 +61,7 @@ function sendToAll(send: (stub: raftRpc_Stub, id: number) => Promise<unknown>): 
 const refusedByAll = ["UNAUTHENTICATED", "UNAUTHENTICATED", "UNAUTHENTICATED"];
 const other = (id: number): number => (id + 1) % 3;
 
-describe("a stranger's Raft message is refused and changes nothing:", () => {
+describe("an unauthenticated Raft message is rejected and has no effect:", () => {
   test("InstallSnapshot, which would replace all data", async () => {
     const { term, leader } = await observe();
     const Data = forgedState();
@@ -82,7 +82,7 @@ describe("a stranger's Raft message is refused and changes nothing:", () => {
     expect(await clerk.getString("x")).toBe("1");
   });
 
-  test("RequestVote, which would end all elections", async () => {
+  test("RequestVote, which would block all future elections", async () => {
     const before = await observe();
     const answers = await sendToAll((stub, id) =>
       stub.RequestVote({
@@ -105,7 +105,7 @@ describe("a stranger's Raft message is refused and changes nothing:", () => {
     expect(await observe()).toEqual(before);
   });
 
-  test("TimeoutNow, which would move the leadership", async () => {
+  test("TimeoutNow, which would transfer leadership", async () => {
     const before = await observe();
     const answers = await sendToAll((stub) =>
       stub.TimeoutNow({ LeaderId: before.leader, Term: before.term }),

@@ -18,7 +18,7 @@ import { MprpcChannel, nodeNameOf, type RpcError, RpcProvider } from "../../../r
 import { eventually } from "../../support/eventually.js";
 import { newClusterKey } from "../../support/testKey.js";
 
-/** Over TLS, the cluster key alone does not make a node. */
+/** Over TLS, the cluster key alone is not sufficient to authenticate as a node. */
 
 const authority = await Authority.create();
 const firstKey = await newClusterKey();
@@ -59,14 +59,14 @@ afterEach(async () => {
   await provider.close(0);
 });
 
-/** Node 1 learns of a change of the members. */
+/** Applies a membership change on node 1. */
 function change(changed: (before: Members) => readonly Member[]): void {
   const before = decodeMembers(book.introduction.Members);
   const next = { ...before, index: before.index + 1, members: changed(before) };
   book.logHas(next, next);
 }
 
-/** Somebody who has the cluster key says that it is node 0. Each call sends a Raft request. */
+/** Connects with the cluster key, claiming to be node 0. The returned function sends a Raft request. */
 function connect(certificate?: Issued, own?: PeerDirectory): () => Promise<string> {
   const tls = {
     credentials: { ...certificate, ca: authority.ca },
@@ -88,7 +88,7 @@ function connect(certificate?: Issued, own?: PeerDirectory): () => Promise<strin
     );
 }
 
-test("a node is accepted with its own certificate alone", async () => {
+test("a node is accepted only with its own certificate", async () => {
   const foreign = await Authority.create();
   const refusal = /^UNAUTHENTICATED.*the client's certificate is not that of node 0/;
   expect(await connect(certificates[0])()).toBe("answered");
@@ -100,7 +100,7 @@ test("a node is accepted with its own certificate alone", async () => {
   expect(await connect()()).toMatch(refusal);
 });
 
-test("a node that was replaced is shut out, also from its open connection", async () => {
+test("a replaced node is denied access, even on an open connection", async () => {
   const send = connect(certificates[0]);
   expect(await send()).toBe("answered");
   change(({ members }) => members.map((member) => ({ ...member, certificateId: idOfNode(7) })));
@@ -108,7 +108,7 @@ test("a node that was replaced is shut out, also from its open connection", asyn
   expect(await send()).toMatch(/^UNAUTHENTICATED.*the client's certificate is not that of node 0/);
 });
 
-test("a node that was removed is shut out, and gets to know it", async () => {
+test("a removed node is denied access and notified of its removal", async () => {
   const send = connect(certificates[0]);
   expect(await send()).toBe("answered");
   const before = book.introduction;
@@ -121,7 +121,7 @@ test("a node that was removed is shut out, and gets to know it", async () => {
   expect(isTold).toBe(true);
 });
 
-test("an open connection ends with the cluster key that it was made with", async () => {
+test("an open connection is closed when its cluster key is revoked", async () => {
   const send = connect(certificates[0]);
   expect(await send()).toBe("answered");
   key = secondKey;
@@ -129,12 +129,12 @@ test("an open connection ends with the cluster key that it was made with", async
   expect(await send()).toMatch(/^UNAUTHENTICATED.*different keys/);
 });
 
-test("a node logs why it does not accept the certificate of another one", async () => {
+test("a node logs why it rejects a peer's certificate", async () => {
   const lines: string[] = [];
   const log = { ...silentLogger, warn: (_: object, line: string) => void lines.push(line) };
   const tls = { credentials: { ca: authority.ca }, servername: nodeNameOf(idOfNode(2)) };
   const peer = new RaftRpcUtil({ host: "127.0.0.1", port, tls, log });
-  await eventually("a line of the log", async () => lines.length > 0);
+  await eventually("a log line", async () => lines.length > 0);
   peer.close();
   expect(lines[0]).toMatch(/^TLS handshake with 127.0.0.1:\d+: .* is not in the cert's altnames/);
 });

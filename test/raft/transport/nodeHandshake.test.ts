@@ -36,7 +36,7 @@ function handshakeOf(
   return new NodeHandshake({ key: its, me, nodeId, version: "1.2.3", ...more });
 }
 
-/** Notes who calls. */
+/** Records its callers. */
 class Listener extends raftRpc {
   readonly callers: unknown[] = [];
 
@@ -58,7 +58,7 @@ class Listener extends raftRpc {
   }
 }
 
-/** Node 1, which expects nodes with `its` key. */
+/** Starts node 1 with the given cluster key. */
 async function startNode(its: ClusterKey | null = key): Promise<{ port: number; node: Listener }> {
   const provider = new RpcProvider();
   const node = new Listener();
@@ -68,7 +68,7 @@ async function startNode(its: ClusterKey | null = key): Promise<{ port: number; 
   return { port: (await provider.run("127.0.0.1", 0)).port, node };
 }
 
-/** Calls as node `me`, to an address where it expects node `member`. */
+/** Calls the port as node `me`, expecting to reach node `member`. */
 async function call(port: number, me = 0, member = 1, its: ClusterKey = key): Promise<string> {
   const credentials = handshakeOf(me, its).credentialsFor(member);
   const channel = new MprpcChannel({ host: "127.0.0.1", port, credentials });
@@ -93,7 +93,7 @@ test("a node authenticates with its member number, its id and its version", asyn
   });
 });
 
-describe("the handshake refuses", () => {
+describe("the handshake rejects", () => {
   test("a node of another cluster", async () => {
     const { port, node } = await startNode();
     expect(await call(port, 0, 1, otherKey)).toContain("different clusters");
@@ -125,7 +125,7 @@ describe("the handshake refuses", () => {
     expect(node.callers).toEqual([]);
   });
 
-  test("a server with a wrong proof, which gets no proof of the client", async () => {
+  test("a server with an invalid proof, without sending it the client's proof", async () => {
     const provider = new RpcProvider();
     const seen: string[] = [];
     const real = handshakeOf(1);
@@ -145,7 +145,7 @@ describe("the handshake refuses", () => {
   });
 });
 
-/** A node whose program knows `knownVersion`, in a cluster with `clusterVersion`. */
+/** Creates a node whose binary supports `knownVersion`, in a cluster at `clusterVersion`. */
 function nodeWith(me: number, clusterVersion: number, knownVersion: number) {
   const shown: [member: number, version: number][] = [];
   const warnings: string[] = [];
@@ -159,7 +159,7 @@ function nodeWith(me: number, clusterVersion: number, knownVersion: number) {
   return { handshake: handshakeOf(me, key, { raft, log }), shown, warnings };
 }
 
-/** The first node connects to the second one, which is node 1. */
+/** Connects `client` to `server`, which is node 1. */
 async function connectNodes(client: NodeHandshake, server: NodeHandshake): Promise<string> {
   const provider = new RpcProvider();
   provider.notifyService(server);
@@ -174,8 +174,8 @@ async function connectNodes(client: NodeHandshake, server: NodeHandshake): Promi
   );
 }
 
-describe("the version of the cluster", () => {
-  test("a node that connects learns which versions the other one's program knows", async () => {
+describe("cluster version", () => {
+  test("a connecting node learns which versions the peer's binary supports", async () => {
     const client = nodeWith(0, 1, 3);
     const newServer = nodeWith(1, 1, 2);
     expect(await connectNodes(client.handshake, newServer.handshake)).toBe("authenticated");
@@ -184,11 +184,11 @@ describe("the version of the cluster", () => {
       [1, 2],
       [1, 1],
     ]);
-    // Requests to node 0 will leave on a connection of node 1's own.
+    // Node 1 sends its requests to node 0 over a separate connection.
     expect(newServer.shown).toEqual([]);
   });
 
-  test("a node with an old program is refused, and both sides say why", async () => {
+  test("a node with an outdated binary is rejected, and both sides report why", async () => {
     const client = nodeWith(0, 1, 1);
     const server = nodeWith(1, 2, 2);
     const why = "the cluster has version 2, and the client's program knows only 1: install a newer";
@@ -197,7 +197,7 @@ describe("the version of the cluster", () => {
     expect(client.warnings).toEqual([expect.stringContaining(why)]);
   });
 
-  test("a node connects to no other node with an old program", async () => {
+  test("a node does not connect to a peer with an outdated binary", async () => {
     const client = nodeWith(0, 2, 2);
     const why = "the cluster has version 2, and the server's program knows only 1: install a newer";
     expect(await connectNodes(client.handshake, nodeWith(1, 1, 1).handshake)).toMatch(why);
@@ -205,7 +205,7 @@ describe("the version of the cluster", () => {
     expect(client.warnings).toEqual([expect.stringContaining(why)]);
   });
 
-  test("a program that knows version 1 alone sends the hello of older programs", async () => {
+  test("a binary that supports only version 1 sends the legacy hello", async () => {
     const lengths: number[] = [];
     const connection: UnaryChannel = {
       callMethod: (_method, controller, request, done) => {
@@ -224,7 +224,7 @@ describe("the version of the cluster", () => {
   });
 });
 
-test("a node that connects tells where it can be reached now", async () => {
+test("a connecting node advertises its current addresses", async () => {
   const members = firstMembers([0, 1].map((id) => ({ id, addresses: [`n${id}:1`] })));
   const [client, server] = [0, 1].map((id) => new PeerDirectory(id, members, [`moved${id}:1`]));
   const moved: number[] = [];
@@ -234,12 +234,12 @@ test("a node that connects tells where it can be reached now", async () => {
     handshakeOf(1, key, { book: server }),
   );
   expect(await connected).toBe("authenticated");
-  // The client has just reached the server, so it need not look for it.
+  // The client has just reached the server, so it needs no address update.
   expect(moved).toEqual([0]);
   expect([server!.toldBy(0), client!.toldBy(1)]).toEqual([["moved0:1"], ["moved1:1"]]);
 });
 
-/** Connects a node whose list has `client` nodes to one whose list has `server` nodes. */
+/** Connects a node configured with `client` members to one configured with `server` members. */
 function connectWith(client: number, server: number): Promise<string> {
   const [first, second] = [client, server].map((count, me) => {
     const members = Array.from({ length: count }, (_, id) => ({ id, addresses: [`n${id}:1`] }));
@@ -248,7 +248,7 @@ function connectWith(client: number, server: number): Promise<string> {
   return connectNodes(first!, second!);
 }
 
-test("two nodes of a new cluster need lists with the same nodes, or each list could have a leader", async () => {
+test("nodes of a new cluster must have the same member list, to prevent split brain", async () => {
   expect(await connectWith(3, 3)).toBe("authenticated");
   const refusal =
     "the node lists differ: the client's has nodes 0, 1, 2, the server's 0, 1, 2, 3, 4";
@@ -256,7 +256,7 @@ test("two nodes of a new cluster need lists with the same nodes, or each list co
   expect(await connectWith(5, 3)).toContain("the client's has nodes 0, 1, 2, 3, 4");
 });
 
-/** Forwards everything, and records what the client sends. */
+/** Starts a proxy that records what the client sends. */
 async function startWiretap(port: number): Promise<{ port: number; heard: Buffer[] }> {
   const heard: Buffer[] = [];
   const sockets: Socket[] = [];
@@ -275,7 +275,7 @@ async function startWiretap(port: number): Promise<{ port: number; heard: Buffer
   return { port: (server.address() as AddressInfo).port, heard };
 }
 
-test("recorded bytes of a handshake don't authenticate another connection", async () => {
+test("a replayed handshake does not authenticate another connection", async () => {
   const { port, node } = await startNode();
   const tap = await startWiretap(port);
   expect(await call(tap.port)).toBe("answered");
@@ -284,14 +284,14 @@ test("recorded bytes of a handshake don't authenticate another connection", asyn
   ends.push(() => thief.destroy());
   const replies: Buffer[] = [];
   thief.on("data", (chunk: Buffer) => replies.push(chunk));
-  // Hello, proof and the call itself.
+  // Replay the hello, the proof and the call.
   for (const chunk of tap.heard) thief.write(chunk);
   await eventually("the call arrives", async () => node.callers.length === 2);
   expect(node.callers[1]).toBeUndefined();
   await eventually("a refusal", async () => Buffer.concat(replies).includes("the proof is wrong"));
 });
 
-/** A connection of an attacker. */
+/** Opens an attacker's connection. */
 async function open(): Promise<MprpcChannel> {
   const channel = new MprpcChannel({ host: "127.0.0.1", port: (await startNode()).port });
   ends.push(() => channel.close());
@@ -302,7 +302,7 @@ describe("a connection allows", () => {
   const { Hello, Prove } = nodeHandshakeMethods;
   const honest = handshakeOf(0).credentialsFor(1);
 
-  test("one handshake, even after a failed one", async () => {
+  test("only one handshake, even after a failed one", async () => {
     const connection = await open();
     const rubbish = { Hello: Buffer.from("rubbish") };
     await expect(callUnary(connection, Hello, rubbish)).rejects.toThrow("can't be decoded");
@@ -311,7 +311,7 @@ describe("a connection allows", () => {
     );
   });
 
-  test("one proof", async () => {
+  test("only one proof", async () => {
     const connection = await open();
     const guess = { Proof: Buffer.alloc(32) };
     const guessFirst: UnaryChannel = {
@@ -326,7 +326,7 @@ describe("a connection allows", () => {
     );
   });
 
-  test("no proof without a hello, and no large hello", async () => {
+  test("no proof without a hello, and no oversized hello", async () => {
     const connection = await open();
     await expect(callUnary(connection, Prove, { Proof: Buffer.alloc(32) })).rejects.toThrow(
       "no hello came shortly before the proof",
@@ -338,7 +338,7 @@ describe("a connection allows", () => {
   });
 });
 
-test("a node that never answers is logged, unless it may be a C++ node", async () => {
+test("a peer that never responds is logged, unless it may be a C++ node", async () => {
   const warnings: string[] = [];
   const log = { ...silentLogger, warn: (_: unknown, text: string) => void warnings.push(text) };
   const handshake = new NodeHandshake({ key, me: 0, nodeId: Buffer.alloc(16), log });

@@ -6,7 +6,7 @@ const three = firstMembers(
   [0, 1, 2].map((id) => ({ id, addresses: [`n${id}:1`], certificateId: `c${id}` })),
 );
 
-/** The record at `index` of the log, without some of the nodes and with new ones. */
+/** Returns the membership record at `index`, with the given nodes removed and added. */
 function later(index: number, removed: readonly number[], ...added: readonly number[]): Members {
   const left = three.members.filter(({ id }) => !removed.includes(id));
   const members = [
@@ -16,14 +16,14 @@ function later(index: number, removed: readonly number[], ...added: readonly num
   return { ...three, index, members, nextId: Math.max(2, ...added) + 1 };
 }
 
-/** The record at `index` with a node 3, which has this data directory. */
+/** Returns the membership record at `index`, with a node 3 that has the given storage ID. */
 function withNode3(index: number, storageId: string): Members {
   const record = later(index, [], 3);
   const members = record.members.map((one) => (one.id === 3 ? { ...one, storageId } : one));
   return { ...record, members };
 }
 
-/** The book of node `me`, whose log ends with `record`. */
+/** Creates the peer directory of node `me`, whose log ends with `record`. */
 function bookOf(me: number, record = three, own = [`n${me}:1`]): PeerDirectory {
   const book = new PeerDirectory(me, three, own);
   book.logHas(record, record);
@@ -34,8 +34,8 @@ function addressesOf(book: PeerDirectory, member: number): string[] {
   return book.addressesOf(member).map(({ host, port }) => `${host}:${port}`);
 }
 
-describe("two nodes that meet", () => {
-  test("tell each other the newest members, and where these can be reached", () => {
+describe("two nodes that connect", () => {
+  test("exchange the latest member list and addresses", () => {
     const [old, recent] = [bookOf(0), bookOf(3, later(9, [2], 3))];
     recent.met(1, bookOf(1, three, ["moved:1"]).introduction);
     expect(old.find(3)).toBeUndefined();
@@ -43,12 +43,12 @@ describe("two nodes that meet", () => {
     expect(old.find(3)?.role).toBe("voter");
     expect(old.wasRemoved(2)).toBe(true);
     expect(addressesOf(old, 1)).toEqual(["moved:1", "n1:1"]);
-    // What is older changes nothing.
+    // An older record is ignored.
     old.met(1, bookOf(1).introduction);
     expect(old.wasRemoved(2)).toBe(true);
   });
 
-  test("find out that a member has moved, once", () => {
+  test("detect a member's address change exactly once", () => {
     const book = bookOf(0);
     expect(book.met(1, bookOf(1).introduction)).toBe(false);
     const moved = bookOf(1, three, ["moved:1"]).introduction;
@@ -59,7 +59,7 @@ describe("two nodes that meet", () => {
   });
 });
 
-test("a node that was removed finds out, once", () => {
+test("a removed node detects its removal exactly once", () => {
   const book = bookOf(2);
   let told = 0;
   book.onRemoved = () => told++;
@@ -69,7 +69,7 @@ test("a node that was removed finds out, once", () => {
 });
 
 describe("a cluster that was restored from a backup", () => {
-  test("believes no record that is older than its log", () => {
+  test("ignores records older than its log", () => {
     const book = new PeerDirectory(0, three, ["n0:1"]);
     let told = 0;
     book.onRemoved = () => told++;
@@ -80,7 +80,7 @@ describe("a cluster that was restored from a backup", () => {
     expect(book.find(0)?.id).toBe(0);
   });
 
-  test("has removed a node of the old one whose id it has given to another node", () => {
+  test("treats a node of the old cluster as removed if its id was reassigned", () => {
     const old = new PeerDirectory(3, withNode3(9, "old"), ["n3:1"]);
     let told = 0;
     old.onRemoved = () => told++;
@@ -91,7 +91,7 @@ describe("a cluster that was restored from a backup", () => {
   });
 });
 
-test("nobody is removed by a record that may be taken back", () => {
+test("a record that may still be rolled back removes no node", () => {
   const book = bookOf(0);
   book.logHas(later(9, [2], 3), three);
   expect(book.wasRemoved(2)).toBe(false);
@@ -100,13 +100,13 @@ test("nobody is removed by a record that may be taken back", () => {
   expect(book.find(3)).toBeUndefined();
 });
 
-test("the certificate of a member is that of the log, or else of the node list", () => {
+test("a member's certificate comes from the log, or else from the config file", () => {
   const book = bookOf(0, later(9, [], 3));
   expect([1, 3, 4].map((id) => book.certificateIdOf(id))).toEqual(["c1", undefined, undefined]);
 });
 
 test.each(["rubbish", "null", "{}", '{"index":1,"nextId":1,"oldVoters":[],"members":[null]}'])(
-  "an introduction that makes no sense is an error: %s",
+  "rejects a malformed introduction: %s",
   (text) => {
     const introduction = { Addresses: [], Members: Buffer.from(text) };
     expect(() => bookOf(0).met(1, introduction)).toThrow(/makes no sense|not valid JSON/);

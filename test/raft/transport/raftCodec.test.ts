@@ -65,7 +65,7 @@ function plain(request: AppendEntries): object {
 const appendEntriesCodec = newAppendEntriesCodec();
 
 describe("appendEntriesCodec", () => {
-  it("needs at most appendOverheadBytes beside a command", () => {
+  it("adds at most appendOverheadBytes to a command", () => {
     const most = Number.MAX_SAFE_INTEGER;
     const command = new Uint8Array(2 ** 21);
     const request: AppendEntries = {
@@ -90,7 +90,7 @@ describe("appendEntriesCodec", () => {
           Term: request.term,
           LeaderCommit: request.leaderCommit,
         });
-        // protobufjs writes zeros that it is given; proto3 readers take both.
+        // protobufjs encodes explicit zeros; proto3 readers accept both forms.
         const reference = encode(AppendEntriesArgsCodec, toMessage(request));
         expect(plain(appendEntriesCodec.decode(reference))).toEqual(plain(request));
         expect(plain(appendEntriesCodec.decode(encoded))).toEqual(plain(request));
@@ -118,7 +118,7 @@ describe("appendEntriesCodec", () => {
     expect(other).not.toEqual(first);
   });
 
-  it("keeps the bytes of its entries when the receive buffer is written again", () => {
+  it("entries stay intact when the receive buffer is reused", () => {
     const received = encode(appendEntriesCodec, {
       type: "AppendEntries",
       term: 1,
@@ -144,27 +144,27 @@ describe("appendEntriesCodec", () => {
     );
   });
 
-  it("refuses an entry whose command ends after it", () => {
-    // Entries, 3 bytes long, of which Command claims 4; what follows looks like more fields.
+  it("rejects an entry whose command overruns it", () => {
+    // An Entries field of 3 bytes whose Command claims 4; the rest looks like further fields.
     const torn = Buffer.from("2a030a0461616161", "hex");
     expect(() => appendEntriesCodec.decode(torn)).toThrow(
       "AppendEntriesArgs: a field ends after its entry",
     );
   });
 
-  it("refuses to write a term that is not a safe integer", () => {
+  it("rejects a term that is not a safe integer when encoding", () => {
     const request = appendEntriesCodec.decode(new Uint8Array(0));
     const write = (): Buffer => encode(appendEntriesCodec, { ...request, term: 2 ** 53 });
     expect(write).toThrow(RpcError);
     expect(write).toThrow(expect.objectContaining({ status: RpcStatus.INVALID_ARGUMENT }));
   });
 
-  it("refuses bytes that are cut off", () => {
+  it("rejects truncated input", () => {
     fc.assert(
       fc.property(appendEntries, fc.nat(), (request, cut) => {
         const whole = encode(appendEntriesCodec, request);
         const part = whole.subarray(0, whole.length === 0 ? 0 : cut % whole.length);
-        // A cut between two fields leaves a message; anywhere else it must be noticed.
+        // Truncation at a field boundary leaves a valid message; anywhere else it must be detected.
         let outcome = "read";
         try {
           appendEntriesCodec.decode(part);
@@ -202,7 +202,7 @@ describe("appendEntriesReplyCodec", () => {
     );
   });
 
-  it("writes the bytes of a C++ node", () => {
+  it("writes the same bytes as a C++ node", () => {
     const success = {
       type: "AppendEntriesReply",
       term: 1,
@@ -214,7 +214,7 @@ describe("appendEntriesReplyCodec", () => {
     expect(encode(appendEntriesReplyCodec, tooNew).toString("hex")).toBe("0803182b2001");
   });
 
-  it("reads a success only if the node works normally", () => {
+  it("decodes a success only if the node reports a normal state", () => {
     const killed = Buffer.from("08011001", "hex");
     expect(appendEntriesReplyCodec.decode(killed).success).toBe(false);
   });

@@ -20,7 +20,7 @@ afterEach(async () => {
 
 const locks = async () => (await readdir(path)).filter((name) => name.startsWith("lock."));
 
-/** Puts a lock file there that differs from one of this process in the fields given. */
+/** Writes a lock file like this process's, with the given fields overridden. */
 async function lockOf(other: { pid?: number; start?: string; boot?: string }, system?: Platform) {
   const release = await lockDirectory(path, system);
   const [, pid, start, boot] = (await locks())[0]!.split(".");
@@ -35,7 +35,7 @@ async function otherProcess() {
   return child;
 }
 
-test("a second open is refused, and the error names the directory and the process", async () => {
+test("a second open is rejected, and the error names the directory and the process", async () => {
   const persister = await WalPersister.open(path, options);
   await expect(WalPersister.open(path, options)).rejects.toThrow(
     `the data directory is in use: process ${process.pid} has ${path} open`,
@@ -46,7 +46,7 @@ test("a second open is refused, and the error names the directory and the proces
 });
 
 test.each(["linux", "darwin", "win32"] as const)(
-  "%s: a process has its lock until it ends",
+  "%s: a process holds its lock until it exits",
   async (name) => {
     const system = new Platform(name);
     const child = await otherProcess();
@@ -65,7 +65,7 @@ test.each(["linux", "darwin", "win32"] as const)(
   },
 );
 
-test("a lock is void when its pid belongs to a later process, or after a restart", async () => {
+test("a lock is stale after its pid was reused, or after a reboot", async () => {
   const child = await otherProcess();
   for (const other of [{ pid: child.pid!, start: "1" }, { boot: "0".repeat(32) }]) {
     await lockOf(other);
@@ -86,7 +86,7 @@ test("two simultaneous attempts never both get the lock", async () => {
   }
 });
 
-test("a path that is no directory, or can't be written, is a clear error", async () => {
+test("a path that is not a writable directory gives a clear error", async () => {
   const file = join(path, "file");
   await writeFile(file, "");
   await expect(WalPersister.open(file, options)).rejects.toMatchObject({

@@ -6,7 +6,7 @@ import { entries, open, save } from "../support.js";
 
 const reserve = 100_000;
 
-/** A persister that checks the free space when the test says so. */
+/** A persister whose free-space check is triggered by the test. */
 class Watched {
   readonly disk = new MemoryDisk();
   readonly heard: boolean[] = [];
@@ -41,7 +41,7 @@ class Watched {
   }
 }
 
-describe("the free space", () => {
+describe("free disk space", () => {
   it("is checked when the directory is opened", async () => {
     const watched = new Watched();
     watched.free(reserve - 1);
@@ -56,7 +56,7 @@ describe("the free space", () => {
     await persister.close();
   });
 
-  it("is low below the reserve, until a quarter more is free again", async () => {
+  it("is low below the reserve, until it exceeds the reserve by 25%", async () => {
     const watched = new Watched();
     const persister = await watched.open();
     for (const free of [reserve, reserve - 1, 0, reserve, 124_999, 125_000, reserve]) {
@@ -68,7 +68,7 @@ describe("the free space", () => {
     await persister.close();
   });
 
-  it("is checked before a segment is made", async () => {
+  it("is checked before a segment is created", async () => {
     const watched = new Watched();
     const persister = await watched.open();
     watched.free(0);
@@ -77,7 +77,7 @@ describe("the free space", () => {
     expect(watched.heard).toEqual([true]);
   });
 
-  it("may be low while accepted entries are written", async () => {
+  it("does not block writes of accepted entries when it is low", async () => {
     const watched = new Watched();
     watched.free(0);
     const persister = await watched.open();
@@ -88,7 +88,7 @@ describe("the free space", () => {
     await again.close();
   });
 
-  it("counts as enough when it is unknown, with one warning", async () => {
+  it("is assumed to be sufficient when unknown, with one warning", async () => {
     const watched = new Watched();
     watched.disk.fault = (operation) => (operation === "freeBytes" ? "ENOSYS" : null);
     const persister = await watched.open();
@@ -98,7 +98,7 @@ describe("the free space", () => {
     await persister.close();
   });
 
-  it("is known and never low without a reserve", async () => {
+  it("is reported but never low when there is no reserve", async () => {
     const watched = new Watched();
     watched.free(0);
     const persister = await watched.open(0);
@@ -107,7 +107,7 @@ describe("the free space", () => {
     await persister.close();
   });
 
-  it("is not checked any more after close", async () => {
+  it("is no longer checked after close", async () => {
     const watched = new Watched();
     const persister = await watched.open();
     await persister.close();

@@ -13,7 +13,7 @@ afterEach(async () => {
   await rm(dir, { recursive: true, force: true });
 });
 
-test("a directory is made with its parents, for its owner alone, and once", async () => {
+test("creates a directory recursively, idempotently and with owner-only permissions", async () => {
   const wanted = path.join(dir, "a", "b", "c");
   await nodeFs.makeDirectory(wanted);
   await nodeFs.makeDirectory(wanted);
@@ -21,7 +21,7 @@ test("a directory is made with its parents, for its owner alone, and once", asyn
   expect((await stat(path.join(dir, "a"))).mode & 0o777).toBe(0o700);
 });
 
-test("a file in the way of a directory is named", async () => {
+test("names a file that blocks the creation of a directory", async () => {
   const file = path.join(dir, "file");
   await writeFile(file, "kept");
   await expect(nodeFs.makeDirectory(file)).rejects.toMatchObject({ file });
@@ -30,13 +30,13 @@ test("a file in the way of a directory is named", async () => {
   expect(await readdir(dir)).toEqual(["file"]);
 });
 
-test("processes can make the same parent directories at the same time", async () => {
+test("processes can create the same parent directories concurrently", async () => {
   const folders = ["x", "y", "z"].map((name) => path.join(dir, "p", "q", name));
   await Promise.all(folders.map((folder) => nodeFs.makeDirectory(folder)));
   expect((await readdir(path.join(dir, "p", "q"))).toSorted()).toEqual(["x", "y", "z"]);
 });
 
-test("writes and reads beyond 2 GiB go to the right place", async () => {
+test("writes and reads beyond 2 GiB use the correct offset", async () => {
   const file = await nodeFs.open(path.join(dir, "large"), "create");
   const at = 5 * 2 ** 30 + 7;
   const bytes = Buffer.from("far behind");
@@ -58,7 +58,7 @@ async function writeLarge(): Promise<string> {
   return file;
 }
 
-/** How often this process has a file open that has no name any more. */
+/** Counts this process's open descriptors for an unlinked file. */
 async function removedButOpen(file: string): Promise<number> {
   const descriptors = await readdir("/proc/self/fd");
   const targets = await Promise.all(
@@ -80,24 +80,27 @@ test("an open file can be read to its end after it was unlinked", async () => {
   const readers = [await nodeFs.open(file, "read"), await nodeFs.open(file, "read")] as const;
   await readers[0].close();
   await nodeFs.unlink(file);
-  await eventually("only the reader has it open", async () => (await removedButOpen(file)) === 1);
+  await eventually(
+    "only the reader has the file open",
+    async () => (await removedButOpen(file)) === 1,
+  );
   const bytes = new Uint8Array(largeBytes);
   expect(await readers[1].read(bytes, 0)).toBe(largeBytes);
   expect(bytes.every((byte) => byte === 7)).toBe(true);
   await readers[1].close();
 });
 
-test("unlinking one of two hard links leaves the content whole", async () => {
+test("unlinking one of two hard links leaves the content intact", async () => {
   const file = await writeLarge();
   const backup = path.join(dir, "backup");
   await link(file, backup);
   await nodeFs.unlink(file);
-  await eventually("it is closed", async () => (await removedButOpen(file)) === 0);
+  await eventually("the file is closed", async () => (await removedButOpen(file)) === 0);
   expect((await readFile(backup)).every((byte) => byte === 7)).toBe(true);
   expect((await stat(backup)).size).toBe(largeBytes);
 });
 
-/** A system call that takes so many bytes each time, then none. */
+/** A fake system call that writes the given byte counts in sequence, then 0. */
 function taking(...counts: number[]) {
   const calls: (readonly [number, number])[] = [];
   const writeSome = (done: number, position: number): number => {
@@ -118,7 +121,7 @@ const writers = {
 };
 
 describe.each(Object.entries(writers))("%s", (_, write) => {
-  test("the next write begins where a short one ended", async () => {
+  test("a short write is resumed at the correct offset", async () => {
     const { calls, writeSome } = taking(3, 1, 6);
     await write(10, 100, writeSome);
     expect(calls).toEqual([
@@ -128,7 +131,7 @@ describe.each(Object.entries(writers))("%s", (_, write) => {
     ]);
   });
 
-  test("a write of 0 bytes is an error that names the place", async () => {
+  test("a write of 0 bytes is an error that reports the position", async () => {
     const { calls, writeSome } = taking(3);
     await expect(write(10, 100, writeSome)).rejects.toMatchObject({
       code: "IO",

@@ -1,4 +1,4 @@
-/** A reader in Python, written from docs/reference/storage.md alone, finds what production code finds. */
+/** A Python reader, written solely from docs/reference/storage.md, must agree with the production code. */
 import { execFile, spawnSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
@@ -13,7 +13,7 @@ import { sampleOf } from "../../../support/thorough.js";
 import { entries, entry, save, writeSnapshot } from "../support.js";
 
 const hasPython = spawnSync("python3", ["--version"]).status === 0;
-if (!hasPython) console.log("skipped: the reader of the log in Python: no python3 on the PATH");
+if (!hasPython) console.log("skipping the Python log reader tests: python3 not found on PATH");
 
 const reader = path.join(import.meta.dirname, "reader.py");
 const segmentBytes = 4096;
@@ -54,19 +54,19 @@ function readByPage(directory = dir): Promise<Reading> {
   return new Promise((resolve, reject) => {
     const options = { maxBuffer: 64 * 1024 * 1024 };
     execFile("python3", ["-B", reader, directory], options, (error, stdout) => {
-      if (stdout === "") reject(error ?? new Error("it printed nothing"));
+      if (stdout === "") reject(error ?? new Error("the reader printed nothing"));
       else resolve(JSON.parse(stdout) as Reading);
     });
   });
 }
 
-/** Without the content of the snapshot, which recovery does not load. */
+/** Strips the snapshot's content, which recovery does not load. */
 function brief(reading: Reading): Reading {
   const { index = 0, term = 0, cluster = null } = reading.snapshot ?? {};
   return reading.snapshot ? { ...reading, snapshot: { index, term, cluster } } : reading;
 }
 
-/** What production code finds, in a copy, because opening a directory changes it. */
+/** Recovers a copy of the directory with the production code, because opening it modifies it. */
 async function recovered(): Promise<Partial<Reading>> {
   const copy = await mkdtemp(path.join(tmpdir(), "kv-format-copy-"));
   try {
@@ -157,7 +157,7 @@ async function damage(name: string, change: (bytes: Buffer) => void): Promise<vo
   await writeFile(file, bytes);
 }
 
-/** What `reading` must report for this error. */
+/** Returns the problem that the Python reader must report for this error. */
 function placeOf({ code, message }: StorageError, { problem }: Reading): Reading["problem"] {
   const { file = "no file", offset = null } = problem ?? {};
   const isNamed = message.includes(file) && (!offset || message.includes(`${offset}`));
@@ -165,7 +165,7 @@ function placeOf({ code, message }: StorageError, { problem }: Reading): Reading
 }
 
 describe.runIf(hasPython)("a reader written from the documentation", () => {
-  it("finds the same state", async () => {
+  it("recovers the same state", async () => {
     const persister = await open();
     expect(await readByPage()).toMatchObject({ term: 0, votedFor: -1, entries: [] });
     const state = await live(persister);
@@ -196,7 +196,7 @@ describe.runIf(hasPython)("a reader written from the documentation", () => {
     expect(reading.entries.map(([index]) => index)).toEqual([501, 502, 503]);
   });
 
-  it("reads entries of Raft's own, and what a snapshot says of the cluster", async () => {
+  it("reads Raft's internal entries and a snapshot's cluster metadata", async () => {
     const persister = await open();
     const typed = { ...entry(3), type: 1 };
     await save(persister, { entries: [...entries(1, 2), typed, ...entries(4, 9)] });
@@ -211,7 +211,7 @@ describe.runIf(hasPython)("a reader written from the documentation", () => {
     expect(reading.snapshot).toMatchObject({ index: 5, cluster, bytes: 70_000 });
   });
 
-  it("finds the same torn last write", async () => {
+  it("detects the same torn write", async () => {
     const persister = await open();
     await live(persister);
     await leave(persister);
@@ -227,13 +227,13 @@ describe.runIf(hasPython)("a reader written from the documentation", () => {
     expect(brief(reading)).toEqual(expect.objectContaining(await recovered()));
   });
 
-  it("leaves out the same damaged last batch", async () => {
+  it("discards the same corrupt last batch", async () => {
     const persister = await open();
     await live(persister);
     await leave(persister);
     const name = (await segments()).findLast((file) => hasRecords(file))!;
     await damage(name, (bytes) => {
-      // Without a mark, which is not written after every batch.
+      // Clear the segment's mark, which is not written after every batch.
       bytes.fill(0, 64, 128);
       bytes[bytes.findLastIndex((byte) => byte !== 0)]! ^= 0x40;
     });
@@ -243,7 +243,7 @@ describe.runIf(hasPython)("a reader written from the documentation", () => {
     expect(brief(reading)).toEqual(expect.objectContaining(await recovered()));
   });
 
-  it("reports the same damage at the same place", async () => {
+  it("reports the same corruption at the same offset", async () => {
     const persister = await open();
     await live(persister);
     await persister.close();

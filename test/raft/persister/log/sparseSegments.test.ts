@@ -21,7 +21,7 @@ function open(options: object = {}): Promise<WalPersister> {
   return WalPersister.open(dir, { nodeId: 1, segmentBytes, maxFilledBatchBytes: 8192, ...options });
 }
 
-/** Saves entries of so many bytes, each in its own batch, until the log has over two segments. */
+/** Saves entries of `commandBytes`, one per batch, until the log exceeds two segments. */
 async function fill(persister: WalPersister, commandBytes: number): Promise<number> {
   const count = Math.ceil((2.8 * segmentBytes) / commandBytes);
   for (let index = 1; index <= count; index++) {
@@ -31,14 +31,14 @@ async function fill(persister: WalPersister, commandBytes: number): Promise<numb
   return count;
 }
 
-/** The bytes that the newest segment takes on the disk, and its size. */
+/** Returns the allocated and the logical size of the newest segment. */
 async function newest(): Promise<{ held: number; size: number }> {
   const names = (await readdir(dir)).filter((name) => /^wal-\d+\.log$/.test(name)).toSorted();
   const { blocks, size } = await stat(join(dir, names.at(-1)!));
   return { held: blocks * blockBytes, size };
 }
 
-test("with large batches the next segment is sparse, and the log is recovered all the same", async () => {
+test("with large batches the next segment is sparse, and the log still recovers", async () => {
   const persister = await open();
   const count = await fill(persister, 60_000);
   await persister.close();
@@ -61,7 +61,7 @@ test("with small batches the next segment is filled with zeros", async () => {
   expect((await newest()).held).toBeGreaterThanOrEqual(segmentBytes);
 });
 
-test("on a nearly full disk the next segment is always filled", async () => {
+test("on a nearly full disk the next segment is always zero-filled", async () => {
   const diskReserveBytes = 64 * segmentBytes;
   const fs = { ...nodeFs, freeBytes: () => Promise.resolve(2 * diskReserveBytes) };
   const persister = await open({ fs, diskReserveBytes });

@@ -4,7 +4,7 @@ import { AdaptiveSync } from "../../../../raft/persister/log/syncPolicy.js";
 
 const { syncRetryBatches } = storageTuningDefaults;
 
-/** Runs equal batches; returns how many of them the event loop waited for. */
+/** Feeds identical batches, and returns how many were synced on the event loop. */
 function feed(policy: AdaptiveSync, batches: number, entries: number, ms: number): number {
   let waited = 0;
   for (let i = 0; i < batches; i++) {
@@ -14,17 +14,17 @@ function feed(policy: AdaptiveSync, batches: number, entries: number, ms: number
   return waited;
 }
 
-test("waits with small batches and a fast disk", () => {
+test("blocks for small batches on a fast disk", () => {
   expect(feed(new AdaptiveSync(storageTuningDefaults), 1000, 1, 0.2)).toBe(1000);
 });
 
-test("does not wait with large batches, and waits again when they become small", () => {
+test("stops blocking for large batches, and resumes when they become small", () => {
   const policy = new AdaptiveSync(storageTuningDefaults);
   expect(feed(policy, 1000, 100, 0.2)).toBe(0);
   expect(feed(policy, 1000, 1, 0.2)).toBeGreaterThan(900);
 });
 
-test("does not wait for one large batch among small ones", () => {
+test("does not block for one large batch among small ones", () => {
   const policy = new AdaptiveSync(storageTuningDefaults);
   feed(policy, 100, 1, 0.2);
   expect(policy.waits(1, 1 << 20, false)).toBe(false);
@@ -32,7 +32,7 @@ test("does not wait for one large batch among small ones", () => {
   expect(policy.waits(1, 300, false)).toBe(true);
 });
 
-test("does not wait while the disk is busy, and waits again afterwards", () => {
+test("stops blocking while the disk is busy, and resumes afterwards", () => {
   const policy = new AdaptiveSync(storageTuningDefaults);
   feed(policy, 100, 1, 0.2);
   for (let i = 0; i < 100; i++) {
@@ -42,7 +42,7 @@ test("does not wait while the disk is busy, and waits again afterwards", () => {
   expect(feed(policy, 100, 1, 0.2)).toBe(100);
 });
 
-test("tries to wait for a slow disk now and then", () => {
+test("periodically probes a slow disk with a blocking fsync", () => {
   const policy = new AdaptiveSync(storageTuningDefaults);
   const rounds = 10;
   const waited = feed(policy, rounds * syncRetryBatches, 1, 5);
@@ -59,7 +59,7 @@ test("blocks the event loop only once on a disk whose syncs take seconds", () =>
   expect(feed(policy, 100, 1, 0.2)).toBe(100);
 });
 
-test("still waits after a single stall", () => {
+test("keeps blocking after a single stall", () => {
   const policy = new AdaptiveSync(storageTuningDefaults);
   feed(policy, 100, 1, 0.3);
   feed(policy, 1, 1, 50);

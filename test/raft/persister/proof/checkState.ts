@@ -1,4 +1,4 @@
-/** Checks that a directory recovers to a state that the node was promised. */
+/** Checks that a directory recovers to a state allowed by the durability guarantees. */
 import assert from "node:assert/strict";
 import type { RecoveredState } from "../../../../raft/persister/persister.js";
 import type { StorageFs } from "../../../../raft/persister/disk/storageFs.js";
@@ -16,24 +16,24 @@ export async function checkState(files: Files, promised: Promised): Promise<void
   const last = entries.at(-1)?.index ?? snapshot?.index ?? 0;
   const next = { index: last + 1, term: hardState.term + 1, command: new Uint8Array(24) };
   await save(persister, { hardState: { term: next.term, votedFor: 1 }, entries: [next] });
-  // Torn records must not come back once the log has grown past them.
+  // Torn records must not reappear once the log has grown past them.
   disk.kill();
   const grown = await WalPersister.open(directory, { ...openOptions(true), fs: disk.mount() });
   assert.equal(grown.recovered.hardState.term, next.term, "the next term");
   assert.deepEqual(
     grown.recovered.entries.map(({ index, term }) => [index, term]),
     [...entries, next].map(({ index, term }) => [index, term]),
-    "the log after it went on",
+    "the log after a further save",
   );
 }
 
-/** From now on the node relies on exactly what it has read. */
+/** After recovery, the node relies on exactly the state that it read. */
 export function exactly({ hardState, snapshot, entries }: RecoveredState): Promised {
   const state = { hardState, log: entries, base: snapshot ?? nothing.base };
   return { states: [state], snapshots: [snapshot] };
 }
 
-/** @throws AssertionError when acknowledged data is missing, or there is data that was never saved. */
+/** @throws AssertionError if acknowledged data is missing, or data appears that was never saved. */
 export async function openAndCheck(
   fs: StorageFs,
   promised: Promised,
@@ -42,7 +42,7 @@ export async function openAndCheck(
   const persister = await WalPersister.open(at, { ...openOptions(true), fs });
   const { hardState, snapshot, entries } = persister.recovered;
   const meta = promised.snapshots.find((one) => one?.index === snapshot?.index);
-  assert.deepEqual(snapshot, meta, "a snapshot that was promised");
+  assert.deepEqual(snapshot, meta, "an allowed snapshot");
   const state = promised.states.find((one) => matches(one, hardState, snapshot, entries));
   assert.ok(state !== undefined, `recovered: ${describeLog(hardState, snapshot, entries)}`);
   if (snapshot !== null) {

@@ -1,26 +1,25 @@
 /**
- * All states in which a crash may leave the unsynced changes, or a fair sample where there are too
+ * Enumerates the states in which a crash may leave unsynced changes, or samples them if there are too
  * many:
  *
- * - data: any of the 512-byte sectors written since the file's last sync, with one of them torn; and
- *   the file has its old length, or the new one with zeros in the gaps;
- * - names: any of the changes since the directory's last sync. A rename is one change: both names or
- *   none.
+ * - data: any subset of the 512-byte sectors written since the file's last fsync, one of them possibly
+ *   torn. The file has either its old length, or its new length with zeros in the gaps;
+ * - names: any subset of the directory changes since its last fsync. A rename is atomic.
  */
 import type { Prng } from "../../../support/prng.js";
 import { type Files, overwrite } from "../../../support/memoryDisk.js";
 import type { DiskOperation } from "../../../support/recordingDisk.js";
 
 const sectorBytes = 512;
-/** Tried choices of each kind: only the first ones kept, only the last, all but one, only one. */
+/** Maximum choices per pattern of surviving changes: a prefix, a suffix, all but one, only one. */
 const maxChoices = 12;
 const randomChoices = 6;
-/** With at most this many changes of names every subset is tried. */
+/** Up to this many directory changes, every subset is tried. */
 const maxNameSubsets = 3;
 
 type NameChange = Extract<DiskOperation, { kind: "create" | "rename" | "unlink" }>;
 
-/** What the crash has changed compared with a disk that has everything. */
+/** How the crash state differs from a disk on which all changes survived. */
 export type CrashKind = "sectors" | "sizes" | "torn sector" | "names";
 
 export interface CrashState {
@@ -59,7 +58,7 @@ class Inode {
   }
 }
 
-/** The disk after the first operations of a trace: what is durable, and what is not yet. */
+/** The disk after a prefix of a trace, split into durable and unsynced changes. */
 export class DiskImage {
   readonly #inodes = new Map<number, Inode>();
   #names = new Map<string, number>();
@@ -100,7 +99,7 @@ export class DiskImage {
     }
   }
 
-  /** A killed process leaves everything, because the kernel still writes it. */
+  /** Killing the process loses nothing, because the kernel still writes back its page cache. */
   killed(): Files {
     return this.#files(
       this.#namesWith(() => true),
@@ -187,13 +186,13 @@ function rename(names: Map<string, number>, change: NameChange): void {
   if (change.kind === "create") names.set(change.path, change.inode);
   else if (change.kind === "unlink") names.delete(change.path);
   else {
-    // By inode, because the change of the old name may have been lost.
+    // Look up by inode, because the creation of the old name may have been lost.
     names.delete(change.from);
     names.set(change.to, change.inode);
   }
 }
 
-/** Ways to keep some of `count` things: every subset of up to `subsetsOf`, a sample of more. */
+/** Yields subsets of `count` items: all of them up to `subsetsOf` items, a sample beyond that. */
 function* choices(
   count: number,
   subsetsOf: number,

@@ -1,10 +1,10 @@
-/** All kinds of damage to a directory's files, one at a time. */
+/** Generates every kind of corruption of a directory's files, one at a time. */
 import type { Files } from "../../../support/memoryDisk.js";
 
 export interface Damage {
-  /** Damages are counted by kind. */
+  /** The category used in statistics. */
   readonly kind: string;
-  /** The exact place, to reproduce a failure. */
+  /** The exact location, for reproducing a failure. */
   readonly what: string;
   readonly files: Files;
 }
@@ -49,7 +49,7 @@ function* cutShort(files: Files, path: string): Generator<Damage> {
   const whole = files.get(path)!;
   for (let length = 0; length < whole.length; length++) {
     const bytes = whole.subarray(0, length);
-    yield damaged(files, "file cut short", `${path} cut to ${length}`, path, bytes);
+    yield damaged(files, "file truncated", `${path} truncated to ${length}`, path, bytes);
   }
 }
 
@@ -76,7 +76,7 @@ function* swappedSectors(files: Files, path: string): Generator<Damage> {
   }
 }
 
-/** A sector of one file was written to the same place of another file. */
+/** Misdirected writes: a sector of one file lands at the same offset in another file. */
 function* misdirectedSectors(files: Files): Generator<Damage> {
   for (const [from, source] of files) {
     for (const [to, target] of files) {

@@ -1,8 +1,6 @@
 /**
- * A crash at every point of a node's life, with every state in which the disk may be then: nothing
- * acknowledged is missing afterwards, and there is nothing that was never saved.
- *
- * `npm run proof:storage` tries all states; `npm test` tries a sample.
+ * Crashes at every point of a workload, with every possible disk state. Recovery must return all acknowledged data, and
+ * nothing that was never saved. `npm run proof:storage` tries all states; `npm test` tries a sample.
  */
 import { createHash } from "node:crypto";
 import { expect, test } from "vitest";
@@ -15,11 +13,11 @@ import { live, liveAtRandom, type Promised, record } from "./workload.js";
 import { isThorough, sampleOf } from "../../../support/thorough.js";
 
 const isFull = process.env["STORAGE_PROOF"] === "full";
-/** Random lives, in addition to the written one. */
+/** Number of random workloads, in addition to the scripted one. */
 const lives = isFull ? 30 : 2;
-/** One of so many states is tried. */
+/** Sampling interval for crash states. */
 const stride = isFull ? 1 : isThorough ? 7 : 41;
-/** One of so many tried states is crashed again during its recovery. */
+/** Sampling interval for states that are crashed again during recovery. */
 const nestedStride = isFull ? 97 : sampleOf(200);
 
 function digest(files: Files): string {
@@ -35,7 +33,7 @@ interface Counts {
   operations: number;
   states: number;
   readonly kinds: Record<Kind, number>;
-  /** Recoveries that were crashed, and the states that were tried after that. */
+  /** Number of crashed recoveries, and of the states tried after them. */
   recoveries: number;
   nested: number;
 }
@@ -50,7 +48,7 @@ class Trial {
   };
   readonly #random: Prng;
   readonly #seen = new Set<string>();
-  /** What the node had been promised when the states in `#seen` were tried. */
+  /** The guarantees against which the states in `#seen` were checked. */
   #judged: Promised | null = null;
   #met = 0;
 
@@ -63,7 +61,7 @@ class Trial {
     for (const [at, { operation }] of trace.entries()) {
       this.counts.operations++;
       image.apply(operation);
-      // The crash comes just before the next operation.
+      // The crash occurs just before the next operation.
       const { promised } = trace[at + 1] ?? trace[at]!;
       const killed = { kind: "killed", files: image.killed() } as const;
       for (const state of [killed, ...image.crashed(this.#random)]) {
@@ -95,7 +93,7 @@ class Trial {
     }
   }
 
-  /** The power fails again during the recovery. */
+  /** Simulates a second power failure during recovery. */
   async #crashRecovery(files: Files, promised: Promised): Promise<void> {
     const disk = new RecordingDisk<null>(() => null, files);
     await openAndCheck(disk.mount(), promised);
@@ -112,7 +110,7 @@ class Trial {
 }
 
 test.each([true, false])(
-  "no crash loses acknowledged data; the event loop waits for syncs: %s",
+  "no crash loses acknowledged data; blocking fsync: %s",
   async (waits) => {
     const trial = new Trial(1);
     await trial.run(await record(waits, live));

@@ -1,8 +1,7 @@
 /**
- * Damage to every bit, length, sector and file of a directory: it recovers completely, loses only a
- * last write that may have been torn, or is refused. It never recovers to anything else.
- *
- * `npm run proof:storage` tries every damage; `npm test` tries a sample.
+ * Corrupts every bit, length, sector and file of a directory. Recovery must either succeed completely, lose only a last
+ * write that could have been torn, or fail. It must never return wrong data. `npm run proof:storage` tries every
+ * corruption; `npm test` tries a sample.
  */
 import assert from "node:assert/strict";
 import { expect, test } from "vitest";
@@ -24,7 +23,7 @@ import { damages } from "./damages.js";
 import { openOptions, stateAt } from "./workload.js";
 
 const isFull = process.env["STORAGE_PROOF"] === "full";
-/** One of so many damages is tried; a prime, so that all bits of a byte have their turn. */
+/** Sampling interval; a prime, so that every bit position of a byte is covered. */
 const stride = isFull ? 1 : 601;
 
 const big = (index: number, term: number) => entry(index, term, new Uint8Array(900).fill(index));
@@ -32,16 +31,16 @@ const snapshotMeta = { index: 7, term: 2 };
 
 interface Scene {
   readonly files: Files;
-  /** What the directory held. */
+  /** The state before the corruption. */
   readonly whole: LogState;
-  /** What the directory may hold when its last write looks torn. */
+  /** Acceptable states if the last write looks torn. */
   readonly torn: readonly LogState[];
 }
 
 /** Three segments, a snapshot, and a last write with three records. */
 async function scene(compacted: boolean, closed: boolean): Promise<Scene> {
   const disk = new MemoryDisk();
-  // Enough time passes before each sync but the last that the segment's mark is written.
+  // Advance the clock so that every fsync but the last writes the segment's mark.
   let now = 0;
   let step = 1000;
   const clock = (): number => (now += step);
@@ -76,7 +75,10 @@ async function scene(compacted: boolean, closed: boolean): Promise<Scene> {
   };
 }
 
-/** The outcome of opening `files`. @throws AssertionError when that gives wrong data. */
+/**
+ * Opens `files` and returns the outcome.
+ * @throws AssertionError if recovery returns wrong data.
+ */
 async function judge(files: Files, { whole, torn }: Scene): Promise<string> {
   const fs = new MemoryDisk(files).mount();
   let persister: WalPersister;
@@ -84,39 +86,39 @@ async function judge(files: Files, { whole, torn }: Scene): Promise<string> {
     persister = await WalPersister.open(directory, { ...openOptions(true), fs });
   } catch (error) {
     if (!(error instanceof StorageError)) throw error;
-    assert.ok(error.file !== null, "a refusal names the file");
-    assert.ok(error.code !== "CORRUPT" || error.offset !== null, "and the place in it");
-    return `refused: ${error.code}`;
+    assert.ok(error.file !== null, "the error names the file");
+    assert.ok(error.code !== "CORRUPT" || error.offset !== null, "the error reports the offset");
+    return `rejected: ${error.code}`;
   }
   const { hardState, snapshot, entries: found } = persister.recovered;
   if (snapshot !== null) {
     const state = (await readSnapshot(persister)) ?? new Uint8Array();
     assert.equal(Buffer.compare(state, stateAt(snapshot)), 0, "the snapshot's state");
   }
-  if (matches(whole, hardState, snapshot, found)) return "all there";
+  if (matches(whole, hardState, snapshot, found)) return "fully recovered";
   const isTorn = torn.some((state) => matches(state, hardState, snapshot, found));
   assert.ok(isTorn, `recovered: ${describeLog(hardState, snapshot, found)}`);
-  return "last write cut";
+  return "last write truncated";
 }
 
 const scenes = [
-  { name: "a whole log, killed", compacted: false, closed: false },
+  { name: "an uncompacted log, killed", compacted: false, closed: false },
   { name: "a compacted log, killed", compacted: true, closed: false },
-  { name: "a whole log, closed", compacted: false, closed: true },
+  { name: "an uncompacted log, closed", compacted: false, closed: true },
   { name: "a compacted log, closed", compacted: true, closed: true },
 ];
 
 test.each(scenes)(
-  "no damage leads to wrong data: $name",
+  "corruption never yields wrong data: $name",
   async ({ name, compacted, closed }) => {
     const one = await scene(compacted, closed);
     expect(one.files.has(segmentPath(1))).toBe(!compacted);
-    expect(await judge(one.files, one)).toBe("all there");
+    expect(await judge(one.files, one)).toBe("fully recovered");
     const counts = new Map<string, number>();
     let met = 0;
     for (const { kind, what, files } of damages(one.files)) {
       const isRare = kind.startsWith("file ") || kind.startsWith("files ");
-      if (met++ % stride !== 0 && !(isRare && kind !== "file cut short")) continue;
+      if (met++ % stride !== 0 && !(isRare && kind !== "file truncated")) continue;
       try {
         const row = `${kind}: ${await judge(files, one)}`;
         counts.set(row, (counts.get(row) ?? 0) + 1);
@@ -129,7 +131,7 @@ test.each(scenes)(
       [...counts.keys()].map((row) => row.replace(/.*: (?=[a-zA-Z ]+$)/, "")),
     );
     expect(outcomes).toContain("CORRUPT");
-    expect(outcomes.has("last write cut")).toBe(!closed);
+    expect(outcomes.has("last write truncated")).toBe(!closed);
   },
   isFull ? 1_800_000 : 300_000,
 );

@@ -1,9 +1,7 @@
 /**
- * Each disk call in a node's life fails, or writes fewer bytes than it was given. After a failure
- * nothing more is acknowledged, and the owner is told once. The next recovery finds everything
- * acknowledged, and so does the one after a power failure right behind it.
- *
- * `npm run proof:storage` tries every call; `npm test` tries a sample.
+ * Injects an error or a short write into each disk call of a workload. After a failure nothing more is acknowledged,
+ * and `onFailure` is called once. The next recovery returns all acknowledged data, even after an immediate power
+ * failure. `npm run proof:storage` tries every call; `npm test` tries a sample.
  */
 import assert from "node:assert/strict";
 import { describe, expect, test } from "vitest";
@@ -18,7 +16,7 @@ import { Life, live } from "./workload.js";
 import { isThorough, sampleOf } from "../../../support/thorough.js";
 
 const isFull = process.env["STORAGE_PROOF"] === "full";
-/** One of so many calls fails; a prime, so that different kinds of calls have their turn. */
+/** Sampling interval; a prime, so that different kinds of calls are covered. */
 const stride = isFull ? 1 : isThorough ? 13 : 67;
 const writeStride = isFull ? 1 : 13;
 
@@ -26,11 +24,11 @@ interface Run {
   readonly disk: MemoryDisk;
   readonly faulty: FaultyDisk;
   readonly life: Life;
-  /** The error that ended the life, or null. */
+  /** The error that aborted the workload, or null. */
   readonly error: unknown;
-  /** The life's phase when the fault struck. */
+  /** The workload's phase when the fault was injected. */
   readonly phase: Life["phase"] | null;
-  /** Writes and syncs of the log after the owner was told. */
+  /** Log writes and fsyncs issued after `onFailure` was called. */
   readonly later: readonly string[];
 }
 
@@ -48,20 +46,20 @@ async function run(waits: boolean, fault: Fault | null, at: number): Promise<Run
     () => null,
     (thrown: unknown) => thrown,
   );
-  // A failed close changes nothing for the next process.
+  // A failed close does not affect the next process.
   await life.close().catch(() => {});
   return { disk, faulty, life, error, phase, later };
 }
 
 function mustHaveEnded({ life, error, phase, later }: Run, code: string): void {
-  assert.ok(error instanceof StorageError, `not by the disk: ${error as Error}`);
+  assert.ok(error instanceof StorageError, `not a StorageError: ${error as Error}`);
   assert.equal(error.code, code);
   const told = life.failures.length;
-  if (phase === "running") assert.equal(told, 1, "times that the owner was told");
-  if (phase === "opening") assert.equal(told, 0, "times that nobody was told");
-  if (phase === "closing") assert.ok(told <= 1, "times that the owner was told while it closed");
+  if (phase === "running") assert.equal(told, 1, "onFailure calls while running");
+  if (phase === "opening") assert.equal(told, 0, "onFailure calls while opening");
+  if (phase === "closing") assert.ok(told <= 1, "onFailure calls while closing");
   assert.equal(life.lateAcknowledgements, 0, "acknowledged after the failure");
-  assert.deepEqual(later, [], "tried again after the failure");
+  assert.deepEqual(later, [], "retried after the failure");
 }
 
 /** @returns false when the fault had no effect. */
@@ -93,9 +91,9 @@ async function tryShortWrite(waits: boolean, fault: Fault, at: number): Promise<
   return true;
 }
 
-describe.each([true, false])("when the event loop waits for syncs: %s", (waits) => {
+describe.each([true, false])("with blocking fsync: %s", (waits) => {
   test(
-    "each call fails",
+    "survives a failure of each disk call",
     async () => {
       const { faulty } = await run(waits, null, -1);
       const { length } = faulty.calls;
@@ -103,28 +101,28 @@ describe.each([true, false])("when the event loop waits for syncs: %s", (waits) 
       let next = 0;
       for (const [name, fault] of Object.entries(failures)) {
         for (const [after, aftermath] of Object.entries(aftermaths)) {
-          // Each kind begins at another call, so that a sample covers different calls.
+          // Start each fault at a different call, so that a sample covers different calls.
           for (let at = next++ % stride; at < length; at += stride) {
             const what = `${name}, call ${at} (${faulty.calls[at]}), ${after}`;
             if (await trying(what, () => tryFailure(waits, fault, at, aftermath))) states++;
           }
         }
       }
-      console.log(`${length} calls, each failing in turn: ${states} states`);
+      console.log(`${length} calls, failed one at a time: ${states} states`);
       expect(states).toBeGreaterThan(isFull ? 3_000 : sampleOf(250));
     },
     isFull ? 600_000 : 300_000,
   );
 
   test(
-    "each write takes fewer bytes than it was given",
+    "survives a short write at each call",
     async () => {
       const { faulty } = await run(waits, null, -1);
       const isWrite = (at: number): boolean => faulty.calls[at]!.startsWith("write ");
       const writes = [...faulty.calls.keys()].filter(isWrite);
       let states = 0;
       for (const [name, fault] of Object.entries(shortWrites)) {
-        // A lasting fault only needs to be tried from the first call on.
+        // A persistent fault only needs to be injected at the first call.
         const sample = fault.lasts ? [0] : writes.filter((_, nth) => nth % writeStride === 0);
         for (const at of sample) {
           const what = `${name}, call ${at}`;

@@ -1,8 +1,7 @@
 /**
- * Each disk call of a recovery fails: the node does not start, and says why. A later recovery finds
- * exactly what was acknowledged, even when the power fails soon after it.
- *
- * `npm run proof:storage` tries every call; `npm test` tries a sample.
+ * Injects an error into each disk call of a recovery: startup must fail and report the cause. A later recovery returns
+ * exactly the acknowledged data, even if the power fails soon after it. `npm run proof:storage` tries every call; `npm
+ * test` tries a sample.
  */
 import assert from "node:assert/strict";
 import { beforeAll, expect, test } from "vitest";
@@ -21,7 +20,7 @@ import { isThorough } from "../../../support/thorough.js";
 
 const isFull = process.env["STORAGE_PROOF"] === "full";
 const stateStride = isFull ? 1 : isThorough ? 499 : 1_499;
-/** One of so many calls fails. */
+/** Sampling interval for calls. */
 const callStride = isFull ? 1 : 17;
 const timeoutMs = isFull ? 1_800_000 : 300_000;
 
@@ -48,7 +47,7 @@ async function goOn(disk: MemoryDisk, promised: Promised): Promise<void> {
   disk.kill();
   const grown = await openAndCheck(disk.mount(), exactly(recovered));
   const { snapshot, entries } = recovered;
-  // The shortest record: a torn record may begin right after it.
+  // Use the shortest record, because a torn record may start right after it.
   const hardState: HardState = { term: recovered.hardState.term + 1, votedFor: 2 };
   await save(grown, { hardState });
   disk.crash(() => false);
@@ -73,7 +72,7 @@ async function tryFailure(
   faulty.keepsUnsynced = () => random.chance(0.3);
   const error = await openOn(faulty);
   if (faulty.struck === null) return false;
-  assert.ok(error instanceof StorageError, `not refused: ${String(error)}`);
+  assert.ok(error instanceof StorageError, `expected a StorageError: ${String(error)}`);
   assert.equal(error.code, refusalCode(fault));
   aftermath(disk, random);
   await goOn(disk, promised);
@@ -89,14 +88,14 @@ async function tryShortWrite(
   const faulty = new FaultyDisk(disk, fault, at);
   const opened = await openOn(faulty);
   if (faulty.struck === null) return false;
-  assert.ok(opened instanceof WalPersister, `refused: ${String(opened)}`);
+  assert.ok(opened instanceof WalPersister, `failed to open: ${String(opened)}`);
   disk.kill();
   await goOn(disk, promised);
   return true;
 }
 
 test.each(Object.entries(failures))(
-  "each call of a recovery fails: %s",
+  "survives a failure of each disk call during recovery: %s",
   async (name, fault) => {
     let calls = 0;
     let states = 0;
@@ -110,14 +109,14 @@ test.each(Object.entries(failures))(
         }
       }
     }
-    console.log(`${cases.length} ways to recover, ${calls} calls: ${states} states`);
+    console.log(`${cases.length} recovery paths, ${calls} calls: ${states} states`);
     expect(states).toBeGreaterThan(isFull ? 500 : 0);
   },
   timeoutMs,
 );
 
 test(
-  "each write of a recovery takes fewer bytes than it was given",
+  "survives a short write at each call during recovery",
   async () => {
     let states = 0;
     for (const each of cases) {
@@ -129,7 +128,7 @@ test(
         }
       }
     }
-    console.log(`short writes of a recovery: ${states} states`);
+    console.log(`short writes during recovery: ${states} states`);
     expect(states).toBeGreaterThan(isFull ? 100 : 20);
   },
   timeoutMs,

@@ -1,4 +1,4 @@
-/** The ways in which a disk call can fail, and what can happen before the next start. */
+/** Disk faults to inject, and the events that may follow before the next start. */
 import type { Prng } from "../../../support/prng.js";
 import type { MemoryDisk } from "../../../support/memoryDisk.js";
 import type { Fault } from "../../../support/faultyDisk.js";
@@ -12,17 +12,17 @@ const failing = (errno: string, when: "before" | "midway" | "after", lasts = fal
 
 export const failures: Record<string, Fault> = {
   "EIO, once": failing("EIO", "before"),
-  "EIO though it was done": failing("EIO", "after"),
-  "EIO from then on": failing("EIO", "before", true),
+  "EIO after taking effect": failing("EIO", "after"),
+  "EIO, persistent": failing("EIO", "before", true),
   "ENOSPC, once": failing("ENOSPC", "before"),
-  "ENOSPC half way": failing("ENOSPC", "midway"),
-  "ENOSPC from then on": failing("ENOSPC", "before", true),
+  "ENOSPC midway": failing("ENOSPC", "midway"),
+  "ENOSPC, persistent": failing("ENOSPC", "before", true),
   "no byte written": { kind: "short", takes: () => 0, lasts: false },
 };
 
 export const shortWrites: Record<string, Fault> = {
   "all but a byte, once": { kind: "short", takes: (asked) => Math.max(1, asked - 1), lasts: false },
-  "half, from then on": { kind: "short", takes: (asked) => Math.ceil(asked / 2), lasts: true },
+  "half, persistent": { kind: "short", takes: (asked) => Math.ceil(asked / 2), lasts: true },
   "a byte at a time": { kind: "short", takes: () => 1, lasts: true },
 };
 
@@ -36,12 +36,12 @@ export const aftermaths: Record<string, (disk: MemoryDisk, random: Prng) => void
 
 const codes: Record<string, string> = { EIO: "IO", ENOSPC: "DISK_FULL" };
 
-/** The code of the error that the fault leads to. */
+/** Returns the error code that the fault must cause. */
 export function refusalCode(fault: Fault): string {
   return fault.kind === "error" ? codes[fault.errno]! : "IO";
 }
 
-/** Adds `what` was tried to the error of a trial. */
+/** Runs a trial and adds `what` to its error message. */
 export async function trying<T>(what: string, trial: () => Promise<T>): Promise<T> {
   try {
     return await trial();

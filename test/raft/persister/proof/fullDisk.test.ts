@@ -1,6 +1,6 @@
 /**
- * A real file system that is too small for a node's life, in every size: what was acknowledged before
- * the disk was full is there when there is room again.
+ * Runs the workload on real file systems of every size too small for it. Data acknowledged before the disk filled up
+ * must be recovered once space is available.
  */
 import assert from "node:assert/strict";
 import { mkdtemp, rm } from "node:fs/promises";
@@ -15,7 +15,7 @@ import { Life, live } from "./workload.js";
 
 const pageKibibytes = 4;
 const enoughKibibytes = 4096;
-/** More pages than the life needs. */
+/** More pages than the workload needs. */
 const maxPages = 200;
 
 let folder: string;
@@ -28,7 +28,7 @@ afterEach(async () => {
   await rm(folder, { recursive: true, force: true });
 });
 
-/** @returns whether the disk had enough room. */
+/** @returns whether the disk had enough space. */
 async function tryOn(disk: Tmpfs, waits: boolean): Promise<boolean> {
   const directory = join(disk.path, "data");
   const life = new Life(waits, { directory, mount: () => nodeFs });
@@ -38,9 +38,9 @@ async function tryOn(disk: Tmpfs, waits: boolean): Promise<boolean> {
   );
   await life.close();
   if (error !== null) {
-    assert.ok(error instanceof StorageError, `not by the disk: ${error as Error}`);
+    assert.ok(error instanceof StorageError, `not a StorageError: ${error as Error}`);
     assert.equal(error.code, "DISK_FULL");
-    assert.ok(life.failures.length <= 1, "times that the owner was told");
+    assert.ok(life.failures.length <= 1, "onFailure calls");
     assert.equal(life.lateAcknowledgements, 0);
   }
   await disk.resize(enoughKibibytes);
@@ -50,13 +50,13 @@ async function tryOn(disk: Tmpfs, waits: boolean): Promise<boolean> {
 }
 
 test.each([true, false])(
-  "a full disk loses nothing, at any point; the event loop waits for syncs: %s",
+  "a full disk never loses acknowledged data; blocking fsync: %s",
   async (waits) => {
     let full = 0;
     for (let pages = 1; pages < maxPages; pages++) {
       const disk = await Tmpfs.mount(folder, pages * pageKibibytes);
       if (typeof disk === "string") {
-        console.log(`not tried: ${disk}`);
+        console.log(`skipped: ${disk}`);
         return;
       }
       try {
@@ -66,7 +66,7 @@ test.each([true, false])(
         await disk.unmount();
       }
     }
-    console.log(`${full} sizes of a file system that was too small`);
+    console.log(`tested ${full} undersized file systems`);
     expect(full).toBeGreaterThan(5);
     expect(full).toBeLessThan(maxPages - 1);
   },

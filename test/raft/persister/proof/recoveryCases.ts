@@ -1,4 +1,4 @@
-/** Directories left by crashes, failures and damage: one for each way that a recovery can go. */
+/** Directories left by crashes, I/O errors and corruption: one for each recovery path. */
 import { Prng } from "../../../support/prng.js";
 import { MemoryDisk } from "../../../support/memoryDisk.js";
 import { directory, flip, recordsOf, segmentPath } from "../support.js";
@@ -10,7 +10,7 @@ import { Life, live, openOptions, type Promised, record } from "./workload.js";
 
 export interface RecoveryCase {
   readonly name: string;
-  /** Each trial begins with a copy of it. */
+  /** Each trial starts from a copy of this disk. */
   readonly disk: MemoryDisk;
   readonly promised: Promised;
   /** The disk calls of its recovery, in order. */
@@ -18,10 +18,10 @@ export interface RecoveryCase {
 }
 
 type Found = Omit<RecoveryCase, "calls">;
-/** Makes a directory only when it is needed, since a sample skips most. */
+/** Builds a directory lazily, because sampling skips most of them. */
 type Source = () => Promise<Found> | Found;
 
-/** @param stride one of so many directories is tried. */
+/** @param stride the sampling interval for directories. */
 export async function recoveryCases(stride: number): Promise<RecoveryCase[]> {
   const ways = new Map<string, RecoveryCase>();
   const look = async (source: Source): Promise<void> => {
@@ -52,7 +52,7 @@ async function recoveryOf(disk: MemoryDisk): Promise<readonly string[]> {
   return [...faulty.calls];
 }
 
-/** What a power failure can leave at any point of a life. */
+/** Yields the states that a power failure can leave at any point of a workload. */
 async function* crashed(waits: boolean): AsyncGenerator<Source> {
   const trace = await record(waits, live);
   const image = new DiskImage();
@@ -68,7 +68,7 @@ async function* crashed(waits: boolean): AsyncGenerator<Source> {
   }
 }
 
-/** What each failed call can leave. */
+/** Yields the states that each failed call can leave. */
 async function* failed(waits: boolean): AsyncGenerator<Source> {
   const { calls } = await dieAt(waits, null, -1);
   for (const [how, fault] of Object.entries(failures)) {
@@ -97,7 +97,7 @@ async function dieAt(
   return { disk, promised: life.promised, calls: faulty.calls.length };
 }
 
-/** The newest snapshot is damaged, and the log has everything in it. */
+/** The newest snapshot is corrupt, but the log still covers all of its entries. */
 async function damagedSnapshot(): Promise<Found> {
   const { disk, life } = await newLife();
   await life.save({ term: 1, votedFor: 1 }, life.entries(1, 1, [5, 5, 5]));
@@ -105,7 +105,7 @@ async function damagedSnapshot(): Promise<Found> {
   disk.kill();
   disk.edit(`${directory}/snapshot-1-2`, (bytes) => flip(bytes, 100));
   const promised = { ...life.promised, snapshots: [null] };
-  return { name: "a damaged snapshot", disk, promised };
+  return { name: "a corrupt snapshot", disk, promised };
 }
 
 /** The disk kept the later records of the last batch, and lost the first. */

@@ -1,4 +1,4 @@
-/** The life of a node in miniature, and what the node has been promised at each moment. */
+/** A miniature storage workload of a node, which tracks the durability guarantees at each step. */
 import type { LogEntry, HardState, SnapshotMeta } from "../../../../raft/core/types.js";
 import type { StorageFs } from "../../../../raft/persister/disk/storageFs.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
@@ -7,7 +7,7 @@ import { type LogState, nothing, statesOf } from "../logModel.js";
 import { directory, segmentBytes, writeSnapshot } from "../support.js";
 import { type Recorded, RecordingDisk } from "../../../support/recordingDisk.js";
 
-/** What a recovery may find. */
+/** The states that a recovery may return. */
 export interface Promised {
   /** The last acknowledged state, and those saved since. */
   readonly states: readonly LogState[];
@@ -17,13 +17,13 @@ export interface Promised {
 
 export const nothingPromised: Promised = { states: [nothing], snapshots: [null] };
 
-/** The same in every run, so that a failure can be reproduced. */
+/** Deterministic, so that a failure can be reproduced. */
 export function openOptions(waits: boolean) {
   return {
     nodeId: 1,
     segmentBytes,
     now: () => 0,
-    // Tens of thousands of processes are "killed", and their timers would go on.
+    // No timers: tens of thousands of simulated processes are killed, and would leak them.
     every: () => () => {},
     randomBytes: (count: number) => new Uint8Array(count).fill(7),
     syncPolicy: { waits: () => waits, observe: () => {} },
@@ -39,7 +39,7 @@ export interface Host {
 export class Life {
   promised: Promised = nothingPromised;
   phase: "opening" | "running" | "closing" | "closed" = "closed";
-  /** What `onFailure` was called with. */
+  /** The errors passed to `onFailure`. */
   readonly failures: Error[] = [];
   /** Batches that were acknowledged after a failure. */
   lateAcknowledgements = 0;
@@ -79,7 +79,7 @@ export class Life {
     this.phase = "closed";
   }
 
-  /** Resolves when the batch is acknowledged. The promise may be ignored. */
+  /** Resolves when the batch is acknowledged. Callers need not await it. */
   save(hardState: HardState | null, entries: readonly LogEntry[] = []): Promise<void> {
     const { states, snapshots } = this.promised;
     const all = [...states, ...statesOf(states.at(-1)!, hardState, entries)];
@@ -106,7 +106,7 @@ export class Life {
     }));
   }
 
-  /** The promise may be ignored. */
+  /** Callers need not await the result. */
   snapshot(meta: SnapshotMeta, kind: "local" | "received"): Promise<void> {
     const taken = this.#takeSnapshot(meta, kind);
     taken.catch(() => {});
@@ -127,7 +127,7 @@ export class Life {
     this.#acknowledge(state);
   }
 
-  /** The log after everything that was saved so far. */
+  /** The log state after all saves so far. */
   get now(): LogState {
     return this.promised.states.at(-1)!;
   }
@@ -136,7 +136,7 @@ export class Life {
     return this.now.log.at(-1) ?? this.now.base;
   }
 
-  /** Entries up to here are committed, and never replaced. */
+  /** Entries up to this index are committed, and never replaced. */
   get committed(): number {
     return Math.max(this.promised.snapshots.at(-1)?.index ?? 0, this.now.base.index);
   }
@@ -166,7 +166,7 @@ export function stateAt({ index }: SnapshotMeta): Uint8Array {
   return new TextEncoder().encode(`state ${index};`.repeat(80));
 }
 
-/** All changes that a life makes to its disk. */
+/** Records all disk changes of a workload. */
 export async function record(
   waits: boolean,
   script: (life: Life) => Promise<void>,
@@ -189,7 +189,7 @@ export async function live(life: Life): Promise<void> {
   void life.save(null, life.entries(5, 1, [900, 900]));
   await first;
   await life.save({ term: 2, votedFor: -1 }, life.entries(7, 2, [20, 20, 20]));
-  // A conflict: the leader of term 3 has other entries 8 and 9.
+  // A conflict: the leader of term 3 has different entries at indexes 8 and 9.
   await life.save({ term: 3, votedFor: 0 }, life.entries(8, 3, [600, 600, 1200]));
   await life.save(null, life.entries(11, 3, [6000, 5]));
   const taken = life.snapshot({ index: 9, term: 3 }, "local");
@@ -219,7 +219,7 @@ export async function live(life: Life): Promise<void> {
   await life.close();
 }
 
-/** As `live`, with random steps. */
+/** Like `live`, but with random steps. */
 export async function liveAtRandom(life: Life, random: Prng): Promise<void> {
   await life.open();
   let pending: Promise<unknown>[] = [];

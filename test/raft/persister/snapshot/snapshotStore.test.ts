@@ -23,7 +23,7 @@ const block = 64 * 1024;
 const pathOf = (term: number, index: number) => `${directory}/snapshot-${term}-${index}`;
 const snapshotPaths = () => disk.paths().filter((path) => path.includes("snapshot"));
 
-/** Bytes without a period, so that swapped blocks are noticed. */
+/** Returns non-periodic bytes, so that swapped blocks are detected. */
 function pattern(size: number): Uint8Array {
   let x = 1;
   return Uint8Array.from({ length: size }, () => (x = (Math.imul(x, 48271) >>> 0) % 2147483647));
@@ -66,28 +66,31 @@ test.each([0, 1, 5, block - 1, block, block + 1, 3 * block + 7])(
 test.each([
   { writeMs: 1, writes: "small", least: 64, most: 66 },
   { writeMs: 50, writes: "large", least: 9, most: 14 },
-])("when a write takes $writeMs ms the next ones are $writes", async ({ writeMs, least, most }) => {
-  const clock = { now: 0 };
-  disk.fault = (operation) => {
-    if (operation === "write") clock.now += writeMs;
-    return null;
-  };
-  const persister = await open(disk, {
-    now: () => clock.now,
-    snapshotBufferBytes: 1024,
-    maxSnapshotBufferBytes: 8 * 1024,
-    maxSnapshotWriteMs: 10,
-  });
-  const state = pattern(block);
-  disk.calls.length = 0;
-  await writeSnapshot(persister, { index: 3, term: 1 }, state);
-  const writes = disk.calls.filter((call) => call.startsWith(`write ${pathOf(1, 3)}`));
-  expect(writes.length).toBeGreaterThanOrEqual(least);
-  expect(writes.length).toBeLessThanOrEqual(most);
-  expect(sameBytes(await readSnapshot(persister), state)).toBe(true);
-});
+])(
+  "adapts the write size when a write takes $writeMs ms: $writes",
+  async ({ writeMs, least, most }) => {
+    const clock = { now: 0 };
+    disk.fault = (operation) => {
+      if (operation === "write") clock.now += writeMs;
+      return null;
+    };
+    const persister = await open(disk, {
+      now: () => clock.now,
+      snapshotBufferBytes: 1024,
+      maxSnapshotBufferBytes: 8 * 1024,
+      maxSnapshotWriteMs: 10,
+    });
+    const state = pattern(block);
+    disk.calls.length = 0;
+    await writeSnapshot(persister, { index: 3, term: 1 }, state);
+    const writes = disk.calls.filter((call) => call.startsWith(`write ${pathOf(1, 3)}`));
+    expect(writes.length).toBeGreaterThanOrEqual(least);
+    expect(writes.length).toBeLessThanOrEqual(most);
+    expect(sameBytes(await readSnapshot(persister), state)).toBe(true);
+  },
+);
 
-test("a snapshot of a cluster with a newer version tells it, also after a restart", async () => {
+test("a snapshot records a newer cluster version, which survives a restart", async () => {
   const persister = await open(disk, { snapshotBufferBytes: 70 });
   const meta = { index: 7, term: 2, clusterVersion: { version: 2, id: pattern(16) } };
   const state = pattern(block + 100);
@@ -101,7 +104,7 @@ test("a snapshot of a cluster with a newer version tells it, also after a restar
   expect(sameBytes(await readSnapshot(again), state)).toBe(true);
 });
 
-test("a snapshot of a cluster with version 1 has the first format, for older programs", async () => {
+test("a snapshot at cluster version 1 uses the first format, for older binaries", async () => {
   await writeSnapshot(await open(disk), { index: 7, term: 2 }, pattern(100));
   const file = disk.contents(pathOf(2, 7));
   expect(file[8]).toBe(1);
@@ -118,7 +121,7 @@ describe("a snapshot being written", () => {
     expect(sameBytes(await readSnapshot(persister), pattern(100))).toBe(true);
   });
 
-  test("can be one of each kind at a time", async () => {
+  test("is limited to one of each kind at a time", async () => {
     const persister = await open(disk);
     const local = await persister.createSnapshot({ index: 3, term: 1 }, "local");
     const received = await persister.createSnapshot({ index: 3, term: 1 }, "received");
@@ -144,7 +147,7 @@ describe("a snapshot being written", () => {
     await persister.close();
   });
 
-  test("is removed at a restart", async () => {
+  test("is removed on restart", async () => {
     const persister = await open(disk);
     const writer = await persister.createSnapshot({ index: 3, term: 1 }, "received");
     await writer.write(pattern(1_000_000));
@@ -163,7 +166,7 @@ describe("a snapshot being written", () => {
     expect(snapshotPaths()).toEqual([]);
   });
 
-  test("needs a valid index", async () => {
+  test("requires a valid index", async () => {
     const persister = await open(disk);
     for (const index of [0, -1, 1.5, Number.NaN]) {
       const creating = persister.createSnapshot({ index, term: 1 }, "local");
@@ -214,7 +217,7 @@ describe("a newer snapshot", () => {
   });
 });
 
-test("a crash at any step of a commit leaves one undamaged snapshot, and a log that fits it", async () => {
+test("a crash at any step of a commit leaves one intact snapshot and a consistent log", async () => {
   for (let steps = 0; ; steps++) {
     disk = new MemoryDisk();
     const persister = await open(disk);
@@ -253,8 +256,8 @@ async function withSnapshot(on = disk): Promise<MemoryDisk> {
   return on;
 }
 
-describe("damage", () => {
-  test("to any bit is found when it is read, and the error names the block", async () => {
+describe("corruption", () => {
+  test("of any bit is detected on read, and the error names the block", async () => {
     await withSnapshot();
     const persister = await open(disk);
     const whole = disk.contents(pathOf(1, 4));
@@ -280,7 +283,7 @@ describe("damage", () => {
     }
   });
 
-  test("does no harm when the log has everything", async () => {
+  test("is harmless when the log still has all entries", async () => {
     await withSnapshot();
     disk.edit(pathOf(1, 4), (bytes) => flip(bytes, 1000));
     const log = vi.fn<StorageLog>();
@@ -291,7 +294,7 @@ describe("damage", () => {
     expect(snapshotPaths()).toEqual([`${pathOf(1, 4)}.broken`]);
   });
 
-  test("is refused when the log begins too late, or ends too early", async () => {
+  test("is fatal when the log starts too late or ends too early", async () => {
     const persister = await open(disk);
     const long = entries(1, 200).map((one) => ({ ...one, command: new Uint8Array(200) }));
     for (const one of long) await save(persister, { entries: [one] });
@@ -310,13 +313,13 @@ describe("damage", () => {
     expect(await refusal(other)).toMatchObject({ code: "CORRUPT", file: pathOf(1, 20) });
   });
 
-  test("makes the node use an older snapshot, if the log continues from there", async () => {
+  test("causes a fallback to an older snapshot, if the log continues from there", async () => {
     await withSnapshot();
     const older = disk.contents(pathOf(1, 4));
     const persister = await open(disk);
     await writeSnapshot(persister, { index: 8, term: 1 });
     await persister.close();
-    // As after a crash before the older one was removed.
+    // Simulate a crash before the older snapshot was removed.
     disk.replace(pathOf(1, 4), older);
     disk.edit(pathOf(1, 8), (bytes) => flip(bytes, 70));
     const again = await open(disk);
@@ -325,7 +328,7 @@ describe("damage", () => {
     expect(sameBytes(await readSnapshot(again), pattern(2 * block + 100))).toBe(true);
   });
 
-  test("is not reported for a snapshot of another directory, or with a changed name", async () => {
+  test("is not reported for a snapshot from another directory, or for a renamed one", async () => {
     await withSnapshot();
     const other = await withSnapshot(new MemoryDisk());
     const whole = disk.contents(pathOf(1, 4));
