@@ -1,21 +1,15 @@
 import { existsSync } from "node:fs";
 import { MprpcConfig } from "../config/mprpcConfig.js";
-import { formatAddress, parseAddress } from "../config/nodeAddress.js";
-import {
-  clerkDefaults,
-  probeTimeoutMs,
-  rpcDefaults,
-  rpcOptionsOf,
-  type ClerkOptions,
-  type RpcOptions,
-} from "../config/options.js";
+import { formatAddress, parseAddress } from "../lib/address.js";
 import { setAsyncDispose } from "../lib/asyncDispose.js";
 import { noBytes } from "../lib/bytes.js";
 import { messageOf, shown } from "../lib/errors.js";
 import { realEnvironment, type ClerkEnvironment } from "../lib/environment.js";
 import { toOptionNames, type OptionNames } from "../lib/optionNames.js";
+import { probeTimeoutMs } from "../proto/limits.js";
 import type { NodeStatus } from "../proto/status.js";
 import { MprpcChannel, type ChannelOptions } from "../rpc/mprpcChannel.js";
+import { rpcDefaults, resolveRpcOptions, type RpcOptions } from "../rpc/options.js";
 import { Calls, checkTimeout } from "./calls/calls.js";
 import { NodeTable, type ClerkNode, type KnownNode } from "./calls/nodeTable.js";
 import type { ServerNode } from "./calls/serverNode.js";
@@ -26,6 +20,7 @@ import { Leases } from "./locks/leases.js";
 import { ClusterMembers } from "./members.js";
 import { Namespace } from "./namespace.js";
 import { NodeChannels } from "./nodeChannels.js";
+import { clerkDefaults, type ClerkOptions } from "./options.js";
 import { RaftServerRpcUtil } from "./raftServerRpcUtil.js";
 import { fetchStatus } from "./status.js";
 import { Updates } from "./updates.js";
@@ -270,7 +265,7 @@ function channelOptionsOf(
 ): RpcOptions {
   const named = Object.entries(given).filter(([, value]) => value !== undefined);
   try {
-    return rpcOptionsOf({ ...defaults, ...Object.fromEntries(named) });
+    return resolveRpcOptions({ ...defaults, ...Object.fromEntries(named) });
   } catch (error) {
     throw new ClerkError("INVALID_ARGUMENT", messageOf(error), { cause: error });
   }

@@ -1,4 +1,4 @@
-import { replicated } from "../config/options.js";
+import { replicated } from "../proto/limits.js";
 import { ClerkError } from "./errors.js";
 import type { Deleted, Namespace } from "./namespace.js";
 import type { Key, KeyRange } from "./view.js";

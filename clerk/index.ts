@@ -27,6 +27,7 @@ export {
   type ReadOptions,
   type Written,
 } from "./namespace.js";
+export { clerkDefaults, type ClerkOptions } from "./options.js";
 export { RaftServerRpcUtil } from "./raftServerRpcUtil.js";
 export type { PutSettings, Transaction, TransactionResult } from "./transaction.js";
 export type { KeyValue, Key, KeyRange } from "./view.js";

@@ -1,5 +1,5 @@
 /** `clerk.members`: which nodes the cluster has, and how they change. */
-import { parseAddress } from "../config/nodeAddress.js";
+import { parseAddress } from "../lib/address.js";
 import type { OptionNames } from "../lib/optionNames.js";
 import { ClusterMethods, type mprpc } from "../proto/index.js";
 import { Outcome } from "../proto/keyValue.js";

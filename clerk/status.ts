@@ -1,5 +1,5 @@
-import { probeTimeoutMs } from "../config/options.js";
 import { Err, readErr } from "../proto/err.js";
+import { probeTimeoutMs } from "../proto/limits.js";
 import { measureClock, type NodeStatus } from "../proto/status.js";
 import { RpcStatus } from "../rpc/api/status.js";
 import type { AttemptFailure, ServerNode, ServerStatus } from "./calls/serverNode.js";

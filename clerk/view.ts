@@ -1,5 +1,4 @@
 import { isUint8Array } from "node:util/types";
-import { rpcLimits } from "../config/options.js";
 import { equalBytes, noBytes } from "../lib/bytes.js";
 import { messageOf, shown } from "../lib/errors.js";
 import {
@@ -9,6 +8,7 @@ import {
   type Range,
 } from "../proto/keyValue.js";
 import { keepBytes } from "../rpc/api/handCodec.js";
+import { rpcLimits } from "../rpc/options.js";
 import type { ValueCodec } from "./codecs.js";
 import { checkOptions, ClerkError } from "./errors.js";
 

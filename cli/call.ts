@@ -1,7 +1,6 @@
 /** `mprpc call`: lists, describes and calls the services of a running server. */
 import type protobuf from "protobufjs";
-import { parseAddress } from "../config/nodeAddress.js";
-import { rpcLimits } from "../config/options.js";
+import { parseAddress } from "../lib/address.js";
 import { messageOf } from "../lib/errors.js";
 import {
   complain,
@@ -34,6 +33,9 @@ import {
   type ErrorDetail,
   type Metadata,
 } from "../rpc/index.js";
+
+/** Maximum size of one JSON request on standard input. */
+const maxRequestJsonBytes = 16 * 1024 * 1024;
 
 const help = `Usage: mprpc call [options] HOST:PORT list [SERVICE]
        mprpc call [options] HOST:PORT describe [NAME]
@@ -214,11 +216,11 @@ class Caller {
 
   async #request(argument: string): Promise<unknown> {
     if (argument !== "-") return parseJson(argument);
-    return parseJson((await readInput(this.#terminal, rpcLimits.maxRequestJsonBytes)).toString());
+    return parseJson((await readInput(this.#terminal, maxRequestJsonBytes)).toString());
   }
 
   async *#requests(): AsyncGenerator {
-    for await (const line of inputLines(this.#terminal, rpcLimits.maxRequestJsonBytes))
+    for await (const line of inputLines(this.#terminal, maxRequestJsonBytes))
       if (line.trim() !== "") yield parseJson(line);
   }
 

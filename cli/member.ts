@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Member, Members } from "../clerk/calls/members.js";
 import type { Clerk, ClerkSettings } from "../clerk/clerk.js";
-import { clerkDefaults } from "../config/options.js";
+import { clerkDefaults } from "../clerk/options.js";
 import {
   confirm,
   exitCodes,

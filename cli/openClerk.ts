@@ -3,7 +3,7 @@ import { Clerk, type ClerkSettings } from "../clerk/clerk.js";
 import { ClerkError } from "../clerk/errors.js";
 import type { Member } from "../clerk/calls/members.js";
 import { channelSecurity, type Login } from "../clerk/login.js";
-import { parseAddress } from "../config/nodeAddress.js";
+import { parseAddress } from "../lib/address.js";
 import { exitCodes, parseInteger, UsageError, type Terminal } from "../lib/commandLine.js";
 import { readSecretFile } from "../lib/secretFile.js";
 import { MprpcChannel, type ChannelOptions } from "../rpc/mprpcChannel.js";

@@ -1,6 +1,6 @@
 /** `mprpc top`: the clients and keys that keep a cluster busy. */
 import type { Clerk } from "../clerk/clerk.js";
-import { clerkDefaults } from "../config/options.js";
+import { clerkDefaults } from "../clerk/options.js";
 import { exitCodes, checkOperands, type Command } from "../lib/commandLine.js";
 import { formatBytes } from "../lib/bytes.js";
 import { escapeBytes, escapeControls, printableJson } from "../lib/escape.js";

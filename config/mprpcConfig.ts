@@ -1,8 +1,9 @@
 import { readFileSync, statSync } from "node:fs";
+import { canonicalAddress, everywhere, parseHost, parsePort } from "../lib/address.js";
+import { ConfigError } from "../lib/configError.js";
 import { errnoOf, messageOf } from "../lib/errors.js";
-import { ConfigError } from "./configError.js";
-import { canonicalAddress, everywhere, parseHost, parsePort } from "./nodeAddress.js";
-import { maxConfigFileBytes } from "./options.js";
+
+export const maxConfigFileBytes = 1024 * 1024;
 
 /** One node of the cluster. Its id is its position in the node list. */
 export interface NodeAddress {

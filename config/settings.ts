@@ -1,81 +1,94 @@
-/** Reads the settings of a server from the node list, the environment and the command line. */
-import { ConfigError } from "./configError.js";
-import type { MprpcConfig } from "./mprpcConfig.js";
+/** Reads settings from the config file, the environment and the command line. */
+import { ConfigError } from "../lib/configError.js";
 import {
-  cppNodes,
-  kvOptionsOf,
-  kvTable,
-  nodeTable,
-  raftDefaults,
-  raftTable,
-  rangeProblem,
-  rpcDefaults,
-  rpcTable,
-  storageDefaults,
-  storageTable,
-  type KvOptions,
-  type NodeOptions,
-  type RaftOptions,
-  type RpcOptions,
-  type StorageOptions,
-  type Table,
-} from "./options.js";
+  describeInvalid,
+  type Option,
+  type OptionTable,
+  type OptionValues,
+} from "../lib/options.js";
+import type { MprpcConfig } from "./mprpcConfig.js";
 
-/** The options that were set, without the defaults of the others. */
-export interface Settings {
-  readonly rpc: Partial<RpcOptions>;
-  readonly raft: Partial<RaftOptions>;
-  readonly storage: Partial<StorageOptions>;
-  readonly kv: Partial<KvOptions>;
-  readonly node: Partial<NodeOptions>;
+type Tables = Readonly<Record<string, OptionTable>>;
+
+/** The explicitly set options of each table, without defaults. */
+export type SettingValues<T extends Tables> = {
+  readonly [Group in keyof T]: Partial<OptionValues<T[Group]>>;
+};
+
+/** A violated constraint between settings. It is reported at the first of `keys` that was set. */
+export type Conflict = readonly [keys: readonly string[], message: string];
+
+/** The settings that a program accepts: the described options in `tables`. */
+export class SettingsSchema<T extends Tables> {
+  readonly #tables: T;
+  readonly #findConflict: (settings: SettingValues<T>) => Conflict | undefined;
+  readonly #options = new Map<string, Option<unknown>>();
+
+  constructor(tables: T, findConflict: (settings: SettingValues<T>) => Conflict | undefined) {
+    this.#tables = tables;
+    this.#findConflict = findConflict;
+    for (const [key, option] of Object.values(tables).flatMap((table) => Object.entries(table)))
+      if (typeof option !== "number" && option.description !== undefined)
+        this.#options.set(key, option);
+  }
+
+  /**
+   * `flags` override the environment (`KV_<UPPER_SNAKE>`), which overrides the config file.
+   * @throws ConfigError for an unknown key, an invalid value or conflicting settings.
+   */
+  read(
+    config: Pick<MprpcConfig, "fileName" | "options">,
+    environment: Readonly<Record<string, string | undefined>> = {},
+    flags: ReadonlyMap<string, string> = new Map(),
+  ): SettingValues<T> {
+    const inputs = new Map<string, Input>();
+    for (const [key, { value, line }] of config.options)
+      inputs.set(key, { value, line, source: config.fileName });
+    for (const key of this.#options.keys()) {
+      const source = environmentName(key);
+      const value = environment[source]?.trim() ?? "";
+      if (value !== "") inputs.set(key, { value, source, line: 0 });
+    }
+    for (const [key, value] of flags) inputs.set(key, { value, source: "--set", line: 0 });
+
+    const values = [...inputs].map(([key, input]) => [key, this.#parse(key, input)] as const);
+    const groups = Object.entries(this.#tables).map(([group, table]) => [
+      group,
+      Object.fromEntries(values.filter(([key]) => Object.hasOwn(table, key))),
+    ]);
+    const settings = Object.fromEntries(groups) as SettingValues<T>;
+    const conflict = this.#findConflict(settings);
+    if (conflict === undefined) return settings;
+    const input = conflict[0].map((key) => inputs.get(key)).find(Boolean);
+    throw new ConfigError(input?.source ?? "settings", input?.line ?? 0, conflict[1]);
+  }
+
+  /** Help text with one paragraph per setting. */
+  describe(): string {
+    const paragraphs = [...this.#options].map(([key, option]) => {
+      const text = option.description!.replaceAll(/(.{1,74})(?:\s+|$)/g, "      $1\n");
+      return `  ${key}=${String(option.default)} (${option.expected})\n${text}`;
+    });
+    return paragraphs.join("");
+  }
+
+  #parse(key: string, { value, source, line }: Input): unknown {
+    const option = this.#options.get(key);
+    if (option === undefined) {
+      const problem = `unknown setting ${key}: remove it or correct its name`;
+      throw new ConfigError(source, line, `${problem} (mprpc server --help lists all settings)`);
+    }
+    const parsed = parseAs(typeof option.default, value);
+    if (option.isValid(parsed)) return parsed;
+    throw new ConfigError(source, line, describeInvalid(key, option, JSON.stringify(value)));
+  }
 }
 
-const tables = {
-  rpc: rpcTable,
-  raft: raftTable,
-  storage: storageTable,
-  kv: kvTable,
-  node: nodeTable,
-};
-const all: Table = Object.assign({}, ...Object.values(tables)) as Table;
-
-/** A value as it was written, and where. */
-interface Given {
+/** An unparsed value and its origin. */
+interface Input {
   readonly value: string;
   readonly source: string;
   readonly line: number;
-}
-
-/**
- * A flag (`flags`, by key) beats the environment variable `KV_<UPPER_SNAKE>`, which beats the node
- * list.
- * @throws ConfigError for an unknown key, and for a value that is malformed, out of range or in
- *   conflict with another setting.
- */
-export function readSettings(
-  config: Pick<MprpcConfig, "fileName" | "options">,
-  environment: Readonly<Record<string, string | undefined>> = {},
-  flags: ReadonlyMap<string, string> = new Map(),
-): Settings {
-  const given = new Map<string, Given>();
-  for (const [key, { value, line }] of config.options)
-    given.set(key, { value, line, source: config.fileName });
-  for (const key of Object.keys(all)) {
-    const name = environmentName(key);
-    const value = environment[name]?.trim() ?? "";
-    if (value !== "") given.set(key, { value, source: name, line: 0 });
-  }
-  for (const [key, value] of flags) given.set(key, { value, source: "--set", line: 0 });
-
-  const values = new Map<string, unknown>();
-  for (const [key, setting] of given) values.set(key, parse(key, setting));
-  const groups = Object.entries(tables).map(([group, table]) => [
-    group,
-    Object.fromEntries([...values].filter(([key]) => Object.hasOwn(table, key))),
-  ]);
-  const settings = Object.fromEntries(groups) as Settings;
-  checkTogether(settings, given);
-  return settings;
 }
 
 /** The environment variable that sets `key`: `KV_HEARTBEAT_MS` for `heartbeatMs`. */
@@ -83,85 +96,9 @@ export function environmentName(key: string): string {
   return `KV_${key.replace(/[A-Z]/g, (letter) => `_${letter}`).toUpperCase()}`;
 }
 
-function parse(key: string, { value, source, line }: Given): unknown {
-  const option = Object.hasOwn(all, key) ? all[key] : undefined;
-  if (option === undefined) {
-    const problem = `there is no setting ${key}: remove it, or correct its name`;
-    throw new ConfigError(source, line, `${problem} (mprpc server --help lists all settings)`);
-  }
-  if (typeof option === "number" || option.about === undefined)
-    throw new ConfigError(source, line, `${key} can no longer be set: remove it`);
-  const parsed = parseAs(typeof option.default, value);
-  if (option.allows(parsed)) return parsed;
-  throw new ConfigError(source, line, rangeProblem(key, option, JSON.stringify(value)));
-}
-
-/** Null when `value` is not of this type. */
+/** Returns null if `value` is not of this type. */
 function parseAs(type: string, value: string): unknown {
   if (type === "number") return /^-?[0-9]{1,15}$/.test(value) ? Number(value) : null;
   if (type === "boolean") return value === "true" || (value === "false" ? false : null);
   return value;
-}
-
-/** The most bytes that an AppendEntries or a log record has beside its payload. */
-const overheadBytes = 512;
-
-/** @throws ConfigError that names where the first of the conflicting settings was set. */
-function checkTogether(settings: Settings, given: ReadonlyMap<string, Given>): void {
-  const { heartbeatMs, minElectionTimeoutMs, maxElectionTimeoutMs, readMode } = {
-    ...raftDefaults,
-    ...settings.raft,
-  };
-  const { maxRequestBytes } = { ...rpcDefaults, ...settings.rpc };
-  const { segmentBytes, diskReserveBytes, maxRecordBytes } = {
-    ...storageDefaults,
-    ...settings.storage,
-  };
-  const { maxKeyBytes, commandCodec } = kvOptionsOf(settings.kv);
-  const require = (holds: boolean, keys: readonly string[], problem: string): void => {
-    if (holds) return;
-    const place = keys.map((key) => given.get(key)).find((found) => found !== undefined);
-    throw new ConfigError(place?.source ?? "settings", place?.line ?? 0, problem);
-  };
-  // One lost heartbeat must not start an election (Raft §5.6).
-  require(minElectionTimeoutMs > 2 * heartbeatMs, [
-    "minElectionTimeoutMs",
-    "heartbeatMs",
-  ], `minElectionTimeoutMs (${minElectionTimeoutMs}) must be more than twice heartbeatMs (${heartbeatMs})`);
-  // Without a spread all candidates would start their elections at the same time (Raft §5.2).
-  require(maxElectionTimeoutMs > minElectionTimeoutMs, [
-    "maxElectionTimeoutMs",
-    "minElectionTimeoutMs",
-  ], `maxElectionTimeoutMs (${maxElectionTimeoutMs}) must be more than minElectionTimeoutMs (${minElectionTimeoutMs})`);
-  const minRequest = maxKeyBytes + overheadBytes;
-  const maxRequest = maxRecordBytes - overheadBytes;
-  require(maxRequestBytes >= minRequest && maxRequestBytes <= maxRequest, [
-    "maxRequestBytes",
-  ], `maxRequestBytes (${maxRequestBytes}) must be from ${minRequest}, for the longest key, to ${maxRequest}, for the log`);
-  // The next segment is made while the current one is filled: the reserve must have room for both.
-  require(diskReserveBytes === 0 || diskReserveBytes >= 2 * segmentBytes, [
-    "diskReserveBytes",
-    "segmentBytes",
-  ], `diskReserveBytes (${diskReserveBytes}) must be 0 or at least twice segmentBytes (${segmentBytes})`);
-  if (commandCodec !== "boost") return;
-  const { maxHeartbeatMs } = cppNodes;
-  require(heartbeatMs <= maxHeartbeatMs, [
-    "heartbeatMs",
-    "commandCodec",
-  ], `heartbeatMs (${heartbeatMs}) must be at most ${maxHeartbeatMs} with commandCodec=boost`);
-  require(readMode === "readIndex", [
-    "readMode",
-    "commandCodec",
-  ], `readMode must be readIndex with commandCodec=boost: C++ nodes uphold no lease`);
-}
-
-/** A paragraph for each setting, in lines of at most 80 characters. */
-export function describeSettings(): string {
-  return Object.entries(all)
-    .map(([key, option]) => {
-      if (typeof option === "number" || option.about === undefined) return "";
-      const text = option.about.replaceAll(/(.{1,74})(?:\s+|$)/g, "      $1\n");
-      return `  ${key}=${String(option.default)} (${option.range})\n${text}`;
-    })
-    .join("");
 }

@@ -1,4 +1,3 @@
-import { kvOptionsOf, type KvOptions } from "../config/options.js";
 import { realEnvironment, type RaftEnvironment } from "../lib/environment.js";
 import { silentLogger, type Logger } from "../lib/logger.js";
 import { ApplyChan } from "../raft/applyChan.js";
@@ -12,6 +11,7 @@ import { Audit } from "./access/audit.js";
 import { Passwords } from "./access/passwords.js";
 import { ClusterService } from "./members/clusterService.js";
 import { accessKind } from "./op/entries.js";
+import { resolveKvOptions, type KvOptions } from "./options.js";
 import { AppliedState } from "./service/appliedState.js";
 import { BusyKeys } from "./service/busyKeys.js";
 import { DataLimit } from "./service/dataLimit.js";
@@ -101,7 +101,7 @@ export class KvServer {
 
   constructor(config: KvServerConfig) {
     const { raft, persister, environment = realEnvironment, log = silentLogger } = config;
-    const options = kvOptionsOf(config.options ?? {});
+    const options = resolveKvOptions(config.options ?? {});
     this.#raft = raft;
     this.#environment = environment;
     const waitApplyCh = this.#waitApplyCh;

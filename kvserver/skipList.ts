@@ -1,6 +1,6 @@
-import { replicated } from "../config/options.js";
 import { noBytes } from "../lib/bytes.js";
 import { endOfKeys, type Range } from "../proto/keyValue.js";
+import { replicated } from "../proto/limits.js";
 import { maxSlabContentBytes } from "./store/byteArena.js";
 import { ByteHash } from "./store/byteHash.js";
 import { copyBytes } from "./store/freshBytes.js";

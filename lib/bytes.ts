@@ -1,3 +1,6 @@
+export const KiB = 1024;
+export const MiB = 1024 * KiB;
+
 /** Shared, so that fields without content need no new array. */
 export const noBytes: Uint8Array = new Uint8Array(0);
 

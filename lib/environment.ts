@@ -2,6 +2,9 @@ import { randomBytes } from "node:crypto";
 import { performance } from "node:perf_hooks";
 import { turn } from "./tick.js";
 
+/** Maximum delay of a Node.js timer. A longer delay fires immediately. */
+export const maxTimerMs = 2 ** 31 - 1;
+
 /** Cancels a timer when it is called. */
 export interface Timer {
   (): void;

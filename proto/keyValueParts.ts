@@ -1,11 +1,11 @@
 /** What the codecs of the service `KeyValue` have in common: fields, ranges and entries. */
-import { replicated } from "../config/options.js";
 import { noBytes } from "../lib/bytes.js";
 import { varintBytes } from "../lib/varint.js";
 import { tag, writeBytes, writeNumber } from "../rpc/api/handCodec.js";
 import type { ByteWriter } from "../rpc/protobuf/byteWriter.js";
 import type { MessageReader } from "../rpc/protobuf/messageReader.js";
 import type { KvEntry, Range, RangeRead } from "./keyValue.js";
+import { replicated } from "./limits.js";
 
 /** What may be left out of a message that is encoded: fields that are empty, 0 or false. */
 export type Init<T> = T extends Uint8Array

@@ -2,8 +2,8 @@
  * The operations of the original's service, `kvServerRpc`, as the service, the log and the dump tool know
  * them. They do not grow any more: docs/README.md says how to add one to the service `KeyValue`.
  */
-import { replicated } from "../config/options.js";
 import { equalBytes } from "../lib/bytes.js";
+import { replicated } from "./limits.js";
 
 const encoder = new TextEncoder();
 

@@ -2,6 +2,7 @@ export { ApplyChan, type ApplyChanLimits } from "./applyChan.js";
 export type { ApplyMsg, CommandMsg, SnapshotMsg } from "./applyMsg.js";
 export type { ClusterVersion } from "./core/types.js";
 export type { RaftEnvironment } from "../lib/environment.js";
+export { raftDefaults, type RaftOptions } from "./options.js";
 export type { Persister, SnapshotReader, SnapshotWriter } from "./persister/persister.js";
 export { StorageError } from "./persister/disk/storageError.js";
 export { WalPersister, type WalPersisterOptions } from "./persister/walPersister.js";

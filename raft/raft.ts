@@ -1,4 +1,3 @@
-import { raftDefaults, type RaftOptions } from "../config/options.js";
 import { noBytes } from "../lib/bytes.js";
 import { realEnvironment, type RaftEnvironment } from "../lib/environment.js";
 import { silentLogger, type Logger } from "../lib/logger.js";
@@ -35,6 +34,7 @@ import { FollowerReads } from "./driver/followerReads.js";
 import { compactionPoint, Snapshots, type TrailingLog } from "./driver/snapshots.js";
 import { PutTimes } from "./driver/putTimes.js";
 import { HeldMessages, PendingReads, type Messages } from "./driver/waiting.js";
+import { raftDefaults, type RaftOptions } from "./options.js";
 import type { DiskSpace, Persister } from "./persister/persister.js";
 import type { UnaryChannel } from "../rpc/api/service.js";
 import type { RaftConfig, RaftStatus, StartResult } from "./raftConfig.js";

@@ -1,7 +1,7 @@
-import type { RaftOptions } from "../config/options.js";
 import type { RaftEnvironment } from "../lib/environment.js";
 import type { Logger } from "../lib/logger.js";
 import type { FollowerStatus, Member, Members, PeerPolicy, SoftState } from "./core/index.js";
+import type { RaftOptions } from "./options.js";
 import type { RaftPeer } from "./raftPeer.js";
 
 export interface RaftConfig {

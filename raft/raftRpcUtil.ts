@@ -1,20 +1,14 @@
-import {
-  probeTimeoutMs,
-  raftDefaults,
-  rpcDefaults,
-  maxTransferMs,
-  type RaftOptions,
-  type RpcOptions,
-} from "../config/options.js";
 import { errnoOf, isError, messageOf } from "../lib/errors.js";
 import { silentLogger, type Logger } from "../lib/logger.js";
 import { raftRpcMethods } from "../proto/index.js";
+import { probeTimeoutMs } from "../proto/limits.js";
 import type { ServerAddress } from "../rpc/client/dial.js";
 import { MprpcChannel, type SeveralAddresses } from "../rpc/mprpcChannel.js";
 import { MprpcController } from "../rpc/mprpcController.js";
 import type { ChannelCredentials } from "../rpc/api/authentication.js";
 import type { UnaryChannel } from "../rpc/api/service.js";
 import { callUnary } from "../rpc/api/stub.js";
+import { rpcDefaults, maxTransferMs, type RpcOptions } from "../rpc/options.js";
 import type { ClientTlsOptions } from "../rpc/tls/tlsOptions.js";
 import { RpcStatus, type RpcError } from "../rpc/api/status.js";
 import { maxSyncMs } from "./core/coreOptions.js";
@@ -29,6 +23,7 @@ import type {
   TimeoutNow,
   TimeoutNowReply,
 } from "./core/types.js";
+import { raftDefaults, type RaftOptions } from "./options.js";
 import { appendOverheadBytes } from "./transport/raftCodec.js";
 import {
   fromSnapshotResponse,

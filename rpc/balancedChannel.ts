@@ -1,4 +1,3 @@
-import { rpcDefaults, rpcLimits } from "../config/options.js";
 import { checkOptionNames, type OptionNames } from "../lib/optionNames.js";
 import {
   callRepeatedly,
@@ -12,6 +11,10 @@ import { channelOptionNames, MprpcChannel, type ChannelOptions } from "./mprpcCh
 import type { CallOptions, MprpcController } from "./mprpcController.js";
 import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "./api/service.js";
 import { RpcStatus } from "./api/status.js";
+import { rpcDefaults } from "./options.js";
+
+/** Interval between trial calls to an unresponsive server under `round_robin`. */
+const silentServerTrialMs = 30_000;
 
 /**
  * `pick_first`: all calls go to the first server that can be reached, until its connection is lost.
@@ -177,7 +180,7 @@ export class BalancedChannel implements RpcChannel {
     const waiting = left.filter((channel) => channel.state === "connecting");
     const among = ready.length > 0 ? ready : waiting.length > 0 ? waiting : left;
     const next = among[this.#at++ % among.length]!;
-    if (next.silent) this.#nextTrials.set(next, now + rpcLimits.silentServerTrialMs);
+    if (next.silent) this.#nextTrials.set(next, now + silentServerTrialMs);
     return next;
   }
 }

@@ -15,6 +15,7 @@ export type {
   MetadataEntry,
   RetryPolicy,
 } from "./mprpcController.js";
+export { rpcDefaults, type RpcOptions } from "./options.js";
 export { RpcProvider, type Address, type RpcProviderOptions } from "./rpcProvider.js";
 export type { ChannelCredentials } from "./api/authentication.js";
 export type { ServerAddress } from "./client/dial.js";

@@ -1,7 +1,5 @@
 import type { Socket } from "node:net";
 import { messageOf, shown } from "../lib/errors.js";
-import type { NodeAddress } from "../config/mprpcConfig.js";
-import { rpcDefaults, rpcLimits, rpcOptionsOf, type RpcOptions } from "../config/options.js";
 import { checkOptionNames, toOptionNames, type OptionNames } from "../lib/optionNames.js";
 import type { ChannelCredentials } from "./api/authentication.js";
 import { backoffMs } from "../lib/backoff.js";
@@ -28,7 +26,11 @@ import type {
   UnaryChannel,
 } from "./api/service.js";
 import { RpcError, RpcStatus } from "./api/status.js";
+import { rpcDefaults, rpcLimits, resolveRpcOptions, type RpcOptions } from "./options.js";
 import { clientTlsOptionNames, type ClientTlsOptions } from "./tls/tlsOptions.js";
+
+/** Draining connections per channel. Above this count, the oldest is closed. */
+export const maxRetiredConnections = 16;
 
 export type MprpcChannelOptions = ChannelOptions & (ServerAddress | SeveralAddresses);
 
@@ -55,8 +57,9 @@ export const channelOptionNames: OptionNames<ChannelOptions> = {
   credentials: true,
   ...toOptionNames(rpcDefaults),
 };
-/** A node of `MprpcConfig` can be passed as it is; its other fields are ignored. */
-const optionNames: OptionNames<ChannelOptions & ServerAddress & SeveralAddresses & NodeAddress> = {
+/** `id`, `nodeId` and `line` are ignored, so that a node of `MprpcConfig` can be passed directly. */
+const optionNames: OptionNames<ChannelOptions & ServerAddress & SeveralAddresses> &
+  Record<"id" | "nodeId" | "line", true> = {
   host: true,
   port: true,
   addresses: true,
@@ -135,7 +138,7 @@ export class MprpcChannel implements RpcChannel {
     const { tls, credentials, ...rest } = options;
     const [addresses, limits] = takeAddresses(rest);
     this.#credentials = credentials;
-    this.#options = rpcOptionsOf(limits);
+    this.#options = resolveRpcOptions(limits);
     this.#dialer = new Dialer(addresses, this.#options.connectTimeoutMs, tls);
     this.#connectionOwner = {
       options: this.#options,
@@ -487,9 +490,9 @@ export class MprpcChannel implements RpcChannel {
 
   /** Limits the sockets to a server that refuses new calls and never answers the old ones. */
   #dropOldestRetired(): void {
-    if (this.#retired.size <= rpcLimits.maxRetiredConnections) return;
+    if (this.#retired.size <= maxRetiredConnections) return;
     const [oldest] = this.#retired;
-    const text = `${this.#address} has left calls unanswered on ${rpcLimits.maxRetiredConnections} connections`;
+    const text = `${this.#address} has left calls unanswered on ${maxRetiredConnections} connections`;
     oldest?.destroy(new RpcError(RpcStatus.UNAVAILABLE, text));
   }
 

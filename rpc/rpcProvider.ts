@@ -1,6 +1,6 @@
-import { rpcDefaults, rpcLimits, rpcOptionsOf, type RpcOptions } from "../config/options.js";
 import { checkOptionNames, toOptionNames, type OptionNames } from "../lib/optionNames.js";
 import type { Interceptor } from "./api/interceptor.js";
+import { rpcDefaults, rpcLimits, resolveRpcOptions, type RpcOptions } from "./options.js";
 import type { ProviderContext } from "./server/callRunner.js";
 import { interceptService } from "./server/interceptService.js";
 import {
@@ -64,7 +64,7 @@ export class RpcProvider {
     checkOptionNames("RpcProvider", given, optionNames);
     checkOptionNames("tls", given.tls ?? undefined, serverTlsOptionNames);
     const { onError = () => {}, tls = null, interceptors = [], ...limits } = given;
-    const options = rpcOptionsOf(limits);
+    const options = resolveRpcOptions(limits);
     this.shared = {
       options,
       methods: new MethodTable(),

@@ -4,12 +4,13 @@ import { NodeTable } from "../../clerk/calls/nodeTable.js";
 import { KeepAliveCall, WriteCall } from "../../clerk/calls/requests.js";
 import { Clerk } from "../../clerk/clerk.js";
 import { Pages } from "../../clerk/list.js";
+import { clerkDefaults } from "../../clerk/options.js";
 import { RaftServerRpcUtil } from "../../clerk/raftServerRpcUtil.js";
-import { formatAddress } from "../../config/nodeAddress.js";
-import { clerkDefaults, rpcDefaults } from "../../config/options.js";
+import { formatAddress } from "../../lib/address.js";
 import { realEnvironment } from "../../lib/environment.js";
 import { OperationKind } from "../../proto/keyValue.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
+import { rpcDefaults } from "../../rpc/options.js";
 import type { DataClient, KeyRange, Lease, Swapped } from "./client.js";
 
 /**

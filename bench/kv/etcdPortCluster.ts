@@ -1,4 +1,4 @@
-import { formatAddress } from "../../config/nodeAddress.js";
+import { formatAddress } from "../../lib/address.js";
 import { connectLeanly } from "./leanEtcdClient.js";
 import { MprpcCluster } from "./mprpcCluster.js";
 import type { Caller } from "./target.js";

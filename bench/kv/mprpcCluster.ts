@@ -1,7 +1,7 @@
 import { randomBytes } from "node:crypto";
 import path from "node:path";
 import { Clerk, type ClerkNode, type ServerStatus } from "mprpc-raft/clerk";
-import { formatAddress } from "../../config/nodeAddress.js";
+import { formatAddress } from "../../lib/address.js";
 import { ProcessCluster } from "../../test/support/processCluster.js";
 import { issueCertificates, openAll } from "./certificates.js";
 import { eventually, maxRevivalMs, revivalPollMs } from "./processes.js";

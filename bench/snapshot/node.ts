@@ -3,8 +3,9 @@
  * node.js CONFIG_FILE ID DATA_DIR
  */
 import { monitorEventLoopDelay, PerformanceObserver } from "node:perf_hooks";
+import { readSettings } from "../../kvserver/settings.js";
 import { silentLogger } from "../../lib/logger.js";
-import { MprpcConfig, readSettings } from "../../config/index.js";
+import { MprpcConfig } from "../../config/index.js";
 import { KvNode } from "../../kvserver/process/node.js";
 import { placeIn } from "../../kvserver/process/place.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";

@@ -1,7 +1,8 @@
-import { maxTransferMs, type ClerkOptions } from "../../config/options.js";
 import { Outcome } from "../../proto/keyValue.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { backoffMs } from "../../lib/backoff.js";
+import { maxTransferMs } from "../../rpc/options.js";
+import type { ClerkOptions } from "../options.js";
 import { CallList, type Call, type NodeReply } from "./call.js";
 import type { ClerkEnvironment } from "../../lib/environment.js";
 import { PlainCalls } from "../cpp/plainCalls.js";

@@ -1,7 +1,8 @@
-import { clerkLimits, type ClerkOptions, type RpcOptions } from "../../config/options.js";
 import type { ClerkEnvironment } from "../../lib/environment.js";
 import { shown } from "../../lib/errors.js";
+import type { RpcOptions } from "../../rpc/options.js";
 import { ClerkError } from "../errors.js";
+import { clerkLimits, type ClerkOptions } from "../options.js";
 import type { Call, CallOptions } from "./call.js";
 import { Dispatcher } from "./dispatcher.js";
 import type { Members } from "./members.js";

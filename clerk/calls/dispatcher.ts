@@ -1,6 +1,6 @@
-import type { ClerkOptions } from "../../config/options.js";
 import { withoutStack } from "../../rpc/api/status.js";
 import { listenToAbort, stopListeningToAbort } from "../../lib/abortListeners.js";
+import type { ClerkOptions } from "../options.js";
 import { Attempts } from "./attempts.js";
 import { backoffMs } from "../../lib/backoff.js";
 import { CallQueue, type Call, type NodeReply } from "./call.js";

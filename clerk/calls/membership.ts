@@ -1,9 +1,14 @@
-import { clerkLimits, type ClerkOptions } from "../../config/options.js";
 import type { ClerkEnvironment, Timer } from "../../lib/environment.js";
 import { ClusterMethods } from "../../proto/index.js";
 import { RpcStatus } from "../../rpc/api/status.js";
+import type { ClerkOptions } from "../options.js";
 import { readMembers, type Members } from "./members.js";
 import type { KnownNode, NodeTable } from "./nodeTable.js";
+
+/** Polling interval of the member list. Must be shorter than the server's `removedNodeDrainMs`. */
+export const memberRefreshMs = 5_000;
+/** Minimum interval between refreshes, unless a membership change is in progress. */
+export const minMemberRefreshMs = 1_000;
 
 /** What `Membership` needs of `Attempts`. */
 interface MembershipOwner {
@@ -51,7 +56,7 @@ export class Membership {
     if (now < this.#mayAskAt) return this.#askIn(this.#mayAskAt - now);
     this.#timer?.();
     this.#isAsking = true;
-    this.#mayAskAt = now + clerkLimits.minMemberRefreshMs;
+    this.#mayAskAt = now + minMemberRefreshMs;
     const { all, seeds } = this.#table;
     const nodes = new Set([first, ...all, ...seeds]);
     this.#askNext(Array.from(nodes).filter((node) => this.#mayBeAsked(node)));
@@ -93,7 +98,7 @@ export class Membership {
 
   #ended(): void {
     this.#isAsking = false;
-    if (this.#isSupported) this.#askIn(clerkLimits.memberRefreshMs);
+    if (this.#isSupported) this.#askIn(memberRefreshMs);
   }
 
   #askIn(ms: number): void {

@@ -1,7 +1,11 @@
-import { clerkLimits } from "../../config/options.js";
 import type { ClerkEnvironment } from "../../lib/environment.js";
 import type { KnownNode, NodeTable } from "./nodeTable.js";
 import type { Probes } from "./probes.js";
+
+/** Interval between latency probes. */
+const nearestProbeMs = 60_000;
+/** Minimum interval between probes after the nearest node has failed. */
+const minNearestProbeMs = 1_000;
 
 /** Finds the node that answers fastest, for reads and watches that any node may serve. */
 export class Nearest {
@@ -38,13 +42,13 @@ export class Nearest {
   failed(node: KnownNode): void {
     if (this.#fastest !== node) return;
     this.#fastest = this.#table.after(node);
-    const soon = this.#environment.now() + clerkLimits.minNearestProbeMs;
+    const soon = this.#environment.now() + minNearestProbeMs;
     this.#measureAt = Math.min(this.#measureAt, soon);
   }
 
   /** Settles when the first node has answered, or all have failed. */
   async #measure(): Promise<void> {
-    this.#measureAt = this.#environment.now() + clerkLimits.nearestProbeMs;
+    this.#measureAt = this.#environment.now() + nearestProbeMs;
     let fastestMs = Infinity;
     const answers = this.#table.all.map(async (node) => {
       const ms = await this.#roundTripMs(node);
@@ -63,7 +67,7 @@ export class Nearest {
         if (stub.revision !== 2) return reject(new Error("no answer"));
         const askedMs = this.#environment.now();
         const question = { reads: [], stale: true };
-        stub.read(question, clerkLimits.minNearestProbeMs, (reply, failure) => {
+        stub.read(question, minNearestProbeMs, (reply, failure) => {
           if (reply === null) reject(new Error(failure!.text));
           else resolve(this.#environment.now() - askedMs);
         });

@@ -1,4 +1,4 @@
-import { formatAddress, parseAddress } from "../../config/nodeAddress.js";
+import { formatAddress, parseAddress } from "../../lib/address.js";
 import type { Member, Members } from "./members.js";
 import type { ServerNode } from "./serverNode.js";
 

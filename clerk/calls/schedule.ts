@@ -1,6 +1,5 @@
-import { maxTimerMs } from "../../config/options.js";
 import type { Call } from "./call.js";
-import type { ClerkEnvironment, Timer } from "../../lib/environment.js";
+import { type ClerkEnvironment, type Timer, maxTimerMs } from "../../lib/environment.js";
 
 /** Calls that are due in one turn of the event loop; the next turn handles further ones. */
 const maxDuePerTick = 1_000;

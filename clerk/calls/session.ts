@@ -1,4 +1,4 @@
-import { replicated } from "../../config/options.js";
+import { replicated } from "../../proto/limits.js";
 import { v1ClientId } from "../cpp/v1.js";
 
 export const sessionIdBytes = 16;

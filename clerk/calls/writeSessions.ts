@@ -1,8 +1,10 @@
-import { clerkLimits } from "../../config/options.js";
 import { OpenSessionCall } from "./requests.js";
 import type { NodeTable } from "./nodeTable.js";
 import type { ClerkEnvironment } from "../../lib/environment.js";
 import { Session, sessionIdBytes } from "./session.js";
+
+/** An idle session is replaced shortly before the server expires it: see `replicated.maxSessionIdleMs`. */
+const maxSessionIdleMs = 59 * 60_000;
 
 /** What `WriteSessions` needs of the dispatcher. */
 interface SessionOwner {
@@ -54,7 +56,7 @@ export class WriteSessions {
   leaveIdle(): void {
     if (this.#session?.isFinished !== true) return;
     const idleMs = this.#environment.now() - this.#usedAt;
-    if (idleMs >= clerkLimits.maxSessionIdleMs) this.#session = null;
+    if (idleMs >= maxSessionIdleMs) this.#session = null;
   }
 
   /** The write `id` of `session` has ended, or starts over. */

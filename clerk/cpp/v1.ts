@@ -3,8 +3,11 @@
  * only the last request id of each client.
  */
 import { randomInt } from "node:crypto";
-import { clerkLimits } from "../../config/options.js";
 import type { GetRequest } from "../calls/serverNode.js";
+import { clerkLimits } from "../options.js";
+
+/** The largest request that a C++ node accepts. */
+const maxV1RequestBytes = 60_000;
 
 const idDigits = 39;
 
@@ -18,7 +21,7 @@ export function v1ClientId(): Uint8Array {
 
 /** @param bytes The size of key and value together. */
 export function isTooLargeForV1(bytes: number): boolean {
-  return bytes + clerkLimits.requestOverheadBytes > clerkLimits.maxV1RequestBytes;
+  return bytes + clerkLimits.requestOverheadBytes > maxV1RequestBytes;
 }
 
 /** Makes reads with a client id of their own, because a read changes a client's last request id. */

@@ -1,10 +1,11 @@
-import { clerkLimits, replicated, maxTimerMs } from "../../config/options.js";
 import { equalBytes, noBytes } from "../../lib/bytes.js";
-import type { Timer } from "../../lib/environment.js";
+import { type Timer, maxTimerMs } from "../../lib/environment.js";
 import { OperationKind, Outcome, promisedMs, type KvReply } from "../../proto/keyValue.js";
+import { replicated } from "../../proto/limits.js";
 import type { Calls } from "../calls/calls.js";
 import { KeepAliveCall, ReadCall, WriteCall, wholeReply, type Steps } from "../calls/requests.js";
 import { checkOptions, checkWhole, ClerkError } from "../errors.js";
+import { clerkLimits } from "../options.js";
 import {
   leaseOptionNames,
   canTryAgain,
@@ -14,6 +15,11 @@ import {
   type LeaseKeeper,
   type LeaseOptions,
 } from "./lease.js";
+
+/** Tolerated clock drift between this process and a node, as a fraction of the TTL. */
+export const maxClockDrift = 0.02;
+/** How long `close` waits for leases to be revoked. */
+const maxCloseMs = 1_000;
 
 const leaseIdBytes = 16;
 /** Leases are renewed so much earlier if one call is then enough for several. */
@@ -99,7 +105,7 @@ export class Leases implements LeaseKeeper {
     const reason = new ClerkError("CLOSED", "the lease has ended");
     for (const lease of this.#kept) void lease.end(reason);
     await new Promise<void>((resolve) => {
-      const cancelTimer = this.#calls.environment.setTimer(clerkLimits.maxCloseMs, resolve);
+      const cancelTimer = this.#calls.environment.setTimer(maxCloseMs, resolve);
       void Promise.all(this.#ending).then(() => {
         cancelTimer();
         resolve();
@@ -137,7 +143,7 @@ export class Leases implements LeaseKeeper {
 
   #promised(lease: KeptLease, sentAt: number, ttlMs: number): void {
     if (!this.#kept.has(lease)) return;
-    const certainMs = ttlMs / (1 + clerkLimits.maxClockDrift);
+    const certainMs = ttlMs / (1 + maxClockDrift);
     lease.endsAt = sentAt + certainMs;
     lease.renewAt = sentAt + certainMs / 3;
     this.#wakeAt(lease.renewAt);

@@ -1,4 +1,3 @@
-import { replicated } from "../../config/options.js";
 import {
   OperationKind,
   Outcome,
@@ -10,6 +9,7 @@ import {
   type Range,
 } from "../../proto/keyValue.js";
 import { equalBytes, hexOf, latin1Of, noBytes } from "../../lib/bytes.js";
+import { replicated } from "../../proto/limits.js";
 import type { Calls } from "../calls/calls.js";
 import type { Steps } from "../calls/requests.js";
 import { checkWhole, ClerkError, isTemporary, type ClerkErrorCode } from "../errors.js";

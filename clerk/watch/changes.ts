@@ -1,4 +1,3 @@
-import { clerkLimits } from "../../config/options.js";
 import {
   listenToAbort,
   stopListeningToAbort,
@@ -13,6 +12,9 @@ import type { KnownNode } from "../calls/nodeTable.js";
 import type { ServerNode, WatchStream } from "../calls/serverNode.js";
 import { WatchCall, type ReplyStream } from "../calls/watchCall.js";
 import { ClerkError } from "../errors.js";
+
+/** A watch fails over after this long without a message. Nodes send progress notifications every few seconds. */
+export const watchSilenceMs = 10_000;
 
 /** The longest silence that a node is granted, as a multiple of `watchSilenceMs`. */
 const maxPatience = 64;
@@ -135,7 +137,7 @@ export class Changes implements AbortListener {
       history: this.#history,
     });
     return (this.#stream = new TimedStream(stream, this.#calls.environment, {
-      limitMs: () => clerkLimits.watchSilenceMs * this.#patience,
+      limitMs: () => watchSilenceMs * this.#patience,
       onTimeout: () => (this.#patience = Math.min(maxPatience, this.#patience * 2)),
     }));
   }

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { listNodes } from "../../clerk/clerk.js";
 import { channelSecurity, loginTimeoutMs, mustBeLoopback } from "../../clerk/login.js";
-import { clerkDefaults } from "../../config/options.js";
+import { clerkDefaults } from "../../clerk/options.js";
 import { backoffMs } from "../../lib/backoff.js";
 import type { AccessDocument } from "../../kvserver/access/accessDocument.js";
 import type { Terminal } from "../../lib/commandLine.js";

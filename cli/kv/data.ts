@@ -7,9 +7,9 @@ import {
   type ReadOptions,
 } from "../../clerk/index.js";
 import { deleteAll } from "../../clerk/deleteAll.js";
-import { rpcDefaults } from "../../config/options.js";
 import { complain, exitCodes, parseInteger, readInput, UsageError } from "../../lib/commandLine.js";
 import { messageOf } from "../../lib/errors.js";
+import { rpcDefaults } from "../../rpc/options.js";
 import type { Given } from "./given.js";
 import { bytesOf, leaseOf, quoted } from "./notation.js";
 import { Printer } from "./printer.js";

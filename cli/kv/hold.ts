@@ -2,6 +2,7 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { constants } from "node:os";
 import type { Held, LeaseOptions } from "../../clerk/index.js";
+import { clerkLimits } from "../../clerk/options.js";
 import { hexOf } from "../../lib/bytes.js";
 import {
   complain,
@@ -10,7 +11,7 @@ import {
   stopSignals,
   UsageError,
 } from "../../lib/commandLine.js";
-import { clerkLimits, maxTimerMs } from "../../config/options.js";
+import { maxTimerMs } from "../../lib/environment.js";
 import { messageOf } from "../../lib/errors.js";
 import { timeoutOf } from "../openClerk.js";
 import type { Given, KvValues } from "./given.js";

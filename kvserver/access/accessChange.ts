@@ -1,6 +1,6 @@
-import { replicated } from "../../config/options.js";
 import { equalBytes } from "../../lib/bytes.js";
 import type { mprpc } from "../../proto/index.js";
+import { replicated } from "../../proto/limits.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import {
   encodeDocument,

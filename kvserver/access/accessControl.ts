@@ -1,4 +1,3 @@
-import type { KvOptions } from "../../config/options.js";
 import { noBytes } from "../../lib/bytes.js";
 import type { RaftEnvironment } from "../../lib/environment.js";
 import type { Range, WatchRequest } from "../../proto/keyValue.js";
@@ -7,6 +6,7 @@ import type { Raft } from "../../raft/raft.js";
 import type { Principal } from "../../rpc/api/peerIdentity.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
+import type { KvOptions } from "../options.js";
 import type { AppliedState } from "../service/appliedState.js";
 import { hasLeader } from "../service/linearizableReads.js";
 import { noAccessRecord } from "../state/accessRecord.js";

@@ -1,5 +1,5 @@
 import { createHash, createHmac, randomBytes, scrypt, timingSafeEqual } from "node:crypto";
-import { hostOf } from "../../config/nodeAddress.js";
+import { hostOf } from "../../lib/address.js";
 import { noBytes } from "../../lib/bytes.js";
 import type { Environment } from "../../lib/environment.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";

@@ -1,4 +1,4 @@
-import { hostOf } from "../../config/nodeAddress.js";
+import { hostOf } from "../../lib/address.js";
 import type { LoadStatus, NodeAnswer } from "../../proto/status.js";
 import { formatBytes } from "../../lib/bytes.js";
 import type { Finding } from "./api/types.js";

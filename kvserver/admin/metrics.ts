@@ -1,6 +1,6 @@
 import type { Metric, Registry } from "prom-client";
-import { replicated } from "../../config/options.js";
 import { bucketLimitsMs, type Histogram } from "../../lib/measure.js";
+import { replicated } from "../../proto/limits.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import { votersOf } from "../../raft/core/members.js";
 import type { Raft } from "../../raft/raft.js";

@@ -1,8 +1,7 @@
 import { lookup } from "node:dns/promises";
 import { hostname } from "node:os";
+import { formatAddress, parseAddress } from "../../lib/address.js";
 import { deniedInRange, formatDenial } from "../access/requestRights.js";
-import { nodeDefaults, type NodeOptions } from "../../config/options.js";
-import { formatAddress, parseAddress } from "../../config/nodeAddress.js";
 import { noBytes } from "../../lib/bytes.js";
 import { messageOf } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
@@ -12,6 +11,7 @@ import type { Raft } from "../../raft/raft.js";
 import { Complaints } from "../../raft/transport/complaints.js";
 import type { ProviderLoad, RpcProvider } from "../../rpc/rpcProvider.js";
 import type { KvServer } from "../kvServer.js";
+import { nodeDefaults, type NodeOptions } from "../options.js";
 import type { NodeSecurity } from "../process/nodeSecurity.js";
 import { AdminServer, type Handler } from "./adminServer.js";
 import { keyPage, keyView } from "./api/keys.js";

@@ -16,7 +16,7 @@ export interface FaultTolerance {
   readonly max: number;
 }
 
-/** A node that lacks more entries than this is behind: see `trailingEntries` in config/options.ts. */
+/** A node that lacks more entries than this is behind: see `trailingEntries` in kvserver/options.ts. */
 export const maxLagEntries = 10_000;
 
 export function getQuorum(voterCount: number): number {

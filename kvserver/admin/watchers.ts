@@ -1,4 +1,4 @@
-import { hostOf } from "../../config/nodeAddress.js";
+import { hostOf } from "../../lib/address.js";
 import type { NodeAnswer } from "../../proto/status.js";
 import type { Finding } from "./api/types.js";
 

@@ -4,11 +4,13 @@
  * Our leaders add ` session <first unfinished> <log time>` after the archive, which C++ nodes ignore.
  * An op without a log time therefore comes from a C++ leader.
  */
-import { cppNodes } from "../../config/options.js";
 import { latin1Of } from "../../lib/bytes.js";
 import type { OpName } from "../../proto/operations.js";
 import { OpCodecError, type Op } from "../op/op.js";
 import { archiveFirstByte, ArchiveError, ArchiveReader, ArchiveWriter } from "./boostArchive.js";
+
+/** The request that carries a command to a C++ node must stay below 60,000 bytes. */
+export const maxCommandBytes = 59_500;
 
 /**
  * An op has the same form in the archive versions 0 to 18, and a reader takes versions up to its own.
@@ -39,7 +41,6 @@ export function encodeBoostOp(op: Op, version = opArchiveVersion): Uint8Array {
   const archive = startOpArchive(name, op, version);
   if (op.firstUnfinished !== 0 || op.logTimeMs !== 0) archive.trailer(sessionPart(op));
   const command = archive.finish();
-  const { maxCommandBytes } = cppNodes;
   if (command.length <= maxCommandBytes) return command;
   const size = `the command has ${command.length} bytes`;
   throw new OpCodecError(`${size}, and C++ nodes take at most ${maxCommandBytes}`);

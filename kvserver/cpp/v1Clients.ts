@@ -1,4 +1,3 @@
-import type { KvOptions } from "../../config/options.js";
 import { noBytes } from "../../lib/bytes.js";
 import type { RaftEnvironment } from "../../lib/environment.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
@@ -6,6 +5,7 @@ import type { Op } from "../op/op.js";
 import { varintBytes } from "../../lib/varint.js";
 import { Err, errBytes, writeReply } from "../../proto/err.js";
 import { Outcome } from "../../proto/keyValue.js";
+import type { KvOptions } from "../options.js";
 import { V1Sessions, type SessionsOwner } from "./v1Sessions.js";
 
 type Done = (response: unknown) => void;

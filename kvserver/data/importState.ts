@@ -2,7 +2,8 @@
  * `mprpc data import`: data directories for a new cluster that begins with what a backup holds.
  * docs/guides/backup.md explains why this is safe.
  */
-import { MprpcConfig, readSettings } from "../../config/index.js";
+import { MprpcConfig } from "../../config/index.js";
+import { readSettings } from "../settings.js";
 import { listens } from "./listens.js";
 import { firstVersion } from "../../raft/core/clusterVersions.js";
 import type { SnapshotMeta } from "../../raft/core/types.js";

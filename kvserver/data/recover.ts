@@ -4,13 +4,13 @@
  */
 import { randomBytes } from "node:crypto";
 import path from "node:path";
+import { parseAddress } from "../../lib/address.js";
 import { clusterIdBytes } from "../../raft/core/clusterVersions.js";
 import { votersOf, type Member, type Members } from "../../raft/core/members.js";
 import type { ClusterVersion, SnapshotMeta } from "../../raft/core/types.js";
 import { storageIdBytes, type Identity } from "../../raft/persister/identity.js";
 import type { Inspection, StartingPoint } from "../../raft/persister/inspection.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
-import { parseAddress } from "../../config/nodeAddress.js";
 import { writeJoined } from "../process/joinedFile.js";
 import { formatTable } from "../../lib/table.js";
 import {

@@ -1,6 +1,6 @@
 import type { Member, Members } from "../../clerk/calls/members.js";
 import { ClusterMembers } from "../../clerk/members.js";
-import { parseAddress } from "../../config/nodeAddress.js";
+import { parseAddress } from "../../lib/address.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { etcdError, toEtcdError, unsupported } from "./errors.js";
 import type { etcdserverpb } from "./gen/messages.js";

@@ -1,16 +1,10 @@
 import { lookup } from "node:dns/promises";
 import { Calls } from "../../clerk/calls/calls.js";
 import { NodeTable, type ClerkNode } from "../../clerk/calls/nodeTable.js";
+import { clerkDefaults } from "../../clerk/options.js";
 import { RaftServerRpcUtil } from "../../clerk/raftServerRpcUtil.js";
-import { ConfigError } from "../../config/configError.js";
-import { formatAddress, parseAddress } from "../../config/nodeAddress.js";
-import {
-  clerkDefaults,
-  nodeDefaults,
-  rpcDefaults,
-  type NodeOptions,
-  type RpcOptions,
-} from "../../config/options.js";
+import { formatAddress, parseAddress } from "../../lib/address.js";
+import { ConfigError } from "../../lib/configError.js";
 import { realEnvironment } from "../../lib/environment.js";
 import type { Logger } from "../../lib/logger.js";
 import type { Raft } from "../../raft/raft.js";
@@ -20,10 +14,12 @@ import type { MethodDescriptor } from "../../rpc/api/service.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { GrpcServer } from "../../rpc/grpc/index.js";
+import { rpcDefaults, type RpcOptions } from "../../rpc/options.js";
 import { traceService } from "../../rpc/tracing.js";
 import { RpcProvider, type ProviderLoad } from "../../rpc/rpcProvider.js";
 import { MprpcChannel, type MprpcChannelOptions } from "../../rpc/mprpcChannel.js";
 import type { KvServer } from "../kvServer.js";
+import { nodeDefaults, type NodeOptions } from "../options.js";
 import type { NodeSecurity } from "../process/nodeSecurity.js";
 import { AuthService } from "./authService.js";
 import { ClusterService } from "./clusterService.js";

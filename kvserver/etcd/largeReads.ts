@@ -1,8 +1,8 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { rpcDefaults } from "../../config/options.js";
 import type { KvEntry } from "../../proto/keyValue.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
+import { rpcDefaults } from "../../rpc/options.js";
 
 /** So many calls collect entries at the same time. */
 const maxCalls = 2;

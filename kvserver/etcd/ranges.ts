@@ -1,5 +1,4 @@
 import type { RangeToRead } from "../../clerk/list.js";
-import { rpcDefaults } from "../../config/options.js";
 import { equalBytes } from "../../lib/bytes.js";
 import {
   endOfKeys,
@@ -9,6 +8,7 @@ import {
   type Result,
 } from "../../proto/keyValue.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
+import { rpcDefaults } from "../../rpc/options.js";
 import { etcdError } from "./errors.js";
 import { etcdserverpb } from "./gen/messages.js";
 import { keyValueOf } from "./keyValue.js";

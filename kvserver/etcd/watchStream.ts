@@ -1,10 +1,10 @@
-import { watchLimits } from "../../config/options.js";
 import { endOfKeys, type Range } from "../../proto/keyValue.js";
 import type { StreamOutput, StreamSource } from "../../rpc/api/service.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { equalBytes } from "../../lib/bytes.js";
 import { Fifo } from "../../rpc/connection/fifo.js";
+import { watchLimits } from "../options.js";
 import { hasLeader } from "../service/linearizableReads.js";
 import { cancelReasonOf, etcdError, refusalError } from "./errors.js";
 import type { etcdserverpb } from "./gen/messages.js";

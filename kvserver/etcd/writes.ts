@@ -1,5 +1,4 @@
 /** Puts and deletes of etcd's API, translated for the store, alone and in transactions. */
-import { kvDefaults } from "../../config/options.js";
 import { equalBytes, noBytes } from "../../lib/bytes.js";
 import {
   areOverlapping,
@@ -11,6 +10,7 @@ import {
 } from "../../proto/keyValue.js";
 import type { Init } from "../../proto/keyValueCodecs.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
+import { kvDefaults } from "../options.js";
 import { etcdError } from "./errors.js";
 import type { etcdserverpb } from "./gen/messages.js";
 import { leaseIdOf } from "./leaseIds.js";

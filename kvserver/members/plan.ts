@@ -1,4 +1,4 @@
-import { everywhere, parseAddress } from "../../config/nodeAddress.js";
+import { everywhere, parseAddress } from "../../lib/address.js";
 import type { Member, Members } from "../../raft/core/members.js";
 import { impossible } from "../access/accessChange.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";

@@ -1,5 +1,4 @@
 import { join } from "node:path";
-import { nodeDefaults, type NodeOptions } from "../../config/options.js";
 import { formatBytes } from "../../lib/bytes.js";
 import { messageOf } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
@@ -9,6 +8,7 @@ import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import type { DataWorld } from "../data/world.js";
 import { writeBackup } from "../data/writeBackup.js";
+import { nodeDefaults, type NodeOptions } from "../options.js";
 import { hasLeader } from "../service/linearizableReads.js";
 import type { MaintenanceService } from "../service/maintenanceService.js";
 

@@ -1,6 +1,6 @@
 import { writeFileSync } from "node:fs";
+import { ConfigError } from "../../lib/configError.js";
 import { errnoOf, messageOf } from "../../lib/errors.js";
-import { ConfigError } from "../../config/configError.js";
 import { formatConfigFile } from "../../config/mprpcConfig.js";
 import { freePorts } from "../../lib/freePorts.js";
 

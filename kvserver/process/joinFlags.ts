@@ -1,5 +1,5 @@
 /** The options of `mprpc server` for a node that joins a cluster. */
-import { everywhere, formatAddress, parseAddress } from "../../config/nodeAddress.js";
+import { everywhere, formatAddress, parseAddress } from "../../lib/address.js";
 import { parseInteger, UsageError, type Values } from "../../lib/commandLine.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
 import type { JoinOptions } from "./join.js";

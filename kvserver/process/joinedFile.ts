@@ -2,7 +2,7 @@
 import { existsSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import path from "node:path";
-import { ConfigError } from "../../config/configError.js";
+import { ConfigError } from "../../lib/configError.js";
 import { errnoOf, messageOf } from "../../lib/errors.js";
 import type { Members } from "../../raft/core/members.js";
 import { nodeFs } from "../../raft/persister/disk/nodeFs.js";

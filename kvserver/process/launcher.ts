@@ -1,8 +1,8 @@
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 import { performance } from "node:perf_hooks";
-import { formatAddress } from "../../config/nodeAddress.js";
 import type { NodeAddress } from "../../config/mprpcConfig.js";
+import { formatAddress } from "../../lib/address.js";
 import { stopSignals } from "../../lib/commandLine.js";
 import { ChildNode } from "./childNode.js";
 

@@ -1,7 +1,6 @@
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { ConfigError, formatAddress, type Logger, type Settings } from "../../config/index.js";
-import { cppNodes, removedNodeDrainMs, rpcDefaults } from "../../config/options.js";
+import { ConfigError, formatAddress, type Logger } from "../../config/index.js";
 import { versionWithAllKinds } from "../../proto/keyValue.js";
 import { WalPersister } from "../../raft/persister/walPersister.js";
 import type { ClusterKey } from "../../raft/transport/clusterKey.js";
@@ -14,6 +13,7 @@ import { Raft } from "../../raft/raft.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
 import type { RaftRpcUtilOptions } from "../../raft/raftRpcUtil.js";
 import { RaftService } from "../../raft/raftService.js";
+import { rpcDefaults } from "../../rpc/options.js";
 import { RpcProvider, type ProviderLoad } from "../../rpc/rpcProvider.js";
 import { traceService } from "../../rpc/tracing.js";
 import { HealthService, ReflectionService } from "../../rpc/services/index.js";
@@ -24,6 +24,7 @@ import { hasLeader } from "../service/linearizableReads.js";
 import { withNews } from "../members/plan.js";
 import { NodeAdmin } from "../admin/nodeAdmin.js";
 import type { EtcdPort } from "../etcd/etcdPort.js";
+import type { Settings } from "../settings.js";
 import { BackupSchedule } from "./backupSchedule.js";
 import { NodeSecurity } from "./nodeSecurity.js";
 import { Peers } from "./peers.js";
@@ -32,6 +33,13 @@ import { isSetAside, replaced, setAside } from "./setAside.js";
 import { ForgottenError, RemovedError } from "./storageExitCode.js";
 import { isBoostOp } from "../cpp/boostOp.js";
 import { platform } from "../../lib/platform.js";
+
+/** Default of `maxRequestBytes` in a cluster with C++ nodes. */
+const maxCppRequestBytes = 32 * 1024 * 1024 - 64 * 1024;
+/** A C++ node connects at startup but may send its first request much later. */
+const cppFirstRequestTimeoutMs = 60 * 60_000;
+/** How long a removed node keeps serving the member list to connected clients before it exits. */
+const removedNodeDrainMs = 8_000;
 
 /**
  * What a node does when its data directory is new.
@@ -71,8 +79,8 @@ export const knownVersion = Math.max(7, versionWithAllKinds);
 const maxHandoverMs = 500;
 /** C++ nodes send all entries that a follower lacks in one request. */
 const cppConnections = {
-  maxRequestBytes: cppNodes.maxRequestBytes,
-  firstRequestTimeoutMs: cppNodes.firstRequestTimeoutMs,
+  maxRequestBytes: maxCppRequestBytes,
+  firstRequestTimeoutMs: cppFirstRequestTimeoutMs,
 };
 /** The time between two checks of what the members have reported about themselves. */
 const newsMs = 1_000;

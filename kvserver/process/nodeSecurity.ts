@@ -1,7 +1,6 @@
 import { X509Certificate } from "node:crypto";
 import { lookup } from "node:dns/promises";
-import { ConfigError } from "../../config/configError.js";
-import type { Settings } from "../../config/settings.js";
+import { ConfigError } from "../../lib/configError.js";
 import { messageOf } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
 import { isLoopback } from "../../lib/loopback.js";
@@ -16,6 +15,7 @@ import {
   tlsFolder,
 } from "../../rpc/tls/tlsFolder.js";
 import type { ClientTlsOptions, ServerTlsOptions } from "../../rpc/tls/tlsOptions.js";
+import type { Settings } from "../settings.js";
 import type { Place } from "./place.js";
 
 export interface NodeSecurityOptions {

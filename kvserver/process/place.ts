@@ -1,5 +1,5 @@
 import type { MprpcConfig, NodeAddress } from "../../config/mprpcConfig.js";
-import { everywhere, formatAddress } from "../../config/nodeAddress.js";
+import { everywhere, formatAddress } from "../../lib/address.js";
 import { firstMembers, type Members } from "../../raft/core/members.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
 

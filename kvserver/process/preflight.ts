@@ -4,8 +4,8 @@
  */
 import { once } from "node:events";
 import { createServer, type Server } from "node:net";
-import { ConfigError } from "../../config/configError.js";
-import { formatAddress } from "../../config/nodeAddress.js";
+import { formatAddress } from "../../lib/address.js";
+import { ConfigError } from "../../lib/configError.js";
 import { errnoOf, messageOf } from "../../lib/errors.js";
 import { silentLogger } from "../../lib/logger.js";
 import { votersOf } from "../../raft/core/members.js";

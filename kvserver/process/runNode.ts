@@ -1,13 +1,8 @@
 import path from "node:path";
 import pino from "pino";
-import {
-  ConfigError,
-  MprpcConfig,
-  readSettings,
-  type Logger,
-  type Settings,
-} from "../../config/index.js";
+import { ConfigError, MprpcConfig, type Logger } from "../../config/index.js";
 import { messageOf } from "../../lib/errors.js";
+import { readSettings, type Settings } from "../settings.js";
 import { FollowedFile } from "./followedFile.js";
 import { ClusterKey, isMissing } from "../../raft/transport/clusterKey.js";
 import { exitCodes } from "../../lib/commandLine.js";

@@ -2,10 +2,7 @@
 import { existsSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
-import { ConfigError } from "../../config/configError.js";
 import { MprpcConfig, type NodeAddress } from "../../config/mprpcConfig.js";
-import { defaultNodePort } from "../../config/options.js";
-import { describeSettings, readSettings } from "../../config/settings.js";
 import {
   checkOperands,
   exitCodes,
@@ -16,11 +13,14 @@ import {
   type Terminal,
   type Values,
 } from "../../lib/commandLine.js";
+import { ConfigError } from "../../lib/configError.js";
 import { packageVersion } from "../../lib/version.js";
 import { kvServerRpc_Stub } from "../../proto/index.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { clientTlsOf } from "../../rpc/tls/tlsFolder.js";
+import { defaultNodePort } from "../options.js";
+import { describeSettings, readSettings } from "../settings.js";
 import { allocatorSettings, nodeFlags } from "./childNode.js";
 import { writeConfigWithFreePorts } from "./freeNodeList.js";
 import { launch, type LaunchedStatus, type SignalSource } from "./launcher.js";

@@ -1,4 +1,3 @@
-import type { KvOptions } from "../../config/options.js";
 import type { Logger } from "../../lib/logger.js";
 import type { ApplyMsg, CommandMsg, SnapshotMsg } from "../../raft/applyMsg.js";
 import type { SnapshotMeta } from "../../raft/core/types.js";
@@ -6,6 +5,7 @@ import type { DiskSpace, SnapshotReader } from "../../raft/persister/persister.j
 import { readAhead } from "../../lib/readAhead.js";
 import type { Raft } from "../../raft/raft.js";
 import { checkKind } from "../op/entries.js";
+import type { KvOptions } from "../options.js";
 import type { StateCapture } from "../state/stateSnapshot.js";
 import type { PackedOutcome } from "../state/packedOutcome.js";
 import { KvStateMachine } from "../state/stateMachine.js";

@@ -1,6 +1,6 @@
 import type { Environment } from "../../lib/environment.js";
-import { replicated } from "../../config/options.js";
 import { promisedMs } from "../../proto/keyValue.js";
+import { replicated } from "../../proto/limits.js";
 import type { Raft } from "../../raft/raft.js";
 import { encodeExpire } from "../op/entries.js";
 import { DeadlineHeap } from "../state/deadlineHeap.js";

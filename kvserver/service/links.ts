@@ -1,6 +1,6 @@
 import { kvServerRpcMethods, type raftKVRpcProctoc } from "../../proto/index.js";
+import { probeTimeoutMs } from "../../proto/limits.js";
 import type { Raft } from "../../raft/raft.js";
-import { probeTimeoutMs } from "../../config/options.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { callUnary } from "../../rpc/api/stub.js";
 

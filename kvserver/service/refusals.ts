@@ -2,8 +2,8 @@
  * Texts that say why a request is refused. Each check looks at the request alone, never at the state of
  * the node, and returns null for a good request.
  */
-import { replicated } from "../../config/options.js";
 import type { PutAppendArgs } from "../../proto/kvCodecs.js";
+import { replicated } from "../../proto/limits.js";
 import { writeNamed, writes } from "../../proto/operations.js";
 import type { DiskSpace } from "../../raft/persister/persister.js";
 

@@ -1,9 +1,9 @@
 import type { raftKVRpcProctoc } from "../../proto/index.js";
-import type { KvOptions } from "../../config/options.js";
 import type { RaftEnvironment } from "../../lib/environment.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import type { AccessControl } from "../access/accessControl.js";
+import type { KvOptions } from "../options.js";
 import type { AppliedState } from "./appliedState.js";
 import type { BusyKeys } from "./busyKeys.js";
 import type { DataLimit } from "./dataLimit.js";

@@ -1,9 +1,10 @@
-import { replicated, type KvOptions } from "../../config/options.js";
 import type { Logger } from "../../lib/logger.js";
+import { replicated } from "../../proto/limits.js";
 import { entryOverheadBytes } from "../../raft/core/index.js";
 import { snapshotFits } from "../../raft/persister/disk/diskReserve.js";
 import type { DiskSpace } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
+import type { KvOptions } from "../options.js";
 import type { KvStateMachine } from "../state/stateMachine.js";
 import { captureState, snapshotBytes, type StateCapture } from "../state/stateSnapshot.js";
 

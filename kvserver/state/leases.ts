@@ -1,4 +1,4 @@
-import { replicated } from "../../config/options.js";
+import { replicated } from "../../proto/limits.js";
 import { copyBytes } from "../store/freshBytes.js";
 import type { LeaseListener, Version, VersionedStore } from "../store/versionedStore.js";
 import { compareBytes, enlarged, noBytes } from "../../lib/bytes.js";

@@ -1,4 +1,4 @@
-import { replicated } from "../../config/options.js";
+import { replicated } from "../../proto/limits.js";
 import { ByteHash } from "../store/byteHash.js";
 import { equalBytes } from "../../lib/bytes.js";
 import { Outcome } from "../../proto/keyValue.js";

@@ -9,9 +9,9 @@
  *               (base: first unfinished, or applied through if the session was not opened)
  *     pair      u32 bytes of the key | u32 bytes of the value | key | value
  */
-import { replicated } from "../../config/options.js";
 import { getU32, putU32 } from "../../lib/bytes.js";
 import { Outcome } from "../../proto/keyValue.js";
+import { replicated } from "../../proto/limits.js";
 import { freshBytes } from "../store/freshBytes.js";
 import { outcomeOf, packOutcome } from "./packedOutcome.js";
 import type { SessionRecord } from "./sessionTable.js";

@@ -1,6 +1,6 @@
 /** The records of a snapshot. `stateSnapshot.ts` describes the format, `snapshotFormat1.ts` the older one. */
-import { replicated } from "../../config/options.js";
 import { getU32, joinHalves, putU32 } from "../../lib/bytes.js";
+import { replicated } from "../../proto/limits.js";
 import { clusterIdBytes } from "../../raft/core/clusterVersions.js";
 import type { ClusterVersion } from "../../raft/core/index.js";
 import { freshBytes } from "../store/freshBytes.js";

@@ -2,7 +2,6 @@
  * Carries out a Write of the service `KeyValue`. Everything is checked before the first change, so a
  * transaction is carried out as a whole or not at all.
  */
-import { replicated } from "../../config/options.js";
 import { equalBytes, latin1Of, noBytes } from "../../lib/bytes.js";
 import {
   OperationKind,
@@ -14,6 +13,7 @@ import {
   type Range,
   type WriteRequest,
 } from "../../proto/keyValue.js";
+import { replicated } from "../../proto/limits.js";
 import { copyBytes } from "../store/freshBytes.js";
 import type { Version, VersionedStore } from "../store/versionedStore.js";
 import type { Leases } from "./leases.js";

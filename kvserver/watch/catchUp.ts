@@ -1,8 +1,11 @@
-import { watchLimits } from "../../config/options.js";
+import { watchLimits } from "../options.js";
 import type { VersionedStore } from "../store/versionedStore.js";
 import { SharedEvent, type WatchedState } from "./events.js";
 import type { RangeIndex } from "./rangeIndex.js";
 import type { WatchGroup } from "./watchGroup.js";
+
+/** Memory limit of a shared history scan. Above it, each group scans separately. */
+const maxCatchUpBytes = 16 * 1024 * 1024;
 
 interface State extends WatchedState {
   readonly data: Pick<VersionedStore, "changes" | "changesFloor">;
@@ -58,7 +61,7 @@ export class CatchUp<Watcher extends { reached: number }> {
       left--;
       event = new SharedEvent(change, leases);
       index.find(change.now.key, collect);
-      if (this.#bytes > watchLimits.maxCatchUpBytes) return this.#end(false);
+      if (this.#bytes > maxCatchUpBytes) return this.#end(false);
     }
     return this.#end(true);
   }

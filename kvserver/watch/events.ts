@@ -1,5 +1,4 @@
 /** Encodes the changes of the store for watchers. */
-import { watchLimits } from "../../config/options.js";
 import { noBytes } from "../../lib/bytes.js";
 import type { KvEntry, Outcome, Range, WatchReply } from "../../proto/keyValue.js";
 import {
@@ -12,6 +11,7 @@ import {
 import { writeBytes, writeNumber } from "../../rpc/api/handCodec.js";
 import type { Codec, MethodDescriptor } from "../../rpc/api/service.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import { watchLimits } from "../options.js";
 import type { Leases } from "../state/leases.js";
 import type { Change, Version, VersionedStore } from "../store/versionedStore.js";
 import { RangeIndex } from "./rangeIndex.js";

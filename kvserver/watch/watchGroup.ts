@@ -1,6 +1,6 @@
-import { watchLimits } from "../../config/options.js";
 import { noBytes } from "../../lib/bytes.js";
 import { Outcome } from "../../proto/keyValue.js";
+import { watchLimits } from "../options.js";
 import {
   readSlice,
   type Demand,
@@ -9,6 +9,10 @@ import {
   type Slice,
   type WatchedState,
 } from "./events.js";
+
+/** Recent events buffered for blocked watchers: per watcher, and per group. */
+export const recentBytesPerWatcher = 4 * 1024;
+const maxRecentBytes = 1024 * 1024;
 
 /** The events of one distribution. */
 interface Batch {
@@ -172,7 +176,6 @@ export class WatchGroup<Watcher extends { reached: number }> {
   }
 
   #dropOld(): void {
-    const { maxRecentBytes, recentBytesPerWatcher } = watchLimits;
     const maxBytes = Math.min(maxRecentBytes, recentBytesPerWatcher * this.watchers.size);
     let dropped = 0;
     // The newest batch is needed in any case.

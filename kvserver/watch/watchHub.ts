@@ -1,4 +1,3 @@
-import { watchLimits } from "../../config/options.js";
 import { equalBytes, noBytes } from "../../lib/bytes.js";
 import type { RaftEnvironment, Timer } from "../../lib/environment.js";
 import { Outcome, type WatchRequest } from "../../proto/keyValue.js";
@@ -7,6 +6,7 @@ import type { Raft } from "../../raft/raft.js";
 import type { StreamSource } from "../../rpc/api/service.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
+import { watchLimits } from "../options.js";
 import { noAccessRecord, type AccessRecord } from "../state/accessRecord.js";
 import { oldestChange, type VersionedStore } from "../store/versionedStore.js";
 import type { Refusal } from "../access/users.js";
@@ -16,6 +16,22 @@ import { nameOf, SharedEvent, type WatchedState } from "./events.js";
 import { RangeIndex } from "./rangeIndex.js";
 import { Watcher, type EventLimits, type WatcherOwner } from "./watcher.js";
 import { WatchGroup } from "./watchGroup.js";
+
+/**
+ * After a broadcast to at least this many watchers, the next is delayed by `restShare` times its
+ * duration, up to `maxRestMs`. Smaller broadcasts are exempt because they often hand over a lock.
+ */
+const minRestWatchers = 32;
+const restShare = 4;
+const maxRestMs = 5;
+/** With at least this many lagging groups, one history scan serves all of them. */
+const minCatchUpGroups = 16;
+/** A watcher is reported as stalled once its client has left events unread for this long. */
+export const stalledAfterMs = 5_000;
+/** Interval between progress notifications on an idle watch. */
+const progressMs = 5_000;
+/** A node cancels its watches after this long without a leader. */
+const maxLeaderlessMs = 3_000;
 
 export interface WatchHubConfig {
   readonly raft: Pick<Raft, "status">;
@@ -35,7 +51,7 @@ export interface WatchHubConfig {
 }
 
 const tickMs = 1_000;
-const ticksPerProgress = watchLimits.progressMs / tickMs;
+const ticksPerProgress = progressMs / tickMs;
 
 /**
  * All watches of one node. The changes of the store are read once for all of them, and encoded once for
@@ -96,7 +112,7 @@ export class WatchHub implements WatcherOwner {
   /** Watchers whose clients have stopped reading, the longest stall first. */
   get stalledWatchers(): readonly Watcher[] {
     return this.#all()
-      .filter(({ stalledMs }) => stalledMs >= watchLimits.stalledAfterMs)
+      .filter(({ stalledMs }) => stalledMs >= stalledAfterMs)
       .sort((a, b) => b.stalledMs - a.stalledMs);
   }
 
@@ -257,7 +273,6 @@ export class WatchHub implements WatcherOwner {
     if (!this.#canRead) return;
     const startedMs = this.#environment.now();
     const watcherCount = this.#distribute();
-    const { minRestWatchers, restShare, maxRestMs } = watchLimits;
     if (watcherCount >= minRestWatchers) {
       const endedMs = this.#environment.now();
       this.#restUntilMs = endedMs + Math.min(maxRestMs, (endedMs - startedMs) * restShare);
@@ -335,7 +350,7 @@ export class WatchHub implements WatcherOwner {
   /** Reads for many groups at once. False if that needs more turns. */
   #readTogether(): boolean {
     const { machine } = this.#state;
-    if (this.#catchUp === null && this.#begunInPast.size >= watchLimits.minCatchUpGroups) {
+    if (this.#catchUp === null && this.#begunInPast.size >= minCatchUpGroups) {
       this.#catchUp = new CatchUp(this.#begunInPast, machine, this.#revision);
       this.#begunInPast.clear();
     }
@@ -377,7 +392,7 @@ export class WatchHub implements WatcherOwner {
     this.#ticks++;
     const nowMs = this.#environment.now();
     if (hasLeader(this.#raft)) this.#leaderSeenMs = nowMs;
-    else if (nowMs - this.#leaderSeenMs >= watchLimits.maxLeaderlessMs)
+    else if (nowMs - this.#leaderSeenMs >= maxLeaderlessMs)
       this.#endAll("the node has lost the cluster's leader");
     for (const [watcher, sinceMs] of this.#waiting)
       if (nowMs - sinceMs >= watchLimits.maxBeginMs) this.#refuse(watcher);

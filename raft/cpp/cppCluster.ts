@@ -1,6 +1,6 @@
-import type { NodeAddress } from "../../config/mprpcConfig.js";
-import { raftDefaults, type RaftOptions } from "../../config/options.js";
 import type { Logger } from "../../lib/logger.js";
+import type { Address } from "../../rpc/rpcProvider.js";
+import { raftDefaults, type RaftOptions } from "../options.js";
 import type { Raft } from "../raft.js";
 import type { RaftPeer } from "../raftPeer.js";
 import type { PeerOptions } from "../raftRpcUtil.js";
@@ -20,17 +20,17 @@ import { PeerKind } from "./peerKind.js";
 export class CppCluster {
   /** For `RaftConfig.peerPolicy`. */
   readonly policy = new CppPolicy();
-  readonly #nodes: readonly NodeAddress[];
+  readonly #nodes: readonly Address[];
   readonly #addresses: CppNodeAddresses;
   readonly #peers = new Map<number, MaybeCppPeer>();
 
-  private constructor(nodes: readonly NodeAddress[], addresses: CppNodeAddresses) {
+  private constructor(nodes: readonly Address[], addresses: CppNodeAddresses) {
     this.#nodes = nodes;
     this.#addresses = addresses;
   }
 
   /** @param extraSources the setting `cppSourceAddresses`. */
-  static async of(nodes: readonly NodeAddress[], extraSources?: string): Promise<CppCluster> {
+  static async of(nodes: readonly Address[], extraSources?: string): Promise<CppCluster> {
     return new CppCluster(nodes, await CppNodeAddresses.of(nodes, extraSources));
   }
 

@@ -1,6 +1,6 @@
 import { lookup } from "node:dns/promises";
 import { isIP } from "node:net";
-import { hostOf, parseSubnets } from "../../config/nodeAddress.js";
+import { hostOf, parseSubnets } from "../../lib/address.js";
 import { isLoopback } from "../../lib/loopback.js";
 
 /** The minimum time between two DNS lookups. */

@@ -1,8 +1,12 @@
-import { cppNodes } from "../../config/options.js";
 import type { PeerPolicy } from "../core/peerPolicy.js";
 import { Progress, type ReplicationLimits } from "../core/progress.js";
 import type { RaftLog } from "../core/raftLog.js";
 import type { AppendContext, RequestVote } from "../core/types.js";
+
+/** Entry bytes per AppendEntries request to a C++ node. A single larger entry is sent on its own. */
+const maxCppAppendBytes = 50_000;
+/** Up to this many entry bytes, a request fits in one TCP segment on most networks. */
+export const appendBytesSafe = 1_300;
 
 /**
  * How the core of this node replicates and campaigns in a cluster that may hold C++ nodes.
@@ -53,7 +57,7 @@ class CppProgress extends Progress {
 
   constructor(id: number, log: RaftLog, limits: ReplicationLimits, now: number) {
     super(id, log, { ...limits, maxInflightAppends: 1 }, now);
-    this.#batch = new BatchSize(Math.min(limits.maxAppendBytes, cppNodes.maxAppendBytes));
+    this.#batch = new BatchSize(Math.min(limits.maxAppendBytes, maxCppAppendBytes));
   }
 
   override get maxBatchBytes(): number {
@@ -116,7 +120,7 @@ class BatchSize {
 
   constructor(maxBytes: number) {
     this.#maxBytes = maxBytes;
-    this.#current = Math.min(cppNodes.appendBytesSafe, maxBytes);
+    this.#current = Math.min(appendBytesSafe, maxBytes);
     this.#threshold = maxBytes;
   }
 
@@ -128,14 +132,14 @@ class BatchSize {
     this.#passed = Math.max(this.#passed, bytes);
     // A batch that was much smaller than allowed does not show that a larger one passes.
     if (2 * bytes < this.#current) return;
-    const step = this.#current < this.#threshold ? this.#current : cppNodes.appendBytesSafe;
+    const step = this.#current < this.#threshold ? this.#current : appendBytesSafe;
     this.#current = Math.min(this.#current + step, this.#maxBytes);
   }
 
   lost(bytes: number): void {
-    if (bytes > this.#passed) this.#threshold = Math.max(bytes / 2, cppNodes.appendBytesSafe);
+    if (bytes > this.#passed) this.#threshold = Math.max(bytes / 2, appendBytesSafe);
     // Other connections may carry less.
     else this.#passed = 0;
-    this.#current = Math.min(cppNodes.appendBytesSafe, this.#maxBytes);
+    this.#current = Math.min(appendBytesSafe, this.#maxBytes);
   }
 }

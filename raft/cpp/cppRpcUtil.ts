@@ -1,4 +1,3 @@
-import { cppNodes } from "../../config/options.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
 import {
   openChannel,
@@ -7,6 +6,9 @@ import {
   type RaftRpcUtilOptions,
 } from "../raftRpcUtil.js";
 import type { LosablePeer } from "./maybeCppPeer.js";
+
+/** A C++ node may drop a request silently, and starts an election 300 ms after the last one it processed. */
+const cppCallTimeoutMs = 200;
 
 /**
  * The calls to a node that may be a C++ node. All calls share one connection, so that they arrive in
@@ -32,7 +34,7 @@ export class CppRpcUtil extends RaftRpcUtil implements LosablePeer {
     this.#lastRevision = this.#channel.revision ?? this.#lastRevision;
     return this.#lastRevision === 2
       ? super.callTimeoutMs(extraMs)
-      : Math.min(super.callTimeoutMs(0), cppNodes.callTimeoutMs);
+      : Math.min(super.callTimeoutMs(0), cppCallTimeoutMs);
   }
 
   protected override newController(timeoutMs: number): MprpcController {

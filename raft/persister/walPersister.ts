@@ -1,12 +1,6 @@
 /** `Persister` on a data directory: a write-ahead log and snapshots. See docs/reference/storage.md. */
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
-import {
-  type StorageOptions,
-  type StorageTuning,
-  storageDefaults,
-  storageTuningDefaults,
-} from "../../config/options.js";
 import type { Histogram } from "../../lib/measure.js";
 import type { HardState, SnapshotMeta } from "../core/types.js";
 import { DiskReserve } from "./disk/diskReserve.js";
@@ -22,6 +16,7 @@ import { segmentHeaderBytes, segmentSequence } from "./log/segment.js";
 import { checkSegmentBytes, SegmentFiles } from "./log/segmentFiles.js";
 import { AdaptiveSync, type SyncPolicy } from "./log/syncPolicy.js";
 import { Wal } from "./log/wal.js";
+import { type StorageOptions, storageDefaults } from "./options.js";
 import type {
   DiskSpace,
   Persister,
@@ -34,7 +29,7 @@ import type {
 import { reconcile } from "./reconcile.js";
 import { SnapshotStore } from "./snapshot/snapshotStore.js";
 
-export interface WalPersisterOptions extends Partial<StorageOptions & StorageTuning> {
+export interface WalPersisterOptions extends Partial<StorageOptions> {
   /** Position in the node list. A directory can only be opened with the id that created it. */
   readonly nodeId: number;
   /**
@@ -62,7 +57,7 @@ export interface WalPersisterOptions extends Partial<StorageOptions & StorageTun
   readonly log?: StorageLog;
 }
 
-type Settings = StorageOptions & StorageTuning & Required<WalPersisterOptions>;
+type Settings = StorageOptions & Required<WalPersisterOptions>;
 
 const firstSequence = 1;
 /** How full a segment is when the next one is made, by node id; see `prepareFromBytes`. */
@@ -112,7 +107,6 @@ export class WalPersister implements Persister {
   static async open(directory: string, options: WalPersisterOptions): Promise<WalPersister> {
     const settings: Settings = {
       ...storageDefaults,
-      ...storageTuningDefaults,
       newNodeVotes: false,
       clusterIsOld: false,
       fs: nodeFs,
@@ -120,7 +114,7 @@ export class WalPersister implements Persister {
       now: () => performance.now(),
       every: inBackground,
       randomBytes,
-      syncPolicy: new AdaptiveSync({ ...storageTuningDefaults, ...options }),
+      syncPolicy: new AdaptiveSync({ ...storageDefaults, ...options }),
       log: () => {},
       ...options,
     };

@@ -1,8 +1,8 @@
 import { createHmac, randomBytes, timingSafeEqual } from "node:crypto";
 import { link, open, unlink } from "node:fs/promises";
 import path from "node:path";
-import { ConfigError } from "../../config/configError.js";
 import { hexOf } from "../../lib/bytes.js";
+import { ConfigError } from "../../lib/configError.js";
 import { errnoOf, messageOf } from "../../lib/errors.js";
 import { readSecretFile } from "../../lib/secretFile.js";
 import { nodeFs } from "../persister/disk/nodeFs.js";

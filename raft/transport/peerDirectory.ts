@@ -1,4 +1,4 @@
-import { parseAddress } from "../../config/nodeAddress.js";
+import { parseAddress } from "../../lib/address.js";
 import { isCount, noBytes } from "../../lib/bytes.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
 import { decodeMembers, encodeMembers, type Member, type Members } from "../core/members.js";

@@ -1,4 +1,4 @@
-import { rpcLimits } from "../../config/options.js";
+import { rpcLimits } from "../../rpc/options.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { noBytes } from "../../lib/bytes.js";
 import { handCodec, lendBytes, tag, writeNumber } from "../../rpc/api/handCodec.js";

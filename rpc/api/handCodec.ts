@@ -2,9 +2,9 @@
  * Helpers for codecs that are written by hand, for the messages of the hot path. Property tests
  * compare each such codec with the generated one.
  */
-import { rpcLimits } from "../../config/options.js";
 import { noBytes } from "../../lib/bytes.js";
 import { messageOf } from "../../lib/errors.js";
+import { rpcLimits } from "../options.js";
 import type { ByteWriter } from "../protobuf/byteWriter.js";
 import { MessageReader } from "../protobuf/messageReader.js";
 import type { Codec } from "./service.js";

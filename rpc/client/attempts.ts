@@ -1,4 +1,3 @@
-import { rpcLimits } from "../../config/options.js";
 import { listenToAbort, stopListeningToAbort } from "../../lib/abortListeners.js";
 import { backoffMs } from "../../lib/backoff.js";
 import type { MprpcController, RetryOptions } from "../mprpcController.js";
@@ -11,6 +10,13 @@ import {
 } from "../api/service.js";
 import { RpcStatus, type RpcError } from "../api/status.js";
 import { holdRequests, isRepeatable, releaseRequests } from "./requestSource.js";
+
+/** Default bounds of the retry backoff. */
+const minRetryMs = 50;
+const maxRetryMs = 1_000;
+/** Bounds of the backoff while a call waits for its server to become reachable. */
+const minReadyCheckMs = 10;
+const maxReadyCheckMs = 250;
 
 /** Starts one of several attempts at a call, with what is left of the time until `deadline`. */
 export function startAttempt(
@@ -135,7 +141,7 @@ class Attempts<Req> {
     if (retry === undefined) return false;
     const { maxAttempts, retryableStatusCodes = [RpcStatus.UNAVAILABLE] } = retry;
     if (++this.#failed >= maxAttempts || !retryableStatusCodes.includes(status)) return false;
-    const { initialBackoffMs = rpcLimits.minRetryMs, maxBackoffMs = rpcLimits.maxRetryMs } = retry;
+    const { initialBackoffMs = minRetryMs, maxBackoffMs = maxRetryMs } = retry;
     const ms = backoffMs(this.#failed - 1, initialBackoffMs, maxBackoffMs, Math.random());
     // Without time for another attempt, this failure says more than a passed deadline.
     if (performance.now() + ms >= this.#deadline) return false;
@@ -145,7 +151,6 @@ class Attempts<Req> {
 
   #wait(): boolean {
     this.#unready = this.#controller.error();
-    const { minReadyCheckMs, maxReadyCheckMs } = rpcLimits;
     const ms = backoffMs(this.#waits++, minReadyCheckMs, maxReadyCheckMs, Math.random());
     const msLeft = Math.max(0, this.#deadline - performance.now());
     pause(this.#controller, Math.min(ms, msLeft), this.#attempt);

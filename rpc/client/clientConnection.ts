@@ -1,6 +1,6 @@
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
-import { rpcLimits, type RpcOptions } from "../../config/options.js";
+import { rpcLimits, type RpcOptions } from "../options.js";
 import { CallWindow } from "./callWindow.js";
 import type { CallCarrier, ClientCall, ClientStream } from "./clientCall.js";
 import { ClientReplies, type ClientRepliesOwner } from "./clientReplies.js";

@@ -1,4 +1,4 @@
-import type { RpcOptions } from "../../config/options.js";
+import type { RpcOptions } from "../options.js";
 import type { CallWindow } from "./callWindow.js";
 import { streamForUnaryCall, type ClientCall } from "./clientCall.js";
 import type { Connection } from "../connection/connection.js";

@@ -1,12 +1,15 @@
 import { connect, type Socket, type TcpNetConnectOpts } from "node:net";
-import { rpcLimits } from "../../config/options.js";
+
+/** Initial read buffer size. It doubles whenever a read fills the buffer. */
+const minReadMemoryBytes = 4 * 1024;
+const maxReadMemoryBytes = 1024 * 1024;
 
 /**
  * The memory that one socket reads into. What arrives lies one piece behind the other and never changes, so that
  * a message in several pieces need not be copied.
  */
 class ReadMemory {
-  #size: number = rpcLimits.minReadMemoryBytes;
+  #size: number = minReadMemoryBytes;
   #bytes = Buffer.allocUnsafeSlow(this.#size);
   #used = 0;
 
@@ -25,7 +28,7 @@ class ReadMemory {
     this.#used += length;
     // More has arrived than there was room for.
     if (this.#used === this.#bytes.length)
-      this.#size = Math.min(this.#size * 2, rpcLimits.maxReadMemoryBytes);
+      this.#size = Math.min(this.#size * 2, maxReadMemoryBytes);
     return this.#bytes.subarray(start, this.#used);
   }
 }

@@ -1,4 +1,3 @@
-import type { RpcOptions } from "../../config/options.js";
 import { messageOf } from "../../lib/errors.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 import type { Connection } from "../connection/connection.js";
@@ -10,6 +9,7 @@ import {
   type FrameLimits,
 } from "../frames/framing.js";
 import { noMetadata } from "../mprpcController.js";
+import type { RpcOptions } from "../options.js";
 import { OutputBackpressure, type DrainWaiter } from "../streams/outputBackpressure.js";
 import { StreamSender, type StreamSenderOwner } from "../streams/streamSender.js";
 import { IteratedMessages } from "../streams/streamSource.js";

@@ -1,8 +1,20 @@
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
-import { rpcLimits, maxTransferMs, type RpcOptions } from "../../config/options.js";
+import { maxTransferMs, type RpcOptions } from "../options.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
 import { turn } from "../../lib/tick.js";
+
+/** Output is flushed before the end of the tick once it reaches this size. */
+export const flushBytes = 16 * 1024;
+/** Maximum size of one write to a v2 socket. A slow peer must drain each write within the timeout. */
+export const maxSocketWriteBytes = 1024 * 1024;
+/** Initial output buffer size. Small, because one tick may write to thousands of connections. */
+const outputBufferBytes = 1024;
+/** Total size of the output buffers pooled across all connections. */
+const maxOutputPoolBytes = 8 * 1024 * 1024;
+/** Maximum size of a socket's send buffer with Linux defaults. */
+const maxKernelOutputBytes = 4 * 1024 * 1024;
+const tcpKeepAliveMs = 15_000;
 
 export interface ConnectionOwner {
   onData(chunk: Buffer): void;
@@ -69,7 +81,7 @@ export class Connection {
     this.#maxOutputBytes = options.maxOutputBytes;
     this.#slowReaderTimeoutMs = options.slowReaderTimeoutMs;
     socket.setNoDelay(true);
-    socket.setKeepAlive(true, rpcLimits.tcpKeepAliveMs);
+    socket.setKeepAlive(true, tcpKeepAliveMs);
     socket.on("data", (chunk: Buffer) => owner.onData(chunk));
     socket.on("end", () => owner.onEnd());
     socket.on("error", (error) => {
@@ -173,7 +185,7 @@ export class Connection {
   /** Whether to write before the turn ends, so that the peer can begin with the first part. */
   get #gatheredEnough(): boolean {
     if (this.#busy || this.#closed || this.#writer === null) return false;
-    return this.#writer.length >= rpcLimits.flushBytes;
+    return this.#writer.length >= flushBytes;
   }
 
   /** Writes `bytes` at once, in a write of their own; calls `written` when the kernel has them. */
@@ -227,7 +239,7 @@ export class Connection {
     const writer = this.#writer;
     if (writer === null || writer.length === 0) return;
     this.#writer = null;
-    if (writer.hasLent || writer.length > rpcLimits.maxSocketWriteBytes) {
+    if (writer.hasLent || writer.length > maxSocketWriteBytes) {
       this.#slices = slicesOf(writer.parts());
       this.#slicesBytes = writer.length;
       this.#expectArrival(writer.length);
@@ -245,7 +257,7 @@ export class Connection {
   /** Assumes that all large output goes over the slowest supported link. */
   #expectArrival(bytes: number): void {
     const now = performance.now();
-    const latest = now + maxTransferMs(rpcLimits.maxKernelOutputBytes);
+    const latest = now + maxTransferMs(maxKernelOutputBytes);
     this.#arrivesBy = Math.min(latest, Math.max(now, this.#arrivesBy) + maxTransferMs(bytes));
   }
 
@@ -347,7 +359,6 @@ export class Connection {
 
 /** Cuts output into writes of at most `maxSocketWriteBytes`; the last one comes first. */
 function slicesOf(parts: readonly Uint8Array[]): Slice[] {
-  const { maxSocketWriteBytes } = rpcLimits;
   let slice: Slice = [];
   let room: number = maxSocketWriteBytes;
   const slices = [slice];
@@ -372,14 +383,14 @@ let poolBytes = 0;
 /** Takes a writer from the pool, so that only connections with output hold a buffer. */
 function borrowWriter(): ByteWriter {
   const writer = pool.pop();
-  if (writer === undefined) return new ByteWriter(rpcLimits.outputBufferBytes, true);
+  if (writer === undefined) return new ByteWriter(outputBufferBytes, true);
   poolBytes -= writer.capacity;
   return writer;
 }
 
 /** Gives back a writer whose bytes nobody reads any more. */
 function returnWriter(writer: ByteWriter): void {
-  if (poolBytes + writer.capacity > rpcLimits.maxOutputPoolBytes) return;
+  if (poolBytes + writer.capacity > maxOutputPoolBytes) return;
   poolBytes += writer.capacity;
   pool.push(writer.reset());
 }

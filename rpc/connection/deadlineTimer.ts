@@ -1,4 +1,7 @@
-import { rpcLimits, maxTimerMs } from "../../config/options.js";
+import { maxTimerMs } from "../../lib/environment.js";
+
+/** Minimum interval between scans for expired deadlines. */
+const deadlineScanMs = 1;
 
 /**
  * Watches the deadlines of many calls with one timer, because a timer for each call would cost more
@@ -31,7 +34,7 @@ export class DeadlineTimer {
     this.clear();
     this.#at = deadline;
     // Rounded up: a timer that fires early would find nothing and fire again.
-    const delay = Math.max(Math.ceil(deadline - now), rpcLimits.deadlineScanMs);
+    const delay = Math.max(Math.ceil(deadline - now), deadlineScanMs);
     this.#timer = setTimeout(this.#fire, Math.min(delay, maxTimerMs));
     // A running call keeps the process alive by its socket; the timer must not.
     this.#timer.unref();

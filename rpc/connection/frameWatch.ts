@@ -1,4 +1,4 @@
-import { maxTransferMs } from "../../config/options.js";
+import { maxTransferMs } from "../options.js";
 
 /** What a `FrameWatch` asks a `FrameReader`. */
 export interface FrameProgress {

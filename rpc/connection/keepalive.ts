@@ -1,5 +1,7 @@
-import { rpcLimits } from "../../config/options.js";
 import { PacedTasks } from "./pacedTasks.js";
+
+/** Keepalive checks per tick when many are due at once. */
+export const pacedTasksPerTick = 64;
 
 export interface KeepaliveOwner {
   /** Whether the peer is known to answer pings. */
@@ -100,4 +102,4 @@ export class Keepalive {
 }
 
 /** The checks of all connections of this process. */
-const checks = new PacedTasks(rpcLimits.pacedTasksPerTick, "oldest first");
+const checks = new PacedTasks(pacedTasksPerTick, "oldest first");

@@ -1,6 +1,6 @@
 /** Reads the headers of `rpcheader.proto`, by hand for speed. `framing.ts` writes them. */
-import { rpcLimits } from "../../config/options.js";
 import { emptyBuffer } from "../../lib/bytes.js";
+import { rpcLimits } from "../options.js";
 import { skipField } from "../protobuf/fieldScan.js";
 import { ArrivedMetadata, noMetadata, type Metadata } from "../mprpcController.js";
 import { noDetails, type ErrorDetail } from "../api/status.js";

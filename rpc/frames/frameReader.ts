@@ -1,4 +1,4 @@
-import { rpcLimits } from "../../config/options.js";
+import { rpcLimits } from "../options.js";
 import { replyMark, type FrameHeader, type FrameLimits } from "./frameHeaders.js";
 import { Gatherer } from "./gatherer.js";
 import { readVarint, varintIncomplete, type VarintResult } from "../../lib/varint.js";

@@ -5,8 +5,8 @@
  *     request = varint32(header size) | RpcHeader | arguments
  *     reply   = 0x00 | varint32(header size) | RpcReplyHeader | message
  */
-import { rpcLimits } from "../../config/options.js";
 import { emptyBuffer } from "../../lib/bytes.js";
+import { rpcLimits } from "../options.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
 import { cancelFlag, creditFlag, replyMark, type FrameLimits } from "./frameHeaders.js";
 import { noMetadata, type Metadata } from "../mprpcController.js";

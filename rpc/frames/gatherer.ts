@@ -1,5 +1,9 @@
-import { rpcLimits } from "../../config/options.js";
 import { emptyBuffer } from "../../lib/bytes.js";
+
+/** Initial buffer size for a fragmented message. */
+const minGatherBytes = 256;
+/** The buffer grows to at most this multiple of the bytes received. */
+const maxGatherAhead = 4;
 
 /**
  * Puts a message together that arrives in pieces. Memory is reserved for what has really arrived,
@@ -47,7 +51,6 @@ export class Gatherer {
   }
 
   #grow(length: number, expected: number): void {
-    const { minGatherBytes, maxGatherAhead } = rpcLimits;
     const roomy = Math.max(minGatherBytes, length * (expected > 0 ? maxGatherAhead : 2));
     const capacity = expected > 0 ? Math.max(length, Math.min(expected, roomy)) : roomy;
     const grown = Buffer.allocUnsafeSlow(capacity);

@@ -1,8 +1,8 @@
-import type { RpcOptions } from "../../config/options.js";
 import { streamsReplies, streamsRequests } from "../api/service.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 import { streamMessageOverhead } from "../frames/framing.js";
 import { noMetadata, type Metadata, type MprpcController } from "../mprpcController.js";
+import type { RpcOptions } from "../options.js";
 import { IncomingRequests, type RequestWindow } from "../server/incomingRequests.js";
 import type { OfferedMethod } from "../server/methodTable.js";
 import { ServerCall, type ServerCallOwner } from "../server/serverCall.js";

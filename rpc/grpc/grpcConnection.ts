@@ -1,5 +1,4 @@
 import type { Socket } from "node:net";
-import { rpcLimits, type RpcOptions } from "../../config/options.js";
 import { decodePart } from "../api/service.js";
 import { RpcStatus, type RpcError } from "../api/status.js";
 import { Fifo } from "../connection/fifo.js";
@@ -7,6 +6,7 @@ import { IdleTimer, type IdleTimerOwner } from "../connection/idleTimer.js";
 import { isSystemError } from "../connection/systemError.js";
 import { acceptHttp2 } from "../http2/http2Connection.js";
 import { MprpcController, type CallOrigin } from "../mprpcController.js";
+import { rpcLimits, type RpcOptions } from "../options.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
 import {
   CallRunner,

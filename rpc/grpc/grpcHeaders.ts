@@ -1,5 +1,4 @@
 /** What gRPC says in the headers and trailers of HTTP/2. */
-import { rpcLimits } from "../../config/options.js";
 import { latin1Of } from "../../lib/bytes.js";
 import {
   ArrivedMetadata,
@@ -7,6 +6,7 @@ import {
   type Metadata,
   type MprpcController,
 } from "../mprpcController.js";
+import { rpcLimits } from "../options.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
 import { RpcError, RpcStatus, type ErrorDetail } from "../api/status.js";
 import type { HeaderList } from "./transport.js";

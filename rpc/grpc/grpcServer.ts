@@ -1,5 +1,5 @@
 import { checkOptionNames, type OptionNames } from "../../lib/optionNames.js";
-import { rpcLimits } from "../../config/options.js";
+import { rpcLimits } from "../options.js";
 import type { RpcProvider } from "../rpcProvider.js";
 import { Listener, type Address } from "../server/listener.js";
 import { serverTlsOptionNames, type ServerTlsOptions } from "../tls/tlsOptions.js";

@@ -9,7 +9,7 @@
  * The server accepts the sockets and makes the TLS handshakes itself, so that limits and certificates
  * are the same as those of an `RpcProvider`. A client's TLS identity is therefore read from the socket.
  */
-import type { RpcOptions } from "../../config/options.js";
+import type { RpcOptions } from "../options.js";
 import type { ByteWriter } from "../protobuf/byteWriter.js";
 
 /**

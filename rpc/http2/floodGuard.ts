@@ -1,6 +1,11 @@
-import { rpcLimits } from "../../config/options.js";
 import { Http2Error } from "../grpc/transport.js";
 import { Http2Violation } from "./frames.js";
+
+/**
+ * Rate limit for frames without a request or data, such as PING and RST_STREAM. Exceeding it closes
+ * the connection.
+ */
+const maxControlFramesPerSecond = 10_000;
 
 const periodMs = 1_000;
 
@@ -9,7 +14,7 @@ const periodMs = 1_000;
  * send few of them, and each costs the server more than the client.
  */
 export class FloodGuard {
-  #left: number = rpcLimits.maxControlFramesPerSecond;
+  #left: number = maxControlFramesPerSecond;
   #since = performance.now();
 
   /** @throws Http2Violation when there are too many. */
@@ -20,6 +25,6 @@ export class FloodGuard {
     if (now - this.#since < periodMs)
       throw new Http2Violation(Http2Error.ENHANCE_YOUR_CALM, "it floods the server with frames");
     this.#since = now;
-    this.#left = rpcLimits.maxControlFramesPerSecond;
+    this.#left = maxControlFramesPerSecond;
   }
 }

@@ -1,8 +1,10 @@
-import { rpcLimits } from "../../config/options.js";
 import { Gatherer } from "../frames/gatherer.js";
 import { Http2Error, type HeaderList } from "../grpc/transport.js";
 import { checkDependency, endOfPadded, ErrorCode, Flag, Http2Violation } from "./frames.js";
 import { HpackDecoder } from "./hpackDecoder.js";
+
+/** A header list above `maxHeaderBytes` fails its request. One above this multiple of it closes the connection. */
+const maxHeaderBlockFactor = 4;
 
 export interface HeaderReaderOwner {
   /** `headers` is null for a list that is too large. `rules` has the bits of `FieldRule`. */
@@ -25,7 +27,7 @@ export class HeaderReader {
   constructor(maxHeaderBytes: number, owner: HeaderReaderOwner) {
     this.#owner = owner;
     this.#decoder = new HpackDecoder(maxHeaderBytes);
-    this.#maxBytes = maxHeaderBytes * rpcLimits.maxHeaderBlockFactor;
+    this.#maxBytes = maxHeaderBytes * maxHeaderBlockFactor;
   }
 
   /** The stream whose list is incomplete, or 0. No other frames may come until it is complete. */

@@ -1,5 +1,4 @@
 import type { Socket } from "node:net";
-import { rpcLimits } from "../../config/options.js";
 import { Connection, type ConnectionOwner } from "../connection/connection.js";
 import { FrameWatch, type FrameProgress } from "../connection/frameWatch.js";
 import { Keepalive, type KeepaliveOwner } from "../connection/keepalive.js";
@@ -9,6 +8,7 @@ import {
   type Http2ConnectionOwner,
   type Http2Limits,
 } from "../grpc/transport.js";
+import { rpcLimits } from "../options.js";
 import type { TickBudget } from "../server/tickBudget.js";
 import { isTlsHello } from "../tls/tlsError.js";
 import {

@@ -1,7 +1,7 @@
-import { rpcLimits } from "../../config/options.js";
 import type { Connection } from "../connection/connection.js";
 import { Fifo } from "../connection/fifo.js";
 import type { HeaderList, Http2Limits } from "../grpc/transport.js";
+import { rpcLimits } from "../options.js";
 import type { ByteWriter } from "../protobuf/byteWriter.js";
 import {
   maxFrameBytes,

@@ -1,5 +1,5 @@
 import { isUint8Array } from "node:util/types";
-import { rpcLimits } from "../../config/options.js";
+import { rpcLimits } from "../options.js";
 import { bigHigh32, bigLow32, signed64, unsigned64 } from "./bigIntegers.js";
 import { high32, low32, varintBytes, maxVarintBytes } from "../../lib/varint.js";
 

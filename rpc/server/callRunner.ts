@@ -1,6 +1,5 @@
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
-import { rpcLimits, type RpcOptions } from "../../config/options.js";
 import { asError } from "../../lib/errors.js";
 import { isLoopback } from "../../lib/loopback.js";
 import { DeadlineTimer } from "../connection/deadlineTimer.js";
@@ -9,6 +8,7 @@ import { peerIdentity } from "../api/peerIdentity.js";
 import { streamsReplies } from "../api/service.js";
 import { RpcStatus, type RpcError } from "../api/status.js";
 import type { CallOrigin, MprpcController } from "../mprpcController.js";
+import { rpcLimits, type RpcOptions } from "../options.js";
 import type { MethodTable, OfferedMethod } from "./methodTable.js";
 import { sourceOf } from "../streams/streamSource.js";
 import {
@@ -30,6 +30,9 @@ import {
   type ServerErrorContext,
 } from "./serverErrors.js";
 import type { TickBudget } from "./tickBudget.js";
+
+/** Maximum time that reading from a client stays paused while none of its calls completes. */
+export const parkedTimeoutMs = 5_000;
 
 /** What all connections of a provider share. */
 export interface ProviderContext {
@@ -231,7 +234,7 @@ export class CallRunner implements ServerCallOwner {
       this.#unpark();
       this.#refuseStuck(call);
       this.#owner.onCallsFull(false);
-    }, rpcLimits.parkedTimeoutMs);
+    }, parkedTimeoutMs);
     this.#parkedTimer.unref();
   }
 

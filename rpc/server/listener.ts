@@ -1,10 +1,19 @@
 import { createServer, type Server, type Socket } from "node:net";
-import { rpcLimits, type RpcOptions } from "../../config/options.js";
 import type { CallOrigin } from "../mprpcController.js";
 import { unavailable } from "../connection/systemError.js";
+import type { RpcOptions } from "../options.js";
 import { TlsAcceptor } from "../tls/tlsAcceptor.js";
 import type { ServerTlsOptions } from "../tls/tlsOptions.js";
 import type { ServerErrorContext } from "./serverErrors.js";
+
+/** Listen backlog. The kernel may cap it (`net.core.somaxconn`). */
+const maxBacklogConnections = 4_096;
+/** Connections above `maxConnections` that may still authenticate as peers. The oldest is evicted first. */
+export const maxSurplusConnections = 64;
+/** Time that a surplus connection has to authenticate. */
+const surplusConnectionMs = 5_000;
+/** At the connection limit, a TLS handshake older than this is dropped in favor of a new client. */
+const tlsHandshakeMsWhenFull = 2_000;
 
 export interface Address {
   readonly host: string;
@@ -174,8 +183,7 @@ export class Listener<C extends AcceptedConnection> {
   }
 
   #accept(socket: Socket): void {
-    while (this.#isFull && this.#tls?.destroyOldest(rpcLimits.tlsHandshakeMsWhenFull) === true)
-      continue;
+    while (this.#isFull && this.#tls?.destroyOldest(tlsHandshakeMsWhenFull) === true) continue;
     if (this.#closing !== null || (this.#isFull && !this.#makeRoomForSurplus())) {
       // Without a listener an error of this socket would end the process.
       socket.on("error", () => {});
@@ -207,7 +215,7 @@ export class Listener<C extends AcceptedConnection> {
   #makeRoomForSurplus(): boolean {
     if (!this.#owner.authenticates) return false;
     const { maxConnections } = this.#owner.options;
-    if (this.#counted < maxConnections + rpcLimits.maxSurplusConnections) return true;
+    if (this.#counted < maxConnections + maxSurplusConnections) return true;
     const [oldest] = this.#surplus.keys();
     if (oldest === undefined) return this.#tls?.destroyOldest(0) === true;
     oldest.reset();
@@ -220,7 +228,7 @@ export class Listener<C extends AcceptedConnection> {
     const connection = this.#owner.serve(socket, surplus);
     this.#connections.add(connection);
     if (!surplus) return;
-    const timer = setTimeout(() => connection.reset(), rpcLimits.surplusConnectionMs);
+    const timer = setTimeout(() => connection.reset(), surplusConnectionMs);
     this.#surplus.set(connection, timer.unref());
   }
 
@@ -260,7 +268,7 @@ export class Listener<C extends AcceptedConnection> {
 function listening(server: Server, host: string, port: number): Promise<void> {
   return new Promise((resolve, reject) => {
     server.once("error", reject);
-    server.listen({ host, port, backlog: rpcLimits.maxBacklogConnections }, () => {
+    server.listen({ host, port, backlog: maxBacklogConnections }, () => {
       server.off("error", reject);
       resolve();
     });

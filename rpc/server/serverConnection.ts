@@ -1,5 +1,4 @@
 import type { Socket } from "node:net";
-import { rpcLimits } from "../../config/options.js";
 import type { Principal } from "../api/peerIdentity.js";
 import { Connection, type ConnectionOwner } from "../connection/connection.js";
 import { FrameWatch } from "../connection/frameWatch.js";
@@ -20,6 +19,7 @@ import {
   tooLarge,
   writeReplyControl,
 } from "../frames/framing.js";
+import { rpcLimits } from "../options.js";
 import type { ProviderContext } from "./callRunner.js";
 import type { ClientLoad } from "./listener.js";
 import { ServerDispatch, type ServerDispatchOwner } from "./serverDispatch.js";
@@ -28,6 +28,9 @@ import { RpcError, RpcStatus } from "../api/status.js";
 import { isSystemError } from "../connection/systemError.js";
 import { isTlsHello } from "../tls/tlsError.js";
 import { turn } from "../../lib/tick.js";
+
+/** Requests that one connection may dispatch before it yields to the event loop. */
+export const maxRequestsPerTick = 1024;
 
 export interface ServerConnectionOwner extends ProviderContext {
   /** The client has authenticated as one that the server depends on: see `Principal.privileged`. */
@@ -73,7 +76,7 @@ export class ServerConnection
   #pauses = 0;
   /** The turn of the event loop in which the last request came, and how many more it may bring. */
   #turn = 0;
-  #requestsLeft: number = rpcLimits.maxRequestsPerTick;
+  #requestsLeft: number = maxRequestsPerTick;
   #ending = false;
   #lingerTimer: NodeJS.Timeout | null = null;
   /** True for a connection over the limit, which is reset unless it turns out privileged. */
@@ -282,7 +285,7 @@ export class ServerConnection
     this.#turn = turn.count;
     // With large replies the limit is lower, because the client may not read them.
     const replyShare = this.#dispatch.replyBytes / this.#owner.options.maxOutputBytes;
-    this.#requestsLeft = Math.ceil(1 / (1 / rpcLimits.maxRequestsPerTick + replyShare));
+    this.#requestsLeft = Math.ceil(1 / (1 / maxRequestsPerTick + replyShare));
     // The replies of running calls may be larger than a slow client leaves room for.
     this.#connection.updateFull();
   }

@@ -1,10 +1,12 @@
-import { rpcLimits } from "../../config/options.js";
 import type { Connection } from "../connection/connection.js";
 import { writeStatus, type FrameLimits } from "../frames/framing.js";
 import { noMetadata, type Metadata } from "../mprpcController.js";
 import type { ServerCall } from "./serverCall.js";
 import { unsendable } from "./serverErrors.js";
 import type { RpcError } from "../api/status.js";
+
+/** Reply size estimate until the connection has sent its first reply. */
+const replyBytesGuess = 1024 * 1024;
 
 /** Writes the last reply of each call on one connection. */
 export class ServerReplies {
@@ -27,7 +29,7 @@ export class ServerReplies {
 
   /** An estimate of the next reply's size: the largest one so far, slowly decreasing. */
   get replyBytes(): number {
-    return this.#replyBytes < 0 ? rpcLimits.replyBytesGuess : this.#replyBytes;
+    return this.#replyBytes < 0 ? replyBytesGuess : this.#replyBytes;
   }
 
   /** As `replyBytes`, but 0 before the first reply, so that slow calls don't look large. */

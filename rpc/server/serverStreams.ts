@@ -1,4 +1,3 @@
-import type { RpcOptions } from "../../config/options.js";
 import type { Connection } from "../connection/connection.js";
 import {
   moreFlag,
@@ -8,6 +7,7 @@ import {
   writeReplyControl,
   type FrameLimits,
 } from "../frames/framing.js";
+import type { RpcOptions } from "../options.js";
 import { IncomingRequests } from "./incomingRequests.js";
 import type { OfferedMethod } from "./methodTable.js";
 import { noMetadata } from "../mprpcController.js";

@@ -1,6 +1,8 @@
-import { rpcLimits } from "../../config/options.js";
 import { turn } from "../../lib/tick.js";
 import { Fifo } from "../connection/fifo.js";
+
+/** Time per tick for client requests, after which timers and privileged clients run. */
+const maxRequestMsPerTick = 10;
 
 /** Reading the clock for each request would slow down cheap calls. */
 const requestsPerLookAtClock = 64;
@@ -43,7 +45,7 @@ export class TickBudget {
   #lookAtClock(): void {
     this.#requestsUntilLook = requestsPerLookAtClock;
     const nowMs = performance.now();
-    this.#untilMs ||= nowMs + rpcLimits.maxRequestMsPerTick;
+    this.#untilMs ||= nowMs + maxRequestMsPerTick;
     this.#isSpent = nowMs >= this.#untilMs;
   }
 

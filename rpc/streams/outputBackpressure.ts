@@ -1,5 +1,5 @@
-import { rpcLimits, type RpcOptions } from "../../config/options.js";
 import type { Connection } from "../connection/connection.js";
+import { rpcLimits, type RpcOptions } from "../options.js";
 
 export interface DrainWaiter {
   /** There is room in the output again. */

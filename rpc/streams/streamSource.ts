@@ -1,8 +1,10 @@
 import { Readable } from "node:stream";
-import { rpcLimits } from "../../config/options.js";
 import { Fifo } from "../connection/fifo.js";
 import type { StreamOutput, StreamSource } from "../api/service.js";
 import type { MprpcController } from "../mprpcController.js";
+
+/** Messages that one stream may send before it yields to the event loop. */
+const streamMessagesPerTick = 64;
 
 /** The source of the messages that a streaming handler has returned. */
 export function sourceOf(returned: unknown, controller: MprpcController): StreamSource {
@@ -91,7 +93,7 @@ export class IteratedMessages implements StreamSource {
         await new Promise<void>((resolve) => (this.#wake = resolve));
       }
       // An iterator that always has a message ready would otherwise block the event loop.
-      if (inTurn++ === rpcLimits.streamMessagesPerTick) {
+      if (inTurn++ === streamMessagesPerTick) {
         inTurn = 0;
         await new Promise<void>((resolve) => setImmediate(resolve));
       }

@@ -1,13 +1,16 @@
 import { Socket } from "node:net";
 import { createServer, type Server, type TLSSocket } from "node:tls";
-import { rpcLimits, type RpcOptions } from "../../config/options.js";
 import { errnoOf } from "../../lib/errors.js";
 import { PacedTasks } from "../connection/pacedTasks.js";
 import { isSystemError } from "../connection/systemError.js";
+import type { RpcOptions } from "../options.js";
 import { FirstBytes } from "./firstBytes.js";
 import { isTlsHello, tlsErrorText } from "./tlsError.js";
 import type { TlsCredentials } from "./tlsFiles.js";
 import { MadeOfCredentials, tlsMinVersionDefault, type ServerTlsOptions } from "./tlsOptions.js";
+
+/** A handshake costs milliseconds of CPU, so a burst of them must not delay heartbeats. */
+export const tlsHandshakesPerTick = 4;
 
 export interface TlsAcceptorOwner {
   /** `socket` speaks TLS after its handshake, or plain text if the options allow that. */
@@ -28,7 +31,7 @@ type TimeLimits = Pick<RpcOptions, "tlsHandshakeTimeoutMs" | "firstRequestTimeou
  * The handshakes that all providers of this process have to begin. When there are too many, the clients that
  * have waited longest are about to give up, so a handshake with them would be in vain.
  */
-const handshakes = new PacedTasks(rpcLimits.tlsHandshakesPerTick, "newest first");
+const handshakes = new PacedTasks(tlsHandshakesPerTick, "newest first");
 
 /**
  * The server's side of TLS handshakes. A handshake uses the credentials that are current when it

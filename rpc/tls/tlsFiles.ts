@@ -1,5 +1,7 @@
 import { existsSync, readFileSync, statSync } from "node:fs";
-import { rpcLimits } from "../../config/options.js";
+
+/** About four times the size of a bundle of all public CAs. */
+const maxTlsFileBytes = 1024 * 1024;
 
 /** PEM texts: this side's own certificate, and the authorities that it trusts. */
 export interface TlsCredentials {
@@ -68,8 +70,8 @@ function versionOf(path: string | undefined): string {
     throw new Error(`${path} is ${found.isDirectory() ? "a directory" : "no regular file"}`);
   }
   const { ino, size, mtimeNs, ctimeNs } = found;
-  if (size > rpcLimits.maxTlsFileBytes) {
-    throw new RangeError(`${path} is larger than ${rpcLimits.maxTlsFileBytes} bytes`);
+  if (size > maxTlsFileBytes) {
+    throw new RangeError(`${path} is larger than ${maxTlsFileBytes} bytes`);
   }
   return `${ino}:${size}:${mtimeNs}:${ctimeNs}`;
 }

@@ -1,9 +1,15 @@
-import { rpcLimits, type RpcOptions } from "../../config/options.js";
 import type { Connection } from "../connection/connection.js";
 import { tooLarge } from "../frames/framing.js";
 import type { MethodDescriptor, RpcService } from "../api/service.js";
 import type { CallOrigin, MprpcController } from "../mprpcController.js";
+import type { RpcOptions } from "../options.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
+
+/**
+ * Gap between replies to a v1 client whose threads share a connection. The client must read each
+ * reply before the next arrives, even if it is preempted for 3 to 4 ms.
+ */
+export const v1ReplyGapMs = 5;
 
 /** The part of a `ServerCall` that is needed here. */
 interface V1Call {
@@ -173,7 +179,7 @@ export class V1Connection<Call extends V1Call> {
       // `onClosed` has released the call already.
       if (this.#outcomes[0] !== first) return;
       this.#outcomes.shift();
-      if (this.#shared) this.#nextAt = performance.now() + rpcLimits.v1ReplyGapMs;
+      if (this.#shared) this.#nextAt = performance.now() + v1ReplyGapMs;
       this.#owner.onReplied(call);
       this.#pump();
     });

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
+import { memberRefreshMs } from "../../clerk/calls/membership.js";
 import { Clerk } from "../../clerk/index.js";
-import { clerkLimits } from "../../config/options.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { ChangingCluster } from "../support/changingCluster.js";
 import { failureOf, knownHarness, whileTimePasses } from "./harness.js";
@@ -22,9 +22,9 @@ describe("a Clerk", () => {
     const clerk = cluster.clerk([1, 2, 3]);
     expect(await valueOf(cluster, clerk)).toBe("from 0");
     cluster.change({ 2: 3, 3: 4, 4: 5 }, 2);
-    await cluster.clock.advance(clerkLimits.memberRefreshMs);
+    await cluster.clock.advance(memberRefreshMs);
     cluster.change({ 4: 5, 5: 6, 6: 7 }, 6);
-    await cluster.clock.advance(clerkLimits.memberRefreshMs);
+    await cluster.clock.advance(memberRefreshMs);
     cluster.change({ 6: 7 }, 6);
     expect(await valueOf(cluster, clerk)).toBe("from 6");
     expect(Array.from(cluster.nodes.values(), ({ closed }) => closed)).toContain(true);
@@ -38,7 +38,7 @@ describe("a Clerk", () => {
     cluster.change({ 0: 1 }, 0);
     expect(await whileTimePasses(cluster.clock, () => first)).toBe("from 0");
     cluster.change({ 0: 1, 1: 2 }, 1);
-    await cluster.clock.advance(clerkLimits.memberRefreshMs);
+    await cluster.clock.advance(memberRefreshMs);
     cluster.change({ 1: 2 }, 1);
     expect(await valueOf(cluster, clerk)).toBe("from 1");
   });
@@ -84,7 +84,7 @@ describe("a Clerk", () => {
     const clerk = cluster.clerk([1, 2]);
     await valueOf(cluster, clerk).catch(() => {});
     expect(cluster.takeAsked()).toBeLessThanOrEqual(7);
-    await cluster.clock.advance(10 * clerkLimits.memberRefreshMs);
+    await cluster.clock.advance(10 * memberRefreshMs);
     expect(cluster.takeAsked()).toBeLessThanOrEqual(11);
   });
 
@@ -100,7 +100,7 @@ describe("a Clerk", () => {
     expect(await valueOf(cluster, clerk)).toBe("from 1");
     cluster.change({ 0: 1, 1: 2 }, 0);
     expect(await valueOf(cluster, clerk)).toBe("from 0");
-    await cluster.clock.advance(clerkLimits.memberRefreshMs);
+    await cluster.clock.advance(memberRefreshMs);
     expect(cluster.clock.timerCount).toBe(0);
   });
 
@@ -127,7 +127,7 @@ describe("when a member leaves", () => {
     old.onRequest = null;
     const put = clerk.append("x", "2", { timeoutMs: 1e6 });
     cluster.change({ 1: 2 }, 1);
-    await cluster.clock.advance(clerkLimits.memberRefreshMs);
+    await cluster.clock.advance(memberRefreshMs);
     await whileTimePasses(cluster.clock, () => put);
     expect(old.closed).toBe(true);
     const [given, taken] = [old, next].map(({ requests }) => requests.at(-1)!.write);

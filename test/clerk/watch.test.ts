@@ -1,7 +1,8 @@
 import { describe, expect, it } from "vitest";
+import { minMemberRefreshMs } from "../../clerk/calls/membership.js";
 import { json, type Clerk, type ClerkSettings, type WatchEvent } from "../../clerk/index.js";
-import { clerkLimits } from "../../config/options.js";
 import type { WatchStream } from "../../clerk/calls/serverNode.js";
+import { watchSilenceMs } from "../../clerk/watch/changes.js";
 import type { WatchRequest } from "../../proto/keyValue.js";
 import { watchRequestCodec, type Init } from "../../proto/keyValueCodecs.js";
 import { RpcStatus } from "../../rpc/api/status.js";
@@ -118,7 +119,7 @@ describe("a watch", () => {
         for (const stream of streams) if (stream !== silent) stream.changed();
       };
       await clerk.put("a", "2");
-      await clock.advance(clerkLimits.watchSilenceMs + 1);
+      await clock.advance(watchSilenceMs + 1);
       expect(await next).toEqual(["put a=2@3"]);
     }));
 
@@ -253,7 +254,7 @@ describe("a watch", () => {
     }
     const clerk = cluster.clerk([1]);
     const next = take(clerk.watch("a"), 1);
-    await cluster.clock.advance(clerkLimits.minMemberRefreshMs + 100);
+    await cluster.clock.advance(minMemberRefreshMs + 100);
     cluster.change({ 0: 1, 1: 2 }, 1);
     streams.get(1)!.fail(RpcStatus.UNAVAILABLE);
     await cluster.clock.advance(100);

@@ -4,8 +4,8 @@ import { join } from "node:path";
 import * as fc from "fast-check";
 import { afterAll, describe, expect, test } from "vitest";
 import { ConfigError, formatConfigFile, MprpcConfig } from "../../config/index.js";
-import { canonicalAddress, formatAddress, parseAddress } from "../../config/nodeAddress.js";
-import { maxConfigFileBytes } from "../../config/options.js";
+import { maxConfigFileBytes } from "../../config/mprpcConfig.js";
+import { canonicalAddress, formatAddress, parseAddress } from "../../lib/address.js";
 
 const two = "node0ip=127.0.0.1\nnode0port=29016\nnode1ip=127.0.0.1\nnode1port=29017\n";
 

@@ -1,18 +1,10 @@
 import { describe, expect, test } from "vitest";
-import {
-  ConfigError,
-  describeSettings,
-  environmentName,
-  MprpcConfig,
-  readSettings,
-} from "../../config/index.js";
-import {
-  kvDefaults,
-  nodeDefaults,
-  raftDefaults,
-  rpcDefaults,
-  storageDefaults,
-} from "../../config/options.js";
+import { ConfigError, environmentName, MprpcConfig } from "../../config/index.js";
+import { kvDefaults, nodeDefaults } from "../../kvserver/options.js";
+import { describeSettings, readSettings } from "../../kvserver/settings.js";
+import { raftDefaults } from "../../raft/options.js";
+import { storageDefaults } from "../../raft/persister/options.js";
+import { rpcDefaults } from "../../rpc/options.js";
 
 function list(...options: string[]): MprpcConfig {
   const text = ["node0ip=127.0.0.1", "node0port=29016", ...options].join("\n");
@@ -75,7 +67,7 @@ describe("settings", () => {
     const help = describeSettings();
     const explained = Object.entries(all).filter(([key]) => help.includes(`  ${key}=`));
     expect(explained).toHaveLength(29);
-    expect(help).toContain("  heartbeatMs=25 (1 to 60000)\n      The time between two");
+    expect(help).toContain("  heartbeatMs=25 (an integer from 1 to 60000)\n      Interval between");
     const groups = readSettings(list(...explained.map(([key, value]) => `${key}=${value}`)));
     expect(Object.assign({}, ...Object.values(groups))).toEqual(Object.fromEntries(explained));
   });
@@ -83,12 +75,12 @@ describe("settings", () => {
   test.each([
     [
       "heartbeatMs=fast",
-      'nodes.conf:3: heartbeatMs is "fast"; it must be a whole number from 1 to 60000',
+      'nodes.conf:3: heartbeatMs is "fast"; it must be an integer from 1 to 60000',
     ],
     ["heartbeatMs=0", 'heartbeatMs is "0"; it must be'],
     ["heartbeatMs=2.5", 'heartbeatMs is "2.5"; it must be'],
     ["heartbeatMs=1e3", 'heartbeatMs is "1e3"; it must be'],
-    ["snapshotLogBytes=-2", "it must be a whole number from 1 to 1099511627776, or -1"],
+    ["snapshotLogBytes=-2", "it must be an integer from 1 to 1099511627776, or -1"],
     ["commandCodec=json", 'commandCodec is "json"; it must be one of compact, boost'],
     ["minElectionTimeoutMs=50", "nodes.conf:3: minElectionTimeoutMs (50) must be more than twice"],
     ["heartbeatMs=150", "nodes.conf:3: minElectionTimeoutMs (300) must be more than twice"],
@@ -96,9 +88,9 @@ describe("settings", () => {
     ["maxRequestBytes=60000", "nodes.conf:3: maxRequestBytes (60000) must be from 66048"],
     ["maxRequestBytes=33554432", "maxRequestBytes (33554432) must be from 66048"],
     ["diskReserveBytes=65536", "must be 0 or at least twice segmentBytes (16777216)"],
-    ["insecure=yes", 'nodes.conf:3: insecure is "yes"; it must be one of true, false'],
-    ["colour=red", "nodes.conf:3: there is no setting colour: remove it, or correct its name"],
-    ["maxInflightAppends=9", "nodes.conf:3: maxInflightAppends can no longer be set: remove it"],
+    ["insecure=yes", 'nodes.conf:3: insecure is "yes"; it must be one of false, true'],
+    ["colour=red", "nodes.conf:3: unknown setting colour: remove it or correct its name"],
+    ["maxInflightAppends=9", "nodes.conf:3: unknown setting maxInflightAppends"],
   ])("that are wrong are refused with file and line: %s", (option, message) => {
     expect(() => readSettings(list(option))).toThrow(ConfigError);
     expect(() => readSettings(list(option))).toThrow(message);
@@ -120,7 +112,7 @@ describe("settings", () => {
       /^--set: heartbeatMs is "x"/,
     );
     expect(() => readSettings(list(), {}, new Map([["colour", "red"]]))).toThrow(
-      "--set: there is no setting colour",
+      "--set: unknown setting colour",
     );
   });
 });

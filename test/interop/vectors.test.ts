@@ -1,10 +1,10 @@
 import { readdirSync } from "node:fs";
 import { describe, expect, test } from "vitest";
-import { rpcDefaults } from "../../config/index.js";
 import { ArchiveError } from "../../kvserver/cpp/boostArchive.js";
 import { startOpArchive } from "../../kvserver/cpp/boostOp.js";
 import { OpCodecError } from "../../kvserver/op/op.js";
 import { decodeOp } from "../../kvserver/op/opCodec.js";
+import { rpcDefaults } from "../../rpc/options.js";
 import {
   readOriginalRaftState,
   readOriginalSnapshot,

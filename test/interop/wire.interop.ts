@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, it } from "vitest";
 import { Clerk } from "../../clerk/index.js";
-import { rpcDefaults } from "../../config/index.js";
 import { AppendEntriesReplyCodec } from "../../proto/index.js";
+import { rpcDefaults } from "../../rpc/options.js";
 import { eventually, patienceMs } from "../support/eventually.js";
 import { jsNodeLeads, cppNodeLeads } from "./leadership.js";
 import { Load, ClerkWriter } from "./load.js";

@@ -2,17 +2,13 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
-import {
-  kvDefaults,
-  kvOptionsOf,
-  type KvOptions,
-  type RaftOptions,
-  type StorageOptions,
-} from "../../config/options.js";
 import { encodeAccess } from "../../kvserver/op/entries.js";
+import { kvDefaults, resolveKvOptions, type KvOptions } from "../../kvserver/options.js";
 import { ByteArena } from "../../kvserver/store/byteArena.js";
 import { readMethod } from "../../proto/keyValueCodecs.js";
 import type { AppendEntries } from "../../raft/core/index.js";
+import type { RaftOptions } from "../../raft/options.js";
+import type { StorageOptions } from "../../raft/persister/options.js";
 import { WalPersister } from "../../raft/persister/walPersister.js";
 import { realEnvironment } from "../../lib/environment.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
@@ -205,9 +201,11 @@ describe("KvServer", () => {
   });
 
   it("keeps the whole log in a cluster with C++ nodes, which load no snapshot", () => {
-    expect(kvOptionsOf({ commandCodec: "boost" }).snapshotLogBytes).toBe(-1);
-    expect(kvOptionsOf({ commandCodec: "boost", snapshotLogBytes: 5 }).snapshotLogBytes).toBe(5);
-    expect(kvOptionsOf({}).snapshotLogBytes).toBe(kvDefaults.snapshotLogBytes);
+    expect(resolveKvOptions({ commandCodec: "boost" }).snapshotLogBytes).toBe(-1);
+    expect(resolveKvOptions({ commandCodec: "boost", snapshotLogBytes: 5 }).snapshotLogBytes).toBe(
+      5,
+    );
+    expect(resolveKvOptions({}).snapshotLogBytes).toBe(kvDefaults.snapshotLogBytes);
   });
 
   it("refuses a RequestId that commands for C++ nodes can't hold", async () => {

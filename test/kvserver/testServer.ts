@@ -1,7 +1,7 @@
-import type { RaftOptions } from "../../config/options.js";
 import { mixedNoop } from "../../kvserver/cpp/mixedCluster.js";
 import { KvServer, type KvServerConfig } from "../../kvserver/kvServer.js";
 import { kvServerRpcMethods, type raftKVRpcProctoc } from "../../proto/index.js";
+import type { RaftOptions } from "../../raft/options.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import { Raft } from "../../raft/raft.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";

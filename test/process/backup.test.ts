@@ -5,7 +5,7 @@ import { afterEach, expect, test } from "vitest";
 import { command } from "../../cli/data.js";
 import { command as user } from "../../cli/user.js";
 import { Clerk, type ClerkSettings } from "../../clerk/index.js";
-import { parseAddress } from "../../config/nodeAddress.js";
+import { parseAddress } from "../../lib/address.js";
 import { membersAt, votersBecome } from "../support/clusterCalls.js";
 import { eventually, patienceMs } from "../support/eventually.js";
 import { ProcessCluster } from "../support/processCluster.js";

@@ -2,9 +2,9 @@
 import { connect, type Socket } from "node:net";
 import { afterEach, expect, it } from "vitest";
 import { Clerk } from "../../clerk/index.js";
-import { rpcDefaults } from "../../config/index.js";
 import { kvServerRpc_Stub, PutAppendArgsCodec } from "../../proto/index.js";
 import { MprpcChannel } from "../../rpc/index.js";
+import { rpcDefaults } from "../../rpc/options.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { pongFlag } from "../../rpc/frames/framing.js";
 import { eventually, patienceMs } from "../support/eventually.js";

@@ -1,6 +1,5 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { replicated, rpcLimits } from "../../config/options.js";
 import * as generated from "../../proto/index.js";
 import {
   keepAliveReplyCodec,
@@ -12,8 +11,10 @@ import {
   writeReplyCodec,
   writeRequestCodec,
 } from "../../proto/keyValueCodecs.js";
+import { replicated } from "../../proto/limits.js";
 import { RpcError, RpcStatus, type Codec } from "../../rpc/index.js";
 import { decodePart } from "../../rpc/api/service.js";
+import { rpcLimits } from "../../rpc/options.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 
 type AnyCodec = Codec<unknown, never>;

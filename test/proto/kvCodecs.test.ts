@@ -1,6 +1,5 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { rpcLimits } from "../../config/options.js";
 import {
   GetArgsCodec,
   GetReplyCodec,
@@ -15,6 +14,7 @@ import {
 } from "../../proto/kvCodecs.js";
 import { writes } from "../../proto/operations.js";
 import { RpcError, RpcStatus, type Codec } from "../../rpc/index.js";
+import { rpcLimits } from "../../rpc/options.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { decodePart } from "../../rpc/api/service.js";
 

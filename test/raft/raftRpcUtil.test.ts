@@ -1,9 +1,10 @@
 import { expect, test } from "vitest";
-import { raftDefaults, slowestLinkBytesPerSecond } from "../../config/options.js";
 import type { AppendEntries, InstallSnapshot, RequestVote } from "../../raft/core/types.js";
 import { CppRpcUtil } from "../../raft/cpp/cppRpcUtil.js";
+import { raftDefaults } from "../../raft/options.js";
 import { RaftRpcUtil, type PeerChannel } from "../../raft/raftRpcUtil.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
+import { slowestLinkBytesPerSecond } from "../../rpc/options.js";
 
 interface Call {
   readonly channel: number;

@@ -1,10 +1,11 @@
 import { afterEach, describe, expect, test, vi } from "vitest";
-import { rpcLimits, maxTransferMs } from "../../config/options.js";
 import { noBytes } from "../../lib/bytes.js";
 import { GetReplyCodec, kvServerRpc_Stub, RpcReplyHeaderCodec } from "../../proto/index.js";
 import { refusedFlag } from "../../rpc/frames/framing.js";
 import { RpcStatus, type RpcError, type RpcProviderOptions } from "../../rpc/index.js";
+import { maxTransferMs } from "../../rpc/options.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import { parkedTimeoutMs } from "../../rpc/server/callRunner.js";
 import { bufferBytesInUse } from "../support/memory.js";
 import {
   bytes,
@@ -321,7 +322,7 @@ describe("a call whose client has stopped waiting", () => {
     await until(() => controllers.length === 1, "the call is running");
     await settled();
     expect(controllers[0]!.isCanceled()).toBe(false);
-    vi.advanceTimersByTime(rpcLimits.parkedTimeoutMs);
+    vi.advanceTimersByTime(parkedTimeoutMs);
     await until(() => controllers[0]!.isCanceled(), "the cancel is read");
     await until(() => statuses(client.received).has(2), "an answer");
     const [refused] = replies(client.received);

@@ -1,6 +1,6 @@
 import { afterEach, describe, expect, test } from "vitest";
-import { rpcLimits } from "../../config/options.js";
 import { MprpcController, RpcError, RpcStatus, type Metadata } from "../../rpc/index.js";
+import { rpcLimits } from "../../rpc/options.js";
 import { hold, bytes, closeAll, openChannel, rawClient, text, until } from "./support.js";
 import { frame } from "./wireFrames.js";
 import { collect, get, getMethod, startFeed, texts, watch } from "./streamSupport.js";

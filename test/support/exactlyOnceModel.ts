@@ -1,5 +1,5 @@
-import { replicated } from "../../config/options.js";
 import type { PutAppendRequest } from "../../clerk/calls/serverNode.js";
+import { replicated } from "../../proto/limits.js";
 
 interface ModelSession {
   /** Requests with lower ids have no effect. */

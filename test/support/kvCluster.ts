@@ -1,9 +1,10 @@
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { formatConfigFile, MprpcConfig, readSettings } from "../../config/index.js";
+import { formatConfigFile, MprpcConfig } from "../../config/index.js";
 import { KvNode, type NodeConfig } from "../../kvserver/process/node.js";
 import { placeIn } from "../../kvserver/process/place.js";
+import { readSettings } from "../../kvserver/settings.js";
 import { freePorts } from "./freePorts.js";
 import { silentLogger } from "../../lib/logger.js";
 import { kvServerRpcMethods, type raftKVRpcProctoc } from "../../proto/index.js";

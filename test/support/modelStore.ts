@@ -1,4 +1,3 @@
-import { replicated } from "../../config/options.js";
 import {
   changeOverheadBytes,
   type Change,
@@ -9,6 +8,7 @@ import {
 } from "../../kvserver/store/versionedStore.js";
 import { noBytes } from "../../lib/bytes.js";
 import { endOfKeys, type Range } from "../../proto/keyValue.js";
+import { replicated } from "../../proto/limits.js";
 
 interface Recorded {
   readonly revision: number;

@@ -1,6 +1,7 @@
 import { EventEmitter, once } from "node:events";
 import { ApplyChan } from "../../raft/applyChan.js";
 import type { ApplyMsg } from "../../raft/applyMsg.js";
+import type { RaftOptions } from "../../raft/options.js";
 import { WalPersister } from "../../raft/persister/walPersister.js";
 import { MemoryDisk } from "./memoryDisk.js";
 import { realEnvironment } from "../../lib/environment.js";
@@ -13,7 +14,6 @@ import type {
 } from "../../raft/core/types.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
 import { silentLogger } from "../../lib/logger.js";
-import type { RaftOptions } from "../../config/options.js";
 import { eventually } from "./eventually.js";
 
 /** Whole drivers with real clocks, on disks in memory and a network of function calls. */

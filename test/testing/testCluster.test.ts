@@ -125,7 +125,7 @@ it("refuses what can't be done", async () => {
 it.each([
   [{ nodes: 0 }, "nodes is 0"],
   [{ settings: { heartbeatMs: -1 } }, "heartbeatMs is "],
-  [{ settings: { heartbeat: 1 } }, "there is no setting heartbeat"],
+  [{ settings: { heartbeat: 1 } }, "unknown setting heartbeat"],
 ])("refuses %j", async (options, message) => {
   await expect(startTestCluster(options)).rejects.toThrow(message);
 });

@@ -1,5 +1,5 @@
 import { randomBytes } from "node:crypto";
-import type { KvOptions } from "../../../config/options.js";
+import type { KvOptions } from "../../../kvserver/options.js";
 import type { Logger } from "../../../lib/logger.js";
 import { realEnvironment } from "../../../lib/environment.js";
 import { encodedWatchMethod } from "../../../kvserver/watch/events.js";

@@ -1,6 +1,5 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { replicated } from "../../../config/options.js";
 import {
   clientIdBytesOf,
   findIncarnations,
@@ -13,6 +12,7 @@ import { Outcome } from "../../../proto/keyValue.js";
 import type { Op } from "../../../kvserver/op/op.js";
 import { packOutcome } from "../../../kvserver/state/packedOutcome.js";
 import { Sessions } from "../../../kvserver/state/sessions.js";
+import { replicated } from "../../../proto/limits.js";
 import { bytes, opOf } from "../commands.js";
 
 const text = (value: Uint8Array): string => Buffer.from(value).toString("latin1");

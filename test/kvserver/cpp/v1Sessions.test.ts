@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import * as fc from "fast-check";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
-import type { KvOptions } from "../../../config/options.js";
+import type { KvOptions } from "../../../kvserver/options.js";
 import { kvServerRpcMethods } from "../../../proto/index.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { MprpcController, type CallOrigin } from "../../../rpc/mprpcController.js";

@@ -2,7 +2,7 @@ import { join } from "node:path";
 import * as fc from "fast-check";
 import protobuf from "protobufjs";
 import { describe, expect, test } from "vitest";
-import { cppNodes } from "../../../config/options.js";
+import { maxCommandBytes } from "../../../kvserver/cpp/boostOp.js";
 import { OpCodecError, type Op } from "../../../kvserver/op/op.js";
 import { decodeOp, encodeOp } from "../../../kvserver/op/opCodec.js";
 import { operations } from "../../../proto/operations.js";
@@ -128,7 +128,6 @@ describe("the compact encoding", () => {
 });
 
 test("refuses a command that is too long for C++ nodes, in their encoding only", () => {
-  const { maxCommandBytes } = cppNodes;
   const rest = encodeOp({ ...sample, value: new Uint8Array(10_000) }, "boost").length - 10_000;
   const largest = { ...sample, value: new Uint8Array(maxCommandBytes - rest) };
   expect(encodeOp(largest, "boost")).toHaveLength(maxCommandBytes);

@@ -1,8 +1,9 @@
 import path from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { formatConfigFile, MprpcConfig, readSettings } from "../../../config/index.js";
+import { formatConfigFile, MprpcConfig } from "../../../config/index.js";
 import { KvNode } from "../../../kvserver/process/node.js";
 import { placeIn } from "../../../kvserver/process/place.js";
+import { readSettings } from "../../../kvserver/settings.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { ClusterKey } from "../../../raft/transport/clusterKey.js";
 import { atLeader } from "../../support/clusterCalls.js";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { kvDefaults } from "../../../config/options.js";
+import { kvDefaults } from "../../../kvserver/options.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { AppliedState } from "../../../kvserver/service/appliedState.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";

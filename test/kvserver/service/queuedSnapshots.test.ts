@@ -1,6 +1,6 @@
 /** A node that applies entries slowly gets one snapshot after the other. */
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { kvDefaults, raftDefaults } from "../../../config/options.js";
+import { kvDefaults } from "../../../kvserver/options.js";
 import { realEnvironment } from "../../../lib/environment.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { AppliedState } from "../../../kvserver/service/appliedState.js";
@@ -8,6 +8,7 @@ import { WaitApplyCh } from "../../../kvserver/service/waitApplyCh.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { captureState } from "../../../kvserver/state/stateSnapshot.js";
 import { ApplyChan } from "../../../raft/applyChan.js";
+import { raftDefaults } from "../../../raft/options.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { Raft } from "../../../raft/raft.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";

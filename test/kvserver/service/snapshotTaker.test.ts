@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { kvDefaults, replicated } from "../../../config/options.js";
+import { kvDefaults } from "../../../kvserver/options.js";
 import {
   snapshotIsDue,
   SnapshotTaker,
@@ -10,6 +10,7 @@ import type { StateCapture } from "../../../kvserver/state/stateSnapshot.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { Target } from "../../../proto/keyValue.js";
+import { replicated } from "../../../proto/limits.js";
 import type { Raft } from "../../../raft/raft.js";
 import { bytes, writeOf } from "../commands.js";
 

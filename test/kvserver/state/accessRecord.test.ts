@@ -1,11 +1,11 @@
 /** Users and roles in snapshots. The state machine does not look into their document. */
 import { expect, test } from "vitest";
-import { replicated } from "../../../config/options.js";
 import { encodeAccess } from "../../../kvserver/op/entries.js";
 import { SnapshotFormatError } from "../../../kvserver/state/snapshotRecords.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { captureState } from "../../../kvserver/state/stateSnapshot.js";
+import { replicated } from "../../../proto/limits.js";
 import { bytes, stateDigest, writeOf } from "../commands.js";
 
 const headerBytes = 96;

@@ -1,9 +1,9 @@
 import { expect, test } from "vitest";
-import { replicated } from "../../../config/options.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { captureState } from "../../../kvserver/state/stateSnapshot.js";
 import { OperationKind } from "../../../proto/keyValue.js";
+import { replicated } from "../../../proto/limits.js";
 import { bytes, stateDigest, writeOf } from "../commands.js";
 
 const valueBytes = 2 ** 20;

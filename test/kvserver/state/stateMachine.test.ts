@@ -1,12 +1,12 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { replicated } from "../../../config/options.js";
 import { Outcome } from "../../../proto/keyValue.js";
 import { mixedNoop } from "../../../kvserver/cpp/mixedCluster.js";
 import { encodeWrite } from "../../../kvserver/op/entries.js";
 import { OpCodecError } from "../../../kvserver/op/op.js";
 import { outcomeOf } from "../../../kvserver/state/packedOutcome.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
+import { replicated } from "../../../proto/limits.js";
 import { bytes, commandOf, stateDigest } from "../commands.js";
 
 const command: typeof commandOf = (fields, codec) =>

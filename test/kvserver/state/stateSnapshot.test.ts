@@ -1,11 +1,11 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { replicated } from "../../../config/options.js";
 import type { Op } from "../../../kvserver/op/op.js";
 import { SnapshotFormatError } from "../../../kvserver/state/snapshotRecords.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { captureState, chunkBytes } from "../../../kvserver/state/stateSnapshot.js";
+import { replicated } from "../../../proto/limits.js";
 import { bytes, commandOf, stateDigest } from "../commands.js";
 import { sampleOf } from "../../support/thorough.js";
 

@@ -1,6 +1,5 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { replicated } from "../../../config/options.js";
 import { encodeExpire, requestOf } from "../../../kvserver/op/entries.js";
 import { outcomeOf, revisionOf } from "../../../kvserver/state/packedOutcome.js";
 import { readResults } from "../../../kvserver/state/results.js";
@@ -19,6 +18,7 @@ import {
   type WriteRequest,
 } from "../../../proto/keyValue.js";
 import type { Init } from "../../../proto/keyValueCodecs.js";
+import { replicated } from "../../../proto/limits.js";
 import { bytes, decodedResults, stateDigest, writeOf } from "../commands.js";
 import { isInRange, itemsOf } from "../../support/modelStore.js";
 import { countCompares } from "../../support/countCompares.js";

@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
-import { watchLimits } from "../../../config/options.js";
+import { recentBytesPerWatcher } from "../../../kvserver/watch/watchGroup.js";
+import { stalledAfterMs } from "../../../kvserver/watch/watchHub.js";
 import { Outcome, prefixRange } from "../../../proto/keyValue.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
 import { countCompares } from "../../support/countCompares.js";
@@ -112,7 +113,7 @@ test("a watcher that takes nothing costs bounded memory, and holds up no other w
     written.push(`${revision} key=${value}`);
     expect(fast.replies.at(-1)!.revision).toBe(revision);
     expect(keptBytes(node)).toBeGreaterThan(0);
-    expect(keptBytes(node)).toBeLessThanOrEqual(2 * watchLimits.recentBytesPerWatcher);
+    expect(keptBytes(node)).toBeLessThanOrEqual(2 * recentBytesPerWatcher);
   }
   expect(fast.events).toEqual(written);
   // The slow watcher has not kept the history from shrinking either.
@@ -239,9 +240,9 @@ test("a watcher counts as stalled only while events wait for its client", () => 
   const [stalled, idle] = ["a", "b", "a"].map((key) => watching(node, { ranges: [keyRange(key)] }));
   stalled!.open = idle!.open = false;
   node.write({ a: "1" });
-  node.run(watchLimits.stalledAfterMs / 2);
+  node.run(stalledAfterMs / 2);
   expect(node.hub.stalledWatchers).toEqual([]);
-  node.run(watchLimits.stalledAfterMs);
+  node.run(stalledAfterMs);
   expect(node.hub.stalledWatchers).toHaveLength(1);
   expect(node.hub.stalledWatchers[0]!.controller).toBe(stalled!.controller);
   stalled!.open = true;

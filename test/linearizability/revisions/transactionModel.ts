@@ -2,7 +2,6 @@
  * An independent reference model of the transaction semantics in keyValue.proto. It copies the state on every step and
  * does not track which leases exist.
  */
-import { replicated } from "../../../config/options.js";
 import { latin1Of, noBytes } from "../../../lib/bytes.js";
 import {
   OperationKind,
@@ -15,6 +14,7 @@ import {
   type RangeRead,
   type WriteRequest,
 } from "../../../proto/keyValue.js";
+import { replicated } from "../../../proto/limits.js";
 import { itemsIn, type Item, type State } from "./changeLog.js";
 
 export type Steps = Pick<WriteRequest, "compares" | "operations" | "otherwise">;

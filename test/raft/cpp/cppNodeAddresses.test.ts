@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { readSettings } from "../../../config/index.js";
+import { readSettings } from "../../../kvserver/settings.js";
 import { CppNodeAddresses } from "../../../raft/cpp/cppNodeAddresses.js";
 
 test("a C++ node is recognised by the address that it has in the node list", async () => {

@@ -1,8 +1,7 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { cppNodes } from "../../../config/options.js";
 import { entryOverheadBytes } from "../../../raft/core/index.js";
-import { CppPolicy } from "../../../raft/cpp/cppPolicy.js";
+import { CppPolicy, appendBytesSafe } from "../../../raft/cpp/cppPolicy.js";
 import { withProvenCommit } from "../../../raft/cpp/maybeCppPeer.js";
 import {
   appendEntries,
@@ -77,7 +76,7 @@ describe("one request is out to a follower at a time", () => {
 });
 
 /** A command whose entry fills the smallest batch. */
-const command = "x".repeat(cppNodes.appendBytesSafe - entryOverheadBytes);
+const command = "x".repeat(appendBytesSafe - entryOverheadBytes);
 
 /** How many entries the batches to node 1 have, if batches with more than `most` are lost. */
 function batches(node: TestNode, most: number): number[] {

@@ -1,6 +1,5 @@
 /** Authentication on each connection, and what privileged clients may do. */
 import { afterEach, describe, expect, test } from "vitest";
-import { rpcLimits } from "../../../config/options.js";
 import {
   MprpcController,
   RpcError,
@@ -13,6 +12,7 @@ import {
   type RpcService,
 } from "../../../rpc/index.js";
 import { callUnary } from "../../../rpc/api/stub.js";
+import { maxSurplusConnections } from "../../../rpc/server/listener.js";
 import { refuse } from "../../../rpc/server/refuse.js";
 import { HealthMethods, HealthService } from "../../../rpc/services/index.js";
 import { kvServerRpc_Stub, kvServerRpcMethods } from "../../../proto/index.js";
@@ -32,8 +32,6 @@ import {
 import { frame } from "../wireFrames.js";
 
 afterEach(closeAll);
-
-const { maxSurplusConnections } = rpcLimits;
 
 class Name implements Principal {
   readonly privileged: boolean;

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
-import { rpcDefaults, rpcOptionsOf, type RpcOptions } from "../../../config/options.js";
 import { MprpcChannel, RpcProvider } from "../../../rpc/index.js";
+import { rpcDefaults, resolveRpcOptions, type RpcOptions } from "../../../rpc/options.js";
 
 const names = Object.keys(rpcDefaults) as (keyof RpcOptions)[];
 
@@ -11,9 +11,9 @@ function channel(options: Partial<RpcOptions>): MprpcChannel {
 describe("options", () => {
   test.each(names)("%s that is no number within its range is refused, by name", (name) => {
     for (const value of [Number.NaN, -1, -Infinity, "7" as never, null as never]) {
-      expect(() => rpcOptionsOf({ [name]: value })).toThrow(RangeError);
+      expect(() => resolveRpcOptions({ [name]: value })).toThrow(RangeError);
       expect(() => channel({ [name]: value })).toThrow(
-        new RegExp(`^${name} is ${value}; it must be a (whole )?number from [01] to \\w+$`),
+        new RegExp(`^${name} is ${value}; it must be (an integer|a number) from [01] to \\w+$`),
       );
       expect(() => new RpcProvider({ [name]: value })).toThrow(RangeError);
     }
@@ -24,31 +24,31 @@ describe("options", () => {
     "%s beyond what a timer can hold is refused",
     (name) => {
       const most = { maxBackoffMs: 2 ** 31 - 1, [name]: 2 ** 31 - 1 };
-      expect(rpcOptionsOf(most)).toMatchObject(most);
+      expect(resolveRpcOptions(most)).toMatchObject(most);
       for (const value of [2 ** 31, Infinity]) {
-        expect(() => rpcOptionsOf({ [name]: value })).toThrow(name);
+        expect(() => resolveRpcOptions({ [name]: value })).toThrow(name);
       }
     },
   );
 
   test("sizes and counts are whole numbers, a wait may be a fraction or no end", () => {
     for (const name of names.filter((one) => !one.includes("Ms"))) {
-      expect(() => rpcOptionsOf({ [name]: 1000.5 })).toThrow(
-        `${name} is 1000.5; it must be a whole`,
+      expect(() => resolveRpcOptions({ [name]: 1000.5 })).toThrow(
+        `${name} is 1000.5; it must be an integer`,
       );
     }
-    expect(rpcOptionsOf({ frameTimeoutMs: 1.5 }).frameTimeoutMs).toBe(1.5);
-    expect(rpcOptionsOf({ callTimeoutMs: Infinity }).callTimeoutMs).toBe(Infinity);
+    expect(resolveRpcOptions({ frameTimeoutMs: 1.5 }).frameTimeoutMs).toBe(1.5);
+    expect(resolveRpcOptions({ callTimeoutMs: Infinity }).callTimeoutMs).toBe(Infinity);
   });
 
   test("a least backoff above the most is refused", () => {
-    expect(() => rpcOptionsOf({ minBackoffMs: 20, maxBackoffMs: 10 })).toThrow(
+    expect(() => resolveRpcOptions({ minBackoffMs: 20, maxBackoffMs: 10 })).toThrow(
       "minBackoffMs (20) is more than maxBackoffMs (10)",
     );
   });
 
   test("what is undefined is the default", () => {
-    expect(rpcOptionsOf({ callTimeoutMs: undefined as never })).toEqual(rpcDefaults);
-    expect(rpcOptionsOf({})).toEqual(rpcDefaults);
+    expect(resolveRpcOptions({ callTimeoutMs: undefined as never })).toEqual(rpcDefaults);
+    expect(resolveRpcOptions({})).toEqual(rpcDefaults);
   });
 });

@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, test } from "vitest";
-import { rpcDefaults } from "../../../config/options.js";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import { BalancedChannel, type CallOptions } from "../../../rpc/index.js";
+import { rpcDefaults } from "../../../rpc/options.js";
 import {
   type RawSocket,
   hold,

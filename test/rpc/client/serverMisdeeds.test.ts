@@ -1,6 +1,6 @@
 import { afterEach, describe, expect, test } from "vitest";
 import { GetReplyCodec, kvServerRpc_Stub, RpcReplyHeaderCodec } from "../../../proto/index.js";
-import { rpcLimits } from "../../../config/options.js";
+import { maxRetiredConnections } from "../../../rpc/mprpcChannel.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import { goAwayFlag, replyPingFlag } from "../../../rpc/frames/framing.js";
 import { bufferBytesInUse } from "../../support/memory.js";
@@ -195,7 +195,7 @@ describe("a server", () => {
     });
     const channel = openChannel(server.port);
     const stub = new kvServerRpc_Stub(channel);
-    const most = rpcLimits.maxRetiredConnections;
+    const most = maxRetiredConnections;
     const codes: string[] = [];
     for (let round = 0; round < most + 10; round++) {
       await stub.Get({ Key: bytes("first") });

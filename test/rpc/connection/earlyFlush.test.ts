@@ -2,8 +2,8 @@ import { connect } from "node:net";
 import { once } from "node:events";
 import { Worker } from "node:worker_threads";
 import { afterEach, expect, test, vi } from "vitest";
-import { rpcDefaults, rpcLimits } from "../../../config/options.js";
-import { Connection } from "../../../rpc/connection/connection.js";
+import { Connection, flushBytes } from "../../../rpc/connection/connection.js";
+import { rpcDefaults } from "../../../rpc/options.js";
 import { patienceMs } from "../../support/eventually.js";
 
 const ignored = { onData() {}, onEnd() {}, onClosed() {}, onOutputFull() {} };
@@ -48,10 +48,10 @@ test("the first part of large output reaches the peer before the turn has ended"
   const received = new Int32Array(new SharedArrayBuffer(4));
   const connection = await connected(received);
   const piece = new Uint8Array(1024);
-  const bytes = 4 * rpcLimits.flushBytes;
+  const bytes = 4 * flushBytes;
   for (let i = 0; i < bytes / piece.length; i++) connection.open().raw(piece);
-  waitFor(received, rpcLimits.flushBytes);
-  expect(Atomics.load(received, 0)).toBeGreaterThanOrEqual(rpcLimits.flushBytes);
+  waitFor(received, flushBytes);
+  expect(Atomics.load(received, 0)).toBeGreaterThanOrEqual(flushBytes);
   // In the end everything has arrived, and nothing twice.
   await new Promise((resolve) => setImmediate(resolve));
   waitFor(received, bytes);

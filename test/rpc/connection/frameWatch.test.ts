@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { maxTransferMs } from "../../../config/options.js";
 import { FrameWatch } from "../../../rpc/connection/frameWatch.js";
+import { maxTransferMs } from "../../../rpc/options.js";
 
 const timeoutMs = 100;
 const reader = { framesRead: 0, midFrame: true, frameBytes: 0, paused: false };

@@ -1,6 +1,9 @@
 import { afterEach, expect, test } from "vitest";
-import { rpcLimits } from "../../../config/options.js";
-import { Keepalive, type KeepaliveOwner } from "../../../rpc/connection/keepalive.js";
+import {
+  Keepalive,
+  type KeepaliveOwner,
+  pacedTasksPerTick,
+} from "../../../rpc/connection/keepalive.js";
 import { until } from "../support.js";
 
 const keepalives: Keepalive[] = [];
@@ -22,7 +25,6 @@ function countTurns(): { now: number; stop: () => void } {
 }
 
 test("when many connections become silent together, only a few are pinged in each turn", async () => {
-  const { pacedTasksPerTick } = rpcLimits;
   const count = 10 * pacedTasksPerTick;
   const pingsOf = new Map<number, number>();
   const pinged = new Set<KeepaliveOwner>();

@@ -2,8 +2,8 @@ import { createHash, randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { connect, type Socket } from "node:net";
 import { afterEach, expect, test } from "vitest";
-import { rpcDefaults, rpcLimits } from "../../../config/options.js";
-import { Connection } from "../../../rpc/connection/connection.js";
+import { Connection, maxSocketWriteBytes } from "../../../rpc/connection/connection.js";
+import { rpcDefaults, rpcLimits } from "../../../rpc/options.js";
 import { closeAll, closeLater, rawServer, until } from "../support.js";
 
 afterEach(closeAll);
@@ -31,14 +31,7 @@ test("lent and copied output arrives in order, also at a peer that reads slowly"
       receivedBytes += chunk.length;
     });
   });
-  const sizes = [
-    0,
-    10,
-    rpcLimits.minZeroCopyBytes,
-    100_000,
-    rpcLimits.maxSocketWriteBytes,
-    3_000_000,
-  ];
+  const sizes = [0, 10, rpcLimits.minZeroCopyBytes, 100_000, maxSocketWriteBytes, 3_000_000];
   let bytes = 0;
   for (let turn = 0; turn < 4; turn++) {
     for (const size of sizes) {

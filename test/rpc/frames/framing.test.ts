@@ -1,9 +1,9 @@
 import { readFileSync } from "node:fs";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { rpcLimits } from "../../../config/options.js";
 import { RpcReplyHeaderCodec, type RpcHeader, type RpcReplyHeader } from "../../../proto/index.js";
 import { MprpcController, RpcError, RpcStatus, type Codec } from "../../../rpc/index.js";
+import { rpcLimits } from "../../../rpc/options.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import { FrameReader } from "../../../rpc/frames/frameReader.js";
 import {

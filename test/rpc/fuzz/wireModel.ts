@@ -2,7 +2,7 @@
  * A second reader for streams of requests: simple, slow, with bigints, and written only from
  * docs/reference/wire.md. If this reader and the provider disagree, one of them is wrong.
  */
-import { rpcLimits, type RpcOptions } from "../../../config/options.js";
+import { rpcLimits, type RpcOptions } from "../../../rpc/options.js";
 
 export type Limits = Pick<RpcOptions, "maxHeaderBytes" | "maxRequestBytes">;
 

@@ -1,6 +1,5 @@
 import { once } from "node:events";
 import { createServer, type AddressInfo } from "node:net";
-import { rpcDefaults } from "../../../config/options.js";
 import type {
   HeaderList,
   Http2Connection,
@@ -11,6 +10,7 @@ import type {
 import { frameHeader } from "../../../rpc/http2/frames.js";
 import { HpackDecoder } from "../../../rpc/http2/hpackDecoder.js";
 import { acceptHttp2 } from "../../../rpc/http2/http2Connection.js";
+import { rpcDefaults } from "../../../rpc/options.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import { TickBudget } from "../../../rpc/server/tickBudget.js";
 import { closeLater, rawClient, until, type RawSocket } from "../support.js";

@@ -1,7 +1,7 @@
 import fc from "fast-check";
 import protobuf from "protobufjs/minimal.js";
 import { describe, expect, test } from "vitest";
-import { rpcLimits } from "../../../config/options.js";
+import { rpcLimits } from "../../../rpc/options.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 
 const safeInteger = fc.oneof(fc.maxSafeInteger(), fc.integer({ min: -300, max: 300 }));

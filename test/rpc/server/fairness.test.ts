@@ -1,6 +1,6 @@
 import { afterEach, expect, test } from "vitest";
-import { rpcLimits } from "../../../config/options.js";
 import type { RpcProvider } from "../../../rpc/rpcProvider.js";
+import { maxRequestsPerTick } from "../../../rpc/server/serverConnection.js";
 import {
   bytes,
   closeAll,
@@ -27,14 +27,14 @@ test("a client that sends many requests at once gets its share of each turn, and
     return { Err: bytes("OK") };
   };
   const client = await rawClient(port);
-  const total = 20 * rpcLimits.maxRequestsPerTick;
+  const total = 20 * maxRequestsPerTick;
   const requests = Buffer.concat(Array.from({ length: total }, (_, i) => get(i + 1, `k${i}`)));
   const largest = largestTurn(() => keys.length);
   client.send(requests);
   await until(() => keys.length === total, "all requests were run");
   expect(keys).toEqual(Array.from({ length: total }, (_, i) => `k${i}`));
   // The rest of one turn may run just before the next.
-  expect(largest()).toBeLessThanOrEqual(2 * rpcLimits.maxRequestsPerTick);
+  expect(largest()).toBeLessThanOrEqual(2 * maxRequestsPerTick);
 });
 
 test("while maxCallsInFlight is reached, the provider reads no more than one chunk", async () => {

@@ -1,7 +1,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
-import { rpcLimits } from "../../../config/options.js";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import type { CallOrigin } from "../../../rpc/index.js";
+import { tlsHandshakesPerTick } from "../../../rpc/tls/tlsAcceptor.js";
 import { noOpenssl, TestPki } from "../../support/certificates.js";
 import { eventually } from "../../support/eventually.js";
 import {
@@ -104,7 +104,7 @@ describe.runIf(noOpenssl === "")("when many clients begin a handshake at once", 
       await new Promise((resolve) => setImmediate(resolve));
     }
     // Between two looks of this test the event loop may have begun the next turn.
-    expect(Math.max(...perTurn)).toBeLessThanOrEqual(2 * rpcLimits.tlsHandshakesPerTick);
+    expect(Math.max(...perTurn)).toBeLessThanOrEqual(2 * tlsHandshakesPerTick);
   });
 
   test("the newest is begun first, because the others are about to give up", async () => {

@@ -2,7 +2,6 @@ import { readFileSync } from "node:fs";
 import { Socket } from "node:net";
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { noBytes } from "../../../lib/bytes.js";
-import { rpcLimits } from "../../../config/options.js";
 import {
   GetReplyCodec,
   PutAppendArgsCodec,
@@ -11,6 +10,7 @@ import {
 } from "../../../proto/index.js";
 import { RpcError, RpcStatus } from "../../../rpc/index.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import { v1ReplyGapMs } from "../../../rpc/v1/v1Connection.js";
 import {
   hold,
   bytes,
@@ -164,7 +164,7 @@ describe("a provider with a revision-1 client", () => {
       await client.receive(Buffer.concat(keys.map((key) => replyOf(bytes(key)))).length);
       const gaps = writeTimes.slice(1).map((time, i) => time - writeTimes[i]!);
       expect(gaps).toHaveLength(3);
-      expect(Math.min(...gaps)).toBeGreaterThanOrEqual(rpcLimits.v1ReplyGapMs);
+      expect(Math.min(...gaps)).toBeGreaterThanOrEqual(v1ReplyGapMs);
     },
   );
 

@@ -87,7 +87,7 @@ export const calm = {
   disk: { minSyncMs: 0.1, maxSyncMs: 1, groupCommitChance: 0.5, maxSnapshotMs: 5 },
 } as const;
 
-/** For scenarios: a cluster in a data centre, with the defaults of `config/options.ts`. */
+/** For scenarios: a cluster in a data centre, with the defaults of `raft/options.ts`. */
 export const steadyTuning: Omit<CoreTuning, "clusterSize"> = {
   // Scenarios count the entries of the log, so that no raising of the version must be among them.
   programs: Array.from({ length: 7 }, () => 1),

@@ -1,4 +1,5 @@
-import { clerkLimits, rpcDefaults } from "../../../config/options.js";
+import { clerkLimits } from "../../../clerk/options.js";
+import { rpcDefaults } from "../../../rpc/options.js";
 import type { Prng } from "../../support/prng.js";
 
 /** The smallest large value. */

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { rpcDefaults } from "../../../config/options.js";
+import { rpcDefaults } from "../../../rpc/options.js";
 import { KvLab } from "../labs/kv/kvLab.js";
 import type { LinkTuning } from "../sockets/simTcp.js";
 import { isTooLarge, type SimClient } from "./simClient.js";

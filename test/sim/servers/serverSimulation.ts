@@ -1,13 +1,14 @@
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
+import { maxClockDrift } from "../../../clerk/locks/leases.js";
+import { formatAddress } from "../../../lib/address.js";
+import { replicated } from "../../../proto/limits.js";
 import {
   checkHistory,
   drawVerdict,
   explain,
   HistoryRecorder,
 } from "../../linearizability/index.js";
-import { clerkLimits, replicated } from "../../../config/options.js";
-import { formatAddress } from "../../../config/nodeAddress.js";
 import { firstMembers } from "../../../raft/core/index.js";
 import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { CallRecorder } from "../../linearizability/revisions/callRecorder.js";
@@ -144,7 +145,7 @@ export class ServerSimulation {
           );
     this.#loop = new EventLoop(this.clock, this.#sockets, () => this.#lookAtTouched());
     const slowestLink = this.#sockets?.tcp.slowestOf(places) ?? Infinity;
-    this.#referee = new LockReferee(tuning.maxClockDrift <= clerkLimits.maxClockDrift);
+    this.#referee = new LockReferee(tuning.maxClockDrift <= maxClockDrift);
     const world: ServerWorld = {
       clock: this.clock,
       network: this.network,

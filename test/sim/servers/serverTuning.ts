@@ -1,9 +1,6 @@
-import {
-  raftDefaults,
-  replicated,
-  type KvOptions,
-  type RaftOptions,
-} from "../../../config/options.js";
+import type { KvOptions } from "../../../kvserver/options.js";
+import { replicated } from "../../../proto/limits.js";
+import { raftDefaults, type RaftOptions } from "../../../raft/options.js";
 import { sameMembers, type MemberTuning } from "../memberChanges.js";
 import type { NetworkTuning } from "../network.js";
 import { tightBoundPpm } from "../nodeClock.js";

@@ -1,5 +1,5 @@
-import { formatAddress } from "../../../config/nodeAddress.js";
 import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
+import { formatAddress } from "../../../lib/address.js";
 import type { Members } from "../../../raft/core/index.js";
 import type { WalPersister } from "../../../raft/persister/walPersister.js";
 import type { CallRecorder } from "../../linearizability/revisions/callRecorder.js";

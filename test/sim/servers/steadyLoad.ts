@@ -1,4 +1,5 @@
-import { clerkDefaults, rpcDefaults } from "../../../config/options.js";
+import { clerkDefaults } from "../../../clerk/options.js";
+import { rpcDefaults } from "../../../rpc/options.js";
 import { maxRecoveryMs, type RunningCluster } from "./recovery.js";
 import type { SteadyTuning } from "./serverTuning.js";
 import type { SimServer } from "./simServer.js";

@@ -1,4 +1,4 @@
-import { raftDefaults, type RaftOptions } from "../../../../config/options.js";
+import { raftDefaults, type RaftOptions } from "../../../../raft/options.js";
 import { ServerSimulation } from "../../servers/serverSimulation.js";
 import { calmDisk } from "../../servers/serverTuning.js";
 import type { SimClient } from "../../servers/simClient.js";

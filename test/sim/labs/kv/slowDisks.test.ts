@@ -1,6 +1,7 @@
 import { describe, expect, test } from "vitest";
-import { clerkDefaults, raftDefaults } from "../../../../config/options.js";
+import { clerkDefaults } from "../../../../clerk/options.js";
 import { maxSyncMs } from "../../../../raft/core/coreOptions.js";
+import { raftDefaults } from "../../../../raft/options.js";
 import { sampleOf } from "../../../support/thorough.js";
 import { calmDisk } from "../../servers/serverTuning.js";
 import type { SimServer } from "../../servers/simServer.js";

@@ -1,0 +1,87 @@
+/**
+ * Building blocks of the option tables. Each layer declares its table in its own `options.ts`.
+ *
+ * An option with a description is a setting: operators can set it in the config file, in the
+ * environment or with `--set`, and `mprpc server --help` prints the description.
+ */
+import { maxTimerMs } from "./environment.js";
+
+/** An option with a validated value. */
+export interface Option<T> {
+  readonly default: T;
+  /** The valid values, for errors and help: "an integer from 1 to 100". */
+  readonly expected: string;
+  readonly isValid: (value: unknown) => boolean;
+  readonly description: string | undefined;
+}
+
+/** The options of one layer. A plain number is the default of an option that is not validated. */
+export type OptionTable = Readonly<Record<string, Option<unknown> | number>>;
+export type OptionValues<T extends OptionTable> = {
+  readonly [Name in keyof T]: T[Name] extends Option<infer Value> ? Value : number;
+};
+
+export function integer(initial: number, min: number, max: number, help?: string): Option<number> {
+  return {
+    default: initial,
+    expected: `an integer from ${min} to ${max}`,
+    isValid: (value) => Number.isInteger(value) && Number(value) >= min && Number(value) <= max,
+    description: help,
+  };
+}
+
+export const size = (initial: number, help?: string) => integer(initial, 1, 0xffff_ffff, help);
+export const count = (initial: number, help?: string) => integer(initial, 1, 1_000_000, help);
+
+/** A duration in milliseconds. */
+export function duration(
+  initial: number,
+  help?: string,
+  min = 1,
+  max = maxTimerMs,
+): Option<number> {
+  return {
+    default: initial,
+    expected: `a number from ${min} to ${max}`,
+    isValid: (value) => typeof value === "number" && value >= min && value <= max,
+    description: help,
+  };
+}
+
+/** A duration in milliseconds, where 0 disables the timer. */
+export const optionalDuration = (initial: number, help?: string) => duration(initial, help, 0);
+
+/** One of `values`. The first is the default. */
+export function choice<T extends string | boolean>(
+  values: readonly [T, ...T[]],
+  help: string,
+): Option<T> {
+  return {
+    default: values[0],
+    expected: `one of ${values.join(", ")}`,
+    isValid: (value) => values.includes(value as T),
+    description: help,
+  };
+}
+
+export function text(
+  initial: string,
+  expected: string,
+  test: (value: string) => boolean,
+  help: string,
+): Option<string> {
+  const isValid = (value: unknown) => typeof value === "string" && value !== "" && test(value);
+  return { default: initial, expected, isValid, description: help };
+}
+
+export function describeInvalid(name: string, option: Option<unknown>, value: unknown): string {
+  return `${name} is ${String(value)}; it must be ${option.expected}`;
+}
+
+export function getDefaults<T extends OptionTable>(table: T): OptionValues<T> {
+  const entries = Object.entries(table).map(([name, option]) => [
+    name,
+    typeof option === "number" ? option : option.default,
+  ]);
+  return Object.fromEntries(entries) as OptionValues<T>;
+}

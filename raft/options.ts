@@ -1,0 +1,71 @@
+import { KiB, MiB } from "../lib/bytes.js";
+import { choice, getDefaults, integer, type OptionValues } from "../lib/options.js";
+
+/** Options of `Raft`, which does not validate them. The timing defaults match the C++ original. */
+export const raftTable = {
+  heartbeatMs: integer(25, 1, 60_000, "Interval between the leader's heartbeats."),
+  minElectionTimeoutMs: integer(
+    300,
+    2,
+    600_000,
+    "Lower bound of the randomized election timeout, after which a follower without a leader starts an election. Must be more than twice heartbeatMs.",
+  ),
+  maxElectionTimeoutMs: integer(500, 3, 600_000, "Upper bound of the randomized election timeout."),
+  /** Limits of one AppendEntries request. A single larger entry is sent on its own. */
+  maxAppendEntries: 1024,
+  maxAppendBytes: 256 * KiB,
+  /** Unacknowledged AppendEntries requests per follower. */
+  maxInflightAppends: 64,
+  /**
+   * Unacknowledged bytes per follower; also bounds the leader's own unsynced bytes. The leader may
+   * encode this much in one tick for a lagging follower, so a higher value delays heartbeats.
+   */
+  maxInflightBytes: 4 * MiB,
+  /** Proposed but uncommitted bytes. Additional proposals are rejected. */
+  maxUncommittedBytes: 64 * MiB,
+  /**
+   * - "readIndex": a quorum confirms leadership after the read arrives. Independent of clocks.
+   * - "lease": a heartbeat acknowledged by a quorum covers all reads for the next
+   *   `minElectionTimeoutMs / (1 + maxLeaseClockDriftPpm / 1e6)`. Reads are linearizable only if
+   *   clock drift stays within that bound and no clock stops.
+   */
+  readMode: choice(
+    ["readIndex", "lease"],
+    "How the leader ensures that reads are linearizable: readIndex confirms leadership with a quorum, lease relies on bounded clock drift. Must be the same on all nodes.",
+  ),
+  /** Maximum clock rate difference between two nodes: 20 times the worst case of kernel slewing (±500 ppm). */
+  maxLeaseClockDriftPpm: 20_000,
+  /** Timeout of a peer request, excluding transfer time and persisting a vote. At least one election timeout. */
+  peerCallTimeoutMs: 1_000,
+  snapshotChunkBytes: 256 * KiB,
+  /** Unacknowledged snapshot bytes per follower. Allows 80 MB/s at a 50 ms round-trip time. */
+  snapshotWindowBytes: 4 * MiB,
+  /** Timeout of each snapshot chunk but the last, excluding transfer time. */
+  snapshotChunkTimeoutMs: 10_000,
+  /** Timeout of the last chunk, for which the follower syncs the snapshot and resets its log. */
+  snapshotInstallTimeoutMs: 120_000,
+  /** A partly received snapshot is deleted after this long without a chunk from the leader. */
+  snapshotReceiveTimeoutMs: 60_000,
+  /**
+   * A C++ node crashes on a request that arrives during its startup. Requests to node i of n are
+   * withheld for `cppStartMs + (n - i) * cppStartMsPerNode`, or until it sends a request itself.
+   */
+  cppStartMs: integer(
+    6_150,
+    1,
+    3_600_000,
+    "With commandCodec=boost: how long Raft requests to a C++ node are withheld after it opens its port.",
+  ),
+  cppStartMsPerNode: integer(
+    1_000,
+    0,
+    600_000,
+    "Added to cppStartMs once for the C++ node and once for each node after it in the config file.",
+  ),
+  /** Limits of the queue of committed entries that await the state machine. */
+  maxApplyEntries: 8192,
+  maxApplyBytes: 16 * MiB,
+};
+
+export type RaftOptions = OptionValues<typeof raftTable>;
+export const raftDefaults: RaftOptions = getDefaults(raftTable);

@@ -1,0 +1,48 @@
+import { KiB, MiB } from "../../lib/bytes.js";
+import { getDefaults, integer, type OptionValues } from "../../lib/options.js";
+
+/** Options of `WalPersister`, which does not validate them. */
+export const storageTable = {
+  segmentBytes: integer(
+    16 * MiB,
+    64 * KiB,
+    1024 * MiB,
+    "Size of a WAL segment. The next segment is preallocated in the background.",
+  ),
+  /** Maximum size of a WAL record. A larger record on disk is treated as corruption. */
+  maxRecordBytes: 32 * MiB,
+  /** Writes resume once free space exceeds this by 25%. */
+  diskReserveBytes: integer(
+    64 * MiB,
+    0,
+    1024 * 1024 * MiB,
+    "Minimum free disk space. Below it, a node rejects writes and transfers leadership. Must be at least twice segmentBytes, or 0 to disable the check.",
+  ),
+  /** Caps a batch, so that syncs keep completing under a flood of large entries and the disk does not appear stalled. */
+  maxBatchBytes: 2 * MiB,
+  /** Larger buffers are freed after their batch. Fits a full batch with a large final entry. */
+  bufferBytesKept: 2.5 * MiB,
+  /** Segments are zero-filled in advance while the average batch is at most this size. */
+  maxFilledBatchBytes: 256 * KiB,
+  /** Larger batches are written on the thread pool instead of the event loop. */
+  maxWriteInlineBytes: 1 * MiB,
+  /** Syncs run on the event loop while the average batch and sync latency stay within these limits. */
+  maxSyncInlineEntries: 8,
+  maxSyncInlineBytes: 64 * KiB,
+  maxSyncInlineMs: 2,
+  /** Batches synced on the thread pool before an inline sync is tried again. */
+  syncRetryBatches: 500,
+  /** Minimum interval between sync marks. Corruption after the last mark is indistinguishable from a torn write. */
+  syncMarkMs: 100,
+  /** Interval between free-space checks. Space is also checked before each file is created. */
+  spaceCheckMs: 1_000,
+  /** Initial size of the snapshot write buffer. It doubles after each write slower than `maxSnapshotWriteMs`. */
+  snapshotBufferBytes: 64 * KiB,
+  maxSnapshotBufferBytes: 1 * MiB,
+  maxSnapshotWriteMs: 4,
+  /** Snapshot bytes written between syncs. */
+  snapshotSyncBytes: 2 * MiB,
+};
+
+export type StorageOptions = OptionValues<typeof storageTable>;
+export const storageDefaults: StorageOptions = getDefaults(storageTable);

@@ -1,0 +1,134 @@
+import { KiB, MiB } from "../lib/bytes.js";
+import {
+  count,
+  describeInvalid,
+  duration,
+  getDefaults,
+  integer,
+  optionalDuration,
+  size,
+  type OptionValues,
+} from "../lib/options.js";
+
+/** Options of `RpcProvider` and `MprpcChannel`. */
+export const rpcTable = {
+  /** Maximum size of an RpcHeader. A larger header closes the connection. */
+  maxHeaderBytes: size(16 * KiB),
+  /** Maximum size of a request's arguments. */
+  maxRequestBytes: size(
+    4 * MiB + 64 * KiB,
+    "Maximum size of a client request, including its keys and values.",
+  ),
+  /** Maximum size of a request from an authenticated peer. Must fit the largest WAL record (32 MiB). */
+  maxPeerRequestBytes: size(32 * MiB + 64 * KiB),
+  maxReplyBytes: size(17 * MiB),
+  /** Authenticated peers are not counted, and can still connect when the limit is reached. */
+  maxConnections: count(
+    16_384,
+    "Maximum number of client connections. Additional connections are closed. The file descriptor limit (ulimit -n) may impose a lower maximum.",
+  ),
+  /** Per connection. At this limit a server stops reading and a client queues its calls. */
+  maxCallsInFlight: count(1024),
+  /** Open streams are counted separately, against the same limit. */
+  maxTotalCallsInFlight: count(
+    65_536,
+    "Maximum number of in-flight requests across all clients. Additional requests are rejected.",
+  ),
+  /** Calls that a client queues once `maxCallsInFlight` is reached. Additional calls fail. */
+  maxQueuedCalls: integer(65_536, 0, 1_000_000),
+  /** High-water mark of a connection's unsent output. Above it, a server stops reading. */
+  maxOutputBytes: size(16 * MiB),
+  /** Streams per connection. Additional streams fail. A client also counts each as an in-flight call. */
+  maxStreams: integer(512, 0, 1_000_000),
+  /** Flow-control window of a stream: bytes that the server may send ahead of the consumer. */
+  streamWindowBytes: integer(64 * KiB, 1, 2 ** 31 - 1),
+  /** Time allowed between the first and last byte of a request or v2 reply, plus `maxTransferMs`. */
+  frameTimeoutMs: duration(30_000),
+  /** A peer that reads none of its pending output for this long is disconnected. */
+  slowReaderTimeoutMs: duration(30_000),
+  /** Client-side connect timeout, including the TLS handshake. */
+  connectTimeoutMs: duration(2_000),
+  /** Server-side TLS handshake timeout. */
+  tlsHandshakeTimeoutMs: duration(5_000),
+  /** Default call timeout. */
+  callTimeoutMs: duration(30_000, undefined, 1, Infinity),
+  /** Both sides of a v2 connection send pings. */
+  keepaliveMs: optionalDuration(
+    10_000,
+    "Idle time after which a keepalive ping is sent on a connection. 0 disables pings.",
+  ),
+  /** A peer that sends nothing for this long after a ping is disconnected. */
+  keepaliveTimeoutMs: duration(5_000),
+  /** A client closes a connection that has carried no calls for this long. */
+  idleTimeoutMs: optionalDuration(30 * 60_000),
+  clientIdleTimeoutMs: optionalDuration(
+    60 * 60_000,
+    "A client that sends no request for this long is disconnected. 0 disables the timeout.",
+  ),
+  v1IdleTimeoutMs: optionalDuration(
+    0,
+    "Like clientIdleTimeoutMs, for protocol v1 clients, which detect the disconnect only on their next request. 0 disables the timeout.",
+  ),
+  /** How long outstanding replies are still sent to a client that has half-closed its connection. */
+  halfClosedTimeoutMs: duration(30_000),
+  /** A new client that does not send its first request within this time is disconnected. */
+  firstRequestTimeoutMs: optionalDuration(10_000),
+  /** Bounds of the reconnect backoff: see `backoffMs`. */
+  minBackoffMs: duration(10),
+  maxBackoffMs: duration(1_000),
+};
+
+export type RpcOptions = OptionValues<typeof rpcTable>;
+export const rpcDefaults: RpcOptions = getDefaults(rpcTable);
+
+/**
+ * Validates `overrides` and fills in defaults for missing or `undefined` options.
+ * @throws RangeError naming the invalid option and its range.
+ */
+export function resolveRpcOptions(overrides: Partial<RpcOptions>): RpcOptions {
+  const options: Record<keyof RpcOptions, number> = { ...rpcDefaults };
+  for (const name of Object.keys(rpcTable) as (keyof RpcOptions)[]) {
+    const value = overrides[name];
+    if (value === undefined) continue;
+    if (!rpcTable[name].isValid(value))
+      throw new RangeError(describeInvalid(name, rpcTable[name], value));
+    options[name] = value;
+  }
+  const { minBackoffMs, maxBackoffMs } = options;
+  if (minBackoffMs > maxBackoffMs)
+    throw new RangeError(
+      `minBackoffMs (${minBackoffMs}) is more than maxBackoffMs (${maxBackoffMs})`,
+    );
+  return options;
+}
+
+/** Minimum supported bandwidth. On a slower link, large messages may always time out. */
+export const slowestLinkBytesPerSecond = 128 * KiB;
+
+/** Transfer time of `bytes` on the slowest supported link. Deadlines are extended by it. */
+export function maxTransferMs(bytes: number): number {
+  return (bytes / slowestLinkBytesPerSecond) * 1000;
+}
+
+/** Fixed limits that several modules share. */
+export const rpcLimits = {
+  /** Unary calls per connection that may block on other clients, e.g. for a lock. Additional calls fail. */
+  maxWaitingCalls: 8192,
+  /**
+   * Total size of the requests that one connection retains: stream requests, and incomplete or
+   * queued gRPC requests. Additional requests are rejected.
+   */
+  maxWaitingRequestBytes: 64 * MiB,
+  /** Metadata entries per header. The same limit applies to error details. */
+  maxHeaderEntries: 128,
+  /** Values of at least this size are written without copying. Smaller ones are cheaper to copy. */
+  minZeroCopyBytes: 32 * KiB,
+  /** Streams pause while this much output is buffered, so that they do not delay unary replies. */
+  maxStreamOutputBytes: 1 * MiB,
+  /** A partly received reply counts as stalled after this long without a new byte. */
+  maxReplyPauseMs: 1_000,
+  /** Default time that a closing server waits for in-flight calls. */
+  closeGraceMs: 5_000,
+  /** Delay between sending GOAWAY and closing the connection. */
+  goAwayLingerMs: 500,
+} as const;
