@@ -19,20 +19,20 @@ import type {
 } from "./store/versionedStore.js";
 import { noBlock, Versions } from "./store/versions.js";
 
-/** A key with its newest value, as views of the list's memory. */
+/** A key and its latest value, as borrowed views of the list's memory. */
 export type KeyValuePair = Pick<Version, "key" | "value">;
 
 const maxFullness = 7 / 8;
 const noHistory = { changeCount: 0, changes: { next: () => null }, close: () => {} };
 
 /**
- * The ordered map that holds the data, with its last changes (see `VersionedStore`). Keys and values
- * are bytes; keys are ordered as by `memcmp`.
+ * The ordered map that stores the keys, with their MVCC history (see `VersionedStore`). Keys and values are byte
+ * strings; keys are sorted in `memcmp` order.
  *
- * The list stores copies of what it is given. A value from `get` never changes. Views (from `peek`,
- * `entries` or a cursor) are valid until the next call that changes the list.
+ * The list copies its inputs. A value returned by `get` is immutable. Views (from `peek`, `entries` or a cursor) are
+ * valid only until the list is next modified.
  *
- * `SkipListKeys` has the levels of the list, `Versions` the values, and `History` those that were replaced.
+ * `SkipListKeys` holds the skip list levels, `Versions` the values, and `History` the old versions.
  */
 export class SkipList implements CapturedStore {
   readonly #versions = new Versions((owner, block) => this.#moved(owner, block));
@@ -43,13 +43,13 @@ export class SkipList implements CapturedStore {
   readonly #leases: LeaseListener | null;
   #payload = 0;
   #revision = 1;
-  /** The revision of the next changes; 1 until the store counts. */
+  /** The revision assigned to uncommitted changes. Stays 1 until revisions are enabled. */
   #nextRevision = 1;
   #isChanged = false;
   #epoch = 0;
   #snapshot: SkipListSnapshot | null = null;
 
-  /** @param hasher decides about the place in the index and the height; has a random key. */
+  /** @param hasher determines each key's index slot and node height. Randomly seeded by default. */
   constructor(
     leases: LeaseListener | null = null,
     maxHistoryBytes: number = replicated.maxHistoryBytes,
@@ -66,7 +66,7 @@ export class SkipList implements CapturedStore {
     return this.#keys.count;
   }
 
-  /** Bytes of all keys and values. */
+  /** Total size of all keys and values, in bytes. */
   get bytes(): number {
     return this.#payload;
   }
@@ -87,15 +87,15 @@ export class SkipList implements CapturedStore {
     return this.#history.bytes;
   }
 
-  /** Bytes of memory that the list holds, without the index. */
+  /** Memory allocated by the list, in bytes, excluding the hash index. */
   get memoryBytes(): number {
     return this.#versions.memoryBytes + this.#nodes.memoryBytes + this.#history.memoryBytes;
   }
 
   /**
-   * True when small values have filled 7/8 of 32 GiB. Beyond 32 GiB each value gets its own memory,
-   * which costs several times as much. The rest is for writes under way, and for replicas whose
-   * memory has more gaps.
+   * True when small values occupy 7/8 of the 32 GiB arena. Beyond 32 GiB, each value needs a separate allocation, which
+   * costs several times as much. The last eighth is headroom for in-flight writes and for replicas with more
+   * fragmentation.
    */
   get isNearlyFull(): boolean {
     return this.#versions.fullness > maxFullness;
@@ -105,15 +105,15 @@ export class SkipList implements CapturedStore {
     return this.#keys.find(key) !== 0;
   }
 
-  /** The value, which never changes; undefined for a missing key. */
+  /** Returns the value, which the caller may retain, or undefined if the key does not exist. */
   get(key: Uint8Array): Uint8Array | undefined {
     const view = this.peek(key);
-    // A large value has its own memory, whose bytes are never overwritten; a slab's are.
+    // Large values are immutable and need no copy. Slab memory is reused.
     if (view === undefined || key.length + view.length > maxSlabContentBytes) return view;
     return copyBytes(view);
   }
 
-  /** As `get`, but the result is only valid until the next call that changes the list. */
+  /** Like `get`, but zero-copy: the result is valid only until the list is next modified. */
   peek(key: Uint8Array): Uint8Array | undefined {
     const node = this.#keys.find(key);
     return node === 0 ? undefined : this.#versions.value(this.#nodes.block(node));
@@ -156,7 +156,7 @@ export class SkipList implements CapturedStore {
     return this.#history.changes(revision, this.#revision);
   }
 
-  /** Inserts the pair, or replaces the value. True when the key is new. */
+  /** Inserts the key or replaces its value. Returns true if the key is new. */
   put(key: Uint8Array, value: Uint8Array, lease = 0): boolean {
     const node = this.#keys.find(key);
     if (node === 0) {
@@ -172,7 +172,7 @@ export class SkipList implements CapturedStore {
     return false;
   }
 
-  /** As `put`; faster for keys that arrive in order. */
+  /** Like `put`, but faster when keys are inserted in ascending order. */
   putNext(key: Uint8Array, value: Uint8Array): boolean {
     const node = this.#keys.insertLast(key);
     if (node === 0) return this.put(key, value);
@@ -181,8 +181,8 @@ export class SkipList implements CapturedStore {
   }
 
   /**
-   * Adds `tail` to the end of the value; a missing key counts as an empty one. False, and nothing
-   * is changed, when the value would be longer than `maxValueBytes`.
+   * Appends `tail` to the value; a missing key is treated as empty. Returns false, without modifying the list, if the
+   * result would exceed `maxValueBytes`.
    */
   append(key: Uint8Array, tail: Uint8Array, maxValueBytes: number): boolean {
     const node = this.#keys.find(key);
@@ -201,7 +201,7 @@ export class SkipList implements CapturedStore {
     return true;
   }
 
-  /** True when the key was there. */
+  /** Returns true if the key existed. */
   delete(key: Uint8Array): boolean {
     const node = this.#keys.find(key);
     if (node === 0) return false;
@@ -235,13 +235,13 @@ export class SkipList implements CapturedStore {
     return this.#keyOf(node);
   }
 
-  /** The pair with the smallest key, or null. */
+  /** Returns the pair with the smallest key, or null if the list is empty. */
   first(): Version | null {
     const node = this.#nodes.next(0);
     return node === 0 ? null : this.#newestOf(node);
   }
 
-  /** The pairs in order, from the first key at or after `from`. Don't change the list meanwhile. */
+  /** Iterates over keys >= `from` in order. The list must not be modified during iteration. */
   *entries(from: Uint8Array = noBytes): Generator<Version, void, undefined> {
     for (let node = this.#keys.notBefore(from); node !== 0; node = this.#nodes.next(node)) {
       yield this.#newestOf(node);
@@ -249,11 +249,11 @@ export class SkipList implements CapturedStore {
   }
 
   /**
-   * The list as it is now, to be read in slices while the list changes. Must be closed.
-   * @throws Error when another snapshot is open.
+   * Opens a point-in-time snapshot that stays readable while the list is modified. The caller must close it.
+   * @throws Error if another snapshot is open.
    */
   snapshotIterator(): SkipListSnapshot {
-    if (this.#snapshot !== null) throw new Error("a snapshot of the list is open already");
+    if (this.#snapshot !== null) throw new Error("another snapshot of the list is already open");
     this.#epoch++;
     const source: SnapshotSource = {
       first: this.#nodes.next(0),
@@ -317,11 +317,11 @@ export class SkipList implements CapturedStore {
   #checkRevision(revision: number, floor = this.floor): void {
     if (revision < floor || revision > this.#revision)
       throw new RangeError(
-        `revision ${revision} is not in the history, which reaches from ${floor} to ${this.#revision}`,
+        `revision ${revision} is outside the retained history (${floor} to ${this.#revision})`,
       );
   }
 
-  /** Stores the first version of a new node's key. */
+  /** Stores the first version of a newly inserted key. */
   #add(node: number, key: Uint8Array, value: Uint8Array, lease: number): void {
     if (this.#snapshot !== null) this.#nodes.setEpoch(node, this.#epoch);
     const block = this.#versions.create(node, key, value, this.#nextRevision, lease);
@@ -337,7 +337,7 @@ export class SkipList implements CapturedStore {
       this.#leases?.attached(now, node, this.#versions.createRevision(this.#nodes.block(node)));
   }
 
-  /** A key of `keyBytes` had the version `before`, and has the version `now`. Either may be `noBlock`. */
+  /** Updates size accounting and the history after a write. `before` or `now` may be `noBlock`. */
   #changed(before: number, now: number, keyBytes: number, valueBytes: number): void {
     this.#isChanged = true;
     const replaced = before === noBlock ? 0 : this.#versions.valueLength(before);
@@ -349,7 +349,7 @@ export class SkipList implements CapturedStore {
     else if (before !== noBlock) this.#versions.release(before, bytes);
   }
 
-  /** The arena has moved a block to make room. */
+  /** Called when the arena relocates a block during defragmentation. */
   #moved(owner: number, block: number): void {
     if (owner >= firstEventOwner) {
       this.#history.moved(owner, block);
@@ -360,7 +360,7 @@ export class SkipList implements CapturedStore {
     this.#history.movedFrom(from, block);
   }
 
-  /** Called before the node's value changes: an open snapshot keeps the old value. */
+  /** Copy-on-write: preserves the node's current value for an open snapshot before it is modified. */
   #keepForSnapshot(node: number): void {
     if (this.#snapshot === null || this.#nodes.epoch(node) === this.#epoch) return;
     this.#snapshot.changing(node);

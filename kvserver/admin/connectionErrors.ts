@@ -23,7 +23,7 @@ const causes: readonly ConnectionCause[] = [
   {
     id: "untrusted-certificate",
     pattern:
-      /self.signed|unable.to.(verify|get)|signature.failure|unknown ca|altnames|certificate is not (that|trusted)/i,
+      /self.signed|unable.to.(verify|get)|signature.failure|unknown ca|altnames|certificate (does not belong|is not trusted)/i,
     isRejection: true,
     advice: "Check that --certs (or KV_CERTS) names a directory with the ca.crt of this cluster",
     peerAdvice:
@@ -47,13 +47,13 @@ const causes: readonly ConnectionCause[] = [
   },
   {
     id: "cluster-key",
-    pattern: /cluster key|different keys|the proof is wrong/,
+    pattern: /cluster key|different keys/,
     isRejection: true,
     advice: "Give all nodes the same cluster key: compare their cluster.key files (--cluster-key)",
   },
   {
     id: "config-mismatch",
-    pattern: /node list|config file|are both node|is not known here/,
+    pattern: /node list|config file|are both node|is not a known member/,
     isRejection: true,
     advice: "Give all nodes the same config file, and each node its own id (-i)",
   },

@@ -1,8 +1,8 @@
 import { allocateBytes } from "./freshBytes.js";
 
 /**
- * Memory for many small blocks of bytes, without an object for each. A million typed arrays would
- * take more memory than their content, and slow down every full garbage collection.
+ * A slab allocator for small byte blocks that needs no object per block. A million typed arrays would use more memory
+ * than their contents and slow down every major garbage collection.
  *
  *     slab (256 KiB, one block size)    | block | block | free -> | block | free -> | ... unused |
  *     block                             | i32 owner | content |
@@ -10,17 +10,15 @@ import { allocateBytes } from "./freshBytes.js";
  *     handle of a block               = slab number * 16384 + offset / 16
  *     handle of a large block         = -1 - position in `#large`
  *
- * The content begins 4 bytes after a multiple of 16, so numbers in it can be read as 32-bit and 64-bit
- * words.
+ * The content starts 4 bytes past a 16-byte boundary, which allows aligned 32-bit and 64-bit access.
  *
- * A block is at most 15 bytes or an eighth larger than requested. Content over 16 KiB gets memory of
- * its own (a large block).
+ * Size classes waste at most 15 bytes or one eighth of the requested size. Content over 16 KiB is allocated separately
+ * (a large block).
  *
- * An empty slab goes back to the system. So that a few blocks can't keep many slabs alive, at least half
- * of the memory of each size class is in use, except for the slab being filled and the one being emptied.
- * When it is less, each release also moves some blocks out of a slab that is less than half full, and
- * `onMoved` tells the owner the new handle. Nothing moves while blocks are freed in the order in which
- * they were allocated, as those of the history are.
+ * Empty slabs are released. To bound fragmentation, each size class is kept at least 50% utilized, not counting the
+ * slab being filled and the slab being evacuated. Below that, each release also relocates a few blocks out of a slab
+ * that is less than half full, and `onMoved` reports their new handles. No blocks move as long as they are freed in
+ * allocation order, which is how the history frees them.
  */
 const slabBytes = 262_144;
 const unitShift = 4;
@@ -29,33 +27,33 @@ const unitMask = (1 << slabShift) - 1;
 const noBlock = 0xffff;
 const ownerBytes = 4;
 const maxSlabBlockBytes = 16_384;
-/** Longer content gets a large block, which is never moved. */
+/** Larger content is stored in a large block, which is never relocated. */
 export const maxSlabContentBytes = maxSlabBlockBytes - ownerBytes;
-/** Empty slabs kept for reuse; the rest goes back to the system. */
+/** Maximum number of empty slabs cached for reuse. */
 const maxIdleSlabs = 16;
-/** Slabs that handles can name: 32 GiB. */
+/** Maximum number of slabs that a handle can address: 32 GiB in total. */
 const slabsMaxOfHandles = 1 << (31 - slabShift);
 /**
- * Blocks of a sparse slab that one release checks, to move those in use. Four would be enough to keep
- * up with the releases that make slabs sparse.
+ * Number of blocks in a sparse slab that each release scans for relocation. Four would be enough to keep pace with the
+ * fragmentation that releases cause.
  */
 const blocksPerRelease = 8;
-/** The slab being filled and the one being emptied do not count for the use of the memory. */
+/** The slab being filled and the slab being evacuated are excluded from the utilization check. */
 const slabsExcepted = 2;
 
-/** Tells the owner that was given to `allocate` the new handle of its block. */
+/** Reports the new handle of a relocated block. `owner` is the value passed to `allocate`. */
 export type OnMoved = (owner: number, handle: number) => void;
 
-/** One piece of memory, seen in three ways. */
+/** Three typed views of the same buffer. */
 export interface Memory {
-  /** The same as `bytes.buffer`. It is kept here because that getter is slow. */
+  /** Caches `bytes.buffer`, because that getter is slow. */
   readonly buffer: ArrayBufferLike;
   readonly bytes: Uint8Array;
   readonly words: Int32Array;
   readonly doubles: Float64Array;
 }
 
-/** Not an object literal: V8 would give some slabs another layout, and compile again and again what uses them. */
+/** A class, because object literals would get different V8 hidden classes and cause repeated deoptimization. */
 class Slab implements Memory {
   readonly buffer: ArrayBufferLike;
   readonly bytes: Uint8Array;
@@ -65,11 +63,11 @@ class Slab implements Memory {
   sizeClass = 0;
   blockBytes = 0;
   used = 0;
-  /** Blocks from this offset on were never used, or were moved to other slabs. */
+  /** Bump pointer: blocks at or beyond this offset were never allocated or have been relocated. */
   fresh = 0;
-  /** Offset / 16 of the first free block. */
+  /** Head of the free list, as offset / 16. */
   free = noBlock;
-  /** Neighbours in `#withRoom`. */
+  /** Links of the doubly linked `#partialSlabs` list. */
   previous: Slab | null = null;
   following: Slab | null = null;
 
@@ -89,37 +87,37 @@ export class ByteArena {
   readonly #slabs: (Slab | null)[] = [];
   readonly #slabIdsFree: number[] = [];
   readonly #idle: Slab[] = [];
-  /** By size class: the slabs with room. Blocks are taken from the first one until it is full. */
+  /** Slabs with free blocks, per size class. Allocation uses the first slab until it is full. */
   readonly #withRoom = emptyLists();
-  /** By size class: the slab that is being emptied. */
+  /** The slab being evacuated, per size class. */
   readonly #emptied = emptyLists();
-  /** By size class: how many slabs there are, and how many of their blocks are in use. */
+  /** Number of slabs and of allocated blocks, per size class. */
   readonly #slabCounts = new Int32Array(sizeClassCount);
   readonly #blocksUsed = new Float64Array(sizeClassCount);
   readonly #large: (Memory | null)[] = [];
   readonly #largeFree: number[] = [];
   #total = 0;
 
-  /** @param maxSlabs most slabs; when all are in use, every new block is a large one. */
+  /** @param maxSlabs slab limit. Once it is reached, new blocks are allocated as large blocks. */
   constructor(onMoved: OnMoved, maxSlabs = slabsMaxOfHandles) {
     this.#onMoved = onMoved;
     this.#maxSlabs = maxSlabs;
   }
 
-  /** Bytes taken from the system. */
+  /** Total allocated memory, in bytes. */
   get memoryBytes(): number {
     return this.#total;
   }
 
-  /** The part of `maxSlabs` that is in use, from 0 to 1. */
+  /** The fraction of `maxSlabs` in use, from 0 to 1. */
   get fullness(): number {
     const inUse = this.#slabs.length - this.#slabIdsFree.length - this.#idle.length;
     return inUse / this.#maxSlabs;
   }
 
   /**
-   * A block for `size` bytes; its content is arbitrary.
-   * @param owner what `onMoved` is told when the block moves, from 0 to 2^31 - 1.
+   * Allocates an uninitialized block of at least `size` bytes and returns its handle.
+   * @param owner passed to `onMoved` when the block is relocated; 0 to 2^31 - 1.
    */
   allocate(size: number, owner: number): number {
     if (size > maxSlabContentBytes) return this.#allocateLarge(size);
@@ -133,7 +131,7 @@ export class ByteArena {
     return (slab.id << slabShift) | (offset >> unitShift);
   }
 
-  /** Frees the block, and may move others. */
+  /** Frees the block. May relocate other blocks. */
   release(handle: number): void {
     if (handle < 0) {
       this.#releaseLarge(-1 - handle);
@@ -149,12 +147,12 @@ export class ByteArena {
     if (emptied !== null) this.#moveSome(emptied);
   }
 
-  /** Tells `onMoved` another owner from now on. */
+  /** Changes the owner that is passed to `onMoved` for this block. */
   setOwner(handle: number, owner: number): void {
     this.memoryOf(handle).words[(this.offsetOf(handle) >> 2) - 1] = owner;
   }
 
-  /** The memory that contains the block, from `offsetOf` on. */
+  /** Returns the block's backing memory. The content starts at `getOffset(handle)`. */
   memoryOf(handle: number): Memory {
     return handle < 0 ? this.#large[-1 - handle]! : this.#slabs[handle >>> slabShift]!;
   }
@@ -164,15 +162,15 @@ export class ByteArena {
   }
 
   /**
-   * Whether the block may be overwritten with content of `size` bytes, because a new block would have
-   * the same size. A large block may not, so that views of it never change.
+   * Returns true if `size` bytes fall into the block's size class, so that it can be reused in place. Large blocks are
+   * never reused, which keeps views of them immutable.
    */
   isOverwritable(handle: number, size: number): boolean {
     if (handle < 0 || size > maxSlabContentBytes) return false;
     return this.#slabs[handle >>> slabShift]!.sizeClass === sizeClassOf(size + ownerBytes);
   }
 
-  /** How many bytes the block holds. */
+  /** Returns the usable size of the block, in bytes. */
   capacityOf(handle: number): number {
     if (handle < 0) return this.#large[-1 - handle]!.bytes.length - ownerBytes;
     return this.#slabs[handle >>> slabShift]!.blockBytes - ownerBytes;
@@ -192,7 +190,7 @@ export class ByteArena {
     this.#largeFree.push(position);
   }
 
-  /** Begins to empty a slab if too little of the size class's memory is in use; otherwise null. */
+  /** Selects a slab to evacuate if the size class is underutilized; otherwise returns null. */
   #sparseSlab(sizeClass: number): Slab | null {
     const needed = this.#blocksUsed[sizeClass]! * blockBytesOf(sizeClass);
     if (2 * needed >= (this.#slabCounts[sizeClass]! - slabsExcepted) * slabBytes) return null;
@@ -204,7 +202,7 @@ export class ByteArena {
     return slab;
   }
 
-  /** Moves those of the last blocks of a slab that are in use to other slabs. */
+  /** Relocates the live blocks among the slab's last few blocks to other slabs. */
   #moveSome(slab: Slab): void {
     for (let i = 0; i < blocksPerRelease && slab.used > 0; i++) {
       slab.fresh -= slab.blockBytes;
@@ -224,7 +222,7 @@ export class ByteArena {
     this.#onMoved(owner, handle);
   }
 
-  /** Null when all slabs are in use. */
+  /** Returns null if the slab limit has been reached. */
   #openSlab(sizeClass: number): Slab | null {
     const slab = this.#idle.pop() ?? this.#newSlab();
     if (slab === null) return null;
@@ -260,7 +258,7 @@ export class ByteArena {
     this.#total -= slabBytes;
   }
 
-  /** Inserts after the first slab, which stays the first until it is full. */
+  /** Inserts the slab second in the list, so that allocation stays on the first slab until it is full. */
   #link(slab: Slab): void {
     const first = this.#withRoom[slab.sizeClass]!;
     if (first === null) {
@@ -319,7 +317,7 @@ function giveBlock(slab: Slab, unit: number): void {
   slab.free = unit;
 }
 
-/** Sizes 16, 32, ... 128, then eight steps to each doubling up to `maxSlabBlockBytes`. */
+/** Size classes are 16, 32, ... 128 bytes, then eight per power of two up to `maxSlabBlockBytes`. */
 function sizeClassOf(size: number): number {
   if (size <= 128) return size === 0 ? 0 : (size - 1) >> 4;
   const doubling = 31 - Math.clz32(size - 1);

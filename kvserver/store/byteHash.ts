@@ -1,14 +1,14 @@
 import { randomBytes } from "node:crypto";
 
 /**
- * HalfSipHash-1-3: a 32-bit hash with a secret key. Without the secret, a client could choose keys
- * that all have the same hash. The hash never leaves the process, and is not replicated.
+ * HalfSipHash-1-3, a keyed 32-bit hash. The secret key prevents clients from forcing collisions (hash flooding). Hash
+ * values are local to the process and are not replicated.
  */
 export class ByteHash {
   readonly #key0: number;
   readonly #key1: number;
 
-  /** @param key 8 bytes. */
+  /** @param key the 8-byte secret key. */
   constructor(key: Uint8Array = randomBytes(8)) {
     this.#key0 = wordAt(key, 0);
     this.#key1 = wordAt(key, 4);
@@ -21,7 +21,7 @@ export class ByteHash {
     let v3 = 0x74656462 ^ this.#key1;
     const length = bytes.length;
     const wordsEnd = length - (length & 3);
-    // The last round takes the remaining bytes, and the length as the highest byte.
+    // The final word holds the remaining bytes, with the length in its most significant byte.
     for (let at = 0; at <= wordsEnd; at += 4) {
       const word = at < wordsEnd ? wordAt(bytes, at) : lastWord(bytes, at);
       v3 ^= word;

@@ -2,17 +2,17 @@ import { Heap } from "./heap.js";
 import type { History } from "./history.js";
 import { noBlock, type Versions } from "./versions.js";
 
-/** The keys of a range that existed at a revision, and were deleted since. */
+/** The keys in a range that existed at a given revision and have since been deleted. */
 export class DeletedKeys {
   readonly #versions: Versions;
   readonly #history: History;
   readonly #revision: number;
   readonly #reverse: boolean;
-  /** The events that deleted the keys, in the order of the keys. */
+  /** Delete events, ordered by key. */
   readonly #events: Heap<number>;
-  /** The next event of the history to look at. */
+  /** The next history event to scan. */
   #next: number;
-  /** The deletions of one revision, which are sorted already. Only the next one is in `#events`. */
+  /** The presorted deletions of a single revision. Only the next one is kept in `#events`. */
   #sorted: Iterator<number, void> | null = null;
   #nextSorted = -1;
 
@@ -26,12 +26,12 @@ export class DeletedKeys {
     this.#next = history.after(revision);
   }
 
-  /** `search` has seen all events. */
+  /** True if `search` has scanned all events. */
   get isUpToDate(): boolean {
     return this.#next === this.#history.end;
   }
 
-  /** Looks for deleted keys from `from` up to `end`. False after `maxEvents` events without an end. */
+  /** Scans up to `maxEvents` events for deletions in [`from`, `end`). Returns false if events remain. */
   search(from: Uint8Array, end: Uint8Array | null, maxEvents: number): boolean {
     if (this.#sorted === null && this.#history.isOfNewest(this.#next)) {
       this.#sorted = this.#history.deletions(this.#next, from, end, this.#reverse);
@@ -50,7 +50,7 @@ export class DeletedKeys {
     return last === this.#history.end;
   }
 
-  /** The first key's last version, or `noBlock`. */
+  /** Returns the last version of the first deleted key, or `noBlock`. */
   first(): number {
     const event = this.#events.first();
     return event === undefined ? noBlock : this.#history.deletedBy(event);

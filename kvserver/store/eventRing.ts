@@ -1,10 +1,10 @@
 /**
- * A queue of small records, one for each change of the store, in pages of 4096:
+ * A ring buffer with one fixed-size record per change to the store, in pages of 4096 records:
  *
  *     event    | f64 revision |   and   | i32 cost | i32 block before | i32 block now |
  *
- * The numbers of events grow forever. Pages are found by the lower bits of the number, so `idOf`
- * names an event in 30 bits for as long as it is in the queue.
+ * Event numbers increase monotonically. Pages are addressed by the low bits of the number, so the 30-bit id from
+ * `toEventId` identifies an event for as long as it is in the buffer.
  */
 const pageShift = 12;
 const eventsPerPage = 1 << pageShift;
@@ -16,8 +16,8 @@ const intsPerEvent = 3;
 const eventBytes = 8 + 4 * intsPerEvent;
 const idMask = (1 << 30) - 1;
 /**
- * The number of the first event. The second page begins at 2^32, so that numbers beyond 32 bits, and ids that
- * start again from 0, are nothing that happens only after hours.
+ * The first event number. The second page starts at 2^32, so that numbers above 32 bits and id wraparound are exercised
+ * right away rather than after hours of uptime.
  */
 const firstEvent = 2 ** 32 - eventsPerPage;
 
@@ -27,17 +27,17 @@ interface Page {
 }
 
 export class EventRing {
-  /** A power of two. The page of event n is at n / 4096, modulo the length. Null: not needed yet. */
+  /** Event n is in page n / 4096 modulo the length, a power of two. Pages are allocated lazily. */
   #pages: (Page | null)[] = [null];
   #begin = firstEvent;
   #end = firstEvent;
 
-  /** The oldest event. */
+  /** The number of the oldest event. */
   get begin(): number {
     return this.#begin;
   }
 
-  /** The number that the next event will have. */
+  /** The number that will be assigned to the next event. */
   get end(): number {
     return this.#end;
   }
@@ -73,7 +73,7 @@ export class EventRing {
     return this.#pageOf(event).ints[indexOf(event) + costField]!;
   }
 
-  /** The block of the version that the event replaced. */
+  /** Returns the block of the version that the event replaced. */
   before(event: number): number {
     return this.#pageOf(event).ints[indexOf(event) + beforeField]!;
   }
@@ -82,7 +82,7 @@ export class EventRing {
     this.#pageOf(event).ints[indexOf(event) + beforeField] = block;
   }
 
-  /** The block of the version that the event made. */
+  /** Returns the block of the version that the event created. */
   now(event: number): number {
     return this.#pageOf(event).ints[indexOf(event) + nowField]!;
   }
@@ -91,7 +91,7 @@ export class EventRing {
     this.#pageOf(event).ints[indexOf(event) + nowField] = block;
   }
 
-  /** The number of the event with this id, if it is not older than `from`; otherwise null. */
+  /** Resolves an id to its event number, or null if the event is older than `from`. */
   find(id: number, from: number): number | null {
     const event = from + ((id - idOf(from)) & idMask);
     return event < this.#end ? event : null;
@@ -105,7 +105,7 @@ export class EventRing {
     return (event / eventsPerPage) & (this.#pages.length - 1);
   }
 
-  /** Takes the page after the last one, whose events are gone unless the ring is full. */
+  /** Advances to the next page, reusing it if possible and growing the ring if it is full. */
   #openPage(): void {
     const firstPage = Math.floor(this.#begin / eventsPerPage);
     const pageCount = this.#end / eventsPerPage - firstPage;

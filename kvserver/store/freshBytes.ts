@@ -1,7 +1,6 @@
 /**
- * Byte arrays for content that outlives a call. Small arrays share a block of memory, because an
- * array with its own memory takes ten times as long to make. Large ones get their own memory, so that
- * they don't keep a whole block alive.
+ * Allocates byte arrays that may be retained. Small arrays are sliced from a shared pool, because a separate allocation
+ * is ten times slower. Large arrays are allocated separately so that they do not pin a whole pool block.
  */
 const blockBytes = 65_536;
 const maxCutBytes = 4096;
@@ -9,7 +8,7 @@ const maxCutBytes = 4096;
 let block = new ArrayBuffer(0);
 let used = 0;
 
-/** An unused array with arbitrary content. */
+/** Allocates an uninitialized array. */
 export function freshBytes(length: number): Uint8Array {
   if (length > maxCutBytes) return allocateBytes(length);
   if (used + length > block.byteLength) {
@@ -27,7 +26,7 @@ export function copyBytes(bytes: Uint8Array): Uint8Array {
   return copy;
 }
 
-/** An array with its own memory, not from Node's pool, and with arbitrary content. */
+/** Allocates an uninitialized array with its own buffer, bypassing Node's buffer pool. */
 export function allocateBytes(length: number): Uint8Array<ArrayBuffer> {
   return new Uint8Array(Buffer.allocUnsafeSlow(length).buffer);
 }

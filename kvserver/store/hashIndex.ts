@@ -1,18 +1,18 @@
 const segmentCount = 256;
 const minSlots = 8;
 
-/** A part of the table: pairs of hash and id, with id 0 for an empty slot. */
+/** One shard of the table: (hash, id) pairs, where id 0 marks an empty slot. */
 interface Segment {
   pairs: Int32Array;
   count: number;
 }
 
 /**
- * Maps a hash to the ids that were stored under it. A hash table with linear probing in typed arrays,
- * which the garbage collector need not trace.
+ * Maps hashes to ids. This is an open-addressing hash table with linear probing, stored in typed arrays so that the
+ * garbage collector does not have to trace it.
  *
- * The upper bits of the hash choose a segment of the table, and each segment grows on its own: moving
- * a million ids at once would stall the event loop, moving four thousand does not.
+ * The high bits of the hash select a segment, and each segment grows independently: rehashing a million ids at once
+ * would stall the event loop, but rehashing four thousand does not.
  */
 export class HashIndex {
   readonly #segments: Segment[] = [];
@@ -27,7 +27,7 @@ export class HashIndex {
     this.#probeSegment = this.#segments[0]!;
   }
 
-  /** The first id under `hash`, or 0. `next` returns the others; the caller compares the keys. */
+  /** Returns the first id for `hash`, or 0. `next` returns the rest; the caller must compare keys. */
   first(hash: number): number {
     this.#probeSegment = this.#segments[hash >>> 24]!;
     this.#probeHash = hash;
@@ -35,7 +35,7 @@ export class HashIndex {
     return this.next();
   }
 
-  /** The next id under the hash that was given to `first`, or 0. */
+  /** Returns the next id for the hash passed to `first`, or 0. */
   next(): number {
     const { pairs } = this.#probeSegment;
     const mask = (pairs.length >> 1) - 1;
@@ -46,16 +46,16 @@ export class HashIndex {
     }
   }
 
-  /** Adds `id` (not 0), which must not be there yet. */
+  /** Adds `id`, which must be nonzero and not already present. */
   add(hash: number, id: number): void {
     const segment = this.#segments[hash >>> 24]!;
-    // At most three of four slots are used, so that searches stay short.
+    // Keep the load factor at or below 0.75 so that probe sequences stay short.
     if ((segment.count + 1) * 4 > (segment.pairs.length >> 1) * 3) grow(segment);
     insert(segment, hash, id);
     segment.count++;
   }
 
-  /** Removes `id`, which must be there. */
+  /** Removes `id`, which must be present. */
   remove(hash: number, id: number): void {
     const segment = this.#segments[hash >>> 24]!;
     const { pairs } = segment;
@@ -67,7 +67,7 @@ export class HashIndex {
   }
 }
 
-/** The slot where the search for `hash` begins. */
+/** Returns the first slot in the probe sequence for `hash`. */
 function homeSlot(segment: Segment, hash: number): number {
   return hash & ((segment.pairs.length >> 1) - 1);
 }
@@ -89,14 +89,14 @@ function grow(segment: Segment): void {
   }
 }
 
-/** Empties the slot `gap`, and moves back the ids that a search could no longer reach after it. */
+/** Backward-shift deletion: clears slot `gap` and moves back ids that would become unreachable. */
 function closeGap(segment: Segment, gap: number): void {
   const { pairs } = segment;
   const mask = (pairs.length >> 1) - 1;
   let hole = gap;
   for (let slot = (gap + 1) & mask; pairs[2 * slot + 1] !== 0; slot = (slot + 1) & mask) {
     const home = homeSlot(segment, pairs[2 * slot]!);
-    // The search for this id begins after the hole, so it stays.
+    // This id's probe sequence starts after the hole, so it does not need to move.
     if (((slot - home) & mask) < ((slot - hole) & mask)) continue;
     pairs[2 * hole] = pairs[2 * slot]!;
     pairs[2 * hole + 1] = pairs[2 * slot + 1]!;

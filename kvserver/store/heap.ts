@@ -1,4 +1,4 @@
-/** Returns the smallest of its items first, in the order that `isBefore` defines. */
+/** A binary min-heap ordered by `isBefore`. */
 export class Heap<Item> {
   readonly #items: Item[] = [];
   readonly #isBefore: (a: Item, b: Item) => boolean;
@@ -26,7 +26,7 @@ export class Heap<Item> {
     this.#items[at] = item;
   }
 
-  /** Removes the first item. */
+  /** Removes and returns the smallest item. */
   shift(): Item | undefined {
     const first = this.#items[0];
     const last = this.#items.pop();
@@ -34,7 +34,7 @@ export class Heap<Item> {
     return first;
   }
 
-  /** Puts `item` in the place of the first one, or below. */
+  /** Replaces the root with `item` and sifts it down. */
   #sink(item: Item): void {
     const { length } = this.#items;
     let at = 0;

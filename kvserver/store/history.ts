@@ -9,36 +9,36 @@ import {
 } from "./versionedStore.js";
 import { noBlock, type Versions } from "./versions.js";
 
-/** Owners of blocks from here on are events: the ids of events follow after those of the keys. */
+/** Block owners at or above this value are history events; lower values are skip list nodes. */
 export const firstEventOwner = 1 << 30;
-/** Dropped versions that each change frees. One large change may drop a hundred thousand small ones. */
+/** Evicted versions freed per write. Freeing is incremental because one large write can evict 100,000. */
 const freedPerChange = 16;
-/** Larger versions are freed when they are dropped, so that only little memory waits. */
+/** Larger versions are freed immediately on eviction, which limits the memory awaiting release. */
 const maxWaitingBytes = 1024;
 
 /**
- * The versions that were replaced or deleted by the last changes, in the order of the changes.
+ * The versions that recent writes replaced or deleted, in write order.
  *
- *     events   | dropped, waiting to be freed | from the floor on ...                     |
+ *     events   | evicted, not yet freed       | retained                                  |
  *              begin                          first                                       end
  *
- * An event owns the block of the version that it replaced, and frees it.
+ * Each event owns the block of the version that it replaced and is responsible for freeing it.
  */
 export class History {
   readonly #versions: Versions;
   readonly #maxBytes: number;
   readonly #events = new EventRing();
   #first = this.#events.begin;
-  /** All changes after this revision are there. */
+  /** All changes after this revision are retained. */
   #changesFloor = 1;
-  /** The oldest revision that somebody wants to read. */
+  /** The revision of the last explicit compaction. */
   #forgotten = 0;
   #bytes = 0;
-  /** A capture still reads the events from this one on, so they are not freed. */
+  /** Events from this one onward are pinned by an open capture and must not be freed. */
   #held = Infinity;
-  /** What `deletions` has sorted last. */
+  /** Caches the last sort result of `deletions`. */
   #sorted = { first: 0, end: 0, events: [] as number[] };
-  /** While a snapshot is loaded: the events whose new version is still to come, by key. */
+  /** During a snapshot restore: events whose new version has not been loaded yet, by key. */
   readonly #unfinished = new Map<string, number>();
 
   constructor(versions: Versions, maxBytes: number) {
@@ -46,7 +46,7 @@ export class History {
     this.#maxBytes = maxBytes;
   }
 
-  /** The oldest revision that can be read. */
+  /** The oldest readable revision. */
   get floor(): number {
     return Math.max(this.#changesFloor, this.#forgotten);
   }
@@ -55,7 +55,7 @@ export class History {
     return this.#changesFloor;
   }
 
-  /** What `maxHistoryBytes` limits. */
+  /** The size that counts against `maxHistoryBytes`. */
   get bytes(): number {
     return this.#bytes;
   }
@@ -64,12 +64,12 @@ export class History {
     return this.#events.memoryBytes;
   }
 
-  /** The number that the next event will have. */
+  /** The number that will be assigned to the next event. */
   get end(): number {
     return this.#events.end;
   }
 
-  /** Begins anew at `floor`, without any change. Only for an empty history. */
+  /** Sets the initial floor. The history must be empty. */
   startAt(floor: number): void {
     this.#changesFloor = floor;
   }
@@ -79,8 +79,8 @@ export class History {
   }
 
   /**
-   * Adds the change of a key from the version `before` to `now`; one of them may be `noBlock`.
-   * @param bytes of the key and of the replaced value.
+   * Records a key's change from version `before` to version `now`. Either may be `noBlock`.
+   * @param bytes combined size of the key and the replaced value.
    */
   record(revision: number, before: number, now: number, bytes: number): void {
     const cost = changeOverheadBytes + bytes;
@@ -91,23 +91,23 @@ export class History {
     this.#freeSome();
   }
 
-  /** Drops the oldest revisions until the rest fits, but never the changes of the newest one. */
+  /** Evicts the oldest revisions until the history fits its limit. The latest revision is always kept. */
   trim(newest: number): void {
     while (this.#bytes > this.#maxBytes) {
       const revision = this.#events.revision(this.#first);
       if (revision === newest) return;
-      // A revision has few changes. `after` would search the whole history for its end.
+      // A revision has few changes, so a linear scan is cheaper than the binary search in `after`.
       while (this.#first < this.#events.end && this.#events.revision(this.#first) === revision)
         this.#dropFirst();
       this.#changesFloor = revision;
     }
   }
 
-  /** The first event after `revision`. */
+  /** Returns the first event after `revision`. */
   after(revision: number): number {
     let low = this.#first;
     let high = this.#events.end;
-    // Most reads are of the newest revision, and the search would touch memory all over the history.
+    // Fast path: most reads are at the latest revision, and the binary search causes cache misses.
     if (low < high && this.#events.revision(high - 1) <= revision) return high;
     while (low < high) {
       const middle = Math.floor((low + high) / 2);
@@ -117,20 +117,20 @@ export class History {
     return low;
   }
 
-  /** The last version of a key that the event deleted; `noBlock` if it did something else. */
+  /** Returns the version that the event deleted, or `noBlock` if the event is not a deletion. */
   deletedBy(event: number): number {
     return this.#events.now(event) === noBlock ? this.#events.before(event) : noBlock;
   }
 
-  /** Whether `first` and all events after it belong to the newest revision. */
+  /** Returns true if `first` and all later events belong to the latest revision. */
   isOfNewest(first: number): boolean {
     const { end } = this.#events;
     return first < end && this.#events.revision(first) === this.#events.revision(end - 1);
   }
 
   /**
-   * The events from `first` on that have deleted keys from `from` up to `end`, in the order of the keys. A write may
-   * delete thousands of keys, and each of its results looks for some of them.
+   * Yields the events from `first` onward that deleted a key in [`from`, `end`), in key order. The sort is cached: a
+   * transaction may delete thousands of keys, and each of its results queries them.
    */
   *deletions(
     first: number,
@@ -148,7 +148,7 @@ export class History {
     else for (let at = low; at < high; at++) yield events[at]!;
   }
 
-  /** The key's version at `revision`, if it was deleted since; otherwise `noBlock`. */
+  /** Returns the key's version at `revision` if the key has since been deleted; otherwise `noBlock`. */
   deletedAt(key: Uint8Array, revision: number): number {
     for (const event of this.deletions(this.after(revision), key, null)) {
       const block = this.deletedBy(event);
@@ -159,19 +159,19 @@ export class History {
     return noBlock;
   }
 
-  /** The changes after the revision `from`, up to the end of the revision `to`. */
+  /** Returns a cursor over the changes in the revision range (`from`, `to`]. */
   changes(from: number, to: number): Cursor<Change> {
     const end = this.after(to);
     let event = this.after(from);
     const next = (): Change | null => {
       if (event >= end) return null;
-      if (event < this.#first) throw new RangeError("the history no longer holds the next change");
+      if (event < this.#first) throw new RangeError("the next change has been compacted");
       return this.#change(event++);
     };
     return { next };
   }
 
-  /** The whole history as it is now. Changes that were not read yet are not freed until `close`. */
+  /** Captures the current history. Unread changes are pinned in memory until `close` is called. */
   capture(): Pick<StoreCapture, "changeCount" | "changes" | "close"> {
     const end = this.#events.end;
     let event = this.#first;
@@ -181,7 +181,7 @@ export class History {
     };
     const next = (): Change | null => {
       if (event === end) {
-        // Reading the pairs may take minutes, in which gigabytes are overwritten.
+        // Unpin now: reading the pairs can take minutes, during which gigabytes may be overwritten.
         close();
         return null;
       }
@@ -191,30 +191,30 @@ export class History {
     return { changeCount: end - this.#first, changes: { next }, close };
   }
 
-  /** The arena has moved the block that belongs to an event. */
+  /** Called when the arena relocates a block that an event owns. */
   moved(owner: number, block: number): void {
     const event = this.#events.find(owner - firstEventOwner, this.#events.begin)!;
     const from = this.#events.before(event);
     this.#events.setBefore(event, block);
     const now = this.#events.now(event);
-    // After the event was dropped, its newer version may be free already.
+    // If the event has been evicted, its newer version may already have been freed.
     if (event >= this.#first && now !== noBlock) this.#versions.setOlder(now, block);
     this.movedFrom(from, block);
   }
 
-  /** Tells the event that made a version about its new block. */
+  /** Points the event that created a version to the version's relocated block. */
   movedFrom(from: number, block: number): void {
     const event = this.#events.find(this.#versions.event(block), this.#events.begin);
     if (event !== null && this.#events.now(event) === from) this.#events.setNow(event, block);
   }
 
-  /** Adds the next change from a snapshot. The versions that it made are restored afterwards. */
+  /** Appends a change from a snapshot. The version that it created is restored later. */
   restore({ now, before }: Change): void {
     const owner = firstEventOwner + idOf(this.#events.end);
     const block = before === null ? noBlock : this.#versions.restore(owner, before);
     const cost = changeOverheadBytes + now.key.length + (before?.value.length ?? 0);
     this.#bytes += cost;
-    // Older changes than those after the floor are there after a `forget`.
+    // After `compact`, a snapshot can contain changes at or below the floor.
     if (now.modRevision <= this.#changesFloor) {
       this.forget(this.#changesFloor);
       this.#changesFloor = now.modRevision - 1;
@@ -224,7 +224,7 @@ export class History {
     if (now.version > 0) this.#unfinished.set(latin1Of(now.key), event);
   }
 
-  /** Connects a restored version to the event that made it. */
+  /** Links a restored version to the event that created it. */
   restored(key: Uint8Array, block: number): void {
     if (this.#unfinished.size === 0) return;
     const name = latin1Of(key);
@@ -243,7 +243,7 @@ export class History {
     return deletions.sort((a, b) => Buffer.compare(this.#keyDeletedBy(a), this.#keyDeletedBy(b)));
   }
 
-  /** The place of the first of these deletions whose key does not come before `key`. */
+  /** Binary search: returns the index of the first deletion whose key is >= `key`. */
   #placeOf(key: Uint8Array, deletions: readonly number[]): number {
     let low = 0;
     let high = deletions.length;

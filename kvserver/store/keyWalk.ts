@@ -1,26 +1,26 @@
-/** The keys that exist now, as numbered nodes in order; 0 is the end. */
+/** The live keys, as an ordered list of node ids. Node 0 marks the end. */
 export interface OrderedKeys {
-  /** Changes whenever a key is added or deleted. */
+  /** A modification counter, incremented whenever a key is inserted or deleted. */
   readonly links: number;
-  /** The first key that is not before `key`. */
+  /** Returns the first node whose key is >= `key`. */
   notBefore(key: Uint8Array): number;
   next(node: number): number;
-  /** Some nodes in a row, of which the last one is the last before `node`. */
+  /** Returns a run of consecutive nodes that ends immediately before `node`. */
   before(node: number): number[];
-  /** The block of the newest version. */
+  /** Returns the block of the key's latest version. */
   newest(node: number): number;
 }
 
-/** Goes through the nodes of a range in either direction, while keys are added and deleted. */
+/** Iterates over a key range in either direction, tolerating inserts and deletes between steps. */
 export class KeyWalk {
   readonly #keys: OrderedKeys;
   readonly #reverse: boolean;
-  /** The nodes below are valid while `OrderedKeys.links` has this value. */
+  /** The cached nodes are valid only while `OrderedKeys.modCount` equals this value. */
   #links = -1;
-  /** What is left: from `#begin` up to `#end`. */
+  /** The remaining range is [`#begin`, `#end`). */
   #begin = 0;
   #end = 0;
-  /** Backwards: the nodes before `#end`. */
+  /** For reverse iteration: the buffered nodes that precede `#end`. */
   #nodes: number[] = [];
 
   constructor(keys: OrderedKeys, reverse: boolean) {
@@ -28,12 +28,12 @@ export class KeyWalk {
     this.#reverse = reverse;
   }
 
-  /** Keys were added or deleted, so that `restart` must be called before `peek`. */
+  /** True if keys were inserted or deleted, in which case `restart` must be called before `peek`. */
   get isOutdated(): boolean {
     return this.#links !== this.#keys.links;
   }
 
-  /** Goes on with the range from `from` up to `end`. */
+  /** Repositions the iterator on the range [`from`, `end`). */
   restart(from: Uint8Array, end: Uint8Array | null): void {
     this.#links = this.#keys.links;
     this.#begin = this.#keys.notBefore(from);
@@ -41,7 +41,7 @@ export class KeyWalk {
     this.#nodes = [];
   }
 
-  /** The next node, or 0. */
+  /** Returns the next node, or 0 at the end of the range. */
   peek(): number {
     if (this.#begin === this.#end) return 0;
     if (!this.#reverse) return this.#begin;
@@ -49,7 +49,7 @@ export class KeyWalk {
     return this.#nodes.at(-1)!;
   }
 
-  /** Leaves the node that `peek` returned. */
+  /** Advances past the node returned by `peek`. */
   advance(): void {
     if (this.#reverse) this.#end = this.#nodes.pop()!;
     else this.#begin = this.#keys.next(this.#begin);

@@ -7,16 +7,16 @@ import { KeyWalk, type OrderedKeys } from "./keyWalk.js";
 import type { Cursor, Version } from "./versionedStore.js";
 import { noBlock, type Versions } from "./versions.js";
 
-/** Most keys or changes that one call of `next` skips. */
+/** Maximum number of keys or changes that one call to `next` skips. */
 const maxSkipped = 4096;
-/** Room for the key that was returned last; grows with longer keys. */
+/** Initial size of the buffer for the last returned key. It grows on demand. */
 const minPassedBytes = 64;
 
 /**
- * The keys of a range as they were at a revision, while the store changes.
+ * Reads a key range at a fixed revision while the store is being modified.
  *
- * The cursor walks through the keys that exist now, and follows the versions of each one back to the
- * revision. It merges them with the keys that were deleted since, which it finds in the history.
+ * The cursor iterates over the live keys and follows each key's version chain back to that revision. It merges the
+ * result with the keys deleted since then, which it finds in the history.
  */
 export class RangeCursor implements Cursor<Version> {
   readonly #keys: OrderedKeys;
@@ -28,9 +28,9 @@ export class RangeCursor implements Cursor<Version> {
   readonly #deleted: DeletedKeys;
   readonly #range: Range;
   readonly #isEmpty: boolean;
-  /** The key that was returned last. It is copied, because the store may drop it. */
+  /** The last returned key. It is a copy, because the store may free the original. */
   #passed = new Uint8Array(minPassedBytes);
-  /** The length of the key in `#passed`, or -1 if no key has been returned yet. */
+  /** The length of the key in `#lastKey`, or -1 if no key has been returned yet. */
   #passedLength = -1;
 
   constructor(
@@ -55,7 +55,7 @@ export class RangeCursor implements Cursor<Version> {
 
   next(): Version | null | undefined {
     if (this.#revision < this.#history.floor)
-      throw new RangeError(`the history no longer reaches back to revision ${this.#revision}`);
+      throw new RangeError(`revision ${this.#revision} has been compacted`);
     if (this.#isEmpty) return null;
     if (!this.#deleted.isUpToDate && !this.#deleted.search(this.#from(), this.#end(), maxSkipped))
       return undefined;
@@ -69,7 +69,7 @@ export class RangeCursor implements Cursor<Version> {
     }
   }
 
-  /** Undefined if the key did not exist at the revision. */
+  /** Returns undefined if the key did not exist at the cursor's revision. */
   #readAt(newest: number): Version | undefined {
     const version = this.#versions.read(newest);
     if (version.modRevision <= this.#revision) return version;
@@ -77,7 +77,7 @@ export class RangeCursor implements Cursor<Version> {
     return block === noBlock ? undefined : this.#versions.read(block);
   }
 
-  /** The last version of the next key, which may be a deleted one. */
+  /** Advances to the next key, live or deleted, and returns its most recent version. */
   #takeFirst(): number {
     if (this.#walk.isOutdated) this.#walk.restart(this.#from(), this.#end());
     const node = this.#walk.peek();
@@ -105,14 +105,14 @@ export class RangeCursor implements Cursor<Version> {
     this.#passedLength = length;
   }
 
-  // What is left of the range.
+  // The lower bound of the remaining range.
 
   #from(): Uint8Array {
     if (this.#reverse || this.#passedLength < 0) return this.#range.key;
     return justAfter(this.#passed.subarray(0, this.#passedLength));
   }
 
-  /** Null: the end of all keys. */
+  /** The exclusive upper bound of the remaining range, or null if it is unbounded. */
   #end(): Uint8Array | null {
     if (this.#reverse && this.#passedLength >= 0) return this.#passed.slice(0, this.#passedLength);
     const { key, end } = this.#range;
@@ -121,7 +121,7 @@ export class RangeCursor implements Cursor<Version> {
   }
 }
 
-/** Nothing lies between a key and the same key with a zero at its end. */
+/** Returns the immediate successor of `key`: the same key with a zero byte appended. */
 function justAfter(key: Uint8Array): Uint8Array {
   const after = new Uint8Array(key.length + 1);
   after.set(key);

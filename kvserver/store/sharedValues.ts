@@ -6,15 +6,15 @@ interface SharedValue {
 }
 
 /**
- * Large values, each with memory of its own. After an append the old and the new version share the
- * memory, because the old value is the beginning of the new one:
+ * Reference-counted storage for large values. After an append, the old and new versions share one buffer, because the
+ * old value is a prefix of the new one:
  *
  *     bytes       | value | tail | tail | spare |
  *     version 1   |-------|
  *     version 2   |--------------|
  *     version 3   |---------------------|
  *
- * So a version knows how long its value is, and bytes that belong to a version never change.
+ * Each version stores its own length, and the bytes within that length are immutable.
  */
 export class SharedValues {
   readonly #values: (SharedValue | null)[] = [];
@@ -25,7 +25,7 @@ export class SharedValues {
     return this.#total;
   }
 
-  /** Copies the two parts of a value; the second may be empty. */
+  /** Stores the concatenation of `start` and `tail` and returns its id. `tail` may be empty. */
   add(start: Uint8Array, tail: Uint8Array): number {
     const id = this.#free.pop() ?? this.#values.length;
     const bytes = allocateBytes(start.length + tail.length);
@@ -37,14 +37,14 @@ export class SharedValues {
   }
 
   /**
-   * Makes room for a version that adds `tail` to the newest one, which has `length` bytes. All versions
-   * move together when the memory grows, so that appends to many values never hold each of them twice.
+   * Adds a version that appends `tail` to the latest one, which is `length` bytes long. When the buffer grows, all
+   * versions move to the new buffer, so a value is never retained twice.
    */
   extend(id: number, length: number, tail: Uint8Array): void {
     const value = this.#values[id]!;
     const need = length + tail.length;
     if (need > value.bytes.length) {
-      // With spare room, so that n appends don't copy the value n times.
+      // Grow geometrically so that appends take amortized constant time.
       const grown = allocateBytes(need + (need >> 2));
       grown.set(value.bytes.subarray(0, length));
       this.#total += grown.length - value.bytes.length;
@@ -58,7 +58,7 @@ export class SharedValues {
     return this.#values[id]!.bytes.subarray(0, length);
   }
 
-  /** Called for each version that is freed. */
+  /** Drops one version's reference, and frees the value when none remain. */
   release(id: number): void {
     const value = this.#values[id]!;
     value.versions--;

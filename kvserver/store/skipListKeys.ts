@@ -4,19 +4,19 @@ import type { OrderedKeys } from "./keyWalk.js";
 import { maxLevels, prefixBytes, prefixInts, readPrefix, SkipListNodes } from "./skipListNodes.js";
 import type { Versions } from "./versions.js";
 
-/** Longer keys are compared by native code; calling it costs as much as comparing 100 bytes here. */
+/** Longer keys are compared natively. The call overhead equals comparing 100 bytes in JavaScript. */
 const maxComparedHere = prefixBytes + 100;
-/** `before` goes back to a key on this level: 16 keys on average. */
+/** `before` steps back to a node on this level, which is 16 keys on average. */
 const levelOfSteps = 2;
-/** Works on any `Uint8Array`. */
+/** A `Buffer` method, but it can be called on any `Uint8Array`. */
 const compareRanges = Buffer.prototype.compare;
 
 /**
- * The keys of a `SkipList`: nodes on several levels, linked in the order of the keys.
+ * The key index of a `SkipList`: nodes linked in key order on multiple levels.
  *
- * A hash index finds existing keys: with a million keys that is about seven times faster than a
- * search through the levels, which only a new or a deleted key needs. Keys that arrive in order, as
- * from a snapshot, are appended without a search.
+ * Point lookups use a hash index, which is about seven times faster than a skip list search at one million keys. Only
+ * inserts and deletes need the search. Keys that arrive in ascending order, as they do from a snapshot, are appended
+ * without one.
  */
 export class SkipListKeys implements OrderedKeys {
   readonly nodes = new SkipListNodes();
@@ -25,19 +25,19 @@ export class SkipListKeys implements OrderedKeys {
   readonly #hasher: ByteHash;
   /** The last node on each level. */
   readonly #tails = new Int32Array(maxLevels);
-  /** On each level the last node before the key that was last searched, added or removed. */
+  /** The per-level predecessors of the key that was last searched for, inserted or removed. */
   readonly #path = new Int32Array(maxLevels);
-  /** The first bytes of the key that the current call is about. */
+  /** The prefix of the key in the current operation. */
   readonly #prefix = new Int32Array(prefixInts);
-  /** The hash of the key that `find` was last called with. */
+  /** The hash of the key last passed to `find`. */
   #hash = 0;
   #height = 1;
   #count = 0;
   #links = 0;
 
   /**
-   * @param versions contains the keys.
-   * @param hasher decides about the place in the index and the height.
+   * @param versions stores the key bytes.
+   * @param hasher determines each key's index slot and node height.
    */
   constructor(versions: Versions, hasher: ByteHash) {
     this.#versions = versions;
@@ -52,7 +52,7 @@ export class SkipListKeys implements OrderedKeys {
     return this.#links;
   }
 
-  /** The key's node, or 0. */
+  /** Returns the key's node, or 0 if the key does not exist. */
   find(key: Uint8Array): number {
     this.#hash = this.#hasher.hash(key);
     readPrefix(key, this.#prefix);
@@ -61,14 +61,14 @@ export class SkipListKeys implements OrderedKeys {
     return node;
   }
 
-  /** Adds the key that `find` has just not found. The caller sets the node's block. */
+  /** Inserts a key. Must directly follow a `find` that missed. The caller sets the node's block. */
   insert(key: Uint8Array): number {
     if (this.#isAfterLast(key)) this.#path.set(this.#tails);
     else this.#findPath(key);
     return this.#insertAfterPath(key);
   }
 
-  /** Adds the key if it comes after all others; otherwise returns 0. */
+  /** Appends the key if it sorts after all existing keys; otherwise returns 0. */
   insertLast(key: Uint8Array): number {
     readPrefix(key, this.#prefix);
     if (!this.#isAfterLast(key)) return 0;
@@ -77,9 +77,9 @@ export class SkipListKeys implements OrderedKeys {
     return this.#insertAfterPath(key);
   }
 
-  /** Removes the key that `find` has just found. */
+  /** Removes a key. Must directly follow the `find` that returned `node`. */
   remove(node: number, key: Uint8Array): void {
-    // The keys of a range are removed in their order, and then the path to the last key leads to this one, too.
+    // A range delete removes keys in order, so the previous search path can usually be reused.
     if (this.nodes.next(this.#path[0]!) !== node) this.#findPath(key);
     this.#unlink(node);
     this.#index.remove(this.#hash, node);
@@ -102,7 +102,7 @@ export class SkipListKeys implements OrderedKeys {
     return this.nodes.next(this.#path[0]!);
   }
 
-  /** The nodes from the last one on a higher level up to `end`. */
+  /** Returns the nodes from the nearest preceding higher-level node up to, but excluding, `end`. */
   before(end: number): number[] {
     if (end !== 0) this.notBefore(this.#versions.key(this.nodes.block(end)));
     const path = end === 0 ? this.#tails : this.#path;
@@ -151,10 +151,10 @@ export class SkipListKeys implements OrderedKeys {
     return last !== 0 && this.#compare(last, key) < 0;
   }
 
-  /** Fills `#path`. `#prefix` must hold the key's first bytes. */
+  /** Computes `#path` for `key`. `#prefix` must already hold the key's prefix. */
   #findPath(key: Uint8Array): void {
     let node = 0;
-    // The last key that was compared on the level above, and found not to be smaller.
+    // The node that ended the search on the level above. It is >= `key`, so it need not be compared again.
     let notSmaller = 0;
     for (let level = this.#height - 1; level >= 0; level--) {
       let next = this.nodes.nextAt(node, level);
@@ -167,7 +167,7 @@ export class SkipListKeys implements OrderedKeys {
     }
   }
 
-  /** Below 0 when the node's key is smaller. `#prefix` must hold the first bytes of `key`. */
+  /** Returns a negative number if the node's key sorts before `key`, whose prefix must be in `#prefix`. */
   #compare(node: number, key: Uint8Array): number {
     const byPrefix = this.nodes.comparePrefix(node, this.#prefix);
     return byPrefix === 0 ? this.#compareAfterPrefix(node, key) : byPrefix;
@@ -206,8 +206,8 @@ export class SkipListKeys implements OrderedKeys {
 }
 
 /**
- * The number of levels of a new node: a quarter of the nodes of each level reach the next one. The
- * hash is secret, so no client can choose keys that make searches slow.
+ * Derives a node's height from its hash, with a promotion probability of 1/4. The hash is keyed, so clients cannot
+ * choose keys that degrade searches.
  */
 function heightOf(hash: number): number {
   const zerosAtEnd = 31 - Math.clz32(hash & -hash);

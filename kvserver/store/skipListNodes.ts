@@ -1,13 +1,12 @@
 /**
- * The nodes of a skip list as rows of 32-bit numbers in typed arrays, which the garbage collector need
- * not trace. A row is as long as a cache line, and holds what a search needs: the first bytes of the
- * key, and the links of the lowest four levels. One node in 256 is higher, and has a tower for the
- * other links.
+ * Skip list nodes, stored as rows of 32-bit integers in typed arrays so that the garbage collector does not have to
+ * trace them. A row fills one cache line and holds everything a search needs: the key prefix and the links for the
+ * lowest four levels. One node in 256 is taller and stores its remaining links in a tower.
  *
  *     row    | key's first 28 bytes | block | key length | unused | epoch | next * 4 | tower |
  *     tower  | links | next at level 4 | next at level 5 | ...
  *
- * Node 0 is the head; as a link, 0 is the end.
+ * Node 0 is the head. As a link value, 0 marks the end of the list.
  */
 const rowShift = 4;
 const nodesPerPageShift = 12;
@@ -17,9 +16,9 @@ const towerPageShift = 12;
 const towerPageInts = 1 << towerPageShift;
 const towerMask = towerPageInts - 1;
 
-/** Levels of the head: enough for 4^16 nodes. */
+/** Height of the head node, sufficient for 4^16 nodes. */
 export const maxLevels = 16;
-/** The first bytes of a key are stored in the row as this many 32-bit numbers. */
+/** Length of the inline key prefix, in 32-bit words. */
 export const prefixInts = 7;
 export const prefixBytes = 4 * prefixInts;
 
@@ -34,7 +33,7 @@ export class SkipListNodes {
   readonly #pages: Int32Array[] = [];
   readonly #towerPages: Int32Array[] = [];
   readonly #nodesFree: number[] = [];
-  /** By number of links: the towers of removed nodes. */
+  /** Free lists of towers, indexed by link count. */
   readonly #towersFree: number[][] = Array.from({ length: maxLevels }, () => []);
   #nodesUsed = 0;
   /** The first tower starts at 1, because 0 means no tower. */
@@ -44,13 +43,13 @@ export class SkipListNodes {
     this.create(maxLevels);
   }
 
-  /** Bytes taken from the system. */
+  /** Total allocated memory, in bytes. */
   get memoryBytes(): number {
     const nodes = this.#pages.length * (nodesPerPage << (rowShift + 2));
     return nodes + this.#towerPages.length * towerPageInts * 4;
   }
 
-  /** A node on `height` levels, whose fields and links are all 0. */
+  /** Allocates a zero-initialized node with `height` levels. */
   create(height: number): number {
     const node = this.#nodesFree.pop() ?? this.#nodesUsed++;
     if (node >> nodesPerPageShift === this.#pages.length) {
@@ -73,7 +72,7 @@ export class SkipListNodes {
     return this.#field(node, nextField);
   }
 
-  /** The successor on a level that the node reaches. */
+  /** Returns the node's successor on `level`, which must be below the node's height. */
   nextAt(node: number, level: number): number {
     if (level < levelsInRow) return this.#field(node, nextField + level);
     return this.#towerInt(this.#field(node, towerField) + 1 + level - levelsInRow);
@@ -92,7 +91,7 @@ export class SkipListNodes {
     this.#pageOf(node).set(prefix, rowOf(node));
   }
 
-  /** Below 0 when the first bytes of the node's key are smaller than `prefix`. */
+  /** Returns a negative number if the node's key prefix sorts before `prefix`. */
   comparePrefix(node: number, prefix: Int32Array): number {
     const page = this.#pageOf(node);
     const row = rowOf(node);
@@ -104,7 +103,7 @@ export class SkipListNodes {
     return 0;
   }
 
-  /** The block of the newest version of the key. */
+  /** Returns the block of the key's latest version. */
   block(node: number): number {
     return this.#field(node, blockField);
   }
@@ -121,7 +120,7 @@ export class SkipListNodes {
     this.#setField(node, keyLengthField, length);
   }
 
-  /** The number of the last snapshot before the node's value changed, or 0. */
+  /** The epoch of the last snapshot during which the node was written, or 0. */
   epoch(node: number): number {
     return this.#field(node, epochField);
   }
@@ -155,7 +154,7 @@ export class SkipListNodes {
     return tower;
   }
 
-  /** A tower never crosses from one page to the next. */
+  /** A tower never spans a page boundary. */
   #reserveTower(ints: number): number {
     const left = towerPageInts - (this.#towerEnd & towerMask);
     if (ints > left) this.#towerEnd += left;
@@ -169,8 +168,8 @@ export class SkipListNodes {
 }
 
 /**
- * Fills `prefix` with the key's first bytes, padded with zeros. Comparing the numbers of two prefixes
- * one after the other gives the order of the bytes.
+ * Fills `prefix` with the key's leading bytes, zero-padded. The words are encoded so that signed integer comparison
+ * matches lexicographic byte order.
  */
 export function readPrefix(key: Uint8Array, prefix: Int32Array): void {
   for (let i = 0; i < prefixInts; i++) {

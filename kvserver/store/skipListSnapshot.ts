@@ -1,18 +1,18 @@
 import type { Cursor, Version } from "./versionedStore.js";
 
-/** The list that the snapshot is taken of. Nodes are numbers; 0 is the end. */
+/** The list being snapshotted. Nodes are integer ids, and 0 marks the end. */
 export interface SnapshotSource {
   readonly first: number;
   readonly count: number;
   next(node: number): number;
-  /** Whether the node still has the value that it had when the snapshot was taken. */
+  /** Returns true if the node has not been modified since the snapshot was taken. */
   isOlder(node: number): boolean;
   keyOf(node: number): Uint8Array;
   newestOf(node: number): Version;
   closed(): void;
 }
 
-/** The list for old pairs: an empty `SkipList`. */
+/** Holds the pairs preserved by copy-on-write. Implemented by an initially empty `SkipList`. */
 export interface OldPairs {
   first(): Version | null;
   restorePair(pair: Version): boolean;
@@ -20,25 +20,25 @@ export interface OldPairs {
 }
 
 /**
- * A skip list as it was at one moment, read in slices while the list changes.
+ * A point-in-time view of a skip list that can be read incrementally while the list is modified.
  *
- * Taking a snapshot copies nothing. Before a write changes a key that has not been read yet, the old
- * pair is copied to a second list, and `next` merges the two:
+ * The snapshot is copy-on-write. Before a write modifies a key that has not been read yet, the old pair is copied to a
+ * second list, and `next` merges the two lists:
  *
  *     the list      a   b*  d   e*  g        (* changed since the snapshot, so skipped)
  *     old pairs         b       e   f        (f was deleted)
  *     read          a   b   d   e   f   g
  *
- * So an open snapshot costs memory only for the keys that change before they are read.
+ * An open snapshot therefore uses memory only for keys that are modified before they are read.
  */
 export class SkipListSnapshot implements Cursor<Version> {
-  /** Pairs in the snapshot. */
+  /** Number of pairs in the snapshot. */
   readonly size: number;
   readonly #source: SnapshotSource;
   readonly #oldPairs: OldPairs;
-  /** The next node of the list to read. */
+  /** The next node to read from the live list. */
   #cursor: number;
-  /** Whether the first old pair was read, so that `next` removes it. */
+  /** True if the first old pair has been returned and the next call to `next` must remove it. */
   #wasOldRead = false;
   #open = true;
 
@@ -50,8 +50,8 @@ export class SkipListSnapshot implements Cursor<Version> {
   }
 
   /**
-   * The next pair, as views that are valid until the list changes or `next` is called again. Null at
-   * the end. Undefined after many new or changed nodes in a row: call again in another turn.
+   * Returns the next pair as views, valid until the list is modified or `next` is called again. Returns null at the
+   * end, or undefined after skipping many modified nodes: yield, then call again.
    */
   next(): Version | null | undefined {
     if (!this.#open) return null;
@@ -68,14 +68,14 @@ export class SkipListSnapshot implements Cursor<Version> {
     return this.#nextOfList();
   }
 
-  /** Frees the old pairs. Safe to repeat. */
+  /** Frees the preserved pairs. Idempotent. */
   close(): void {
     if (!this.#open) return;
     this.#open = false;
     this.#source.closed();
   }
 
-  /** The list calls this before it first changes a node's value, or removes the node. */
+  /** Called by the list before it first modifies or removes a node. */
   changing(node: number): void {
     if (this.#cursor === 0) return;
     const key = this.#source.keyOf(node);
@@ -83,7 +83,7 @@ export class SkipListSnapshot implements Cursor<Version> {
     this.#oldPairs.restorePair(this.#source.newestOf(node));
   }
 
-  /** The list calls this before it removes a node. */
+  /** Called by the list before it removes a node. */
   removing(node: number): void {
     if (node === this.#cursor) this.#cursor = this.#source.next(node);
   }
@@ -101,11 +101,11 @@ export class SkipListSnapshot implements Cursor<Version> {
 
   #dropReadPair(): void {
     if (!this.#wasOldRead) return;
-    // It is still the first: since it was read, only keys after the cursor were added.
+    // The returned pair is still first, because only keys after the cursor have been added since.
     this.#oldPairs.delete(this.#oldPairs.first()!.key);
     this.#wasOldRead = false;
   }
 }
 
-/** Most changed nodes that one call of `next` skips. */
+/** Maximum number of modified nodes that one call to `next` skips. */
 const maxSkipped = 4096;

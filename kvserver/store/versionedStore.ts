@@ -1,40 +1,40 @@
 import type { Range } from "../../proto/keyValue.js";
 
 /**
- * One version of a key. Its bytes are views that are valid until the next call that changes the store
- * or moves the cursor that returned them.
+ * One version of a key. `key` and `value` are borrowed views, valid until the store is modified or the cursor that
+ * returned them advances.
  */
 export interface Version {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
   readonly createRevision: number;
   readonly modRevision: number;
-  /** Counts the writes of the key since its creation from 1 on. 0: this "version" is a deletion. */
+  /** Number of writes to the key since it was created, starting at 1. 0 marks a tombstone. */
   readonly version: number;
-  /** The number of the key's lease in `Leases`, or 0. Only of versions that are not outdated. */
+  /** The number of the key's lease in the lease table, or 0. Valid only for the latest version. */
   readonly lease: number;
 }
 
 export interface Change {
-  /** What the key became. Its `version` is 0, and its value empty, after a deletion. */
+  /** The key after the change. For a deletion, `version` is 0 and the value is empty. */
   readonly now: Version;
-  /** What the key was before, or null. Null also when the history holds no older version any more. */
+  /** The key before the change, or null if it did not exist or that version has been compacted. */
   readonly before: Version | null;
 }
 
-/** What each change costs in the history, beside the key and the replaced value. */
+/** Fixed history cost per change, in addition to the key and the replaced value. */
 export const changeOverheadBytes = 64;
 
-/** Reads one after the other. */
+/** A pull-based iterator that does a bounded amount of work per call. */
 export interface Cursor<Item> {
-  /** Null at the end. Undefined after much work without a result: call again in another turn. */
+  /** Returns null at the end, or undefined if the work limit was reached: yield, then call again. */
   next(): Item | null | undefined;
 }
 
 /**
- * Is told which keys have a lease. `node` is the key's number, from 1 on, while the key exists. Nothing is
- * told when a key is written and keeps its lease. The listener may call no method of the store but
- * `keyOfNode`.
+ * Notified when keys are attached to or detached from leases. `node` is a positive id that is stable while the key
+ * exists. A write that keeps the key's lease triggers no notification. The only store method that the listener may call
+ * is `keyOfNode`.
  */
 export interface LeaseListener {
   attached(lease: number, node: number, createRevision: number): void;
@@ -42,66 +42,65 @@ export interface LeaseListener {
 }
 
 /**
- * The data of the key-value store: an ordered map that remembers its last changes.
+ * The MVCC store: an ordered map with a bounded history of recent changes.
  *
- * The store has a revision. All changes between two calls of `commit` get the next revision. The history
- * holds the replaced and deleted versions of the last revisions. `floor` is the oldest revision that it
- * can still show.
+ * All changes between two calls to `commit` share one new revision. The history retains the versions that recent
+ * revisions replaced or deleted. `floor` is the oldest revision that can still be read.
  *
- * The history is bounded by `replicated.maxHistoryBytes`. Each change counts with its key, the value that
- * it replaced, and `changeOverheadBytes`. `commit` drops the oldest revisions until the rest fits, but
- * never the changes of the newest revision. So replicas with the same log have the same floor.
+ * The history is bounded by `replicated.maxHistoryBytes`. A change costs the size of its key and replaced value, plus
+ * `changeOverheadBytes`. `commit` evicts the oldest revisions until the history fits, but always keeps the latest one.
+ * Eviction is deterministic, so replicas with the same log have the same floor.
  */
 export interface VersionedStore {
   /** The revision of the last `commit`; 1 for a new store. */
   readonly revision: number;
   /** The oldest revision that `at` and `range` can read. */
   readonly floor: number;
-  /** The oldest revision that `changes` can read. It is below `floor` after a `forget`. */
+  /** The oldest revision that `changes` can read. May be below `floor` after `compact`. */
   readonly changesFloor: number;
-  /** Keys. */
+  /** Number of keys. */
   readonly size: number;
-  /** Bytes of all keys and values, without the history. */
+  /** Total size of all keys and values in bytes, excluding the history. */
   readonly bytes: number;
-  /** As `bytes`, but of the history. */
+  /** Size of the history, in bytes. */
   readonly historyBytes: number;
 
-  /** The newest value, changes that are not committed yet included; undefined for a missing key. */
+  /** Returns the latest value, including uncommitted changes, or undefined if the key does not exist. */
   peek(key: Uint8Array): Uint8Array | undefined;
-  /** As `peek`, with everything that is known of the version. */
+  /** Like `peek`, but also returns the version's metadata. */
   newest(key: Uint8Array): Version | undefined;
-  /** The key as it was at `revision`, which must be from `floor` to `revision`. */
+  /** Reads the key at `revision`, which must be between `floor` and the current revision. */
   at(key: Uint8Array, revision: number): Version | undefined;
-  /** The keys of a range as they were at `revision`, in order. May be read while the store changes, as long as `revision >= floor`. */
+  /** Reads a range at `revision`, in key order. The cursor survives writes as long as `revision >= floor`. */
   range(range: Range, revision: number, reverse?: boolean): Cursor<Version>;
-  /** How many keys a range has now; null if there are more than `maxKeys`. */
+  /** Counts the live keys in a range. Returns null if there are more than `maxKeys`. */
   countNow(range: Range, maxKeys: number): number | null;
-  /** The committed changes after `revision`, which must be at least `changesFloor`, in order. May be read while the store changes. */
+  /** Reads the committed changes after `revision` (at least `changesFloor`) in order. The cursor survives writes. */
   changes(revision: number): Cursor<Change>;
 
-  /** @param lease the number of the key's lease, 0 for none. */
+  /** @param lease the number of the lease to attach, or 0 for none. */
   put(key: Uint8Array, value: Uint8Array, lease?: number): void;
-  /** False, and nothing has changed, when the value would be longer than `maxValueBytes`. The key keeps its lease. */
+  /** Keeps the key's lease. Returns false, without writing, if the value would exceed `maxValueBytes`. */
   append(key: Uint8Array, tail: Uint8Array, maxValueBytes: number): boolean;
-  /** True when the key was there. */
+  /** Returns true if the key existed. */
   delete(key: Uint8Array): boolean;
   /**
-   * Begins to count. Before this call the store has no history, its revision stays 1, and every key
-   * has the version 1, created and modified at revision 1. Safe to repeat.
+   * Enables revisions. Until then the store keeps no history, its revision stays 1, and every key has version, create
+   * revision and mod revision 1. Idempotent.
    */
   countRevisions(): void;
-  /** Makes the revisions before this one unreadable. The changes stay for those who are reading them. */
+  /** Makes all earlier revisions unreadable. Their changes remain available to open change cursors. */
   forget(revision: number): void;
-  /** Ends the changes of one revision. Returns the store's revision, which grows only if something has changed. */
+  /** Commits the pending changes and returns the revision, which is incremented only if there were any. */
   commit(): number;
 
-  /** The key of a node that `LeaseListener` was told of. */
+  /** Returns the key of a node that was reported to the `LeaseListener`. */
   keyOfNode(node: number): Uint8Array;
 }
 
 /**
- * The oldest revision that a new watch can report. The changes of the floor itself are there only if the revisions
- * before it were forgotten.
+ * Returns the oldest revision at which a new watch can start. The changes at the floor itself are available only if the
+ * floor was set by an explicit compaction.
  */
 export function oldestChange({
   floor,
@@ -110,36 +109,33 @@ export function oldestChange({
   return floor > changesFloor ? floor : floor + 1;
 }
 
-/** The store at one moment, to be read while it changes. */
+/** A point-in-time view of the store that stays readable while the store is modified. */
 export interface StoreCapture {
   readonly revision: number;
   readonly floor: number;
   readonly pairCount: number;
   readonly changeCount: number;
-  /**
-   * The changes after `floor`, in order. Read them before the pairs: the history keeps the memory of those
-   * that were not read yet.
-   */
+  /** The changes after `floor`, in order. Read them before the pairs, because unread changes are pinned in memory. */
   readonly changes: Cursor<Change>;
-  /** The keys with their newest versions, in order. */
+  /** The latest version of each key, in key order. */
   readonly pairs: Cursor<Version>;
-  /** Frees what only the capture needs. Safe to repeat. */
+  /** Releases the memory held by the capture. Idempotent. */
   close(): void;
 }
 
 /**
- * What snapshots need. To restore a store: `restoreHistory`, then `restoreChange` for each change, then
- * `restorePair` for each pair.
+ * Snapshot support. To restore a store, call `restoreHistory`, then `restoreChange` for each change, then `restorePair`
+ * for each pair.
  */
 export interface CapturedStore extends VersionedStore {
   /**
-   * @param withHistory false: without changes, so that `floor` is the present revision.
-   * @throws Error when another capture is open.
+   * @param withHistory if false, omits the changes and sets `floor` to the current revision.
+   * @throws Error if another capture is open.
    */
   capture(withHistory?: boolean): StoreCapture;
   restoreHistory(floor: number, revision: number): void;
-  /** Needs only three fields of `change.now`: the key, `modRevision`, and `version`, which is 0 for a deletion. */
+  /** Reads only three fields of `change.now`: `key`, `modRevision` and `version` (0 for a deletion). */
   restoreChange(change: Change): void;
-  /** False when the store has the key already. */
+  /** Returns false if the key already exists. */
   restorePair(pair: Version): boolean;
 }

@@ -4,12 +4,12 @@ import { copyBytes } from "./freshBytes.js";
 import { SharedValues } from "./sharedValues.js";
 import type { Version } from "./versionedStore.js";
 
-/** No block of the arena has this handle. */
+/** A sentinel that is never a valid arena handle. */
 export const noBlock = -0x80000000;
 
 /*
- * Places in a block, in words from its first one on. The three revisions are doubles, because they
- * outgrow 32 bits.
+ * Field offsets within a block, in 32-bit words. The two revisions and the version are doubles because they can exceed
+ * 32 bits.
  */
 const eventWord = 0;
 const createRevisionWord = 1;
@@ -20,17 +20,17 @@ const leaseWord = 8;
 const keyLengthWord = 9;
 const valueLengthWord = 10;
 const headBytes = 44;
-/** The size of the id of a shared value, which follows the key instead of the value. */
+/** Size of a shared value's id, which is stored after the key in place of the value. */
 const idBytes = 4;
 
 /**
- * The versions of all keys, each a block in an arena:
+ * Stores every version of every key as one arena block:
  *
  *     i32 event | f64 createRevision | f64 modRevision | f64 version | i32 older | i32 lease
  *     | i32 key length | i32 value length | key | value, or i32 id of a shared value
  *
- * `event` is the event of the history that made the version, and `older` is the version before it. Both
- * may have been freed: follow `older` only from a version that is newer than the history's floor.
+ * `event` is the history event that created the version, and `older` is the previous version. Both may dangle: follow
+ * `older` only from a version that is newer than the history floor.
  */
 export class Versions {
   readonly #arena: ByteArena;
@@ -48,7 +48,7 @@ export class Versions {
     return this.#arena.fullness;
   }
 
-  /** The first version of a key. */
+  /** Creates the first version of a key. */
   create(
     owner: number,
     key: Uint8Array,
@@ -61,7 +61,7 @@ export class Versions {
     return block;
   }
 
-  /** The version after `older`. */
+  /** Creates the version that succeeds `older`. */
   replace(
     older: number,
     owner: number,
@@ -75,7 +75,7 @@ export class Versions {
     return block;
   }
 
-  /** The version after `older`, with `tail` added to the value. It has the same lease. */
+  /** Creates the version that succeeds `older` by appending `tail` to its value. Keeps the lease. */
   extend(
     older: number,
     owner: number,
@@ -91,7 +91,7 @@ export class Versions {
     return block;
   }
 
-  /** A copy of a version from another store. */
+  /** Copies a version from another store. */
   restore(owner: number, { key, value, ...head }: Version): number {
     const { createRevision, modRevision, version, lease } = head;
     const block = this.#store(owner, key, value, noBytes);
@@ -100,15 +100,15 @@ export class Versions {
   }
 
   /**
-   * @param bytes of key and value. The block has them, too, but reading it would cost a cache miss: most blocks
-   *   are freed long after their last use.
+   * @param bytes combined size of the key and value. Reading it from the block would cost a cache miss, because most
+   *   blocks are freed long after their last use.
    */
   release(block: number, bytes: number): void {
     if (isLarge(bytes)) this.#values.release(this.#sharedId(block));
     this.#arena.release(block);
   }
 
-  /** The newest version that is not newer than `revision`, or `noBlock`. */
+  /** Returns the latest version at or before `revision`, or `noBlock`. */
   at(block: number, revision: number): number {
     if (this.createRevision(block) > revision) return noBlock;
     let version = block;
@@ -116,9 +116,9 @@ export class Versions {
     return version;
   }
 
-  /** With views of the block. The bytes of a large version never change. */
+  /** Returns borrowed views of the block. For a large version, the returned bytes are immutable. */
   read(block: number): Version {
-    // A range reads thousands of versions, so each part of a block is looked up only once.
+    // Hot path: a range reads thousands of versions, so each field is looked up only once.
     const { buffer, words, doubles } = this.#arena.memoryOf(block);
     const offset = this.#arena.offsetOf(block);
     const start = offset >> 2;
@@ -139,7 +139,7 @@ export class Versions {
   }
 
   key(block: number): Uint8Array {
-    // `subarray` would take two to three times as long.
+    // `subarray` is two to three times slower.
     return new Uint8Array(
       this.memoryOf(block).buffer,
       this.keyOffset(block),
@@ -154,7 +154,7 @@ export class Versions {
     return new Uint8Array(this.memoryOf(block).buffer, start, length);
   }
 
-  /** The memory that contains the key, from `keyOffset` on. */
+  /** Returns the key's backing memory. The key starts at `keyOffset`. */
   memoryOf(block: number): Memory {
     return this.#arena.memoryOf(block);
   }
@@ -207,7 +207,7 @@ export class Versions {
     this.#arena.setOwner(block, owner);
   }
 
-  /** Stores the key, and a value that consists of two parts. */
+  /** Stores the key, with the concatenation of `start` and `tail` as its value. */
   #store(owner: number, key: Uint8Array, start: Uint8Array, tail: Uint8Array): number {
     const length = start.length + tail.length;
     if (isLarge(key.length + length))
@@ -250,12 +250,12 @@ export class Versions {
     return viewOf(this.memoryOf(block).bytes).getInt32(offset);
   }
 
-  /** Fills the head of the version after `older`. */
+  /** Writes the header of the version that succeeds `older`. */
   #follow(block: number, older: number, revision: number, lease: number): void {
     const { doubles } = this.#arena.memoryOf(older);
     const start = this.#arena.offsetOf(older) >> 2;
     const createRevision = doubles[(start + createRevisionWord) >> 1]!;
-    // At revision 1 the store does not count yet.
+    // A write at revision 1 means that revisions are not enabled yet.
     const version = revision === 1 ? 1 : doubles[(start + versionWord) >> 1]! + 1;
     this.#setHead(block, createRevision, revision, version, older, lease);
   }
@@ -291,7 +291,7 @@ export class Versions {
   }
 }
 
-/** Large values are not stored in the version's block. @param bytes of key and value. */
+/** Large values are stored out of line. `bytes` is the combined size of the key and value. */
 function isLarge(bytes: number): boolean {
   return headBytes + bytes > maxSlabContentBytes;
 }

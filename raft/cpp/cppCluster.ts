@@ -14,11 +14,11 @@ import { MaybeCppPeer } from "./maybeCppPeer.js";
 import { PeerKind } from "./peerKind.js";
 
 /**
- * What one node needs in a cluster that may hold C++ nodes (`commandCodec=boost`). In other clusters
- * nothing of this folder is loaded.
+ * Per-node state for a cluster that may contain C++ nodes (`commandCodec=boost`). Other clusters never load the modules
+ * in this directory.
  */
 export class CppCluster {
-  /** For `RaftConfig.peerPolicy`. */
+  /** Passed as `RaftConfig.peerPolicy`. */
   readonly policy = new CppPolicy();
   readonly #nodes: readonly Address[];
   readonly #addresses: CppNodeAddresses;
@@ -29,12 +29,12 @@ export class CppCluster {
     this.#addresses = addresses;
   }
 
-  /** @param extraSources the setting `cppSourceAddresses`. */
+  /** @param extraSources the value of the `cppSourceAddresses` setting. */
   static async of(nodes: readonly Address[], extraSources?: string): Promise<CppCluster> {
     return new CppCluster(nodes, await CppNodeAddresses.of(nodes, extraSources));
   }
 
-  /** The Raft service of this node. */
+  /** Creates this node's Raft service. */
   raftService(raft: Raft, log: Logger): RaftService {
     const heard = (from: number): void => this.#peers.get(from)?.heardCppRequest();
     return new CppRaftService(raft, log, this.#addresses, heard);
@@ -56,7 +56,7 @@ export class CppCluster {
     return peer;
   }
 
-  /** How long after its port has opened the node `id` may not be ready: see `RaftOptions.cppStartMs`. */
+  /** How long node `id` may take to become ready after opening its port. See `RaftOptions.cppStartMs`. */
   #startMs(id: number, options: Partial<RaftOptions> = {}): number {
     const { cppStartMs, cppStartMsPerNode } = { ...raftDefaults, ...options };
     return cppStartMs + (this.#nodes.length - id) * cppStartMsPerNode;

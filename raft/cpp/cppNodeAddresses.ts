@@ -7,11 +7,11 @@ import { isLoopback } from "../../lib/loopback.js";
 const minLookupIntervalMs = 5_000;
 
 /**
- * The source addresses from which C++ nodes may send. C++ nodes can't authenticate, so anybody who can send from such
- * an address can impersonate the node.
+ * The allowed source addresses of C++ nodes. C++ nodes cannot authenticate, so anyone who can send from one of these
+ * addresses can impersonate the node.
  *
- * The kernel chooses the source of a connection, so it need not be the address that the node listens on. On Debian, a
- * C++ node listens on 127.0.1.1 and connects from 127.0.0.1.
+ * The kernel chooses a connection's source address, so it may differ from the node's listen address. On Debian, a C++
+ * node listens on 127.0.1.1 and connects from 127.0.0.1.
  */
 export class CppNodeAddresses {
   readonly #hosts: readonly string[];
@@ -27,8 +27,8 @@ export class CppNodeAddresses {
   }
 
   /**
-   * Resolves the host names of `nodes`. A node whose name does not resolve has no address for now.
-   * @param extraSources the setting `cppSourceAddresses`.
+   * Resolves the host names of `nodes`. Names that fail to resolve are retried later.
+   * @param extraSources the value of the `cppSourceAddresses` setting.
    */
   static async of(
     nodes: readonly { readonly host: string }[],
@@ -40,14 +40,14 @@ export class CppNodeAddresses {
     return found;
   }
 
-  /** Whether the node `id` may send from `peer`, an IP address with a port. */
+  /** Returns true if `peer` (`ip:port`) is an allowed source address for node `id`. */
   isNode(id: number, peer: string): boolean {
     const addresses = this.#addresses[id];
     if (addresses === undefined) return false;
     const source = sourceAddress(peer);
     if (addresses.includes(source) || this.#isExtraSource(source)) return true;
     if (isLoopback(source) && addresses.some(isLoopback)) return true;
-    // The node may have moved to another machine. Its next request will find the new address.
+    // The node may have moved to another host. Resolve again so that its next request is accepted.
     void this.#lookUp();
     return false;
   }

@@ -9,16 +9,16 @@ const maxCppAppendBytes = 50_000;
 export const appendBytesSafe = 1_300;
 
 /**
- * How the core of this node replicates and campaigns in a cluster that may hold C++ nodes.
- * docs/reference/interop.md says why.
+ * The replication and election policy for a cluster that may contain C++ nodes. See docs/reference/interop.md for the
+ * rationale.
  */
 export class CppPolicy implements PeerPolicy {
-  /** Where C++ nodes run, a node that has just started can't tell whether a leader is alive. */
+  /** With C++ peers, a node that has just started cannot determine whether a leader is alive. */
   readonly preVotesAtStart = false;
   readonly raisesVersion = false;
-  /** The last leader that was heard, or that may have led when this process started. */
+  /** The last known leader, or the node that may have been the leader when this process started. */
   #leader = -1;
-  /** The term of that leader; -1 when its process has ended. */
+  /** The term of `#leader`, or -1 once its process has exited. */
   #ledTerm = -1;
 
   newProgress(id: number, log: RaftLog, limits: ReplicationLimits, now: number): Progress {
@@ -35,9 +35,9 @@ export class CppPolicy implements PeerPolicy {
   }
 
   /**
-   * Whether a C++ node that is in `term` counts as a yes to `preVote`. C++ nodes know no pre-votes,
-   * but one that hears no leader campaigns within the longest election timeout. So as long as it
-   * stays in the term of a leader that may be alive, it hears that leader, or leads itself.
+   * Infers whether a C++ node in `term` would grant `preVote`. C++ nodes do not implement PreVote, but they campaign
+   * within the maximum election timeout if they lose the leader. A node that stays in the term of a possibly live
+   * leader must therefore be following that leader, or be the leader.
    */
   isWilling(term: number, preVote: RequestVote): boolean {
     const currentTerm = preVote.term - 1;
@@ -46,10 +46,9 @@ export class CppPolicy implements PeerPolicy {
 }
 
 /**
- * How a leader sends to a follower that may be a C++ node. A C++ node ends its process when it is asked
- * for entries that its snapshot covers, and drops a request that one read does not bring as a whole. So
- * one request is out at a time, none begins below what the follower is known to have, and batches
- * grow step by step.
+ * Replication progress of a follower that may be a C++ node. A C++ node crashes on a request that refers to entries
+ * covered by its snapshot, and drops any request that does not arrive in a single read. The leader therefore keeps one
+ * request in flight, never sends below the follower's known match index, and increases the batch size gradually.
  */
 class CppProgress extends Progress {
   override readonly heartbeatsOvertake = false;
@@ -68,13 +67,13 @@ class CppProgress extends Progress {
     return this.inflight === 0;
   }
 
-  /** Where the next entry goes; at the end of the log if that place is compacted. */
+  /** The entry before `nextIndex`, or the last log entry if that one has been compacted. */
   override get heartbeatIndex(): number {
     const isAtNext = this.state !== "snapshot" && this.log.term(this.nextIndex - 1) >= 0;
     return isAtNext ? this.nextIndex - 1 : this.log.lastIndex;
   }
 
-  /** Each request is answered before the next one is sent, so a refusal can't have another reason. */
+  /** With only one request in flight, a rejection cannot be caused by reordering. */
   override refusalProvesLoss(prevLogIndex: number): boolean {
     return super.refusalProvesLoss(prevLogIndex, true);
   }
@@ -87,7 +86,7 @@ class CppProgress extends Progress {
   override failed(context: AppendContext): boolean {
     if (!super.failed(context)) return false;
     this.#batch.lost(context.bytes);
-    // The follower may have taken the request, and have committed more than this leader knows.
+    // The follower may have accepted the request and committed more than the leader is aware of.
     if (this.state === "probe") this.#probeFromEnd();
     return true;
   }
@@ -97,25 +96,24 @@ class CppProgress extends Progress {
     this.#probeFromEnd();
   }
 
-  /** From the end of the log, refusals lead down to the place where the follower's log matches. */
+  /** Probes from the end of the log. Rejections move `nextIndex` back to where the logs match. */
   #probeFromEnd(): void {
     this.nextIndex = this.log.lastIndex + 1;
   }
 }
 
 /**
- * How many bytes of entries go to one follower at once. What a C++ node can take depends on the network,
- * and on how far the connection's window has opened. So batches begin with a size that certainly
- * passes, double with each batch that was taken, and begin again after one that was lost. If the lost
- * batch was larger than any before it, its size may be the reason: above half of it, batches grow in
- * small steps only.
+ * Adaptive batch size for one follower, similar to TCP slow start. The largest request that a C++ node can receive
+ * depends on the network and the current TCP window. Batches start at a safe size, double after each acknowledgment,
+ * and reset after a loss. If the lost batch was the largest so far, its size may be the cause, so growth becomes linear
+ * above half that size.
  */
 class BatchSize {
   readonly #maxBytes: number;
   #current: number;
-  /** Up to this size batches double. */
+  /** The batch size doubles up to this threshold and grows linearly above it. */
   #threshold: number;
-  /** The largest batch that was taken. */
+  /** Size of the largest acknowledged batch. */
   #passed = 0;
 
   constructor(maxBytes: number) {
@@ -130,7 +128,7 @@ class BatchSize {
 
   taken(bytes: number): void {
     this.#passed = Math.max(this.#passed, bytes);
-    // A batch that was much smaller than allowed does not show that a larger one passes.
+    // A batch far below the limit is no evidence that a larger one would succeed.
     if (2 * bytes < this.#current) return;
     const step = this.#current < this.#threshold ? this.#current : appendBytesSafe;
     this.#current = Math.min(this.#current + step, this.#maxBytes);
@@ -138,7 +136,7 @@ class BatchSize {
 
   lost(bytes: number): void {
     if (bytes > this.#passed) this.#threshold = Math.max(bytes / 2, appendBytesSafe);
-    // Other connections may carry less.
+    // This size succeeded before, but a new connection may have a smaller window.
     else this.#passed = 0;
     this.#current = Math.min(appendBytesSafe, this.#maxBytes);
   }

@@ -9,9 +9,9 @@ import { Complaints } from "../transport/complaints.js";
 import { newAppendEntriesMethod, toSnapshotResponse } from "../transport/raftMethods.js";
 import type { CppNodeAddresses } from "./cppNodeAddresses.js";
 
-/** Sent instead of a reply that a C++ node must not be able to read. */
+/** A sentinel response that is deliberately encoded so that a C++ node fails to parse it. */
 const unreadableResponse: raftRpcProctoc.InstallSnapshotResponse.$Properties = {};
-/** The tag of field 0, which no message can have. */
+/** A tag with field number 0, which is invalid in protobuf. */
 const unreadableByte = 0x07;
 
 const { InstallSnapshot } = raftRpcMethods;
@@ -28,8 +28,8 @@ const installSnapshotMethod: typeof InstallSnapshot = {
 };
 
 /**
- * The raftRpc service in a cluster that may hold C++ nodes. C++ nodes can't authenticate, so protocol v1
- * requests are accepted by their source address: see `CppNodeAddresses`.
+ * The raftRpc service for a cluster that may contain C++ nodes. C++ nodes cannot authenticate, so protocol v1 requests
+ * are accepted based on their source address. See `CppNodeAddresses`.
  */
 export class CppRaftService extends RaftService {
   override readonly descriptor = withMethods(raftRpcDescriptor, [
@@ -40,7 +40,7 @@ export class CppRaftService extends RaftService {
   readonly #onRequest: (from: number) => void;
   readonly #complaints: Complaints;
 
-  /** @param onRequest called with the id of the C++ node for each request from one. */
+  /** @param onRequest called with the sender's id for each request from a C++ node. */
   constructor(
     raft: Raft,
     log: Logger,
@@ -75,9 +75,9 @@ export class CppRaftService extends RaftService {
   }
 
   /**
-   * Snapshots of C++ nodes hold "22" or nothing, so this node can't install them. A C++ leader takes
-   * each reply in its own term for a success, even an empty one. So the reply is one that it can't read,
-   * and its call fails; a leader that a newer term has replaced gets a proper reply.
+   * C++ snapshots contain only "22" or nothing, so this node cannot install them. A C++ leader treats any reply in its
+   * own term as success, even an empty one, so the reply is made unparsable to fail the call. A stale leader receives a
+   * normal reply with the newer term.
    */
   protected override installWholeSnapshot(
     { Term, LeaderId, LastSnapShotIncludeIndex }: raftRpcProctoc.InstallSnapshotRequest,
@@ -97,9 +97,9 @@ export class CppRaftService extends RaftService {
 }
 
 /**
- * A C++ leader can't admit a joining node, and ignores the replies of one. But each of its requests
- * reaches to the end of its log, which is all that the node can have acknowledged. So the first request
- * that succeeds admits the node, once all others have told their terms.
+ * A C++ leader cannot admit a joining node and ignores its replies. However, each of its requests extends to the end of
+ * its log, which covers everything the node could have acknowledged. The first successful request therefore admits the
+ * node, once all peers have reported their terms.
  */
 export function appendFromCppLeader(
   raft: Pick<Raft, "admissionNonce" | "appendEntries">,

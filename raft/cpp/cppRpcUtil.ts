@@ -11,15 +11,15 @@ import type { LosablePeer } from "./maybeCppPeer.js";
 const cppCallTimeoutMs = 200;
 
 /**
- * The calls to a node that may be a C++ node. All calls share one connection, so that they arrive in
- * order. When the connection is lost, calls that wait for a new one fail: the next process at that
- * address may not be ready for them.
+ * The RPC client for a peer that may be a C++ node. All calls share one connection to preserve their order. When the
+ * connection is lost, queued calls fail instead of waiting for a reconnect, because the restarted process may not be
+ * ready for them.
  */
 export class CppRpcUtil extends RaftRpcUtil implements LosablePeer {
   onLost: () => void = () => {};
   readonly #channel: PeerChannel;
   #lastRevision: 1 | 2 | undefined = undefined;
-  /** Aborted when the process that the calls are meant for has ended. */
+  /** Aborted when the peer process that the calls were intended for exits. */
   #process = new AbortController();
 
   constructor(options: RaftRpcUtilOptions, open = () => openChannel(options)) {
@@ -28,9 +28,9 @@ export class CppRpcUtil extends RaftRpcUtil implements LosablePeer {
     this.#channel = channel;
   }
 
-  /** A C++ node may have dropped the request, and campaigns if it does not get another one soon. */
+  /** A C++ node may drop a request, and starts an election unless another one arrives soon. */
   protected override callTimeoutMs(extraMs: number): number {
-    // The revision of a connection is unknown until the first reply.
+    // A connection's protocol version is unknown until the first reply.
     this.#lastRevision = this.#channel.revision ?? this.#lastRevision;
     return this.#lastRevision === 2
       ? super.callTimeoutMs(extraMs)

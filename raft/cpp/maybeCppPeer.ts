@@ -16,20 +16,20 @@ import type { CppPolicy } from "./cppPolicy.js";
 import type { PeerKind } from "./peerKind.js";
 
 export interface MaybeCppPeerOptions {
-  /** The id of the node, for logs. */
+  /** The peer's node id, for logging. */
   readonly id: number;
-  /** The policy of the core that calls this peer. */
+  /** The policy of the Raft core that uses this peer. */
   readonly policy: CppPolicy;
-  /** Whether a C++ node can apply this command; one that it can't apply ends its process. */
+  /** Returns true if a C++ node can apply the command. Any other command crashes it. */
   readonly cppNodeApplies: (command: Uint8Array) => boolean;
   readonly log?: Logger;
 }
 
-/** A request that can't succeed fails only after this time, so that the next one does not follow at once. */
+/** Delay before failing a request that cannot succeed, to avoid a tight retry loop. */
 const hopelessMs = 5_000;
 const maxProbeAttempts = 3;
 
-/** A peer that tells when its connection was lost or refused, and not closed by this side. */
+/** A peer that reports when its connection is lost or refused, but not when it is closed locally. */
 export interface LosablePeer extends RaftPeer {
   onLost: () => void;
   connectNow(): void;
@@ -37,18 +37,18 @@ export interface LosablePeer extends RaftPeer {
 }
 
 /**
- * A node that may be a C++ node. The process of a C++ node ends on much that it does not know, so this
- * class sends it only what it can take:
+ * A peer that may be a C++ node. C++ nodes crash on many inputs that they do not recognize, so this class restricts
+ * what is sent to them:
  *
  * - Nothing until the node is ready: see `PeerKind`.
- * - No pre-vote, which the node would take for a vote in the next term. A vote in term 0 asks for its
- *   term instead; no node grants it, and it changes nothing.
- * - No TimeoutNow: leadership is not handed over to a C++ node.
- * - No snapshot: a C++ node can't load it.
- * - No commit index beyond the entries of the request: the node would commit whatever it has there.
- * - No command that is not a boost text archive.
+ * - No PreVote, which the node would treat as a real vote request. A RequestVote for term 0 queries
+ *   its term instead; it is never granted and has no side effects.
+ * - No TimeoutNow: leadership is never transferred to a C++ node.
+ * - No snapshots: a C++ node cannot load them.
+ * - No commit index beyond the request's entries: the node would commit unverified entries.
+ * - No commands other than Boost text archives.
  *
- * `CppPolicy` decides when entries are sent, and how many.
+ * `CppPolicy` controls when entries are sent, and how many.
  */
 export class MaybeCppPeer implements RaftPeer {
   readonly #peer: LosablePeer;
@@ -58,7 +58,7 @@ export class MaybeCppPeer implements RaftPeer {
   readonly #timers = new Set<NodeJS.Timeout>();
   #probe: Promise<string> | null = null;
 
-  /** @param kind the credentials of the channel that `peer` calls through. */
+  /** @param kind the credentials of the channel that `peer` uses. */
   constructor(peer: LosablePeer, kind: PeerKind, options: MaybeCppPeerOptions) {
     this.#peer = peer;
     this.#options = options;
@@ -66,7 +66,7 @@ export class MaybeCppPeer implements RaftPeer {
     const { id, log = silentLogger } = options;
     this.#complaints = new Complaints((fields, text) => log.error(fields, text));
     kind.onFound = (found) => {
-      const what = found === "cpp" ? "a C++ node, and ready" : "a TypeScript node";
+      const what = found === "cpp" ? "a C++ node and is ready" : "a TypeScript node";
       log.info({ peer: id }, `peer is ${what}`);
     };
     peer.onLost = () => kind.lost();
@@ -93,7 +93,7 @@ export class MaybeCppPeer implements RaftPeer {
         done(reply && { ...reply, avoidLeadership: true });
       this.#peer.AppendEntries(withProvenCommit(request), neverLead, inflightBytes);
     } else {
-      this.#complain("it can't apply entries that were written before commandCodec=boost was set");
+      this.#complain("it cannot apply entries that were written before commandCodec=boost was set");
       this.#failLater(hopelessMs, done);
     }
   }
@@ -118,7 +118,7 @@ export class MaybeCppPeer implements RaftPeer {
     else if (this.#kind.name === "typescript")
       this.#peer.InstallSnapshot(request, done, inflightBytes);
     else {
-      this.#complain("it needs entries that only a snapshot still holds");
+      this.#complain("the entries that it needs have been compacted");
       this.#failLater(hopelessMs, done);
     }
   }
@@ -134,7 +134,7 @@ export class MaybeCppPeer implements RaftPeer {
     return this.#probe;
   }
 
-  /** A C++ node drops some requests, and the wait for one would hold up heartbeats. So this uses several short calls. */
+  /** C++ nodes drop some requests, and one long timeout would delay heartbeats, so retry with short ones. */
   async #probeCppNode(from: number): Promise<string> {
     for (let attempt = 0; attempt < maxProbeAttempts; attempt++) {
       if (this.#kind.name !== "cpp")
@@ -147,7 +147,7 @@ export class MaybeCppPeer implements RaftPeer {
     return "the C++ node does not respond";
   }
 
-  /** A Raft request of revision 1 came from this node. */
+  /** Called when a protocol v1 Raft request arrives from this peer. */
   heardCppRequest(): void {
     this.#kind.heardCppRequest();
   }
@@ -172,12 +172,12 @@ export class MaybeCppPeer implements RaftPeer {
   }
 
   #complain(trouble: string): void {
-    const text = `this C++ node can't be brought up to date: ${trouble}`;
+    const text = `the C++ node cannot catch up: ${trouble}`;
     this.#complaints.add({ peer: this.#options.id }, text);
   }
 }
 
-/** The request with a commit index that is not beyond its last entry. */
+/** Returns the request with `leaderCommit` clamped to the index of its last entry. */
 export function withProvenCommit(request: AppendEntries): AppendEntries {
   const lastIndex = request.prevLogIndex + request.entries.length;
   return request.leaderCommit <= lastIndex ? request : { ...request, leaderCommit: lastIndex };

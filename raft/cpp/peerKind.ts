@@ -3,13 +3,13 @@ import type { UnaryChannel } from "../../rpc/api/service.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { NodeCredentials } from "../transport/nodeCredentials.js";
 
-/** "unknown": perhaps a C++ node that is not ready yet. */
+/** "unknown" includes a C++ node that is still starting. */
 export type PeerKindName = "unknown" | "typescript" | "cpp";
 
 /**
- * Finds out whether a C++ node or a TypeScript node answers at an address. A C++ node opens its port
- * before it has read its node list, and until then each Raft request ends its process. But it ignores
- * calls to services that it does not know, so the handshake of the TypeScript nodes can be tried on it.
+ * Detects whether the peer at an address is a C++ node or a TypeScript node. A C++ node opens its port before it has
+ * read its config file, and any Raft request in that window crashes it. It ignores calls to unknown services, however,
+ * so the node handshake is a safe probe.
  *
  *                 the handshake succeeds
  *     unknown ──────────────────────────────────────────────► typescript
@@ -17,15 +17,15 @@ export type PeerKindName = "unknown" | "typescript" | "cpp";
  *        │  │
  *        │  └─────── the connection is lost or refused ──────┐
  *        └─────────────────────────────────────────────────► cpp
- *                 no reply to the handshake for `startMs`, or the node sends a request of revision 1
+ *                 no reply to the handshake for `startMs`, or the node sends a protocol v1 request
  */
 export class PeerKind implements ChannelCredentials {
-  /** Called when the node turns out to be a ready C++ node, or a TypeScript node. */
+  /** Called when the peer is identified as a ready C++ node or as a TypeScript node. */
   onFound: (kind: PeerKindName) => void = () => {};
   readonly #credentials: Pick<NodeCredentials, "authenticate">;
   readonly #startMs: number;
   #current: PeerKindName = "unknown";
-  /** Ends the handshake that is under way. */
+  /** Aborts the handshake in progress. */
   #handshake: AbortController | null = null;
 
   /** @param startMs how long a C++ node may take to start. */
@@ -39,7 +39,7 @@ export class PeerKind implements ChannelCredentials {
   }
 
   async authenticate(connection: UnaryChannel): Promise<void> {
-    // A C++ node knows no authentication.
+    // C++ nodes do not support authentication.
     if (this.#current === "cpp") return;
     const handshake = new AbortController();
     this.#handshake = handshake;
@@ -49,21 +49,21 @@ export class PeerKind implements ChannelCredentials {
       this.#become("typescript");
     } catch (error) {
       const isSilent = error instanceof RpcError && error.status === RpcStatus.DEADLINE_EXCEEDED;
-      // The channel makes a new connection now, because this one still waits for the reply.
+      // The channel will reconnect, because this connection is still waiting for the reply.
       if (isSilent) this.#become("cpp");
       throw error;
     }
   }
 
-  /** The node has sent a request of revision 1, so it is ready to take requests. */
+  /** Called when the peer sends a protocol v1 request, which proves that it is ready. */
   heardCppRequest(): void {
-    // The request of an authenticated node is forged, or older than its process.
+    // If the peer has authenticated, the request is either forged or from its previous process.
     if (this.#current !== "unknown") return;
     this.#become("cpp");
     this.#handshake?.abort();
   }
 
-  /** The connection was lost or refused, so another process may answer next. */
+  /** Called when the connection is lost or refused. The next connection may reach a different process. */
   lost(): void {
     this.#become("unknown");
   }

@@ -10,7 +10,7 @@ function commandMsgOf(entry: LogEntry): CommandMsg {
   const message = {
     commandValid: true,
     snapshotValid: false,
-    // Entries with a type are Raft's own.
+    // Typed entries are internal to Raft, so their payload is hidden from the state machine.
     command: type === undefined ? command : noBytes,
     commandIndex: index,
     commandTerm: term,
@@ -19,14 +19,14 @@ function commandMsgOf(entry: LogEntry): CommandMsg {
   return clusterVersion ? { ...message, clusterVersion } : message;
 }
 
-/** Puts each committed entry into `applyChan` once and in order, and received snapshots in between. */
+/** Delivers committed entries and received snapshots to `applyChan`, exactly once and in log order. */
 export class ApplyFeed {
   readonly #applyChan: ApplyChan;
   readonly #log: RaftLog;
   readonly #openSnapshot: SnapshotMsg["open"];
   #commitIndex = 0;
   #next = 1;
-  /** The last entry of the newest snapshot that the state machine has opened. */
+  /** The last included index of the latest snapshot that the state machine has opened. */
   #openedIndex = 0;
 
   constructor(applyChan: ApplyChan, log: RaftLog, openSnapshot: SnapshotMsg["open"]) {
@@ -35,7 +35,7 @@ export class ApplyFeed {
     this.#openSnapshot = openSnapshot;
   }
 
-  /** The next entry to put into `applyChan`. */
+  /** The index of the next entry to deliver. */
   get nextIndex(): number {
     return this.#next;
   }
@@ -44,7 +44,7 @@ export class ApplyFeed {
     this.#commitIndex = index;
   }
 
-  /** Puts committed entries into `applyChan` while it has room. */
+  /** Delivers committed entries until `applyChan` is full. */
   pump(): void {
     const applyChan = this.#applyChan;
     const log = this.#log;
@@ -74,9 +74,9 @@ export class ApplyFeed {
   }
 
   /**
-   * Whether the state machine needs the snapshot at `index`. It may have opened a newer one already, because `open`
-   * always returns the newest. It must not leave out a snapshot before that: the entries after it would be applied to
-   * an older state.
+   * Returns true if the state machine must install the snapshot at `index`. It may already have a newer one, because
+   * `open` always returns the latest. Skipping a snapshot in any other case would apply the subsequent entries to stale
+   * state.
    */
   needsSnapshot(index: number): boolean {
     return index > this.#openedIndex;

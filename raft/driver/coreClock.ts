@@ -2,9 +2,8 @@ import type { RaftEnvironment } from "../../lib/environment.js";
 import type { RaftCore } from "../core/raftCore.js";
 
 /**
- * Tells the core the time. If a tick comes late, this process did not run for a while: it was stopped, or
- * its event loop was busy. Messages of the other nodes and of the disk may then wait to be read, so no
- * timeout expires before they have been.
+ * Drives the core's clock. A late tick means that the process was paused or its event loop was blocked. Peer messages
+ * and disk completions may then be queued, so timeouts are deferred for a grace period in which they can be processed.
  */
 export class CoreClock {
   readonly #environment: RaftEnvironment;
@@ -12,13 +11,13 @@ export class CoreClock {
   readonly #graceMs: number;
   /** No timeout expires before this time. */
   #graceUntil = -Infinity;
-  /** The deadline that was put off last. */
+  /** The deadline that was most recently deferred. */
   #graceFor = NaN;
   #diskStepsSeen = 0;
   /** The time of the last tick. */
   nowMs = 0;
   #cancelTimer: (() => void) | null = null;
-  /** When the timer fires; Infinity without one. */
+  /** When the timer fires, or Infinity if no timer is set. */
   #timerAt = Infinity;
 
   constructor(environment: RaftEnvironment, minElectionTimeoutMs: number, onDeadline: () => void) {
@@ -39,14 +38,14 @@ export class CoreClock {
     else core.tick(now);
   }
 
-  /** When `tick` must be called at the latest. */
+  /** Returns the latest time by which `tick` must be called. */
   deadline(core: RaftCore): number {
     return Math.max(core.nextDeadline, this.#graceUntil);
   }
 
   /**
-   * Makes sure that `onDeadline` is called at the deadline or before. The deadline mostly moves away, and
-   * then the timer stays as it is: setting it anew each time would cost more than waking up too early.
+   * Ensures that `onDeadline` is called no later than the deadline. The timer is not reset when the deadline moves
+   * later, which is the common case: an early wakeup is cheaper than rescheduling.
    */
   arm(core: RaftCore): void {
     const deadline = this.deadline(core);
@@ -61,7 +60,7 @@ export class CoreClock {
     });
   }
 
-  /** No timer is set any more. */
+  /** Cancels the timer and prevents it from being armed again. */
   stop(): void {
     this.#cancelTimer?.();
     this.#cancelTimer = null;
@@ -70,7 +69,7 @@ export class CoreClock {
 
   #isInGrace(deadline: number, now: number): boolean {
     if (now < this.#graceUntil) return true;
-    // Each deadline is put off once only: a process that is always late must decide in the end.
+    // Defer each deadline only once, so that a process that always runs late still times out eventually.
     if (now - deadline < this.#graceMs || deadline === this.#graceFor) return false;
     this.#graceFor = deadline;
     this.#graceUntil = now + this.#graceMs;

@@ -1,17 +1,17 @@
 type Done = (index: number) => void;
 
 /**
- * The linearizable reads of a node that does not lead: it asks the leader for the read index (thesis §6.4).
- * One request is under way at a time. All reads that come meanwhile share the next one, because the leader
- * may have chosen its answer before they came.
+ * Batches a follower's linearizable reads into ReadIndex requests to the leader (thesis §6.4). One request is in flight
+ * at a time. Reads that arrive in the meantime must wait for the next request, because the leader may have chosen the
+ * current read index before they arrived.
  */
 export class FollowerReads {
   readonly #askLeader: (done: Done) => void;
-  /** The reads that the request under way is for; empty if there is none. */
+  /** The reads covered by the in-flight request; empty if there is none. */
   #asked: readonly Done[] = [];
   #waiting: Done[] = [];
 
-  /** @param askLeader sends one request; `done` gets -1 if no leader answers. */
+  /** @param requestReadIndex sends one request. `done` receives -1 if no leader responds. */
   constructor(askLeader: (done: Done) => void) {
     this.#askLeader = askLeader;
   }
@@ -21,7 +21,7 @@ export class FollowerReads {
     if (this.#asked.length === 0) this.#askNext();
   }
 
-  /** The request under way may never be answered, so all reads ask the new leader. */
+  /** Retries all reads on the new leader, because the in-flight request may never complete. */
   leaderChanged(): void {
     if (this.#asked.length === 0) return;
     this.#waiting.unshift(...this.#asked);
@@ -33,7 +33,7 @@ export class FollowerReads {
     this.#waiting = [];
     this.#asked = asked;
     this.#askLeader((index) => {
-      // Another leader was asked since.
+      // Stale response: the reads were retried on a new leader.
       if (this.#asked !== asked) return;
       this.#asked = [];
       if (this.#waiting.length > 0) this.#askNext();

@@ -1,36 +1,36 @@
 import { Histogram } from "../../lib/measure.js";
 
 /**
- * Where the leader's commands spend their time. All commands that one turn of the event loop brings are measured
- * together, and only one such batch at a time, so that measuring costs next to nothing.
+ * The latency breakdown of proposals on the leader. The commands of one event-loop iteration are timed as a batch, and
+ * only one batch is sampled at a time, so the overhead is negligible.
  *
- *     proposed ──queue──► the disk writes ──disk──► saved ──network──► committed ──apply──► applied
+ *     proposed ──queue──► write starts ──disk──► saved ──network──► committed ──apply──► applied
  *
- * If a majority of the others is faster than this node's own disk, nobody has waited for this disk, and `network`
- * begins when the commands were sent.
+ * If a quorum of followers acknowledges before the local write completes, the local disk is not on the critical path,
+ * and `network` is measured from the time the commands were sent.
  */
 export class PutTimes {
   readonly queue = new Histogram();
   readonly disk = new Histogram();
   readonly network = new Histogram();
   readonly apply = new Histogram();
-  /** From the proposal until the command was applied. */
+  /** End-to-end latency from proposal to apply. */
   readonly total = new Histogram();
-  /** All commands that were proposed, measured or not. */
+  /** Number of proposed commands, including those that were not sampled. */
   commandCount = 0;
-  /** Commands that were refused because too many others wait. */
+  /** Number of commands rejected because of backpressure. */
   refusedCount = 0;
-  // These fields describe the batch that is being measured. A time is 0 until the batch has reached that step.
+  // State of the sampled batch. A timestamp is 0 until the batch reaches that stage.
   #proposedMs = 0;
   #saveId = 0;
   #count = 0;
   #lastIndex = 0;
-  /** When the disk began to write the batch. */
+  /** When the batch's disk write started. */
   #writingMs = 0;
   #savedMs = 0;
   #committedMs = 0;
 
-  /** Whether the next proposal begins a batch to measure. */
+  /** True if no batch is being sampled, so that the next proposal starts one. */
   get isIdle(): boolean {
     return this.#proposedMs === 0;
   }
@@ -39,7 +39,7 @@ export class PutTimes {
     this.#proposedMs = nowMs;
   }
 
-  /** The commands since the last call go to the disk and to the other nodes. */
+  /** Called when the newly proposed commands are handed to the disk and sent to the followers. */
   sent(saveId: number, count: number, lastIndex: number, nowMs: number): void {
     if (this.#proposedMs === 0 || this.#saveId !== 0 || count === 0) return;
     this.#saveId = saveId;
@@ -48,7 +48,7 @@ export class PutTimes {
     this.#writingMs = nowMs;
   }
 
-  /** @param tookMs how long the disk has taken for it. */
+  /** @param tookMs duration of the disk write. */
   saved(saveId: number, nowMs: number, tookMs: number): void {
     if (saveId !== this.#saveId || this.#committedMs > 0) return;
     this.#savedMs = nowMs;
@@ -60,7 +60,7 @@ export class PutTimes {
     this.#committedMs = nowMs;
   }
 
-  /** Whether `applied` has something to measure. */
+  /** Returns true if applying `index` completes the sampled batch. */
   waitsFor(index: number): boolean {
     return this.#committedMs > 0 && index >= this.#lastIndex;
   }
@@ -75,7 +75,7 @@ export class PutTimes {
     this.reset();
   }
 
-  /** Measures the next batch. Also when this node no longer leads. */
+  /** Clears the current sample. Also called when this node loses leadership. */
   reset(): void {
     this.#proposedMs = 0;
     this.#saveId = 0;

@@ -14,28 +14,28 @@ interface Transfer {
 }
 
 export interface ChunkResult {
-  /** The chunk was stored. */
+  /** True if the chunk was written. */
   readonly stored: boolean;
   readonly nextOffset: number;
-  /** The whole snapshot is on disk. */
+  /** True if the entire snapshot is on disk. */
   readonly complete: boolean;
 }
 
 /**
- * Stores the chunks of a snapshot on disk. There is one transfer at a time: a chunk of another snapshot,
- * or from another leader, ends the transfer before it. A transfer also ends if no chunk comes for a while.
+ * Writes incoming snapshot chunks to disk, one transfer at a time. A chunk from a different snapshot or leader aborts
+ * the current transfer, as does an idle timeout.
  */
 export class SnapshotReceiver {
   readonly #persister: Persister;
   readonly #environment: RaftEnvironment;
   readonly #timeoutMs: number;
   readonly #log: Logger;
-  /** The lack of room was logged, and there has been no room since. */
+  /** Suppresses repeated warnings until there is enough disk space again. */
   #complained = false;
   #transfer: Transfer | null = null;
-  /** The last snapshot that was received completely. */
+  /** The last fully received snapshot. */
   #received: SnapshotMeta | null = null;
-  /** Chunks are handled one after the other, in the order in which they come. */
+  /** Serializes chunk handling in arrival order. */
   #queue: Promise<unknown> = Promise.resolve();
 
   constructor(persister: Persister, environment: RaftEnvironment, timeoutMs: number, log: Logger) {
@@ -49,7 +49,7 @@ export class SnapshotReceiver {
     return this.#inTurn(() => this.#take(chunk));
   }
 
-  /** Ends the transfer if no chunk has come for a while. */
+  /** Aborts the transfer if it has been idle for longer than the timeout. */
   expire(): void {
     const transfer = this.#transfer;
     if (transfer === null || this.#environment.now() - transfer.touchedAt < this.#timeoutMs) return;
@@ -62,7 +62,7 @@ export class SnapshotReceiver {
     return this.#inTurn(() => this.#drop());
   }
 
-  /** Runs `task` after all earlier tasks, even if these have failed. */
+  /** Runs `task` after all earlier tasks have settled. */
   #inTurn<T>(task: () => Promise<T>): Promise<T> {
     const result = this.#queue.then(task);
     this.#queue = result.catch(() => undefined);
@@ -70,7 +70,7 @@ export class SnapshotReceiver {
   }
 
   async #take(chunk: InstallSnapshot): Promise<ChunkResult> {
-    // The leader repeats a chunk because the reply to the last one was lost or late.
+    // The leader is retrying because the reply to the final chunk was lost or delayed.
     if (this.#received !== null && isOf(chunk, this.#received))
       return { stored: true, nextOffset: chunk.totalSize, complete: true };
     const transfer = this.#belongs(chunk) ? this.#transfer! : await this.#begin(chunk);
@@ -112,11 +112,12 @@ export class SnapshotReceiver {
     return this.#transfer;
   }
 
-  /** A full disk would end the node. The leader can send the snapshot again later. */
+  /** A full disk is fatal, so check first. The leader can resend the snapshot later. */
   #hasCapacity(bytes: number): boolean {
     const { space } = this.#persister;
     const fits = snapshotFits(bytes, space);
-    if (!fits && !this.#complained) this.#log.warn({ ...space, bytes }, "no room for a snapshot");
+    if (!fits && !this.#complained)
+      this.#log.warn({ ...space, bytes }, "not enough disk space for a snapshot");
     this.#complained = !fits;
     return fits;
   }
@@ -128,7 +129,7 @@ export class SnapshotReceiver {
   }
 }
 
-/** The snapshot that the chunk belongs to. */
+/** Returns the metadata of the snapshot that the chunk belongs to. */
 export function snapshotOf(chunk: InstallSnapshot): SnapshotMeta {
   const { lastIncludedIndex: index, lastIncludedTerm: term, clusterVersion, members } = chunk;
   return { index, term, ...(clusterVersion && { clusterVersion }), ...(members && { members }) };

@@ -10,13 +10,13 @@ export interface TransferOptions {
   readonly heartbeatMs: number;
 }
 
-/** After so many attempts in a row without progress a transfer ends. The leader may begin another. */
+/** A transfer is aborted after this many consecutive attempts without progress. The leader may restart it. */
 const maxAttempts = 5;
 
 export interface TransferEvents {
-  /** Whether this node still leads in the same term; otherwise the transfer ends. */
+  /** Returns true while this node is the leader in the same term. Otherwise the transfer is aborted. */
   isCurrent(): boolean;
-  /** The follower has answered a chunk. */
+  /** Called for each reply to a chunk. */
   progressed(reply: InstallSnapshotReply): void;
 }
 
@@ -28,12 +28,11 @@ interface Transfer {
 }
 
 /**
- * Sends this node's newest snapshot to one follower (Raft Figure 13). As many chunks are unanswered at a
- * time as fit the window:
+ * Streams this node's latest snapshot to one follower (Raft Figure 13), with a sliding window of in-flight chunks:
  *
- *     ask how much the follower holds ──► send from there on ──► the last chunk is accepted: installed
- *              ▲                                 │
- *              └── a chunk is refused or lost ◄──┘   (after all others were answered)
+ *     query the follower's offset ──► send from that offset ──► last chunk accepted: installed
+ *              ▲                               │
+ *              └── chunk rejected or lost ◄────┘   (after draining the window)
  */
 export class SnapshotSender {
   readonly #peer: RaftPeer;
@@ -76,7 +75,7 @@ export class SnapshotSender {
     for (let failures = 0; failures < maxAttempts && events.isCurrent(); failures++) {
       if (failures > 0) await this.#pause(failures);
       const held = await this.#sendChunk(transfer, 0, noBytes, false);
-      // A follower that has no chunk and refuses this one has no room on its disk, perhaps later.
+      // A rejection at offset 0 means that the follower is out of disk space. Retry after a backoff.
       if (held === null || (!held.accepted && held.nextOffset === 0)) continue;
       const end = await this.#sendFrom(transfer, held.nextOffset);
       if (end === "installed") return true;
@@ -86,7 +85,7 @@ export class SnapshotSender {
     return false;
   }
 
-  /** @returns "installed", or how many bytes the follower has accepted when it accepts no more. */
+  /** @returns "installed", or the number of bytes that the follower accepted before the attempt failed. */
   async #sendFrom(transfer: Transfer, start: number): Promise<number | "installed"> {
     const { snapshotChunkBytes, snapshotWindowBytes } = this.#options;
     const { size } = transfer.reader;

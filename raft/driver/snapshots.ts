@@ -8,29 +8,29 @@ import type { RaftPeer } from "../raftPeer.js";
 import { SnapshotReceiver, snapshotOf, type ChunkResult } from "./snapshotReceiver.js";
 import { SnapshotSender, type TransferEvents, type TransferOptions } from "./snapshotSender.js";
 
-/** How much of the log is kept before a snapshot, for followers that are a little behind. */
+/** Limits on the log entries retained before a snapshot, so that slightly lagging followers can catch up. */
 export interface TrailingLog {
   readonly maxEntries: number;
   readonly maxBytes: number;
 }
 
-/** The log is kept for slow followers until it is larger than this, and larger than so many snapshots. */
+/** The log is retained for slow followers until it exceeds both this size and this multiple of the snapshot size. */
 const minFollowerLogBytes = 128 * 1024 * 1024;
 const followerLogSnapshots = 2;
 
-/** What followers need that are being sent a snapshot, and what it costs to keep that. */
+/** The log entries needed by followers that are receiving a snapshot, and the cost of retaining them. */
 export interface NeededLog {
-  /** All these followers have the entries up to here, or will get them with the snapshot. */
+  /** These followers have all entries up to this index, or will have them once their snapshot is installed. */
   readonly after: number;
-  /** Bytes of the whole log. */
+  /** Total log size, in bytes. */
   readonly logBytes: number;
   readonly snapshotBytes: number;
 }
 
 /**
- * The last entry that may be dropped after a snapshot at `index`. A follower that is being sent an older
- * snapshot needs the entries after it; without them it would need the next snapshot at once, and might
- * never catch up. But if the log is much larger than the state, another snapshot is quicker.
+ * Returns the highest index that can be compacted after a snapshot at `index`. A follower that is receiving an older
+ * snapshot needs the entries after it; otherwise it would immediately need another snapshot and might never catch up.
+ * If the log is much larger than the state, though, a new snapshot is faster.
  */
 export function compactionPoint(
   log: RaftLog,
@@ -53,7 +53,7 @@ export interface SnapshotsOptions extends TransferOptions {
   readonly snapshotReceiveTimeoutMs: number;
 }
 
-/** The snapshots that one node takes, sends and receives. */
+/** Manages creating, sending and receiving snapshots on one node. */
 export class Snapshots {
   readonly #persister: Persister;
   readonly #options: SnapshotsOptions;
@@ -61,9 +61,9 @@ export class Snapshots {
   readonly #receiver: SnapshotReceiver;
   #newestOnDisk: SnapshotMeta;
   #taking: Promise<number | null> | null = null;
-  /** Ends the wait for `replaces`, see `take`. */
+  /** Cancels the wait for `replaces`. See `take`. */
   #giveUp: () => void = () => {};
-  /** By follower: the index of the snapshot that it is being sent, or from which it is catching up. */
+  /** Per follower: the index of the snapshot that it is receiving or catching up from. */
   readonly #sent = new Map<number, number>();
 
   constructor(
@@ -85,9 +85,9 @@ export class Snapshots {
   }
 
   /**
-   * Saves the state of this node's state machine. Returns its size in bytes, or null if another snapshot
-   * is being saved, `meta` is not newer than the last one, `goOn` has returned false, or `replaces` has
-   * resolved with false.
+   * Writes a snapshot of the local state machine and returns its size in bytes. Returns null if another snapshot is in
+   * progress, `meta` is not newer than the latest snapshot, `shouldContinue` returns false, or `replaces` resolves to
+   * false.
    */
   async take(
     meta: SnapshotMeta,
@@ -118,7 +118,7 @@ export class Snapshots {
     return result;
   }
 
-  /** `NeededLog.after` for a snapshot at `index`: which entries `followers` have or will get. */
+  /** Computes `NeededLog.after` for a snapshot at `index`. */
   neededAfter(index: number, followers: readonly FollowerStatus[]): number {
     let after = index;
     for (const { id, matchIndex } of followers) {
@@ -142,11 +142,11 @@ export class Snapshots {
 
   async open(): Promise<SnapshotReader> {
     const reader = await this.#persister.openSnapshot();
-    if (reader === null) throw new Error("there is no snapshot on disk any more");
+    if (reader === null) throw new Error("no snapshot found on disk");
     return reader;
   }
 
-  /** Waits until nothing is being written any more. */
+  /** Waits for all snapshot writes to finish. */
   async close(): Promise<void> {
     this.#giveUp();
     await this.#taking?.catch(() => undefined);
@@ -180,10 +180,10 @@ export class Snapshots {
     return writer.size;
   }
 
-  /** False also if the node stops meanwhile. */
+  /** Resolves to the value of `replaces`, or to false if the node shuts down first. */
   async #waitFor(replaces: Promise<boolean>, writer: SnapshotWriter): Promise<boolean> {
     const givenUp = new Promise<boolean>((resolve) => (this.#giveUp = () => resolve(false)));
-    // The wait may be long, and the disk should have nothing to do meanwhile.
+    // The wait can be long, so flush now rather than leave dirty data behind.
     await writer.sync();
     return Promise.race([replaces, givenUp]);
   }

@@ -1,4 +1,4 @@
-/** What waits for the disk, or for a majority. */
+/** Outgoing requests and replies. */
 import type { OutgoingReply, OutgoingRequest } from "../core/types.js";
 
 export interface Messages {
@@ -11,29 +11,29 @@ interface Held {
   readonly replies: OutgoingReply[];
 }
 
-/** Messages that must not leave before the saves that they reveal are durable. */
+/** Holds back outgoing messages until the state that they reveal is durable. */
 export class HeldMessages {
-  /** By save, the oldest first. */
+  /** One element per in-flight save, oldest first. */
   #held: Held[] = [];
 
-  /** Whether a save is under way. */
+  /** True if a save is in flight. */
   get isSaving(): boolean {
     return this.#held.length > 0;
   }
 
-  /** A new save begins, and the messages wait for it. */
+  /** Registers a new save and holds the messages until it completes. */
   holdForNewSave({ requests, replies }: Messages): void {
     this.#held.push({ requests: [...requests], replies: [...replies] });
   }
 
-  /** The messages wait for the last save that is under way. */
+  /** Holds the messages until the most recent in-flight save completes. */
   holdForLastSave({ requests, replies }: Messages): void {
     const last = this.#held.at(-1)!;
     last.requests.push(...requests);
     last.replies.push(...replies);
   }
 
-  /** The oldest save is durable: returns the messages that waited for it. */
+  /** Called when the oldest save is durable. Returns the messages that were held for it. */
   release(): Messages | undefined {
     return this.#held.shift();
   }
@@ -44,11 +44,11 @@ interface PendingRead {
   readonly done: (index: number) => void;
 }
 
-/** Reads that wait until a majority has confirmed that this node still leads. */
+/** Reads that are waiting for a quorum to confirm this node's leadership. */
 export class PendingReads {
   #reads: PendingRead[] = [];
 
-  /** `round` must not be smaller than in earlier calls. */
+  /** `round` must be nondecreasing across calls. */
   add(round: number, done: (index: number) => void): void {
     this.#reads.push({ round, done });
   }
@@ -60,7 +60,7 @@ export class PendingReads {
     for (const read of this.#reads.splice(0, count)) read.done(index);
   }
 
-  /** This node does not lead any more, so no read can be confirmed. */
+  /** Fails all pending reads. Called when this node loses leadership. */
   fail(): void {
     const reads = this.#reads;
     this.#reads = [];

@@ -3,14 +3,14 @@ import { clusterIdBytes } from "../core/clusterVersions.js";
 import type { AppendEntries, InstallSnapshot, RequestVote } from "../core/types.js";
 
 /*
- * Each function returns what is wrong with a request of another node, or null. So a broken request can't
- * violate an invariant of the core. Who may send a request is checked in `RaftService`.
+ * Validates peer requests so that malformed input cannot violate the core's invariants. Each function returns an error
+ * message, or null if the request is valid. `RaftService` authenticates the sender.
  */
 
 /**
- * Each election raises the term by one, so a cluster needs centuries for so many terms. A message with a
- * higher term is broken or forged. If nodes took such terms over, terms could reach the largest safe
- * integer, and no election would be possible any more.
+ * Each election increments the term by one, so this many terms would take centuries. A larger jump means that the
+ * message is corrupt or forged. Adopting such terms could push the term to the maximum safe integer, after which no
+ * election would be possible.
  */
 const maxTermJump = 2 ** 32;
 
@@ -20,7 +20,7 @@ export function checkTerm(term: number, ownTerm: number): string | null {
   return `term ${term} is implausible: this node is in term ${ownTerm}`;
 }
 
-/** The node that received a request: `Raft`. */
+/** The receiving node. Implemented by `Raft`. */
 interface Receiver {
   readonly id: number;
   readonly term: number;
@@ -29,7 +29,9 @@ interface Receiver {
 function checkSender(from: number, term: number, receiver: Receiver): string | null {
   const wrongTerm = checkTerm(term, receiver.term);
   if (wrongTerm !== null) return wrongTerm;
-  return from === receiver.id ? `node ${from} is this node: two nodes run under one id` : null;
+  return from === receiver.id
+    ? `the sender has this node's id ${from}: two nodes are running with the same id`
+    : null;
 }
 
 export function checkAppendEntries(request: AppendEntries, receiver: Receiver): string | null {
@@ -40,9 +42,9 @@ export function checkAppendEntries(request: AppendEntries, receiver: Receiver): 
   for (let i = 0; i < entries.length; i++) {
     const entry = entries[i]!;
     if (entry.index !== prevLogIndex + 1 + i)
-      return `entry ${entry.index} stands where ${prevLogIndex + 1 + i} belongs`;
+      return `entries are not contiguous: got index ${entry.index}, expected ${prevLogIndex + 1 + i}`;
     if (!isCount(entry.term) || entry.term < lastTerm || entry.term > term)
-      return `entry ${entry.index} has term ${entry.term} after ${lastTerm} in a request of ${term}`;
+      return `entry ${entry.index} has term ${entry.term}, expected ${lastTerm} to ${term}`;
     lastTerm = entry.term;
   }
   return checkSender(request.from, term, receiver);
@@ -60,8 +62,8 @@ export function checkInstallSnapshot(request: InstallSnapshot, receiver: Receive
   if (![term, lastIncludedIndex, lastIncludedTerm, offset, totalSize].every(isCount))
     return "a term, an index or a size is negative or too large";
   if (lastIncludedIndex === 0 || lastIncludedTerm > term)
-    return `a snapshot can't end at ${lastIncludedIndex}/${lastIncludedTerm} in term ${term}`;
+    return `invalid last included index/term ${lastIncludedIndex}/${lastIncludedTerm} for a snapshot sent in term ${term}`;
   if (request.clusterVersion && request.clusterVersion.id.length !== clusterIdBytes)
-    return "the id of the cluster has the wrong length";
+    return "the cluster id has an invalid length";
   return checkSender(request.from, term, receiver);
 }

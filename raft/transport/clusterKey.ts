@@ -10,25 +10,25 @@ import { nodeFs } from "../persister/disk/nodeFs.js";
 const clusterIdBytes = 16;
 const keyBytes = 32;
 const keyIdBytes = 8;
-/** The largest key file: a hundred keys need much less. */
+/** Maximum key file size, far more than a hundred keys need. */
 const maxFileBytes = 64 * 1024;
 
-const explanation = `# The key of a cluster. Everybody who has it can read and replace all data of the cluster:
-# keep it secret, and copy this file to each machine of the cluster.
-# To change the key while the cluster serves, add a second line "key=" on all machines; then make it the
-# first one on all; then remove the old one on all. A node proves itself with the first key, and accepts
-# all of them. It reads a changed file within a second, and logs that.
+const explanation = `# Cluster key. Anyone who has it can read and overwrite all data in the cluster.
+# Keep it secret, and copy this file to every machine in the cluster.
+# To rotate the key without downtime, complete each step on all machines: add a second "key=" line, move
+# it to the top, then remove the old key. A node authenticates with the first key and accepts any of them.
+# Nodes reload this file within a second of a change and log the reload.
 `;
 
-/** The node that makes a proof. Without it in the proof, a node could send the other node's proof back. */
+/** The side that generates a proof. It is included in the HMAC to prevent reflection attacks. */
 export type Prover = "client" | "server";
 
-/** The secret that only the nodes of a cluster have, from its file. */
+/** The shared secret of a cluster's nodes, loaded from the key file. */
 export class ClusterKey {
   readonly clusterId: Buffer;
-  /** By key id. Logs don't print private fields, so the keys stay secret. */
+  /** Keys by id. Private fields are not serialized, so the keys cannot leak into logs. */
   readonly #keys: ReadonlyMap<string, Buffer>;
-  /** The id of the key that this node makes its proofs with. */
+  /** The id of the key that this node authenticates with. */
   readonly keyId: Buffer;
 
   private constructor(clusterId: Buffer, keys: readonly Buffer[]) {
@@ -39,7 +39,7 @@ export class ClusterKey {
 
   /**
    * Reads a key file.
-   * @throws ConfigError if that fails. Its cause is the error of the system, if there was one.
+   * @throws ConfigError if the file is unreadable or invalid. `cause` is the system error, if any.
    */
   static async load(file: string): Promise<ClusterKey> {
     const { clusterId, keys } = parse(await read(file), file);
@@ -48,7 +48,7 @@ export class ClusterKey {
 
   /**
    * Creates a key file with a new cluster id and a new key.
-   * @throws ConfigError if the file exists, or can't be written.
+   * @throws ConfigError if the file already exists or cannot be written.
    */
   static async create(file: string): Promise<void> {
     const id = randomBytes(clusterIdBytes).toString("hex");
@@ -63,7 +63,7 @@ export class ClusterKey {
     } catch (error) {
       if (!isMissing(error)) throw error;
     }
-    // If another process creates the file at the same time, its key is used.
+    // If another process creates the file concurrently, use its key.
     await ClusterKey.create(file).catch((error: unknown) => {
       if (errnoOf((error as Error).cause) !== "EEXIST") throw error;
     });
@@ -74,15 +74,15 @@ export class ClusterKey {
     return this.#keys.has(hexOf(keyId));
   }
 
-  /** Whether this is the key `other`, perhaps with more keys beside it. */
+  /** Returns true if this key set contains all keys of `other`. */
   includes(other: ClusterKey): boolean {
     return [...other.#keys.keys()].every((keyId) => this.#keys.has(keyId));
   }
 
-  /** Proves that this node has the key `keyId` and knows both hellos. */
+  /** Computes the proof: an HMAC over both hello messages with the key `keyId`. */
   prove(prover: Prover, keyId: Uint8Array, hellos: readonly [Uint8Array, Uint8Array]): Buffer {
     const key = this.#keys.get(hexOf(keyId));
-    if (key === undefined) throw new Error("there is no such key");
+    if (key === undefined) throw new Error("unknown cluster key id");
     const hmac = createHmac("sha256", key).update(`mprpc-raft handshake ${prover}\n`);
     const length = Buffer.alloc(4);
     for (const hello of hellos) {
@@ -93,8 +93,8 @@ export class ClusterKey {
   }
 
   /**
-   * Signs a text that a client keeps and shows to any node of the cluster. @param key by its id; null if there is no
-   * such key any more.
+   * Signs a token that a client can present to any node in the cluster. Returns null if the key `keyId` has been
+   * removed.
    */
   sign(text: string, keyId: Uint8Array = this.keyId): Buffer | null {
     const key = this.#keys.get(hexOf(keyId));
@@ -103,7 +103,7 @@ export class ClusterKey {
       : createHmac("sha256", key).update(`mprpc-raft signature\n${text}`).digest();
   }
 
-  /** Whether `proof` is right. The comparison always takes the same time, so that it reveals nothing. */
+  /** Verifies `proof`, using a constant-time comparison to prevent timing attacks. */
   isProof(
     proof: Uint8Array,
     prover: Prover,
@@ -115,12 +115,12 @@ export class ClusterKey {
   }
 }
 
-/** Whether `ClusterKey.load` failed because the file does not exist. */
+/** Returns true if `ClusterKey.load` failed because the file does not exist. */
 export function isMissing(error: unknown): boolean {
   return error instanceof ConfigError && errnoOf(error.cause) === "ENOENT";
 }
 
-/** The id is derived from the key, so a file can't hold a wrong one. */
+/** The id is derived from the key, so the two can never be inconsistent. */
 function idOf(key: Buffer): Buffer {
   return createHmac("sha256", key).update("mprpc-raft key id").digest().subarray(0, keyIdBytes);
 }
@@ -129,12 +129,12 @@ async function read(file: string): Promise<string> {
   try {
     return await readSecretFile(file, maxFileBytes);
   } catch (error) {
-    const problem = `the cluster key can't be read: ${messageOf(error)}`;
+    const problem = `cannot read the cluster key: ${messageOf(error)}`;
     throw new ConfigError(file, 0, problem, { cause: error });
   }
 }
 
-/** The errors never quote the file, because it holds secrets. */
+/** Error messages never quote the file's contents, which are secret. */
 function parse(text: string, file: string): { clusterId: Buffer; keys: Buffer[] } {
   let clusterId: Buffer | null = null;
   const keys: Buffer[] = [];
@@ -149,16 +149,16 @@ function parse(text: string, file: string): { clusterId: Buffer; keys: Buffer[] 
     }
     if (name === "key") keys.push(bytes);
     else if (clusterId === null) clusterId = bytes;
-    else throw new ConfigError(file, at + 1, "a second clusterId");
+    else throw new ConfigError(file, at + 1, "duplicate clusterId");
   }
   if (clusterId === null || keys.length === 0) {
     const missing = clusterId === null ? "clusterId=" : "key=";
-    throw new ConfigError(file, 0, `this cluster key has no line "${missing}"`);
+    throw new ConfigError(file, 0, `the cluster key file has no "${missing}" line`);
   }
   return { clusterId, keys };
 }
 
-/** Writes the whole file or nothing. An existing file stays as it is. */
+/** Creates the file atomically. Never overwrites an existing file. */
 async function writeOnce(file: string, text: string): Promise<void> {
   const folder = path.dirname(file);
   const temporary = `${file}.${randomBytes(6).toString("hex")}.tmp`;
@@ -181,8 +181,8 @@ async function writeOnce(file: string, text: string): Promise<void> {
   } catch (error) {
     const exists = errnoOf(error) === "EEXIST";
     const problem = exists
-      ? "there is already a cluster key, which was not changed"
-      : `the cluster key can't be written: ${messageOf(error)}`;
+      ? "a cluster key already exists and was not overwritten"
+      : `cannot write the cluster key: ${messageOf(error)}`;
     throw new ConfigError(file, 0, problem, { cause: error });
   }
 }

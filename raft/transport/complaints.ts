@@ -1,15 +1,15 @@
 import type { Logger } from "../../lib/logger.js";
 import type { ServerErrorContext } from "../../rpc/server/serverErrors.js";
 
-/** The shortest time between two lines of the log. */
+/** Minimum interval between two log messages. */
 const quietMs = 5_000;
 
-/** Logs a problem that may occur many times a second, but not each time. */
+/** A rate-limited logger for problems that can occur many times per second. */
 export class Complaints {
   readonly #tell: Logger["warn"];
   #toldAt = -Infinity;
 
-  /** @param tell writes one line to the log. */
+  /** @param write writes one log message. */
   constructor(tell: Logger["warn"]) {
     this.#tell = tell;
   }
@@ -23,8 +23,8 @@ export class Complaints {
 }
 
 /**
- * For `onError` of a provider. Each method has complaints of its own, and so have all connections together: a stranger
- * that sends garbage must not fill the disk with lines of the log.
+ * Creates an `onError` handler for a provider. Logging is rate-limited per method, with one shared limit for connection
+ * errors, so that an unauthenticated client cannot fill the disk by sending garbage.
  */
 export function complaintsOfCalls(
   log: Logger,

@@ -15,7 +15,7 @@ import {
   type NodeHandshakeOptions,
 } from "./nodeHello.js";
 
-/** The client's side of the handshake, towards one other node. */
+/** The client side of the handshake with one peer. */
 export class NodeCredentials implements ChannelCredentials {
   readonly #options: NodeHandshakeOptions;
   readonly #member: number | null;
@@ -30,7 +30,7 @@ export class NodeCredentials implements ChannelCredentials {
     this.#complaints = new Complaints((fields, text) => log.warn(fields, text));
   }
 
-  /** @param options for each of the two calls. */
+  /** @param options applied to each of the two handshake calls. */
   async authenticate(connection: UnaryChannel, options: CallOptions = {}): Promise<void> {
     try {
       await this.#shakeHands(connection, options);
@@ -52,16 +52,16 @@ export class NodeCredentials implements ChannelCredentials {
     );
     const hellos = [clientHello, Uint8Array.from(Hello)] as const;
     if (!key.isProof(Proof, "server", key.keyId, hellos))
-      throw refusal("the server does not prove that it has the cluster key");
+      throw refusal("the server failed to prove that it has the cluster key");
     const hello = NodeHelloCodec.decode(hellos[1]);
     const member = hello.Member - 1;
     if (this.#member !== null && member !== this.#member) {
-      const text = `node ${member} answers where node ${this.#member} should: do all machines have the same node list?`;
+      const text = `expected node ${this.#member} at this address but found node ${member}: check that all machines have the same config file`;
       throw refusal(text);
     }
     const tooOld = checkVersion("server", hello, this.#options);
     if (tooOld !== null) throw refusal(tooOld);
-    // Raft requests leave on this connection only after this call, so they reach no other program.
+    // Raft requests use this connection only after the handshake, so this version applies to all of them.
     raft?.memberKnows(member, knownVersionOf(hello));
     if (hello.MaxDataBytes > 0) dataLimit?.memberHas(member, hello.MaxDataBytes);
     const proof = key.prove("client", key.keyId, hellos);
@@ -72,22 +72,22 @@ export class NodeCredentials implements ChannelCredentials {
       options,
     );
     if (book === undefined) return;
-    // A connection to this very member needs no other address.
+    // If this connection already targets that member, there is no need to reconnect.
     if (book.met(member, introduction) && this.#member === null) book.onMoved(member);
     if (book.isRemoved) throw refusal("this node was removed from the cluster");
   }
 
-  /** Logs refusals, which go on until somebody changes the settings, but not lost connections. */
+  /** Logs authentication failures, which need a configuration change, but not transient connection errors. */
   #complain(error: unknown): void {
     if (!(error instanceof RpcError)) return;
     const { status, message } = error;
     if (status === RpcStatus.UNAVAILABLE || status === RpcStatus.CANCELLED) return;
     const isSilent = status === RpcStatus.DEADLINE_EXCEEDED;
     if (isSilent && this.#maybeCppNode) return;
-    const hint = isSilent ? "; a C++ node never answers, and needs commandCodec=boost" : "";
+    const hint = isSilent ? "; if the peer is a C++ node, set commandCodec=boost" : "";
     const node = this.#member;
     const who = node === null ? "a node" : `node ${node}`;
-    this.#complaints.add({ node }, `${who} and this one can't authenticate: ${message}${hint}`);
+    this.#complaints.add({ node }, `authentication with ${who} failed: ${message}${hint}`);
   }
 }
 

@@ -19,24 +19,24 @@ import {
   type NodeHello,
 } from "./nodeHello.js";
 
-/** The largest hello. A server keeps the hello of an unknown client until the proof comes. */
+/** Size limit for a hello, which the server buffers while the client is still unauthenticated. */
 const maxHelloBytes = 1024;
-/** The longest time from the reply to a hello to the proof. */
+/** Maximum time between the hello reply and the client's proof. */
 const maxProofMs = 5_000;
 
 /** A node that has authenticated on a connection. */
 export class NodeIdentity implements Principal {
-  /** In hexadecimal digits, like `nodeId`. */
+  /** Hex-encoded, as is `nodeId`. */
   readonly clusterId: string;
-  /** Names the node's data directory. */
+  /** Identifies the node's data directory. */
   readonly nodeId: string;
-  /** The id of the member that this node is, or was; -1 if it has never been one. */
+  /** The node's current or former member id, or -1 if it has never been a member. */
   readonly member: number;
-  /** The version of the node's software. */
+  /** The node's software version. */
   readonly version: string;
   readonly #isMember: () => boolean;
 
-  /** @param isMember see the getter of this name. */
+  /** @param isMember implements the `isMember` getter. */
   constructor(
     hello: Pick<NodeHello, "ClusterId" | "NodeId" | "Member" | "Version">,
     isMember = () => true,
@@ -49,8 +49,8 @@ export class NodeIdentity implements Principal {
   }
 
   /**
-   * False for a node that is no member yet, or none any more. That may change while its connection is open, and
-   * so may the keys and certificates that are valid.
+   * False if the node has not been added yet or has been removed. Evaluated on each access, because membership, keys
+   * and certificates can change while the connection is open.
    */
   get isMember(): boolean {
     return this.#isMember();
@@ -61,7 +61,7 @@ export class NodeIdentity implements Principal {
   }
 }
 
-/** What the server remembers of a hello until the proof comes. */
+/** Server-side handshake state between the hello and the proof. */
 interface Challenge {
   readonly key: ClusterKey;
   readonly client: NodeHello;
@@ -70,23 +70,23 @@ interface Challenge {
 }
 
 /**
- * How the nodes of a cluster authenticate. On every new connection, both nodes prove that they have the
- * cluster key, without sending it. A proof covers both hellos with 32 random bytes each, so it is valid for
- * one connection only.
+ * Mutual authentication between nodes. On every new connection, both nodes prove possession of the cluster key without
+ * sending it. A proof covers both hello messages, each with a 32-byte nonce, so it cannot be replayed on another
+ * connection.
  *
- *     client ── the client's hello ─────────► server
- *            ◄─ the server's hello and proof ─
- *            ── the client's proof ─────────►        now the client has authenticated
+ *     client ── client hello ───────────► server
+ *            ◄─ server hello and proof ──
+ *            ── client proof ───────────►        the client is now authenticated
  *
- * This class is the service on the server's side; `credentialsFor` is for the client's side. The handshake
- * does not protect later messages from somebody who can change packets on the network. TLS does.
+ * This class is the server side; `credentialsFor` provides the client side. The handshake does not protect later
+ * messages from an active man-in-the-middle attacker. Use TLS for that.
  */
 export class NodeHandshake extends nodeHandshake {
   readonly authenticates = true;
   readonly #options: NodeHandshakeOptions;
   readonly #log: Logger;
   readonly #complaints: Complaints;
-  /** By connection; null once the challenge was used. There is one handshake on each connection. */
+  /** Per connection; null once consumed, because each connection gets only one handshake. */
   readonly #challenges = new WeakMap<CallOrigin, Challenge | null>();
 
   constructor(options: NodeHandshakeOptions) {
@@ -97,8 +97,8 @@ export class NodeHandshake extends nodeHandshake {
   }
 
   /**
-   * Credentials for a channel to the node `member`. The channel refuses any other node; null: any node will do.
-   * @param maybeCppNode The node may be a C++ node, which never answers; that is not logged then.
+   * Returns credentials for a channel that accepts only node `member`, or any node if it is null.
+   * @param maybeCppNode suppresses the timeout warning, because C++ nodes never respond to the handshake.
    */
   credentialsFor(member: number | null, maybeCppNode = false): NodeCredentials {
     return new NodeCredentials(this.#options, member, maybeCppNode);
@@ -110,12 +110,12 @@ export class NodeHandshake extends nodeHandshake {
   ): raftRpcProctoc.HelloReply.$Properties {
     const { origin } = controller;
     if (this.#challenges.has(origin))
-      return this.#refuse(controller, "there was a handshake on this connection before");
+      return this.#refuse(controller, "a handshake was already attempted on this connection");
     this.#challenges.set(origin, null);
     if (Hello.length > maxHelloBytes)
-      return this.#refuse(controller, `a hello may have at most ${maxHelloBytes} bytes`);
+      return this.#refuse(controller, `the hello message exceeds ${maxHelloBytes} bytes`);
     const key = keyOf(this.#options);
-    // `Hello` is a view of the receive buffer, which will be used again.
+    // Copy `Hello`: it is a view of the receive buffer, which will be reused.
     const clientHello = Uint8Array.from(Hello);
     const client = this.#readHello(clientHello, key, controller);
     const hellos = [clientHello, encodeHello(this.#options, key)] as const;
@@ -131,10 +131,10 @@ export class NodeHandshake extends nodeHandshake {
     const challenge = this.#challenges.get(origin) ?? null;
     this.#challenges.set(origin, null);
     if (challenge === null || performance.now() > challenge.until)
-      return this.#refuse(controller, "no hello came shortly before the proof");
+      return this.#refuse(controller, "the proof has no preceding hello, or the hello has expired");
     const { key, client, hellos } = challenge;
     if (!key.isProof(args.Proof, "client", client.KeyId, hellos))
-      return this.#refuse(controller, "the proof is wrong");
+      return this.#refuse(controller, "invalid cluster key proof");
     const { raft, book } = this.#options;
     const otherList = book?.describeConfigMismatch(args) ?? null;
     if (otherList !== null) return this.#refuse(controller, otherList);
@@ -147,37 +147,40 @@ export class NodeHandshake extends nodeHandshake {
       this.#log.info(fields, `node ${node} has connected`);
       raft?.nodeConnected(node);
     } else {
-      this.#log.info(fields, "a node has connected that is no member");
+      this.#log.info(fields, "a non-member node has connected");
       if (book?.maybeForgotMembers === true) book.met(node, args);
-      // Without this answer, a node with a longer node list would wait for the others, and not say why.
+      // Reject explicitly, or a node whose config file lists extra nodes would wait with no explanation.
       if (node >= 0 && book?.isAlone === true) this.#refuse(controller, unknownMember(node));
     }
     return book?.introduction ?? noIntroduction;
   }
 
-  /** @throws RpcError if the client can't belong to this cluster. */
+  /** @throws RpcError if the client does not belong to this cluster. */
   #readHello(bytes: Uint8Array, key: ClusterKey, controller: MprpcController): NodeHello {
     let hello: NodeHello;
     try {
       hello = NodeHelloCodec.decode(bytes);
     } catch {
-      return this.#refuse(controller, "the hello can't be decoded");
+      return this.#refuse(controller, "the hello message can't be decoded");
     }
     if (hello.Protocol !== protocolVersion) {
-      const text = `the client's handshake has version ${hello.Protocol}, the server's ${protocolVersion}`;
+      const text = `handshake version mismatch: client ${hello.Protocol}, server ${protocolVersion}`;
       return this.#refuse(controller, text);
     }
     if (!key.clusterId.equals(hello.ClusterId)) {
       return this.#refuse(
         controller,
-        "client and server are of different clusters: their cluster keys have different ids",
+        "client and server belong to different clusters: their cluster keys have different ids",
       );
     }
     if (!key.has(hello.KeyId)) {
-      return this.#refuse(controller, "client and server have different keys of the same cluster");
+      return this.#refuse(controller, "client and server have different keys for the same cluster");
     }
     if (hello.Random.length !== randomBytesCount) {
-      return this.#refuse(controller, `a hello needs ${randomBytesCount} random bytes`);
+      return this.#refuse(
+        controller,
+        `the hello message must contain ${randomBytesCount} random bytes`,
+      );
     }
     if (hello.Member > 0) this.#checkMember(hello, controller);
     const tooOld = checkVersion("client", hello, this.#options);
@@ -186,8 +189,8 @@ export class NodeHandshake extends nodeHandshake {
   }
 
   /**
-   * Refuses a client that can't be the member that it claims to be. A member that was removed may authenticate: it
-   * gets the members, and so finds out. If this node may have forgotten members, it is the one that has to find out.
+   * Rejects a client whose claimed member id is invalid. A removed member may authenticate, so that it learns of its
+   * removal from the member list. Unknown members are allowed if this node may have lost its own list.
    */
   #checkMember(hello: NodeHello, controller: MprpcController): void {
     const { me, book } = this.#options;
@@ -203,19 +206,19 @@ export class NodeHandshake extends nodeHandshake {
     if (book !== undefined && book.find(member) === undefined)
       this.#refuse(controller, unknownMember(member));
     if (this.#membershipOf(hello, controller.origin)()) return;
-    const text = `the client's certificate is not that of node ${member}: see "mprpc member list"`;
+    const text = `the client's certificate does not belong to node ${member}: see "mprpc member list"`;
     this.#refuse(controller, text);
   }
 
   /**
-   * Tells whether the client at `origin` is the member that it claims to be. Its key must be valid, and over TLS it
-   * must have the certificate of this member.
+   * Returns a function that checks whether the client at `origin` is the member that it claims to be. Its key must
+   * still be valid and, over TLS, it must present that member's certificate.
    */
   #membershipOf({ Member, KeyId }: NodeHello, origin: CallOrigin): () => boolean {
     const { book } = this.#options;
     const ids = nodeIdsIn(origin.identity);
-    // This check runs for every Raft request, and looking up the key id would be its slowest part. So the result is
-    // kept until the cluster key changes.
+    // This check runs on every Raft request, and the key id lookup would dominate its cost, so the result is cached
+    // until the cluster key changes.
     let searched: ClusterKey | null = null;
     let isFound = false;
     return () => {
@@ -232,11 +235,11 @@ export class NodeHandshake extends nodeHandshake {
   }
 
   #refuse({ origin }: MprpcController, reason: string): never {
-    this.#complaints.add({ peer: origin.peer }, `refused a node: ${reason}`);
+    this.#complaints.add({ peer: origin.peer }, `rejected a node's handshake: ${reason}`);
     throw new RpcError(RpcStatus.UNAUTHENTICATED, reason);
   }
 }
 
 function unknownMember(member: number): string {
-  return `node ${member} is not known here, or not yet: a new node joins with "mprpc server --join"`;
+  return `node ${member} is not a known member: add a new node with "mprpc server --join"`;
 }

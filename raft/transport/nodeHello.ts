@@ -13,19 +13,19 @@ export const protocolVersion = 1;
 export const randomBytesCount = 32;
 
 export interface NodeHandshakeOptions {
-  /** A function is called for each handshake, so that the key can change. */
+  /** If a function, it is called for each handshake, which allows key rotation. */
   readonly key: ClusterKey | (() => ClusterKey);
-  /** Tells which nodes are members, and learns what other nodes know. Default: every node with the key is one. */
+  /** Tracks membership and receives updates from peers. By default, any node with the key is a member. */
   readonly book?: PeerDirectory | undefined;
-  /** This node's id; -1 if it is no member yet. */
+  /** This node's id, or -1 if it is not a member yet. */
   readonly me: number;
   /** `WalPersister.storageId`. */
   readonly nodeId: Uint8Array;
-  /** The version of this software, for the logs of the other nodes. */
+  /** The software version, which peers include in their logs. */
   readonly version?: string;
-  /** Learns of other nodes, and tells which version of the cluster a program must know. */
+  /** Is notified of peer connections and provides the cluster version that peers must support. */
   readonly raft?: Pick<Raft, "clusterVersion" | "knownVersion" | "memberKnows" | "nodeConnected">;
-  /** Learns how much data the other nodes can hold. */
+  /** Exchanges storage limits with peers. */
   readonly dataLimit?: {
     readonly maxOwnBytes: number;
     memberHas(member: number, maxBytes: number): void;
@@ -43,7 +43,7 @@ export function knownVersionOf({ KnownVersion }: NodeHello): number {
   return Math.max(1, KnownVersion);
 }
 
-/** Says why the other node's program must not take part in the cluster, or returns null. */
+/** Returns an error message if the peer's binary does not support the cluster version; otherwise null. */
 export function checkVersion(
   who: "client" | "server",
   hello: NodeHello,
@@ -52,7 +52,7 @@ export function checkVersion(
   const known = knownVersionOf(hello);
   const version = raft?.clusterVersion ?? 1;
   if (known >= version) return null;
-  return `the cluster has version ${version}, and the ${who}'s program knows only ${known}: install a newer one there`;
+  return `the cluster version is ${version}, but the ${who} supports only up to ${known}: upgrade its binary`;
 }
 
 export function encodeHello(
@@ -70,7 +70,7 @@ export function encodeHello(
     Random: randomBytes(randomBytesCount),
     Version: version ?? "",
     KeyId: keyId ?? noBytes,
-    // Without the field, the hello is the same as that of older programs.
+    // An absent field means version 1.
     ...(raft !== undefined && raft.knownVersion > 1 && { KnownVersion: raft.knownVersion }),
     ...(dataLimit !== undefined && { MaxDataBytes: dataLimit.maxOwnBytes }),
   };

@@ -3,46 +3,46 @@ import { isCount, noBytes } from "../../lib/bytes.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
 import { decodeMembers, encodeMembers, type Member, type Members } from "../core/members.js";
 
-/** How many addresses of one member are kept. */
+/** Maximum number of addresses stored per member. */
 const maxAddresses = 8;
 
-/** What a node tells in each handshake. */
+/** The information that a node advertises in each handshake. */
 export interface Introduction {
-  /** Where the node can be reached. */
+  /** The node's advertised addresses. */
   readonly Addresses: string[];
-  /** The newest committed record of the members that the node knows, from `encodeMembers`. */
+  /** The latest committed member list known to the node, encoded by `encodeMembers`. */
   readonly Members: Uint8Array;
 }
 
 /**
- * Who the members are, and where they can be reached. What the log of this node says may be old, because the
- * node was down for long. So any two nodes that connect tell each other what they know.
+ * Tracks the cluster's members and their addresses. The local log may be stale after a long downtime, so nodes also
+ * exchange this information whenever they connect.
  *
- * An address may be wrong: the handshake proves who answers there, and the next address is tried.
+ * A wrong address is harmless: the handshake verifies the peer's identity, and the next address is tried.
  */
 export class PeerDirectory {
-  /** A member that this node may not be connected to can be reached at an address that was unknown. */
+  /** Called when a new address is discovered for a member that may be disconnected. */
   onMoved: (member: number) => void = () => {};
-  /** This node was a member, and is none any more. */
+  /** Called when this node has been removed from the cluster. */
   onRemoved: () => void = () => {};
-  /** Another node has a log, so the cluster is not new. */
+  /** Called when a peer has a non-empty log, which means that the cluster is not new. */
   onOldCluster: () => void = () => {};
-  /** Whether this node has no data, and can't know who the members are: see `Joining`. */
+  /** Returns true if this node has no data and therefore no reliable member list. See `Joining`. */
   hasNoData: () => boolean = () => false;
-  /** This node believes that it is alone in a new cluster, but these members have the data of an older one. */
+  /** Called when this node has bootstrapped a single-node cluster, but a peer reports an existing one. */
   onForgotten: (members: Members) => void = () => {};
   readonly #me: number;
   readonly #ownAddresses: readonly string[];
-  /** From the node list, or from the node that this one joined through. */
+  /** The initial member list, from the config file or from the node that this one joined through. */
   readonly #first: Members;
   #committed: Members;
-  /** The newest record in this node's log. It may be removed from there again. */
+  /** The latest member list in the local log. It may be uncommitted and later truncated. */
   #logged: Members;
-  /** This node's log has all records up to this index. A cluster that was restored from a backup begins far beyond. */
+  /** The local log reflects all membership changes up to this index, which is much higher after a restore. */
   #recordsUpTo = 0;
-  /** What the members themselves have told. */
+  /** The addresses that each member has advertised itself. */
   readonly #told = new Map<number, readonly string[]>();
-  /** What records have said, the newest first. */
+  /** The addresses found in member lists, newest first. */
   readonly #recorded = new Map<number, readonly string[]>();
 
   constructor(me: number, first: Members, ownAddresses: readonly string[]) {
@@ -55,8 +55,9 @@ export class PeerDirectory {
   }
 
   /**
-   * What this node tells others. If it has never had another member, it names none. The others may belong to an older
-   * cluster, from whose backup this node was restored: they would believe this node, and forget each other.
+   * What this node advertises to peers. A node that has never had a peer omits its member list: it may have been
+   * restored from the backup of a cluster that is still running, whose members would adopt the list and drop each
+   * other.
    */
   get introduction(): Introduction {
     if (this.isAlone) return { Addresses: [...this.#ownAddresses], Members: noBytes };
@@ -70,7 +71,7 @@ export class PeerDirectory {
     };
   }
 
-  /** Takes over what the log of this node says. */
+  /** Updates the directory from the local log. */
   logHas(newest: Members, committed: Members, commitIndex = committed.index): void {
     this.#logged = newest;
     this.#noteAddresses(newest);
@@ -79,9 +80,9 @@ export class PeerDirectory {
   }
 
   /**
-   * The node `member` has introduced itself in a handshake. Only a member may do so, or a node at an address that
-   * this node's operator has named: what it says of others is believed. Returns true if its addresses were unknown.
-   * @throws Error if the introduction makes no sense.
+   * Processes a handshake introduction from `member` and returns true if it contains new addresses. Its member list is
+   * trusted, so call this only for members or for addresses configured by the operator.
+   * @throws Error if the introduction is malformed.
    */
   met(member: number, { Addresses, Members: record }: Introduction): boolean {
     const before = this.#addressesOf(member);
@@ -89,7 +90,7 @@ export class PeerDirectory {
       const members = readMembers(record);
       if (members.index > 0) this.onOldCluster();
       if (!this.isAlone || this.hasNoData()) this.#learn(members);
-      // A record that comes from a node list does not show that the other node has data.
+      // A member list with index 0 comes from a config file and does not prove that the peer has data.
       else if (members.index > 0 && members.nextId > this.#committed.nextId)
         this.onForgotten(members);
     }
@@ -99,8 +100,8 @@ export class PeerDirectory {
   }
 
   /**
-   * Why the node lists of a new cluster don't fit together, or null. With two lists, a majority of each could elect a
-   * leader. Once the log has a record of the members, the lists don't count.
+   * Returns an error message if two nodes of a new cluster have different initial members; otherwise null. Differing
+   * lists could each elect a leader. Once the log contains a member list, the config files are ignored.
    */
   describeConfigMismatch({ Members: record }: Introduction): string | null {
     if (record.length === 0 || this.isAlone || this.#committed.index > 0) return null;
@@ -109,10 +110,10 @@ export class PeerDirectory {
       members.map(({ id }) => id).join(", "),
     );
     if (theirs.index > 0 || client === server) return null;
-    return `the node lists differ: the client's has nodes ${client}, the server's ${server}`;
+    return `the config files differ: the client lists nodes ${client}, the server lists ${server}`;
   }
 
-  /** Where `member` says that it can be reached; undefined if it has told nothing. */
+  /** Returns the addresses that `member` has advertised, or undefined if there are none. */
   toldBy(member: number): readonly string[] | undefined {
     const told = member === this.#me ? this.#ownAddresses : this.#told.get(member);
     return told?.length === 0 ? undefined : told;
@@ -124,12 +125,12 @@ export class PeerDirectory {
     return members.find(isThis) ?? this.#committed.members.find(isThis);
   }
 
-  /** Whether this node's cluster has never had another one. */
+  /** True if this node is the only member that its cluster has ever had. */
   get isAlone(): boolean {
     return Math.max(this.#logged.nextId, this.#committed.nextId) === 1;
   }
 
-  /** Whether this node also listens to members that it does not know. */
+  /** True if this node may have lost its member list, and therefore also accepts unknown members. */
   get maybeForgotMembers(): boolean {
     return this.isAlone || this.hasNoData();
   }
@@ -139,8 +140,8 @@ export class PeerDirectory {
   }
 
   /**
-   * Whether this node was removed. If the cluster was restored from a backup, it may have given the node's id to another
-   * one, which has another data directory.
+   * True if this node has been removed. This includes the case where a cluster restored from a backup has reassigned
+   * this node's id to a node with a different data directory.
    */
   get isRemoved(): boolean {
     const [before, now] = [this.#first, this.#committed].map(
@@ -150,7 +151,7 @@ export class PeerDirectory {
     return isReplaced || this.wasRemoved(this.#me);
   }
 
-  /** The id that the certificate of `member` must name. Undefined: no certificate is right. */
+  /** Returns the id required in the certificate of `member`, or undefined if no certificate is accepted. */
   certificateIdOf(member: number): string | undefined {
     const found = this.find(member);
     if (found === undefined) return undefined;
@@ -159,7 +160,7 @@ export class PeerDirectory {
     );
   }
 
-  /** Where to look for `member`, the most likely place first. */
+  /** Returns the candidate addresses of `member`, most likely first. */
   addressesOf(member: number): readonly ServerAddress[] {
     return this.#addressesOf(member).flatMap((text) => parseAddress(text) ?? []);
   }
@@ -188,7 +189,7 @@ function merged(first: readonly string[] = [], then: readonly string[] = []): re
   return [...new Set([...first, ...then])].slice(0, maxAddresses);
 }
 
-/** @throws Error unless another node has sent a record that makes sense. */
+/** @throws Error if the member list received from a peer is malformed. */
 function readMembers(bytes: Uint8Array): Members {
   const record = decodeMembers(bytes) as Members | null;
   const isRecord =
@@ -198,7 +199,7 @@ function readMembers(bytes: Uint8Array): Members {
     isListOf(record.oldVoters, isCount) &&
     isListOf(record.members, (member) => isCount(member?.id) && isListOf(member.addresses, isText));
   if (isRecord) return record;
-  throw new Error("the record of the members makes no sense");
+  throw new Error("malformed member list");
 }
 
 function isListOf<T>(list: readonly T[] | undefined, isItem: (item: T) => boolean): boolean {

@@ -8,9 +8,8 @@ import { varintBytes, maxVarintBytes } from "../../lib/varint.js";
 import type { AppendEntries, AppendEntriesReply, LogEntry } from "../core/types.js";
 
 /*
- * Hand-written codecs for the messages that replicate each put, AppendEntriesArgs and
- * AppendEntriesReply of raftRPC.proto. They read and write the core's own types. A property test
- * compares them with protobufjs.
+ * Hand-written codecs for the replication hot path: AppendEntriesArgs and AppendEntriesReply in raftRPC.proto. They
+ * encode and decode the core's types directly. A property test checks them against protobufjs.
  */
 
 const commandTag = tag.bytes1;
@@ -19,16 +18,16 @@ const logIndexTag = tag.varint3;
 const typeTag = tag.varint4;
 
 /**
- * The largest size of an AppendEntries with one entry, without the command: six numbers of up to 9
- * bytes with their tags, `admits` with up to 11, and the entry with its two numbers and two lengths.
+ * Maximum encoded size of a single-entry AppendEntries, excluding the command: six tagged integers of up to 9 bytes,
+ * `admits` with up to 11, and the entry's two integers and two length prefixes.
  */
 export const appendOverheadBytes = 6 * 9 + 11 + 2 * 9 + 2 * 6;
 
-/** `AppState` of a node that votes. C++ nodes ignore a success with another state. */
+/** The `AppState` of a voting node. C++ nodes ignore a successful reply with any other state. */
 const appStateNormal = 1;
 
 /**
- * The codec of one Raft group. It keeps the bytes of the last entries, because a leader sends the same
+ * Creates the codec for one Raft group. It caches the most recently encoded entries, because a leader sends the same
  * entries to all followers.
  */
 export function newAppendEntriesCodec(): Codec<AppendEntries> {
@@ -80,7 +79,7 @@ class EntriesEncoder {
   }
 }
 
-/** Large commands are not copied: each request sends them from the memory where they are. */
+/** Large commands are sent zero-copy instead of being cached. */
 function isLarge({ command }: LogEntry): boolean {
   return command.length >= rpcLimits.minZeroCopyBytes;
 }
@@ -88,7 +87,7 @@ function isLarge({ command }: LogEntry): boolean {
 function encodeEntries(entries: readonly LogEntry[]): Uint8Array {
   let size = 0;
   for (const entry of entries) size += withHead(entrySize(entry));
-  // The writer needs room for the longest varint before it writes any number.
+  // The writer reserves space for a maximum-length varint before writing any integer.
   const writer = new ByteWriter(size + maxVarintBytes);
   for (const entry of entries) writeEntry(writer, entry);
   return writer.take();
@@ -99,7 +98,7 @@ function entrySize({ command, term, index, type = 0 }: LogEntry): number {
   return commandSize + numberSize(term) + numberSize(index) + numberSize(type);
 }
 
-/** The size with the tag and the length in front. */
+/** Adds the size of the tag and the length prefix. */
 function withHead(size: number): number {
   return 1 + varintBytes(size) + size;
 }
@@ -141,7 +140,7 @@ function readAppendEntries(reader: MessageReader): AppendEntries {
 
 function readEntry(reader: MessageReader): LogEntry {
   const end = reader.uint32() + reader.pos;
-  if (end > reader.len) throw new RangeError("an entry ends after the message");
+  if (end > reader.len) throw new RangeError("an entry extends past the end of the message");
   let command: Uint8Array = noBytes;
   let term = 0;
   let index = 0;
@@ -154,7 +153,7 @@ function readEntry(reader: MessageReader): LogEntry {
     else if (field === typeTag) type = reader.int32();
     else reader.skipType(field & 7);
   }
-  if (reader.pos !== end) throw new RangeError("a field ends after its entry");
+  if (reader.pos !== end) throw new RangeError("a field extends past the end of its entry");
   return type === 0 ? { index, term, command } : { index, term, command, type };
 }
 

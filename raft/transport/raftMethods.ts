@@ -13,7 +13,7 @@ import { appendEntriesReplyCodec, newAppendEntriesCodec } from "./raftCodec.js";
 
 export type AppendEntriesMethod = MethodDescriptor<AppendEntries, AppendEntriesReply>;
 
-/** AppendEntries with the codecs of `raftCodec.ts`. Each Raft group needs a method of its own. */
+/** AppendEntries with the codecs from `raftCodec.ts`. Each Raft group needs its own instance. */
 export function newAppendEntriesMethod(): AppendEntriesMethod {
   const { AppendEntries } = raftRpcMethods;
   return { ...AppendEntries, request: newAppendEntriesCodec(), response: appendEntriesReplyCodec };
@@ -21,7 +21,7 @@ export function newAppendEntriesMethod(): AppendEntriesMethod {
 
 export const raftService = withMethods(raftRpcDescriptor, [newAppendEntriesMethod()]);
 
-// --- between the messages on the wire and those of the core
+// --- Conversions between wire messages and core messages
 
 type VoteArgs = raftRpcProctoc.RequestVoteArgs.$Properties;
 type VoteReply = raftRpcProctoc.RequestVoteReply.$Properties;
@@ -96,7 +96,7 @@ export function fromSnapshotRequest(args: raftRpcProctoc.InstallSnapshotRequest)
     totalSize: args.TotalSize,
     done: args.Done,
     data: args.Data,
-    // `ClusterId` is a view of the receive buffer, which will be used again.
+    // Copy `ClusterId`: it is a view of the receive buffer, which will be reused.
     ...(version > 0 && { clusterVersion: { version, id: Uint8Array.from(args.ClusterId) } }),
     ...(args.Members.length > 0 && { members: decodeMembers(args.Members) }),
   };

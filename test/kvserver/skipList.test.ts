@@ -305,7 +305,7 @@ describe("SkipList.snapshotIterator", () => {
     const list = new SkipList();
     list.put(bytes("k"), bytes("v"));
     const first = list.snapshotIterator();
-    expect(() => list.snapshotIterator()).toThrow(/open already/);
+    expect(() => list.snapshotIterator()).toThrow(/already open/);
     first.close();
     first.close();
     expect(first.next()).toBeNull();

@@ -90,11 +90,11 @@ it("an operator raises the version while the old program is down, and it is refu
 
   // Its own log ends before the raising.
   const older = start(2, oldProgram);
-  const text = "the cluster has version 2, and the client's program knows only 1: install a newer";
+  const text = "the cluster version is 2, but the client supports only up to 1: upgrade";
   await eventually("the old node hears why", async () => older.output.includes(text));
   const others = [0, 1].map((id) => cluster.processes.get(id)!);
   await eventually("the others log it", async () =>
-    others.some(({ output }) => output.includes(`refused a node: ${text}`)),
+    others.some(({ output }) => output.includes(`rejected a node's handshake: ${text}`)),
   );
 
   await cluster.stop(2, "SIGTERM");

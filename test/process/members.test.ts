@@ -180,7 +180,8 @@ test("a new node with a longer node list does not stop the only node that has da
     await eventually(
       "node 0 has answered, or ended",
       async () =>
-        /can't authenticate/.test(second.output + first.errors) || first.child.exitCode !== null,
+        /authentication with .* failed/.test(second.output + first.errors) ||
+        first.child.exitCode !== null,
     );
     expect(first.errors).toBe("");
     expect(second.output).toContain(`a new node joins with \\"mprpc server --join\\"`);

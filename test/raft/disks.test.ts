@@ -94,7 +94,7 @@ it("a follower without room for the leader's snapshot goes on, and takes it late
   cluster.disks[id]!.freeBytes = () => 10;
   const back = await cluster.start(id);
   const warnings = await eventually("its complaint", async () =>
-    cluster.warnings.includes("no room for a snapshot"),
+    cluster.warnings.includes("not enough disk space for a snapshot"),
   );
   expect(warnings).toBe(true);
   expect(back.failure).toBeNull();

@@ -173,7 +173,7 @@ describe("a snapshot of the state", () => {
   test("can be taken again after one was abandoned", () => {
     const machine = sample();
     const unused = captureState(machine);
-    expect(() => captureState(machine)).toThrow(/open already/);
+    expect(() => captureState(machine)).toThrow(/already open/);
     unused.close();
     for (const chunk of captureState(machine)) {
       expect(chunk.length).toBeGreaterThan(0);

@@ -180,7 +180,7 @@ describe("a node that may be a C++ node", () => {
 
   test("is unknown again after its connection was lost", async () => {
     const { inner, handshake, connect, peer, found } = await readyCppNode();
-    expect(found).toEqual(["peer is a C++ node, and ready"]);
+    expect(found).toEqual(["peer is a C++ node and is ready"]);
     inner.onLost();
     sendAll(peer, []);
     connect();
@@ -265,11 +265,11 @@ describe("a C++ node", () => {
     const { peer, lines } = await readyCppNode();
     for (let i = 0; i < 100; i++) peer.AppendEntries(append(compact), () => {});
     expect(lines).toEqual([
-      "this C++ node can't be brought up to date: it can't apply entries that were written before commandCodec=boost was set",
+      "the C++ node cannot catch up: it cannot apply entries that were written before commandCodec=boost was set",
     ]);
     vi.advanceTimersByTime(6_000);
     peer.InstallSnapshot(chunk, () => {});
-    expect(lines[1]).toContain("needs entries that only a snapshot still holds");
+    expect(lines[1]).toContain("the entries that it needs have been compacted");
   });
 
   test("nothing is answered after `close`", async () => {

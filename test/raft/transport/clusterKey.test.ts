@@ -36,7 +36,7 @@ test("a key file is created with its directory and owner-only permissions, and n
   const text = await readFile(file, "utf8");
   expect((await stat(file)).mode & 0o777).toBe(0o600);
   expect(await readdir(path.dirname(file))).toEqual(["cluster.key"]);
-  await expect(ClusterKey.create(file)).rejects.toThrow(`${file}: there is already a cluster key`);
+  await expect(ClusterKey.create(file)).rejects.toThrow(`${file}: a cluster key already exists`);
   expect(await readFile(file, "utf8")).toBe(text);
   expect(await readdir(path.dirname(file))).toEqual(["cluster.key"]);
   await ClusterKey.load(file);
@@ -57,13 +57,13 @@ test.each([0o640, 0o604, 0o620])(
 );
 
 test.each([
-  ["", 'no line "clusterId="'],
-  [`clusterId=${id}\n`, 'no line "key="'],
-  [`key=${first}\n`, 'no line "clusterId="'],
+  ["", 'no "clusterId=" line'],
+  [`clusterId=${id}\n`, 'no "key=" line'],
+  [`key=${first}\n`, 'no "clusterId=" line'],
   [`clusterId=${id}\nkey=${first}0\n`, ':2: expected "clusterId=" with 32'],
   [`clusterId=${id}\nkey=${first.slice(2)}\n`, ":2: expected"],
   [`# secret\n\nkey ${first}\n`, ":3: expected"],
-  [`clusterId=${id}\nclusterId=${id}\nkey=${first}`, ":2: a second clusterId"],
+  [`clusterId=${id}\nclusterId=${id}\nkey=${first}`, ":2: duplicate clusterId"],
 ])("rejects a malformed key file without revealing its content: %j", async (text, message) => {
   const error = await loaded(text).then(
     () => new Error("the key file was accepted"),

@@ -90,7 +90,7 @@ function connect(certificate?: Issued, own?: PeerDirectory): () => Promise<strin
 
 test("a node is accepted only with its own certificate", async () => {
   const foreign = await Authority.create();
-  const refusal = /^UNAUTHENTICATED.*the client's certificate is not that of node 0/;
+  const refusal = /^UNAUTHENTICATED.*the client's certificate does not belong to node 0/;
   expect(await connect(certificates[0])()).toBe("answered");
   expect(await connect(certificates[2])()).toMatch(refusal);
   expect(await connect(await authority.issueClient("node 0"))()).toMatch(refusal);
@@ -105,7 +105,9 @@ test("a replaced node is denied access, even on an open connection", async () =>
   expect(await send()).toBe("answered");
   change(({ members }) => members.map((member) => ({ ...member, certificateId: idOfNode(7) })));
   expect(await send()).toMatch(/^UNAUTHENTICATED: node 0 was shut out/);
-  expect(await send()).toMatch(/^UNAUTHENTICATED.*the client's certificate is not that of node 0/);
+  expect(await send()).toMatch(
+    /^UNAUTHENTICATED.*the client's certificate does not belong to node 0/,
+  );
 });
 
 test("a removed node is denied access and notified of its removal", async () => {

@@ -114,7 +114,7 @@ describe("the handshake rejects", () => {
   test("a server that is not the expected member", async () => {
     const { port, node } = await startNode();
     expect(await call(port, 0, 2)).toBe(
-      `UNAUTHENTICATED: authenticating with 127.0.0.1:${port}: node 1 answers where node 2 should: do all machines have the same node list?`,
+      `UNAUTHENTICATED: authenticating with 127.0.0.1:${port}: expected node 2 at this address but found node 1: check that all machines have the same config file`,
     );
     expect(node.callers).toEqual([]);
   });
@@ -140,7 +140,7 @@ describe("the handshake rejects", () => {
     });
     ends.push(() => provider.close(0));
     const { port } = await provider.run("127.0.0.1", 0);
-    expect(await call(port)).toContain("does not prove that it has the cluster key");
+    expect(await call(port)).toContain("failed to prove that it has the cluster key");
     expect(seen).toEqual(["Hello"]);
   });
 });
@@ -191,7 +191,7 @@ describe("cluster version", () => {
   test("a node with an outdated binary is rejected, and both sides report why", async () => {
     const client = nodeWith(0, 1, 1);
     const server = nodeWith(1, 2, 2);
-    const why = "the cluster has version 2, and the client's program knows only 1: install a newer";
+    const why = "the cluster version is 2, but the client supports only up to 1: upgrade";
     expect(await connectNodes(client.handshake, server.handshake)).toMatch(why);
     expect(server.warnings).toEqual([expect.stringContaining(why)]);
     expect(client.warnings).toEqual([expect.stringContaining(why)]);
@@ -199,7 +199,7 @@ describe("cluster version", () => {
 
   test("a node does not connect to a peer with an outdated binary", async () => {
     const client = nodeWith(0, 2, 2);
-    const why = "the cluster has version 2, and the server's program knows only 1: install a newer";
+    const why = "the cluster version is 2, but the server supports only up to 1: upgrade";
     expect(await connectNodes(client.handshake, nodeWith(1, 1, 1).handshake)).toMatch(why);
     expect(client.shown).toEqual([]);
     expect(client.warnings).toEqual([expect.stringContaining(why)]);
@@ -251,9 +251,9 @@ function connectWith(client: number, server: number): Promise<string> {
 test("nodes of a new cluster must have the same member list, to prevent split brain", async () => {
   expect(await connectWith(3, 3)).toBe("authenticated");
   const refusal =
-    "the node lists differ: the client's has nodes 0, 1, 2, the server's 0, 1, 2, 3, 4";
+    "the config files differ: the client lists nodes 0, 1, 2, the server lists 0, 1, 2, 3, 4";
   expect(await connectWith(3, 5)).toContain(refusal);
-  expect(await connectWith(5, 3)).toContain("the client's has nodes 0, 1, 2, 3, 4");
+  expect(await connectWith(5, 3)).toContain("the client lists nodes 0, 1, 2, 3, 4");
 });
 
 /** Starts a proxy that records what the client sends. */
@@ -288,7 +288,9 @@ test("a replayed handshake does not authenticate another connection", async () =
   for (const chunk of tap.heard) thief.write(chunk);
   await eventually("the call arrives", async () => node.callers.length === 2);
   expect(node.callers[1]).toBeUndefined();
-  await eventually("a refusal", async () => Buffer.concat(replies).includes("the proof is wrong"));
+  await eventually("a refusal", async () =>
+    Buffer.concat(replies).includes("invalid cluster key proof"),
+  );
 });
 
 /** Opens an attacker's connection. */
@@ -307,7 +309,7 @@ describe("a connection allows", () => {
     const rubbish = { Hello: Buffer.from("rubbish") };
     await expect(callUnary(connection, Hello, rubbish)).rejects.toThrow("can't be decoded");
     await expect(honest.authenticate(connection)).rejects.toThrow(
-      "there was a handshake on this connection before",
+      "a handshake was already attempted on this connection",
     );
   });
 
@@ -322,19 +324,17 @@ describe("a connection allows", () => {
       },
     };
     await expect(honest.authenticate(guessFirst)).rejects.toThrow(
-      "no hello came shortly before the proof",
+      "the proof has no preceding hello, or the hello has expired",
     );
   });
 
   test("no proof without a hello, and no oversized hello", async () => {
     const connection = await open();
     await expect(callUnary(connection, Prove, { Proof: Buffer.alloc(32) })).rejects.toThrow(
-      "no hello came shortly before the proof",
+      "the proof has no preceding hello, or the hello has expired",
     );
     const large = { Hello: Buffer.alloc(2_000) };
-    await expect(callUnary(await open(), Hello, large)).rejects.toThrow(
-      "may have at most 1024 bytes",
-    );
+    await expect(callUnary(await open(), Hello, large)).rejects.toThrow("exceeds 1024 bytes");
   });
 });
 
@@ -352,5 +352,5 @@ test("a peer that never responds is logged, unless it may be a C++ node", async 
     const credentials = handshake.credentialsFor(maybeOriginal ? 1 : 2, maybeOriginal);
     await expect(credentials.authenticate(silent)).rejects.toThrow("no reply in time");
   }
-  expect(warnings).toEqual([expect.stringContaining("node 2 and this one can't authenticate")]);
+  expect(warnings).toEqual([expect.stringContaining("authentication with node 2 failed")]);
 });

@@ -109,6 +109,6 @@ test.each(["rubbish", "null", "{}", '{"index":1,"nextId":1,"oldVoters":[],"membe
   "rejects a malformed introduction: %s",
   (text) => {
     const introduction = { Addresses: [], Members: Buffer.from(text) };
-    expect(() => bookOf(0).met(1, introduction)).toThrow(/makes no sense|not valid JSON/);
+    expect(() => bookOf(0).met(1, introduction)).toThrow(/malformed member list|not valid JSON/);
   },
 );
