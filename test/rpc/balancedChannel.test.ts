@@ -22,7 +22,7 @@ import {
 
 afterEach(closeAll);
 
-/** Starts providers that answer Get with their own number. */
+/** Starts providers that reply to Get with their index. */
 async function startAll(count: number): Promise<Running[]> {
   const all = [];
   for (let n = 0; n < count; n++) {
@@ -66,7 +66,7 @@ describe("pick_first", () => {
     expect(await ask(stub, 2)).toBe("22");
   });
 
-  test("skips servers that can't be reached", async () => {
+  test("skips unreachable servers", async () => {
     const [only] = await startAll(1);
     const { stub } = balance([await deadPort(), await deadPort(), only!.port]);
     expect(await ask(stub, 2)).toBe("00");
@@ -97,19 +97,22 @@ describe("pick_first", () => {
 });
 
 describe("round_robin", () => {
-  test("sends calls to all connected servers in turn", async () => {
+  test("rotates calls over all connected servers", async () => {
     const all = await startAll(3);
     const { channel, stub } = balance(
       all.map(({ port }) => port),
       { policy: "round_robin" },
     );
     await stub.Get({});
-    await until(() => channel.channels.every(({ state }) => state === "ready"), "all connected");
+    await until(
+      () => channel.channels.every(({ state }) => state === "ready"),
+      "all servers are connected",
+    );
     const answers = await ask(stub, 9);
     for (const n of ["0", "1", "2"]) expect(answers.split(n)).toHaveLength(4);
   });
 
-  test("leaves out a lost server until it is restarted", async () => {
+  test("skips a disconnected server until it is restarted", async () => {
     const all = await startAll(2);
     const options = { policy: "round_robin", minBackoffMs: 1, maxBackoffMs: 2 } as const;
     const ports = all.map(({ port }) => port);
@@ -122,11 +125,11 @@ describe("round_robin", () => {
     await until(() => {
       void stub.Get({});
       return channel.channels[0]!.state === "ready";
-    }, "the first is connected again");
+    }, "the first server is reconnected");
     expect((await ask(stub, 4)).split("0")).toHaveLength(3);
   });
 
-  test("hardly asks a server that accepts connections and does not answer", async () => {
+  test("sends few calls to a server that accepts connections but does not respond", async () => {
     let waiting = new MprpcController();
     let unanswered = 0;
     const hung = await rawServer(({ socket }) => {
@@ -140,7 +143,7 @@ describe("round_robin", () => {
     for (let call = 0; call < 40; call++) {
       waiting = new MprpcController();
       await stub.Get({}, waiting).catch(() => {});
-      // Time for the next connection to the server.
+      // Allow time to reconnect to the server.
       await settled();
     }
     expect(unanswered).toBe(2);
@@ -148,7 +151,7 @@ describe("round_robin", () => {
 });
 
 describe("a call", () => {
-  test("that may have been run is not sent to another server", async () => {
+  test("that may have been executed is not sent to another server", async () => {
     const all = await startAll(2);
     let runs = 0;
     const gate = deferred();
@@ -210,7 +213,7 @@ describe("a call", () => {
   });
 });
 
-test("a stream goes to the next server when the first can't be reached", async () => {
+test("a stream fails over to the next server when the first is unreachable", async () => {
   const { port } = await startFeed();
   const { channel } = balance([await deadPort(), port]);
   const seen: string[] = [];
@@ -218,7 +221,7 @@ test("a stream goes to the next server when the first can't be reached", async (
   expect(seen).toEqual(["one", "two"]);
 });
 
-test("calls on a closed channel fail, and an empty address list is refused", async () => {
+test("calls on a closed channel fail, and an empty address list is rejected", async () => {
   const [one] = await startAll(1);
   const { channel, stub } = balance([one!.port, one!.port]);
   await stub.Get({});

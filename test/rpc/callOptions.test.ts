@@ -1,4 +1,4 @@
-/** The options of a call that may take several attempts, and `parent`. */
+/** The call options `waitForReady`, `retry` and `parent`. */
 import { afterEach, describe, expect, test } from "vitest";
 import {
   BalancedChannel,
@@ -15,7 +15,7 @@ import { replyFrame, scriptedServer } from "./wireFrames.js";
 
 afterEach(closeAll);
 
-/** A port on which nobody listens. */
+/** Returns a port with no listener. */
 async function freePort(): Promise<number> {
   const { provider, port } = await startFeed();
   await provider.close(0);
@@ -25,7 +25,7 @@ async function freePort(): Promise<number> {
 const unavailable = new RpcError(RpcStatus.UNAVAILABLE, "not now");
 
 describe("waitForReady", () => {
-  test("waits for a server that starts later, for one reply and for a stream", async () => {
+  test("waits for a server that starts later, for unary and streaming calls", async () => {
     const port = await freePort();
     const options = { waitForReady: true };
     const channel = openChannel(port);
@@ -40,7 +40,7 @@ describe("waitForReady", () => {
     expect(await stream).toEqual({ values: ["one", "two"], error: null });
   });
 
-  test("ends with the deadline, which says why there was no connection", async () => {
+  test("fails at the deadline and reports the connection error", async () => {
     const channel = openChannel(await freePort());
     const reply = get(channel, "k", { waitForReady: true, timeoutMs: 500 });
     await expect(reply).rejects.toMatchObject({
@@ -49,7 +49,7 @@ describe("waitForReady", () => {
     });
   });
 
-  test("ends at once with a cancel, and with the channel", async () => {
+  test("fails immediately when the call is canceled or the channel is closed", async () => {
     const channel = openChannel(await freePort());
     const abort = new AbortController();
     const controller = new MprpcController({ waitForReady: true });
@@ -70,7 +70,7 @@ describe("waitForReady", () => {
 describe("retry", () => {
   const retry = { maxAttempts: 3, initialBackoffMs: 1 };
 
-  test("repeats a failed call up to maxAttempts, and no other failure", async () => {
+  test("retries retryable failures up to maxAttempts, and no others", async () => {
     const { feed, port } = await startFeed();
     const channel = openChannel(port);
     const codes: string[] = [];
@@ -95,7 +95,7 @@ describe("retry", () => {
     expect(codes).toEqual(["fine 3", "UNAVAILABLE 3", "ABORTED 1", "fine 2", "UNAVAILABLE 1"]);
   });
 
-  test("makes no attempt that would begin after the deadline", async () => {
+  test("makes no attempt that would start after the deadline", async () => {
     const { feed, port } = await startFeed();
     feed.get = () => {
       throw unavailable;
@@ -110,7 +110,7 @@ describe("retry", () => {
     });
   });
 
-  test("repeats a stream before its first message, and not afterwards", async () => {
+  test("retries a stream only before its first message", async () => {
     const { feed, port } = await startFeed();
     const channel = openChannel(port);
     let calls = 0;
@@ -128,7 +128,7 @@ describe("retry", () => {
     expect([values, error?.code, calls]).toEqual([["a"], "UNAVAILABLE", 4]);
   });
 
-  test("sends streamed requests again, unless too many of them were taken", async () => {
+  test("replays streamed requests, unless too many were already consumed", async () => {
     const { upload, port } = await startUpload();
     const channel = openChannel(port);
     const seen: string[] = [];
@@ -148,14 +148,14 @@ describe("retry", () => {
     expect(upload.controllers).toHaveLength(4);
   });
 
-  test("sends all streamed requests again, although replies to the first ones arrive meanwhile", async () => {
+  test("replays all streamed requests, even if replies to the first ones arrive meanwhile", async () => {
     const { upload, port } = await startUpload();
     const many = Array.from({ length: 1_000 }, (_, index) => String(index));
     upload.echo = async function* (requests) {
       const isFirst = upload.controllers.length === 1;
       for await (const { Key } of requests) {
         if (!isFirst) yield { Value: Key };
-        // All requests together take less than half a window.
+        // All requests together fit in half a window.
         else if (text(Key) === many.at(-1)) throw unavailable;
       }
     };
@@ -164,11 +164,11 @@ describe("retry", () => {
   });
 });
 
-test("streamed requests that a closing server refuses go to the next connection", async () => {
+test("streamed requests rejected by a draining server are resent on the next connection", async () => {
   const bodies: string[] = [];
   const { port } = await scriptedServer((connection, { flags, call_id, args_size }) => {
     if (flags === 0) bodies.push("");
-    // The first frame shows the client which revision the server speaks.
+    // The first frame reveals the server's protocol version to the client.
     if (flags === 0) connection.send(replyFrame({ flags: 4 }));
     if (flags === 32) bodies.push(`${bodies.pop()}${args_size} `);
     if (flags !== 64) return;
@@ -181,10 +181,10 @@ test("streamed requests that a closing server refuses go to the next connection"
   expect(bodies).toEqual(["3 5 ", "3 5 "]);
 });
 
-test("a stream that a closing server refuses must begin in time on the next connection", async () => {
+test("a stream rejected by a draining server still has a start timeout on the next connection", async () => {
   const server = await scriptedServer((connection, { call_id }, n) => {
     const { length } = server.connections;
-    // The second connection stays silent, as a server that hangs.
+    // The second connection stays silent, like a hung server.
     if (length === 2) return;
     if (n === 0) connection.send(replyFrame({ call_id }));
     if (n !== 1) return;
@@ -200,7 +200,7 @@ test("a stream that a closing server refuses must begin in time on the next conn
 });
 
 describe("parent", () => {
-  test("passes the deadline and the cancel of a handler's call on", async () => {
+  test("propagates the deadline and cancellation of a handler's call", async () => {
     const inner = await startFeed();
     inner.feed.get = (_request, controller) =>
       new Promise((_resolve, reject) => {
@@ -237,15 +237,15 @@ describe("parent", () => {
     expect(["CANCELLED", "DEADLINE_EXCEEDED"]).toContain(code);
   });
 
-  test("takes no memory for calls that have ended, beside a signal that lives on", async () => {
+  test("does not leak completed calls when combined with a long-lived signal", async () => {
     const { signal } = new AbortController();
     const heapAfterCalls = async (): Promise<number> => {
       for (let call = 0; call < 10_000; call++) {
         new MprpcController({ parent: new MprpcController(), signal }).reset();
-        // What weak references point to is held until the end of a turn.
+        // WeakRef targets are kept alive until the end of the tick.
         if (call % 500 === 0) await new Promise((resolve) => setImmediate(resolve));
       }
-      // What the first collection finds is forgotten in a later turn.
+      // Finalizers for the first collection run in a later tick.
       for (let round = 0; round < 4; round++) {
         collectGarbage();
         await settled();
@@ -257,7 +257,7 @@ describe("parent", () => {
     expect((await heapAfterCalls()) - before).toBeLessThan(600_000);
   });
 
-  test("ends calls together with a signal of their own", async () => {
+  test("cancels calls that also have their own signal", async () => {
     const { feed, port } = await startFeed();
     feed.watch = async function* (_request, { abortSignal }) {
       yield* texts("first");

@@ -55,7 +55,7 @@ const get = (stub: kvServerRpc_Stub, key: string, options?: CallOptions | MprpcC
   stub.Get({ Key: bytes(key) }, options);
 
 describe("a call", () => {
-  test("gets its reply, and both sides know the revision", async () => {
+  test("receives its reply, and both sides learn the protocol version", async () => {
     const running = await pair();
     let seen: MprpcController | undefined;
     running.service.get = (request, controller) => {
@@ -79,9 +79,9 @@ describe("a call", () => {
     }
   });
 
-  test("may be answered out of order", async () => {
+  test("may complete out of order", async () => {
     const running = await pair();
-    await get(running.stub, "first, to learn the revision");
+    await get(running.stub, "first, to learn the protocol version");
     const { held } = hold(running);
     const keys = Array.from({ length: 300 }, (_, index) => `key ${index}`);
     const order: string[] = [];
@@ -90,7 +90,7 @@ describe("a call", () => {
       order.push(key);
       expect(text(reply.Value)).toBe(key);
     });
-    await until(() => held.size === keys.length, "all are running at once");
+    await until(() => held.size === keys.length, "all calls are running concurrently");
     const shuffled = keys.map((key, index) => [(index * 7919) % 300, key] as const);
     shuffled.sort(([a], [b]) => a - b);
     for (const [, key] of shuffled) held.get(key)!.resolve();
@@ -110,7 +110,7 @@ describe("a call", () => {
     await slow;
   });
 
-  test("carries metadata both ways", async () => {
+  test("carries metadata in both directions", async () => {
     const { stub, service } = await pair();
     service.get = (_request, controller) => {
       controller.replyMetadata = controller.metadata.map(({ key, value }) => ({
@@ -157,7 +157,7 @@ describe("a call fails", () => {
     expect(noService.errorText()).toBe("there is no service raftRpc");
   });
 
-  test("with INVALID_ARGUMENT when the request can't be decoded, and the connection stays", async () => {
+  test("with INVALID_ARGUMENT when the request can't be decoded, and the connection stays open", async () => {
     const { port } = await startProvider();
     const channel = openChannel(port);
     const garbled = {
@@ -175,7 +175,7 @@ describe("a call fails", () => {
     expect(text((await get(stub, "still here")).Value)).toBe("still here");
   });
 
-  test("with INTERNAL when the handler throws; only the server learns the reason", async () => {
+  test("with INTERNAL when the handler throws; the cause is reported only on the server", async () => {
     const { stub, errors } = await pair();
     const failure = await stub.Status({}).catch((error: unknown) => error);
     expect(failure).toBeInstanceOf(RpcError);
@@ -209,7 +209,7 @@ describe("a call fails", () => {
     await expect(get(stub, "k")).rejects.toMatchObject({ code: "INTERNAL" });
   });
 
-  test("unsent, with INVALID_ARGUMENT and the field's name, when the request can't be encoded", async () => {
+  test("without being sent, with INVALID_ARGUMENT and the field name, when the request can't be encoded", async () => {
     const { stub } = await pair();
     const controller = new MprpcController();
     await expect(stub.Get({ RequestId: 2 ** 60 }, controller)).rejects.toMatchObject({
@@ -220,7 +220,7 @@ describe("a call fails", () => {
     expect(text((await get(stub, "next")).Value)).toBe("next");
   });
 
-  test("unsent, when the request is over the channel's limit", async () => {
+  test("without being sent when the request exceeds the channel's limit", async () => {
     const { stub } = await pair({}, { maxRequestBytes: 100 });
     const controller = new MprpcController();
     await expect(get(stub, "x".repeat(101), controller)).rejects.toMatchObject({
@@ -229,7 +229,7 @@ describe("a call fails", () => {
     expect(controller.notSent).toBe(true);
   });
 
-  test("alone, when its request is over the provider's limit", async () => {
+  test("without affecting other calls when its request exceeds the provider's limit", async () => {
     const running = await pair({ maxRequestBytes: 1000 });
     await get(running.stub, "first");
     const { held } = hold(running);
@@ -257,7 +257,7 @@ describe("a call fails", () => {
   });
 });
 
-describe("deadlines and cancels", () => {
+describe("deadlines and cancellation", () => {
   test("a call fails at its deadline, and its handler is canceled", async () => {
     const running = await pair();
     await get(running.stub, "first");
@@ -274,7 +274,7 @@ describe("deadlines and cancels", () => {
     expect(canceled).toHaveBeenCalledTimes(1);
   });
 
-  test("a late reply to a call that has ended is ignored", async () => {
+  test("a late reply to a completed call is ignored", async () => {
     const running = await pair();
     await get(running.stub, "first");
     const { held } = hold(running);
@@ -304,7 +304,7 @@ describe("deadlines and cancels", () => {
         return [new MprpcController({ signal: abort.signal }), () => abort.abort()];
       },
     ],
-  ])("%s ends the call and cancels its handler", async (_name, make) => {
+  ])("%s cancels the call and its handler", async (_name, make) => {
     const running = await pair();
     await get(running.stub, "first");
     const { controllers } = hold(running);
@@ -318,7 +318,7 @@ describe("deadlines and cancels", () => {
     expect(running.stub.channel).toMatchObject({ state: "ready" });
   });
 
-  test("a call that is canceled before it begins is never sent", async () => {
+  test("a call that is canceled before it starts is never sent", async () => {
     const { stub, service } = await pair();
     const calls = vi.spyOn(service, "get");
     const early = new MprpcController();
@@ -332,7 +332,7 @@ describe("deadlines and cancels", () => {
     expect(calls).toHaveBeenCalledTimes(1);
   });
 
-  test("a call that has ended leaves no listener on its signal", async () => {
+  test("a completed call leaves no listener on its signal", async () => {
     const { stub } = await pair();
     const { signal } = new AbortController();
     const added = vi.spyOn(signal, "addEventListener");

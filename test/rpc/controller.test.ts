@@ -3,7 +3,7 @@ import { MprpcController, RpcError, RpcStatus } from "../../rpc/index.js";
 import { statusFromNumber, statusName } from "../../rpc/api/status.js";
 
 describe("RpcStatus", () => {
-  test("has gRPC's numbers and names", () => {
+  test("uses gRPC's codes and names", () => {
     expect(Object.entries(RpcStatus).map(([name, number]) => `${number} ${name}`)).toEqual([
       "0 OK",
       "1 CANCELLED",
@@ -25,7 +25,7 @@ describe("RpcStatus", () => {
     ]);
   });
 
-  test("an undefined number is UNKNOWN", () => {
+  test("maps an undefined code to UNKNOWN", () => {
     expect(statusFromNumber(14)).toBe(RpcStatus.UNAVAILABLE);
     expect(statusFromNumber(17)).toBe(RpcStatus.UNKNOWN);
     expect(statusFromNumber(2 ** 32 - 1)).toBe(RpcStatus.UNKNOWN);
@@ -34,7 +34,7 @@ describe("RpcStatus", () => {
 });
 
 describe("MprpcController", () => {
-  test("has the status, the text and the cause of a failure", () => {
+  test("exposes the status, text and cause of a failure", () => {
     const controller = new MprpcController();
     expect([controller.failed(), controller.errorText()]).toEqual([false, ""]);
     const cause = new Error("the disk is gone");
@@ -73,7 +73,7 @@ describe("MprpcController", () => {
     expect(new Error("another").stack).toMatch(/\n +at /);
   });
 
-  test("notifyOnCancel calls each listener once, even if it is added after the cancel", () => {
+  test("notifyOnCancel calls each listener once, even if it is added after cancellation", () => {
     const controller = new MprpcController();
     const early = vi.fn<() => void>();
     const late = vi.fn<() => void>();
@@ -87,7 +87,7 @@ describe("MprpcController", () => {
     expect(late).toHaveBeenCalledTimes(1);
   });
 
-  test("a listener that throws does not keep the others from being called", () => {
+  test("a throwing listener does not prevent the others from being called", () => {
     const controller = new MprpcController();
     const other = vi.fn<() => void>();
     controller.notifyOnCancel(() => {
@@ -98,7 +98,7 @@ describe("MprpcController", () => {
     expect(other).toHaveBeenCalledTimes(1);
   });
 
-  test("abortSignal is aborted by a cancel, even if it is first read later, and has a reason", () => {
+  test("abortSignal is aborted with a reason on cancellation, even if it is first accessed later", () => {
     const early = new MprpcController();
     const { abortSignal } = early;
     expect(abortSignal.aborted).toBe(false);

@@ -26,7 +26,7 @@ afterEach(closeAll);
 
 const denied = new RpcError(RpcStatus.PERMISSION_DENIED, "not you");
 
-/** Records when unary and streaming calls begin and end. */
+/** Records the start and end of unary and streaming calls. */
 function noting(name: string, notes: string[]): Interceptor {
   async function* through(messages: AsyncIterable<unknown>): AsyncGenerator {
     try {
@@ -56,7 +56,7 @@ const crossed =
   () =>
     Promise.resolve(reply);
 
-/** Repeats a call that fails with UNAVAILABLE; three attempts in all. */
+/** Retries a call that fails with UNAVAILABLE, up to three attempts in total. */
 const retrying: Interceptor = (next: CallNext) => async (call) => {
   for (let attempt = 1; ; attempt++) {
     try {
@@ -68,13 +68,13 @@ const retrying: Interceptor = (next: CallNext) => async (call) => {
   }
 };
 
-describe("interceptors of a channel", () => {
+describe("channel interceptors", () => {
   test("without interceptors the channel itself is returned", () => {
     const channel = openChannel(1);
     expect(interceptChannel(channel)).toBe(channel);
   });
 
-  test("run for every kind of call, in their order", async () => {
+  test("run in order for every kind of call", async () => {
     const { port } = await startFeed();
     const notes: string[] = [];
     const channel = interceptChannel(openChannel(port), noting("a", notes), noting("b", notes));
@@ -88,7 +88,7 @@ describe("interceptors of a channel", () => {
     expect(notes).toEqual(["a Get", "b Get", "b done", "a done"]);
   });
 
-  test("may add metadata, change the request and the reply", async () => {
+  test("may add metadata and modify the request and the reply", async () => {
     const { feed, port } = await startFeed();
     feed.get = ({ Key }, controller) => {
       controller.replyMetadata = controller.metadata;
@@ -129,7 +129,7 @@ describe("interceptors of a channel", () => {
     expect(feed.controllers).toEqual([]);
   });
 
-  test("may replace a failure by a reply", async () => {
+  test("may replace a failure with a reply", async () => {
     const channel = interceptChannel(openChannel(1), (next) => async (call) => {
       await expect(next(call)).rejects.toMatchObject({ code: "UNAVAILABLE" });
       return { kind: "unary", message: { Value: bytes("from the cache") } };
@@ -139,7 +139,7 @@ describe("interceptors of a channel", () => {
     expect(controller.status).toBe(RpcStatus.OK);
   });
 
-  test("may repeat a call", async () => {
+  test("may retry a call", async () => {
     const { feed, port } = await startFeed();
     let attempts = 0;
     feed.get = ({ Key }) => {
@@ -156,7 +156,7 @@ describe("interceptors of a channel", () => {
     expect(attempts).toBe(-7);
   });
 
-  test("keep the backpressure of a stream", async () => {
+  test("preserve the backpressure of a stream", async () => {
     const { feed, port } = await startFeed();
     const forever = endless(100);
     feed.watch = () => forever.iterable;
@@ -165,14 +165,14 @@ describe("interceptors of a channel", () => {
     const stream = watch(interceptChannel(plain, noting("a", notes)));
     await until(() => forever.made >= 10, "a window");
     await settled();
-    // The interceptors have taken one message, for which the server may send another.
+    // The interceptors have consumed one message, so the server may send one more.
     expect(forever.made).toBeLessThanOrEqual(11);
     for (let taken = 1; taken <= 100; taken++) {
       await stream.next();
       expect(forever.made).toBeLessThanOrEqual(12 + taken);
     }
     await stream.return();
-    await until(() => forever.closed === 1, "the handler was told");
+    await until(() => forever.closed === 1, "the handler's iterator was closed");
   });
 
   const ways = {
@@ -181,7 +181,7 @@ describe("interceptors of a channel", () => {
     "the signal": (_stream: unknown, abort: AbortController) => abort.abort(),
   };
   test.each(Object.entries(ways))(
-    "end with the handler when the client ends the stream by %s",
+    "are closed along with the handler when the client cancels the stream by %s",
     async (_name, giveUp) => {
       const { feed, port } = await startFeed();
       const forever = endless(10);
@@ -194,7 +194,7 @@ describe("interceptors of a channel", () => {
       await settled();
       giveUp(stream, abort);
       await until(() => forever.closed === 1, "the handler's iterator was closed");
-      await until(() => notes.includes("a ends"), "the interceptor's, too");
+      await until(() => notes.includes("a ends"), "the interceptor's iterator was closed");
       expect(stream.controller.status).toBe(RpcStatus.CANCELLED);
     },
   );
@@ -213,8 +213,8 @@ describe("interceptors of a channel", () => {
   });
 });
 
-describe("interceptors of a provider", () => {
-  test("run for every kind of call, in their order, and may change calls", async () => {
+describe("provider interceptors", () => {
+  test("run in order for every kind of call, and may modify calls", async () => {
     const notes: string[] = [];
     const interceptors = [noting("a", notes), noting("b", notes)];
     const { port } = await startFeed({ interceptors });
@@ -271,7 +271,7 @@ describe("interceptors of a provider", () => {
     expect(errors.map(({ message }) => message)).toEqual(["a secret"]);
   });
 
-  test("end with the stream when its client cancels", async () => {
+  test("are closed when the client cancels the stream", async () => {
     const notes: string[] = [];
     const { feed, port } = await startFeed({ interceptors: [noting("a", notes)] });
     const gate = deferred();
@@ -291,7 +291,7 @@ describe("interceptors of a provider", () => {
     expect(notes).toEqual(["a Watch", "a passes", "handler ends", "a ends"]);
   });
 
-  test("get a copy of a response whose memory the service uses again", async () => {
+  test("receive a copy of a response whose buffer the service reuses", async () => {
     const lent = Buffer.from("as it was");
     const { feed, provider, port } = await startFeed({ interceptors: [noting("a", [])] });
     const name = "Lender";
@@ -313,7 +313,7 @@ describe("interceptors of a provider", () => {
     });
   });
 
-  test("a service without streams answers streaming calls with UNIMPLEMENTED", async () => {
+  test("a service without streams rejects streaming calls with UNIMPLEMENTED", async () => {
     const { feed, provider, port } = await startFeed({ interceptors: [refusing] });
     const name = "Bare";
     provider.notifyService({

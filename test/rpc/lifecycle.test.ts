@@ -25,12 +25,12 @@ afterEach(async () => {
   await closeAll();
 });
 
-/** Makes every attempt to connect hang, as if the other machine dropped all packets. */
+/** Makes every connection attempt hang, as if the remote host dropped all packets. */
 function neverConnect(): void {
   vi.spyOn(Socket.prototype, "connect").mockReturnThis();
 }
 
-/** A port on which no server listens. */
+/** Returns a port with no listener. */
 async function deadPort(): Promise<number> {
   const server = await rawServer();
   await server.close();
@@ -46,7 +46,7 @@ describe("RpcProvider", () => {
     await provider.close();
   });
 
-  test("run fails with a clear error for a port in use or an address of another machine", async () => {
+  test("run fails with a clear error for a port in use or a non-local address", async () => {
     const { port } = await startProvider();
     const inUse = new RpcProvider().run("127.0.0.1", port);
     await expect(inUse).rejects.toBeInstanceOf(RpcError);
@@ -55,7 +55,7 @@ describe("RpcProvider", () => {
   });
 
   test.each(["127.0.0.1", "localhost"])(
-    "may be closed while it begins to listen on %s",
+    "may be closed while it is starting to listen on %s",
     async (host) => {
       const provider = new RpcProvider();
       const running = provider.run(host, 0);
@@ -63,15 +63,15 @@ describe("RpcProvider", () => {
       await expect(running).rejects.toMatchObject({ code: "UNAVAILABLE" });
       await closing;
       await expect(provider.run(host, 0)).rejects.toThrow("the server was closed");
-      // A server that listened nevertheless would be among the active resources.
+      // A leaked listener would show up among the active resources.
       await until(
         () => !process.getActiveResourcesInfo().includes("TCPServerWrap"),
-        "nothing listens",
+        "no listener remains",
       );
     },
   );
 
-  test("refuses a second service of the same name", () => {
+  test("rejects a second service with the same name", () => {
     const provider = new RpcProvider();
     provider.notifyService(new TestService());
     expect(() => provider.notifyService(new TestService())).toThrow(/kvServerRpc/);
@@ -94,7 +94,7 @@ describe("RpcProvider", () => {
     expect(provider.connections).toBe(0);
   });
 
-  test("close sends a FIN to revision-2 clients", async () => {
+  test("close sends a FIN to protocol v2 clients", async () => {
     const { port, provider } = await startProvider();
     const client = await rawClient(port);
     client.send(kvFrame("OpenSession", 1));
@@ -132,7 +132,7 @@ describe("RpcProvider", () => {
 });
 
 describe("MprpcChannel", () => {
-  test("connects at its first call", async () => {
+  test("connects lazily on the first call", async () => {
     const server = await startProvider();
     const channel = openChannel(server.port);
     await settled();
@@ -143,11 +143,11 @@ describe("MprpcChannel", () => {
     expect(server.provider.connections).toBe(1);
   });
 
-  test.each([0, -1, 65_536, 1.5, Number.NaN])("refuses the port %d", (port) => {
+  test.each([0, -1, 65_536, 1.5, Number.NaN])("rejects port %d", (port) => {
     expect(() => openChannel(port)).toThrow(RangeError);
   });
 
-  test("accepts a port above 32,767 (C++ original: takes it for negative)", async () => {
+  test("accepts a port above 32,767 (C++ original: treats it as negative)", async () => {
     let port = 0;
     for (let tries = 0; port <= 32_767 && tries < 50; tries++) ({ port } = await startProvider());
     expect(port).toBeGreaterThan(32_767);
@@ -156,7 +156,7 @@ describe("MprpcChannel", () => {
     ).toBe("k");
   });
 
-  test("without a server, calls fail with UNAVAILABLE and the reason, at once during the backoff", async () => {
+  test("without a server, calls fail with UNAVAILABLE and the cause, and fail fast during the backoff", async () => {
     const port = await deadPort();
     const channel = openChannel(port, { minBackoffMs: 60_000, maxBackoffMs: 60_000 });
     const stub = new kvServerRpc_Stub(channel);
@@ -174,7 +174,7 @@ describe("MprpcChannel", () => {
     expect(failures).toHaveLength(1);
   });
 
-  test("connectNow tries again during the backoff", async () => {
+  test("connectNow skips the backoff", async () => {
     const port = await deadPort();
     const channel = openChannel(port, { minBackoffMs: 60_000, maxBackoffMs: 60_000 });
     const stub = new kvServerRpc_Stub(channel);
@@ -196,7 +196,7 @@ describe("MprpcChannel", () => {
     expect(channel.state).toBe("connecting");
   });
 
-  test("an attempt to connect ends after connectTimeoutMs, and so do the calls that wait for it", async () => {
+  test("a connection attempt times out after connectTimeoutMs, and fails the queued calls", async () => {
     neverConnect();
     const channel = openChannel(1, { connectTimeoutMs: 30 });
     const stub = new kvServerRpc_Stub(channel);
@@ -218,7 +218,7 @@ describe("MprpcChannel", () => {
       const end = performance.now() + 3 * connectTimeoutMs;
       while (performance.now() < end);
     };
-    // The socket begins to connect in the first tick.
+    // The socket starts connecting in the first tick.
     process.nextTick(() => process.nextTick(standStill));
     expect(text((await reply).Value)).toBe("k");
   });
@@ -231,7 +231,7 @@ describe("MprpcChannel", () => {
     channel.onConnectionLost = (error) => lost.push(error);
     await stub.Get({});
     await first.provider.close(0);
-    await until(() => lost.length === 1, "the channel sees it");
+    await until(() => lost.length === 1, "the channel detects the disconnect");
     expect(lost[0]!.code).toBe("UNAVAILABLE");
     expect(channel.revision).toBeUndefined();
     await startProvider({}, first.port);
@@ -239,7 +239,7 @@ describe("MprpcChannel", () => {
     expect(channel.revision).toBe(2);
   });
 
-  test("when the connection is lost, sent calls fail and waiting calls use the next connection", async () => {
+  test("when the connection is lost, in-flight calls fail and queued calls use the next connection", async () => {
     const { port, service } = await startProvider();
     const channel = openChannel(port, { maxCallsInFlight: 1 });
     const stub = new kvServerRpc_Stub(channel);
@@ -252,7 +252,7 @@ describe("MprpcChannel", () => {
     const controller = new MprpcController();
     const sent = stub.Get({ Key: bytes("sent") }, controller);
     const waiting = stub.Get({ Key: bytes("waiting") });
-    await until(() => arrived === 1, "the first is running");
+    await until(() => arrived === 1, "the first call is running");
     dropConnections(port);
     await expect(sent).rejects.toMatchObject({ code: "UNAVAILABLE" });
     expect(controller.notSent).toBe(false);
@@ -266,7 +266,7 @@ describe("MprpcChannel", () => {
     await stub.Get({});
     const controller = new MprpcController();
     const call = stub.Get({}, controller);
-    // Within the same turn: nothing has been written.
+    // Still in the same tick, so nothing has been written.
     channel.close();
     await expect(call).rejects.toMatchObject({ code: "CANCELLED" });
     expect(controller.notSent).toBe(true);
@@ -297,7 +297,7 @@ describe("MprpcChannel", () => {
     expect(channel.state).toBe("backoff");
   });
 
-  test("then waiting calls fail as well, instead of each trying to connect", async () => {
+  test("queued calls fail during that backoff, instead of each reconnecting", async () => {
     const server = await rawServer(({ socket }) => socket.destroy());
     const stub = new kvServerRpc_Stub(openChannel(server.port));
     const calls = Array.from({ length: 5 }, () => stub.Get({}).catch((error: RpcError) => error));
@@ -307,7 +307,7 @@ describe("MprpcChannel", () => {
     expect(server.connections).toHaveLength(1);
   });
 
-  test("garbage instead of a reply only ends the connection", async () => {
+  test("a malformed reply only closes the connection", async () => {
     await fc.assert(
       fc.asyncProperty(fc.uint8Array({ minLength: 1, maxLength: 60 }), async (garbage) => {
         const server = await rawServer(({ socket }) => {
@@ -317,7 +317,7 @@ describe("MprpcChannel", () => {
         const done: unknown[] = [];
         const controller = new MprpcController({ timeoutMs: 5_000 });
         channel.callMethod(kvServerRpcMethods.Get, controller, {}, (reply) => done.push(reply));
-        await until(() => done.length > 0, "the call has ended");
+        await until(() => done.length > 0, "the call has completed");
         await settled();
         expect(done).toHaveLength(1);
         channel.close();
@@ -331,7 +331,7 @@ describe("MprpcChannel", () => {
     const { port, service } = await startProvider();
     const before = activeSockets();
     const stub = new kvServerRpc_Stub(openChannel(port));
-    // The provider's end of the connection is always active.
+    // The provider's side of the connection is always active.
     const [idle, busy] = [before + 1, before + 2];
     for (let round = 0; round < 2; round++) {
       const { release } = hold(service, "get");
@@ -386,8 +386,8 @@ function dropConnections(port: number): void {
   }
 }
 
-describe("each call ends exactly once", () => {
-  test("under random disconnects, deadlines, cancels and restarts", async () => {
+describe("each call completes exactly once", () => {
+  test("under random disconnects, deadlines, cancellations and restarts", async () => {
     const step = fc.oneof(
       { weight: 10, arbitrary: fc.record({ kind: fc.constant("call"), n: fc.nat(20) }) },
       { weight: 2, arbitrary: fc.record({ kind: fc.constant("drop"), n: fc.nat() }) },
@@ -430,7 +430,7 @@ describe("each call ends exactly once", () => {
           else if (kind === "connectNow") channel.connectNow();
           else for (let i = 0; i < n; i++) await new Promise((resolve) => setImmediate(resolve));
         }
-        await until(() => !outcomes.includes(0), "every call has ended");
+        await until(() => !outcomes.includes(0), "every call has completed");
         channel.close();
         await settled();
         expect(outcomes.every((count) => count === 1)).toBe(true);

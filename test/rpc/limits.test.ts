@@ -30,18 +30,18 @@ afterEach(async () => {
 
 const get = (callId: number, key: Uint8Array): Buffer => getFrame(callId, { Key: key });
 
-/** The replies in `stream`, without the pings of the provider. */
+/** Parses the replies in `stream`, skipping the provider's pings. */
 function replies(stream: Buffer): ReplyFrame[] {
   return readReplies(stream).filter(({ call_id }) => call_id !== 0);
 }
 
-/** The status of each reply in `stream`, by call. */
+/** Maps each call id in `stream` to its reply status. */
 function statuses(stream: Buffer): Map<number, number> {
   return new Map(replies(stream).map(({ call_id, status }) => [call_id, status]));
 }
 
-describe("limits of a provider", () => {
-  test("a connection over maxConnections is reset, and the others stay", async () => {
+describe("provider limits", () => {
+  test("a connection over maxConnections is reset, and the others stay open", async () => {
     const { port, provider } = await startProvider({ maxConnections: 2 });
     const first = await rawClient(port);
     await rawClient(port);
@@ -49,7 +49,7 @@ describe("limits of a provider", () => {
     const third = await rawClient(port);
     expect(await third.ended()).toBe("RST");
     first.socket.destroy();
-    await until(() => provider.connections === 1, "there is room again");
+    await until(() => provider.connections === 1, "a connection slot is free");
     const fourth = await rawClient(port);
     fourth.send(get(1, bytes("k")));
     await fourth.receive(1);
@@ -82,7 +82,7 @@ describe("limits of a provider", () => {
     expect(most).toBe(3);
   });
 
-  test("arguments over maxRequestBytes are skipped, and the call is refused", async () => {
+  test("arguments over maxRequestBytes are skipped, and the call is rejected", async () => {
     const { port } = await startProvider({ maxRequestBytes: 1000 });
     const client = await rawClient(port);
     const stream = Buffer.concat([
@@ -110,7 +110,7 @@ describe("limits of a provider", () => {
     expect(await client.ended()).toBe("RST");
   });
 
-  test("a request that stays incomplete resets its connection, but not idle ones", async () => {
+  test("a connection with a stalled partial request is reset, but idle connections are not", async () => {
     const { port, errors } = await startProvider({ frameTimeoutMs: 50 });
     const idle = await rawClient(port);
     idle.send(get(1, bytes("k")));
@@ -141,7 +141,7 @@ describe("limits of a provider", () => {
     client.socket.pause();
     const before = bufferBytesInUse();
     for (let id = 1; id <= 2000; id++) client.send(get(id, bytes("k")));
-    await until(() => calls > 0, "the provider has begun");
+    await until(() => calls > 0, "the provider has started handling calls");
     await until(() => provider.connections === 0, "the provider has closed the connection");
     // All 2,000 replies would take 200 MB.
     expect(calls).toBeLessThan(500);
@@ -151,7 +151,7 @@ describe("limits of a provider", () => {
   test.each([
     ["revision 1", 0, () => undefined],
     ["revision 2", 1, () => undefined],
-    ["revision 2, when all handlers end at once", 1, (gate: Deferred) => gate.promise],
+    ["protocol v2, when all handlers finish together", 1, (gate: Deferred) => gate.promise],
   ])(
     "few replies are encoded for a client that reads nothing: %s",
     async (_name, revision, wait) => {
@@ -165,7 +165,7 @@ describe("limits of a provider", () => {
         await wait(gate);
         let reply: Uint8Array | null = value;
         return {
-          // Read when the reply is encoded.
+          // This getter runs when the reply is encoded.
           get Value() {
             if (reply !== null) encoded++;
             reply = null;
@@ -178,16 +178,16 @@ describe("limits of a provider", () => {
       const count = 400;
       const ids = Array.from({ length: count }, (_, index) => revision * (index + 1));
       client.send(Buffer.concat(ids.map((id) => get(id, bytes("k")))));
-      await until(() => calls > 0, "the provider has begun");
+      await until(() => calls > 0, "the provider has started handling calls");
       await settled();
       gate.resolve();
-      await until(() => provider.connections === 0, "the provider has ended the connection");
-      // Each has 1 MiB; maxOutputBytes is 16 MiB, and the system takes some.
+      await until(() => provider.connections === 0, "the provider has closed the connection");
+      // Each reply is 1 MiB; maxOutputBytes is 16 MiB, and the kernel buffers a few more.
       expect(encoded).toBeLessThan(40);
     },
   );
 
-  test("requests that each arrive in two halves are not taken for one incomplete request", async () => {
+  test("requests that each span two chunks are not mistaken for one stalled request", async () => {
     vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
     const { port } = await startProvider({ frameTimeoutMs: 100 });
     const client = await rawClient(port);
@@ -221,8 +221,12 @@ describe("limits of a provider", () => {
   });
 
   test.each<[string, number, (id: number) => number]>([
-    ["small, which share a buffer", 400, () => 30_000],
-    ["of all sizes, some in several writes", 250, (id) => (id % 40 === 0 ? 3 << 20 : 30_000)],
+    ["small replies that share a buffer", 400, () => 30_000],
+    [
+      "replies of all sizes, some spanning several writes",
+      250,
+      (id) => (id % 40 === 0 ? 3 << 20 : 30_000),
+    ],
   ])("a client that reads slowly gets all replies intact: %s", async (...row) => {
     const [, count, sizeOf] = row;
     const { port, service } = await startProvider();
@@ -237,7 +241,7 @@ describe("limits of a provider", () => {
       client.send(getFrame(id, { RequestId: id }));
       await new Promise((resolve) => setImmediate(resolve));
     }
-    await until(() => answered > count / 2, "more is answered than the kernel takes");
+    await until(() => answered > count / 2, "the replies exceed the kernel's buffers");
     client.socket.resume();
     await until(
       () => answered === count && replies(client.received).length === count,
@@ -251,7 +255,7 @@ describe("limits of a provider", () => {
   });
 });
 
-/** A provider that holds calls of PutAppend, and a client of it. */
+/** Starts a provider that blocks PutAppend calls, and connects a client to it. */
 async function withHeldPuts(options: RpcProviderOptions = {}) {
   const { port, service } = await startProvider(options);
   return { ...hold(service, "put"), client: await rawClient(port) };
@@ -260,8 +264,8 @@ async function withHeldPuts(options: RpcProviderOptions = {}) {
 const put = (callId: number, timeout_ms = 0): Buffer =>
   kvFrame("PutAppend", callId, noBytes, { timeout_ms });
 
-describe("a call whose client has stopped waiting", () => {
-  test("gets one reply at its deadline, and none when the handler ends later", async () => {
+describe("a call abandoned by its client", () => {
+  test("gets one reply at its deadline, and none when the handler finishes later", async () => {
     const { client, release, controllers } = await withHeldPuts();
     client.send(put(7, 20));
     await until(() => replies(client.received).length === 1, "the deadline's reply");
@@ -273,19 +277,19 @@ describe("a call whose client has stopped waiting", () => {
     expect(replies(client.received).length).toBe(2);
   });
 
-  test("gets no reply after a cancel; canceling it again, or an unknown call, does nothing", async () => {
+  test("gets no reply after cancellation; a duplicate or unknown cancel is ignored", async () => {
     const { client, release, controllers } = await withHeldPuts();
     client.send(put(7));
     await until(() => controllers.length === 1, "the call is running");
     for (const callId of [7, 7, 9, 0]) client.send(frame({ call_id: callId, flags: 1 }));
-    await until(() => controllers[0]!.isCanceled(), "the handler is told");
+    await until(() => controllers[0]!.isCanceled(), "the handler is canceled");
     release();
     client.send(get(8, bytes("next")));
     await until(() => replies(client.received).length === 1, "the next reply");
     expect([...statuses(client.received).keys()]).toEqual([8]);
   });
 
-  test("never runs if its deadline passes before there is room for it", async () => {
+  test("never runs if its deadline expires while it is queued", async () => {
     const { client, release, controllers } = await withHeldPuts({ maxCallsInFlight: 1 });
     client.send(put(7));
     await until(() => controllers.length === 1, "the call is running");
@@ -298,13 +302,16 @@ describe("a call whose client has stopped waiting", () => {
     expect(controllers).toHaveLength(2);
   });
 
-  test("makes room for others while its handler still runs, up to a limit", async () => {
+  test("releases its slot while its handler is still running, up to a limit", async () => {
     const { client, release, controllers } = await withHeldPuts({ maxCallsInFlight: 2 });
     client.send(put(1, 20));
     client.send(Buffer.concat([put(2), put(3)]));
-    await until(() => controllers.length === 3, "the third began when the first was overdue");
+    await until(
+      () => controllers.length === 3,
+      "the third call starts after the first has timed out",
+    );
     client.send(Buffer.concat([frame({ call_id: 2, flags: 1 }), get(4, bytes("k"))]));
-    await until(() => statuses(client.received).has(4), "an answer");
+    await until(() => statuses(client.received).has(4), "a reply");
     const refused = replies(client.received).find(({ call_id }) => call_id === 4);
     expect(refused).toMatchObject({ status: RpcStatus.RESOURCE_EXHAUSTED, flags: refusedFlag });
     release();
@@ -313,23 +320,23 @@ describe("a call whose client has stopped waiting", () => {
     await until(() => statuses(client.received).get(5) === RpcStatus.OK, "calls run again");
   });
 
-  test("can be canceled although the provider has no room for further requests", async () => {
+  test("can be canceled even while the provider is at its call limit", async () => {
     vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
     const { client, controllers } = await withHeldPuts({ maxCallsInFlight: 1 });
     client.send(put(1));
-    // The cancel lies behind a request for which there is no room.
+    // The cancel frame follows a request that exceeds the call limit.
     client.send(Buffer.concat([get(2, bytes("k")), frame({ call_id: 1, flags: 1 })]));
     await until(() => controllers.length === 1, "the call is running");
     await settled();
     expect(controllers[0]!.isCanceled()).toBe(false);
     vi.advanceTimersByTime(parkedTimeoutMs);
     await until(() => controllers[0]!.isCanceled(), "the cancel is read");
-    await until(() => statuses(client.received).has(2), "an answer");
+    await until(() => statuses(client.received).has(2), "a reply");
     const [refused] = replies(client.received);
     expect(refused).toMatchObject({ status: RpcStatus.RESOURCE_EXHAUSTED, flags: refusedFlag });
   });
 
-  test("does not block its channel, even if the handler never ends", async () => {
+  test("does not block its channel, even if the handler never finishes", async () => {
     const options = { maxCallsInFlight: 8 };
     const { port, service } = await startProvider(options);
     let stuck = 0;
@@ -344,7 +351,7 @@ describe("a call whose client has stopped waiting", () => {
       const puts = Array.from({ length: count }, () =>
         stub.PutAppend({}, { signal: abort.signal }).catch((error: RpcError) => error.code),
       );
-      await until(() => stuck === all, "the handlers have begun");
+      await until(() => stuck === all, "the handlers have started");
       abort.abort();
       expect(new Set(await Promise.all(puts))).toEqual(new Set(["CANCELLED"]));
     };
@@ -355,8 +362,8 @@ describe("a call whose client has stopped waiting", () => {
   });
 });
 
-describe("limits of a channel", () => {
-  test("no more than maxCallsInFlight calls are sent at a time, and the others in order", async () => {
+describe("channel limits", () => {
+  test("at most maxCallsInFlight calls are in flight, and the rest are sent in order", async () => {
     const { port, service } = await startProvider();
     const channel = openChannel(port, { maxCallsInFlight: 4 });
     const stub = new kvServerRpc_Stub(channel);
@@ -377,7 +384,7 @@ describe("limits of a channel", () => {
     expect(most).toBe(4);
   });
 
-  test("calls over maxQueuedCalls fail at once, without being sent", async () => {
+  test("calls over maxQueuedCalls fail immediately, without being sent", async () => {
     const { port, service } = await startProvider();
     const { release } = hold(service, "get");
     const stub = new kvServerRpc_Stub(
@@ -411,9 +418,9 @@ describe("limits of a channel", () => {
     await running;
   });
 
-  test("for a server that reads nothing, output is limited and deadlines still work", async () => {
+  test("output stays bounded and deadlines still fire when the server reads nothing", async () => {
     const server = await rawServer(({ socket }) => {
-      // Answers the first call as a revision-2 server, and then reads nothing.
+      // Reply to the first call as a protocol v2 server, then stop reading.
       socket.once("data", () => {
         const reply = new ByteWriter();
         RpcReplyHeaderCodec.encode({ call_id: 1024, status: 5 }, reply);

@@ -5,7 +5,7 @@ import { hold, bytes, closeAll, openChannel, rawClient, text, until } from "./su
 import { frame } from "./wireFrames.js";
 import { collect, get, getMethod, startFeed, texts, watch } from "./streamSupport.js";
 
-/** Metadata over the limit of a header makes only its own call fail. */
+/** Metadata that exceeds the header limit fails only its own call. */
 
 afterEach(closeAll);
 
@@ -48,8 +48,8 @@ const tooMany = {
   message: "a header holds 128 entries of metadata; 129 were given",
 };
 
-describe("more than 128 entries of metadata", () => {
-  test("128 entries are sent both ways", async () => {
+describe("more than 128 metadata entries", () => {
+  test("128 entries are sent in both directions", async () => {
     const { port, feed } = await startFeed();
     feed.get = ({ Key }, controller) => {
       controller.replyMetadata = controller.metadata;
@@ -69,7 +69,7 @@ describe("more than 128 entries of metadata", () => {
     expect(arrived()).toBe(3);
   });
 
-  test("in a reply: the call fails; a reply that is a failure is sent without them", async () => {
+  test("in a reply: the call fails; an error reply is sent without them", async () => {
     const { channel, feed, unharmed } = await withCallInFlight();
     const { get: before } = feed;
     feed.get = ({ Key }, controller) => {
@@ -94,8 +94,8 @@ describe("more than 128 entries of metadata", () => {
   });
 });
 
-describe("a request's metadata over maxHeaderBytes", () => {
-  test("fails the call without sending it, and the others go on", async () => {
+describe("request metadata over maxHeaderBytes", () => {
+  test("fails the call without sending it, and other calls are unaffected", async () => {
     const { channel, unharmed, arrived } = await withCallInFlight();
     const controller = new MprpcController({ metadata: tooMuch });
     await expect(get(channel, "k", controller)).rejects.toMatchObject(beyond("request"));
@@ -104,12 +104,12 @@ describe("a request's metadata over maxHeaderBytes", () => {
     expect(arrived()).toBe(3);
   });
 
-  test("is measured with the whole header, to the byte, on both sides", async () => {
+  test("is measured as part of the whole header, with the same exact limit on both sides", async () => {
     const { port } = await startFeed();
     const call = (size: number) =>
       get(openChannel(port), "k", { metadata: [{ key: "k", value: new Uint8Array(size) }] });
     let size = limit;
-    // One byte less at a time, until the channel sends it. The provider must then accept it.
+    // Shrink by one byte until the channel sends it. The provider must then accept it.
     for (; size > limit - 100; size--) {
       const found = await call(size).catch((error: unknown) => error);
       if (!(found instanceof Error)) break;
@@ -119,7 +119,7 @@ describe("a request's metadata over maxHeaderBytes", () => {
     expect(size).toBeGreaterThan(limit - 100);
   });
 
-  test("fails also the first call of a connection", async () => {
+  test("also fails the first call on a connection", async () => {
     const { port, provider } = await startFeed();
     const channel = openChannel(port);
     const call = get(channel, "k", { metadata: tooMuch });
@@ -139,7 +139,7 @@ describe("a request's metadata over maxHeaderBytes", () => {
     await unharmed();
   });
 
-  test("fails a one-way call, as its controller tells", async () => {
+  test("fails a one-way call, which reports it in its controller", async () => {
     const { channel, unharmed, arrived } = await withCallInFlight();
     const controller = new MprpcController({ metadata: tooMuch });
     channel.notify(getMethod, { Key: bytes("k") }, controller);
@@ -150,8 +150,8 @@ describe("a request's metadata over maxHeaderBytes", () => {
   });
 });
 
-describe("a reply's metadata over maxHeaderBytes", () => {
-  test("fails the call, is reported to onError, and the others go on", async () => {
+describe("reply metadata over maxHeaderBytes", () => {
+  test("fails the call and is reported to onError; other calls are unaffected", async () => {
     const { channel, feed, errors, unharmed } = await withCallInFlight();
     const { get: before } = feed;
     feed.get = (_request, controller) => {
@@ -166,7 +166,7 @@ describe("a reply's metadata over maxHeaderBytes", () => {
     await unharmed();
   });
 
-  test("is left out if the reply is a failure", async () => {
+  test("is dropped from an error reply", async () => {
     const { channel, feed, unharmed } = await withCallInFlight();
     const { get: before } = feed;
     feed.get = (_request, controller) => {
@@ -180,7 +180,7 @@ describe("a reply's metadata over maxHeaderBytes", () => {
     await unharmed();
   });
 
-  test("ends a stream whose first message has it", async () => {
+  test("fails a stream whose first message carries it", async () => {
     const { channel, feed, unharmed } = await withCallInFlight();
     feed.watch = (_request, controller) => {
       controller.replyMetadata = tooMuch;

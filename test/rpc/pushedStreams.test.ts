@@ -16,7 +16,7 @@ const message = (value: string | Uint8Array) => ({
   Value: typeof value === "string" ? bytes(value) : value,
 });
 
-/** A source that the test sends with, and what the provider has told it. */
+/** A source driven by the test, which records the provider's callbacks. */
 class Pushed implements StreamSource {
   output!: StreamOutput;
   ready = 0;
@@ -38,8 +38,8 @@ class Pushed implements StreamSource {
   }
 }
 
-describe("a service that sends the messages of its streams itself", () => {
-  test("sends messages at any time, also at once, and ends the stream", async () => {
+describe("a service with push-based streams", () => {
+  test("can send at any time, even synchronously from start, and end the stream", async () => {
     const { feed, port } = await startFeed();
     const source = new Pushed();
     source.onStart = (output) => output.send(message("at once"));
@@ -54,7 +54,7 @@ describe("a service that sends the messages of its streams itself", () => {
     expect(source.stopped).toBe(0);
   });
 
-  test("ends the stream with an error that it sets", async () => {
+  test("can end the stream with an error", async () => {
     const { feed, port } = await startFeed();
     const source = new Pushed();
     let controller: MprpcController | null = null;
@@ -63,14 +63,14 @@ describe("a service that sends the messages of its streams itself", () => {
       return source;
     };
     const stream = watch(openChannel(port));
-    await until(() => source.output !== undefined, "the start");
+    await until(() => source.output !== undefined, "the stream has started");
     controller!.setFailed("moved", RpcStatus.UNAVAILABLE);
     source.output.end();
     const { error } = await collect(stream);
     expect(error).toMatchObject({ code: "UNAVAILABLE", message: "moved" });
   });
 
-  test("an error that `start` throws is that of the call", async () => {
+  test("fails the call with an error thrown by `start`", async () => {
     const { feed, port } = await startFeed();
     const source = new Pushed();
     source.onStart = () => {
@@ -80,13 +80,13 @@ describe("a service that sends the messages of its streams itself", () => {
     expect((await collect(watch(openChannel(port)))).error).toMatchObject({ code: "NOT_FOUND" });
   });
 
-  test("is told when the client has granted credit again, and only after it has asked", async () => {
+  test("is notified of new credit, but only after requesting it", async () => {
     const { feed, port } = await startFeed();
     const source = new Pushed();
     feed.watch = () => source;
     const channel = openChannel(port, { streamWindowBytes: 1_000 });
     const stream = watch(channel);
-    await until(() => source.output !== undefined, "the start");
+    await until(() => source.output !== undefined, "the stream has started");
     source.output.send(message(new Uint8Array(400)));
     await stream.next();
     await settled();
@@ -101,7 +101,7 @@ describe("a service that sends the messages of its streams itself", () => {
     expect(source.output.ready).toBe(true);
   });
 
-  test("is told when there is room in the output; of many streams each gets its share", async () => {
+  test("is notified when the output drains, and concurrent streams share it fairly", async () => {
     const { feed, port } = await startFeed();
     const count = 8;
     const sent = Array.from({ length: count }, () => 0);
@@ -110,7 +110,7 @@ describe("a service that sends the messages of its streams itself", () => {
       const index = Number(text(Key));
       const source = new Pushed();
       const fill = (): void => {
-        // The number of turns is limited, so that a source that is always ready ends, too.
+        // The loop is bounded, so that it terminates even if the output is always ready.
         while (source.output.ready && sent[index]! < 10_000) {
           source.output.send(value);
           sent[index]!++;
@@ -130,7 +130,7 @@ describe("a service that sends the messages of its streams itself", () => {
     expect(Math.min(...received)).toBe(20);
   });
 
-  test("is told once when the client cancels, or is gone", async () => {
+  test("is stopped once when the client cancels or disconnects", async () => {
     const { feed, port } = await startFeed();
     const sources: Pushed[] = [];
     feed.watch = () => {
@@ -141,26 +141,26 @@ describe("a service that sends the messages of its streams itself", () => {
     const channel = openChannel(port);
     const stream = watch(channel);
     const other = collect(watch(channel));
-    await until(() => sources.length === 2, "the start");
+    await until(() => sources.length === 2, "both streams have started");
     stream.cancel();
-    await until(() => sources[0]!.stopped === 1, "the cancel");
+    await until(() => sources[0]!.stopped === 1, "the cancellation");
     expect(sources[0]!.output.ready).toBe(false);
     sources[0]!.output.send(message("to nobody"));
     sources[1]!.output.send(message("to the other"));
     expect(text((await get(channel, "k")).Value)).toBe("k");
     channel.close();
-    await until(() => sources[1]!.stopped === 1, "the loss");
+    await until(() => sources[1]!.stopped === 1, "the disconnect");
     expect((await other).values).toEqual(["to the other"]);
     expect(sources[0]!.stopped).toBe(1);
   });
 
-  test("a message that can't be encoded ends its stream alone", async () => {
+  test("a message that can't be encoded fails only its own stream", async () => {
     const { feed, port, errors } = await startFeed();
     const source = new Pushed();
     feed.watch = () => source;
     const channel = openChannel(port);
     const stream = watch(channel);
-    await until(() => source.output !== undefined, "the start");
+    await until(() => source.output !== undefined, "the stream has started");
     source.output.send({ LeaderHint: 1.5 });
     expect((await collect(stream)).error).toMatchObject({ code: "INTERNAL" });
     expect(source.stopped).toBe(1);
@@ -192,6 +192,6 @@ describe("a service that sends the messages of its streams itself", () => {
     await stream.next();
     expect(seen).toEqual(["first", "second"]);
     await stream.return();
-    await until(() => source.stopped === 1, "the stop");
+    await until(() => source.stopped === 1, "the source is stopped");
   });
 });

@@ -10,10 +10,11 @@ import { bytes, closeAll, closeLater, settled, text, until } from "./support.js"
 import { endless, startFeed, texts } from "./streamSupport.js";
 import { patienceMs } from "../support/eventually.js";
 
-/** A client in Python, written from docs/reference/wire.md alone, calls a provider. */
+/** A Python client, written solely from docs/reference/wire.md, calls a provider. */
 
-const noPython = spawnSync("python3", ["--version"]).status === 0 ? "" : "no python3 on the PATH";
-if (noPython !== "") console.log(`skipped: the client in Python: ${noPython}`);
+const noPython =
+  spawnSync("python3", ["--version"]).status === 0 ? "" : "python3 not found on PATH";
+if (noPython !== "") console.log(`skipping the Python client tests: ${noPython}`);
 
 const execute = promisify(execFile);
 const detail = { type: "shop.v1.Gone", value: Uint8Array.of(8, 7) };
@@ -33,8 +34,8 @@ async function runScenario(port: number): Promise<unknown> {
 
 const metadata = (key: string, value: string) => ({ key, value: Buffer.from(value) });
 
-describe.runIf(noPython === "")("a client in Python", () => {
-  test("calls, cancels, streams and drains as docs/reference/wire.md says", async () => {
+describe.runIf(noPython === "")("a Python client", () => {
+  test("calls, cancels, streams and drains as specified in docs/reference/wire.md", async () => {
     const { provider, feed, port, errors } = await startFeed();
     const canceled: MprpcController[] = [];
     let oneWay = 0;
@@ -43,7 +44,7 @@ describe.runIf(noPython === "")("a client in Python", () => {
       fail: () => {
         throw new RpcError(RpcStatus.FAILED_PRECONDITION, "gone", { details: [detail] });
       },
-      // Not at once, so that the provider greets the client first.
+      // Delay the reply, so that the provider sends its initial ping first.
       one: async () => {
         await settled();
         return { Value: bytes("one") };
@@ -92,7 +93,7 @@ describe.runIf(noPython === "")("a client in Python", () => {
     expect(oneWay).toBe(1);
     expect(canceled.map((controller) => controller.isCanceled())).toEqual([true]);
     await until(() => flood.closed === 1, "the end of the canceled stream");
-    // The server has sent at most one window of messages more than the client has read.
+    // The server is at most one window ahead of the client.
     expect(flood.made).toBeLessThan(10_000 + 65_536 / 100);
     await Promise.all(drained);
     expect(errors).toEqual([]);

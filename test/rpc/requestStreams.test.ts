@@ -1,4 +1,4 @@
-/** Calls whose clients stream their requests, on both sides of a connection. */
+/** Client-streaming and bidirectional calls, on both sides of a connection. */
 import { PassThrough } from "node:stream";
 import { afterEach, describe, expect, test } from "vitest";
 import { callUnary } from "../../rpc/api/stub.js";
@@ -31,7 +31,7 @@ afterEach(closeAll);
 
 type Requests = Parameters<typeof join>[1];
 
-/** Requests that never end, and how many of them were asked for. */
+/** Returns an endless request stream that counts how many requests were pulled. */
 function endlessRequests(size: number) {
   const counts = endless(size);
   const requests = {
@@ -42,14 +42,14 @@ function endlessRequests(size: number) {
   return { counts, requests };
 }
 
-/** What a call fails with. The call may fail before the test waits for it. */
+/** Captures a call's error. The call may fail before the test awaits it. */
 const failureOf = (call: Promise<unknown>): Promise<unknown> =>
   call.then(
     () => null,
     (error: unknown) => error,
   );
 
-/** What a handler's loop over its requests throws. */
+/** Captures the error thrown by a handler's request loop. */
 function watchLoop() {
   const seen: { error: unknown; count: number } = { error: null, count: 0 };
   return {
@@ -66,8 +66,8 @@ function watchLoop() {
   };
 }
 
-describe("a stream of requests", () => {
-  test("reaches the handler in order, which answers once", async () => {
+describe("a request stream", () => {
+  test("reaches the handler in order, and gets a single reply", async () => {
     const { port } = await startUpload();
     const channel = openChannel(port);
     const sent = Array.from({ length: 1_000 }, (_, index) => `${index}`);
@@ -76,7 +76,7 @@ describe("a stream of requests", () => {
     expect(await join(channel, keys(""))).toBe("");
   });
 
-  test("can take turns with a stream of replies", async () => {
+  test("can be interleaved with a reply stream", async () => {
     const { port } = await startUpload();
     const turn: (() => void)[] = [];
     async function* requests() {
@@ -88,7 +88,7 @@ describe("a stream of requests", () => {
     const replies: string[] = [];
     for await (const { Value } of echo(openChannel(port), requests())) {
       replies.push(text(Value));
-      await until(() => turn.length === replies.length, "the next request was asked for");
+      await until(() => turn.length === replies.length, "the next request was pulled");
       turn.at(-1)!();
     }
     expect(replies).toEqual(["a", "b", "c"]);
@@ -107,7 +107,7 @@ describe("a stream of requests", () => {
     });
   });
 
-  test("carries metadata both ways", async () => {
+  test("carries metadata in both directions", async () => {
     const { upload, port } = await startUpload();
     upload.join = (_requests, controller) => {
       controller.replyMetadata = controller.metadata;
@@ -119,7 +119,7 @@ describe("a stream of requests", () => {
     expect(controller.replyMetadata).toEqual([entry]);
   });
 
-  test("is not taken for one request, nor one request for a stream", async () => {
+  test("is not mistaken for a unary request, or vice versa", async () => {
     const { upload, port, provider } = await startUpload();
     const channel = openChannel(port);
     const asUnary = callUnary(channel, { ...joinMethod, kind: "unary" }, { Key: bytes("a") });
@@ -143,7 +143,7 @@ describe("a stream of requests", () => {
 });
 
 describe("a client sends no faster than the handler reads", () => {
-  test("on a known and on a new connection", async () => {
+  test("on an established and on a new connection", async () => {
     const { upload, port } = await startUpload();
     let gate = deferred();
     upload.join = async (requests) => {
@@ -181,7 +181,7 @@ describe("a client sends no faster than the handler reads", () => {
   });
 });
 
-test("requests that no handler reads take a limited amount of memory", async () => {
+test("unread requests use a bounded amount of memory", async () => {
   const { upload, port } = await startUpload();
   upload.join = () => new Promise(() => {});
   const channel = openChannel(port);
@@ -192,7 +192,7 @@ test("requests that no handler reads take a limited amount of memory", async () 
   expect(await join(channel, keys("small"))).toBe("served");
 });
 
-describe("when a stream of requests ends early, both sides know why", () => {
+describe("when a request stream terminates early, both sides get the reason", () => {
   const ways: [string, number | undefined, (controller: MprpcController) => void][] = [
     ["CANCELLED", undefined, (controller) => controller.startCancel()],
     ["DEADLINE_EXCEEDED", 50, () => {}],
@@ -215,7 +215,7 @@ describe("when a stream of requests ends early, both sides know why", () => {
         echo(channel, requests, controller).next(),
     ];
     for (const call of calls) {
-      // On a busy machine a short deadline can pass before the handler has a request.
+      // On a busy machine a short deadline can expire before the handler receives a request.
       for (let ms = timeoutMs; seen.count === 0; ms = ms && ms * 2) {
         const { counts, requests } = endlessRequests(size);
         const controller = new MprpcController({ timeoutMs: ms });
@@ -226,7 +226,7 @@ describe("when a stream of requests ends early, both sides know why", () => {
         await until(() => counts.closed === 1 || seen.count === 0, "the end of the requests");
       }
       await until(() => seen.error !== null, "the end of the handler's loop");
-      // At the deadline the client's cancel may come before the server has looked at its clock.
+      // At the deadline, the client's cancel may arrive before the server's own timer fires.
       expect([code, "CANCELLED"]).toContain((seen.error as RpcError | null)?.code);
       Object.assign(seen, { error: null, count: 0 });
     }
@@ -248,11 +248,11 @@ describe("when a stream of requests ends early, both sides know why", () => {
     await ended.promise;
     controller.startCancel();
     expect(await failure).toMatchObject({ code: "CANCELLED" });
-    await until(() => upload.controllers[0]!.isCanceled(), "the cancel");
+    await until(() => upload.controllers[0]!.isCanceled(), "the cancellation");
     expect(seen).toEqual({ error: null, count: 1 });
   });
 
-  test("the handler answers or fails before it has read everything", async () => {
+  test("the handler replies or fails before it has read all requests", async () => {
     const { upload, port } = await startUpload();
     const channel = openChannel(port);
     for (const size of [10, 99_999]) {
@@ -320,7 +320,7 @@ describe("when a stream of requests ends early, both sides know why", () => {
     await expect(join(channel, large)).rejects.toMatchObject({ code: "RESOURCE_EXHAUSTED" });
     const strict = openChannel(port, { maxRequestBytes: 500 });
     await expect(join(strict, large)).rejects.toMatchObject({ code: "RESOURCE_EXHAUSTED" });
-    await until(() => upload.controllers.every((one) => one.isCanceled()), "three cancels");
+    await until(() => upload.controllers.every((one) => one.isCanceled()), "three cancellations");
     expect(seen.error).toBeInstanceOf(RpcError);
   });
 
@@ -345,7 +345,7 @@ describe("when a stream of requests ends early, both sides know why", () => {
   });
 });
 
-test("a client that sends more than it was granted loses the call", async () => {
+test("a client that exceeds its credit fails the call", async () => {
   const { upload, port } = await startUpload();
   upload.join = () => new Promise(() => {});
   const client = await rawClient(port);
@@ -357,7 +357,7 @@ test("a client that sends more than it was granted loses the call", async () => 
   for (let sent = 0; sent < allowed; sent++) client.send(request);
   client.send(frame({ call_id: 2, flags: 4 }));
   const finals = () => readReplies(client.received).filter(({ call_id }) => call_id > 0);
-  await until(() => finals().length === 1, "the answer to the ping");
+  await until(() => finals().length === 1, "the pong");
   expect(finals()).toMatchObject([{ call_id: 2 }]);
   client.send(request);
   await until(() => finals().length === 2, "the end of the call");
@@ -375,7 +375,7 @@ const marking =
     return next({ ...call, request: marked() });
   };
 
-test("interceptors of both sides see each request, and may change it", async () => {
+test("interceptors on both sides see each request, and may modify it", async () => {
   const { port } = await startUpload({ interceptors: [marking("s")] });
   const channel = interceptChannel(openChannel(port), marking("c"));
   expect(await join(channel, keys("1", "2"))).toBe("1cs 2cs");
@@ -385,7 +385,7 @@ test("interceptors of both sides see each request, and may change it", async () 
   await until(() => counts.closed === 1, "the end of the requests");
 });
 
-test("a call goes to the next server if the first one can't be reached", async () => {
+test("a call fails over to the next server if the first is unreachable", async () => {
   const gone = await startUpload();
   await gone.provider.close(0);
   const { port } = await startUpload();
@@ -395,7 +395,7 @@ test("a call goes to the next server if the first one can't be reached", async (
   expect(await join(channel, keys("a", "b").values())).toBe("a b");
 });
 
-test("a call has no deadline, whatever channel makes it and however often", async () => {
+test("a call has no default deadline, on any channel and any attempt", async () => {
   const { upload, port } = await startUpload();
   const address = { host: "127.0.0.1", port };
   const balanced = new BalancedChannel({ addresses: [address] });
@@ -408,7 +408,7 @@ test("a call has no deadline, whatever channel makes it and however often", asyn
   expect(upload.controllers.map(({ deadline }) => deadline)).toEqual(Array(4).fill(Infinity));
 });
 
-test("1 GB passes through a client and a server that hold little of it", async () => {
+test("streams 1 GB with bounded memory on client and server", async () => {
   const megabytes = Number(process.env["STREAM_MEGABYTES"] ?? 64);
   const { upload, port } = await startUpload();
   upload.echo = async function* (requests) {

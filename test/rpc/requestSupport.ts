@@ -31,14 +31,14 @@ const method = (
   kind,
 });
 
-/** Joins the texts that the client sends, and answers once. */
+/** Joins the client's strings into a single reply. */
 export const joinMethod = method(0, "Join", "client_stream");
-/** Answers each text with the same text. */
+/** Echoes each string. */
 export const echoMethod = method(1, "Echo", "bidi_stream");
 
 export type Texts = AsyncIterable<GetArgs>;
 
-/** A service whose clients stream requests. Tests can replace its handlers. */
+/** A service with client-streaming methods. Tests can replace its handlers. */
 export class Upload implements RpcService {
   readonly descriptor = {
     name: "Upload",
@@ -97,7 +97,7 @@ export async function startUpload(options: RpcProviderOptions = {}): Promise<Run
   return { provider, upload, port, errors };
 }
 
-/** The texts as requests. */
+/** Wraps each string in a request. */
 export const keys = (...texts: string[]): Request[] => texts.map((text) => ({ Key: bytes(text) }));
 
 export async function join(

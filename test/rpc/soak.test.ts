@@ -15,7 +15,7 @@ const lanes = 32;
 /** With fewer replies the test would prove little. */
 const minAnswers = 200;
 
-/** A relay that resets all connections at once, or one in the middle of a chunk. */
+/** A relay that resets either all connections together, or one in the middle of a chunk. */
 async function startRelay(port: number, prng: Prng) {
   const pairs = new Set<readonly [Socket, Socket]>();
   let cuts = 0;
@@ -78,7 +78,7 @@ function call(channel: MprpcChannel, key: string, outcome: Outcome, prng: Prng):
 }
 
 test(
-  `connections are cut for ${seconds} s: every call ends once, with its own reply or none (seed ${seed})`,
+  `under ${seconds} s of connection resets, every call completes once, with its own reply or an error (seed ${seed})`,
   async () => {
     const prng = new Prng(seed);
     const { port, provider, service } = await startProvider();
@@ -99,7 +99,7 @@ test(
     const endsAt = performance.now() + seconds * 1000;
     let answers = 0;
     const lane = async (): Promise<void> => {
-      // On a busy machine most calls run into their deadlines of a few milliseconds.
+      // On a busy machine most calls exceed their deadlines of a few milliseconds.
       while (performance.now() < endsAt || answers < minAnswers) {
         const key = `call ${outcomes.size}`;
         const outcome = { dones: 0, status: RpcStatus.OK, notSent: false, value: "" };
@@ -128,7 +128,7 @@ test(
     );
     expect(relay.cuts()).toBeGreaterThan(0);
     console.log(
-      `${all.length} calls, ${answered.length} answered, ${ran.size} run, ${relay.cuts()} connections cut`,
+      `${all.length} calls, ${answered.length} succeeded, ${ran.size} executed, ${relay.cuts()} connections reset`,
     );
   },
   (seconds + 300) * 1000,

@@ -6,7 +6,7 @@ import { feedFrame, readReplies, type ReplyFrame } from "./wireFrames.js";
 
 afterEach(closeAll);
 
-/** What each message of a stream costs in addition to its size, see proto/rpcheader.proto. */
+/** Credit charged per message in addition to its size; see proto/rpcheader.proto. */
 const overhead = 16;
 /** Tag and length of a value of up to 127 bytes. */
 const fieldBytes = 2;
@@ -19,13 +19,13 @@ const messagesOf = (frames: readonly ReplyFrame[], callId: number): ReplyFrame[]
 const endOf = (frames: readonly ReplyFrame[], callId: number): ReplyFrame | undefined =>
   frames.find(({ call_id, flags }) => call_id === callId && (flags & more) === 0);
 
-describe("a server and its credit", () => {
+describe("server-side flow control", () => {
   test.each([
-    ["the window of the request", 10 * cost, 10],
-    ["a window that is no multiple of a message's cost", 10 * cost + 1, 11],
+    ["the window in the request", 10 * cost, 10],
+    ["a window that is not a multiple of the message cost", 10 * cost + 1, 11],
     ["a window smaller than one message", 1, 1],
     ["0, which means 65,536", 0, Math.ceil(65_536 / cost)],
-  ])("sends as much as was granted: %s", async (_name, credit, count) => {
+  ])("sends up to the granted credit: %s", async (_name, credit, count) => {
     const { feed, port } = await startFeed();
     const forever = endless(size);
     feed.watch = () => forever.iterable;
@@ -34,7 +34,7 @@ describe("a server and its credit", () => {
     await until(() => messagesOf(readReplies(client.received), 7).length === count, "the window");
     await settled();
     expect(messagesOf(readReplies(client.received), 7)).toHaveLength(count);
-    // The server has not asked the handler for more either.
+    // The server has not pulled further messages from the handler either.
     expect(forever.made).toBe(count);
     client.send(feedFrame("", { service_name: bytes(""), call_id: 7, flags: 8, credit: 3 * cost }));
     const granted = Math.ceil(((credit || 65_536) + 3 * cost) / cost);
@@ -43,7 +43,7 @@ describe("a server and its credit", () => {
     expect(messagesOf(readReplies(client.received), 7)).toHaveLength(granted);
   });
 
-  test("a message larger than the window is sent, and the next one only when it is granted", async () => {
+  test("a message larger than the window is sent, and the next one waits for more credit", async () => {
     const { feed, port } = await startFeed();
     const forever = endless(10_000);
     feed.watch = () => forever.iterable;
@@ -51,22 +51,28 @@ describe("a server and its credit", () => {
     const grant = (credit: number) =>
       client.send(feedFrame("", { service_name: bytes(""), call_id: 1, flags: 8, credit }));
     client.send(feedFrame("Watch", { call_id: 1, credit: 100 }));
-    await until(() => forever.made === 1, "the first");
+    await until(() => forever.made === 1, "the first message");
     grant(9_000);
     await settled();
     expect(forever.made).toBe(1);
     grant(1_000);
-    await until(() => messagesOf(readReplies(client.received), 1).length === 2, "the second");
+    await until(
+      () => messagesOf(readReplies(client.received), 1).length === 2,
+      "the second message",
+    );
     expect(forever.made).toBe(2);
   });
 
-  test("credit beyond the maximum ends the stream, but not the connection", async () => {
+  test("credit above the maximum fails the stream, but not the connection", async () => {
     const { feed, port } = await startFeed();
     const forever = endless(10);
     feed.watch = () => forever.iterable;
     const client = await rawClient(port);
     client.send(feedFrame("Watch", { call_id: 1, credit: 2 ** 31 }));
-    await until(() => endOf(readReplies(client.received), 1) !== undefined, "refused at once");
+    await until(
+      () => endOf(readReplies(client.received), 1) !== undefined,
+      "the immediate rejection",
+    );
     expect(forever.made).toBe(0);
     client.send(feedFrame("Watch", { call_id: 2, credit: 1 }));
     await until(() => forever.made === 1, "the stream runs");
@@ -74,7 +80,10 @@ describe("a server and its credit", () => {
       const credit = 2 ** 31 - 1;
       client.send(feedFrame("", { service_name: bytes(""), call_id: 2, flags: 8, credit }));
     }
-    await until(() => endOf(readReplies(client.received), 2) !== undefined, "the end");
+    await until(
+      () => endOf(readReplies(client.received), 2) !== undefined,
+      "the end of the stream",
+    );
     for (const id of [1, 2]) {
       expect(endOf(readReplies(client.received), id)).toMatchObject({
         status: 3,
@@ -83,10 +92,13 @@ describe("a server and its credit", () => {
     }
     await until(() => forever.closed === 1, "the handler's iterator was closed");
     client.send(feedFrame("Get", { call_id: 3 }));
-    await until(() => endOf(readReplies(client.received), 3)?.status === 0, "other calls go on");
+    await until(
+      () => endOf(readReplies(client.received), 3)?.status === 0,
+      "another call succeeds",
+    );
   });
 
-  test("credit for an unknown or ended call is ignored", async () => {
+  test("credit for an unknown or completed call is ignored", async () => {
     const { port } = await startFeed();
     const client = await rawClient(port);
     const grant = (call_id: number) =>
@@ -94,7 +106,10 @@ describe("a server and its credit", () => {
     grant(0);
     grant(77);
     client.send(feedFrame("Watch", { call_id: 1 }));
-    await until(() => endOf(readReplies(client.received), 1) !== undefined, "the end");
+    await until(
+      () => endOf(readReplies(client.received), 1) !== undefined,
+      "the end of the stream",
+    );
     grant(1);
     client.send(feedFrame("Get", { call_id: 2 }));
     await until(() => endOf(readReplies(client.received), 2) !== undefined, "a reply");
@@ -106,7 +121,10 @@ describe("a server and its credit", () => {
     const { port } = await startFeed();
     const client = await rawClient(port);
     client.send(feedFrame("Watch", { call_id: 9 }));
-    await until(() => endOf(readReplies(client.received), 9) !== undefined, "the end");
+    await until(
+      () => endOf(readReplies(client.received), 9) !== undefined,
+      "the end of the stream",
+    );
     const frames = readReplies(client.received).filter(({ call_id }) => call_id === 9);
     expect(frames.map(({ flags, status, body }) => [flags, status, text(body).slice(2)])).toEqual([
       [more, 0, "one"],
@@ -117,25 +135,25 @@ describe("a server and its credit", () => {
 });
 
 describe("backpressure", () => {
-  test("a client that reads nothing gets one window; as it reads, it gets more", async () => {
+  test("a client receives one window up front, and more only as it reads", async () => {
     const { feed, port } = await startFeed();
     const forever = endless(size);
     feed.watch = () => forever.iterable;
     const channel = openChannel(port, { streamWindowBytes: 10 * cost });
     const stream = watch(channel);
-    await until(() => forever.made === 10, "a window full");
+    await until(() => forever.made === 10, "a full window");
     await settled();
     expect(forever.made).toBe(10);
     for (let taken = 1; taken <= 200; taken++) {
       await stream.next();
       expect(forever.made).toBeLessThanOrEqual(10 + taken);
     }
-    await until(() => forever.made >= 200, "what was taken is made up for");
+    await until(() => forever.made >= 200, "the consumed credit is replenished");
     stream.cancel();
     await until(() => forever.closed === 1, "closed");
   });
 
-  test("a stream that is not read delays no other stream and no call", async () => {
+  test("an unread stream does not delay other streams or calls", async () => {
     const { feed, port } = await startFeed();
     const channel = openChannel(port);
     const stuck = endless(1_000);
@@ -150,7 +168,7 @@ describe("backpressure", () => {
     await unread.return();
   });
 
-  test("no messages are made for a client that does not read its socket, whatever it grants", async () => {
+  test("no messages are produced for a client that does not read its socket, whatever credit it grants", async () => {
     const { feed, port } = await startFeed();
     const large = 100_000;
     const forever = endless(large);
@@ -158,16 +176,16 @@ describe("backpressure", () => {
     const client = await rawClient(port);
     client.socket.pause();
     client.send(feedFrame("Watch", { call_id: 1, credit: 2 ** 31 - 1 }));
-    await until(() => forever.made * large > 1 << 20, "as much as the output takes");
+    await until(() => forever.made * large > 1 << 20, "the output buffer is full");
     let before = -1;
-    // Messages are made until the kernel's buffers are full, too.
+    // Messages are produced until the kernel's buffers are full as well.
     while (before !== forever.made) {
       before = forever.made;
       for (let rounds = 0; rounds < 10; rounds++) await settled();
     }
     expect(forever.made * large).toBeLessThan(32 << 20);
     client.socket.resume();
-    await until(() => forever.made > before + 100, "there is room again");
+    await until(() => forever.made > before + 100, "production resumes");
   });
 
   test("a stream that always has messages does not block other calls", async () => {
@@ -181,7 +199,7 @@ describe("backpressure", () => {
     await stream.return();
   });
 
-  test("with any sizes, window and speed of the client, each message arrives once and in order", async () => {
+  test("each message arrives once and in order, for any message size, window and client speed", async () => {
     const { feed, port } = await startFeed();
     await fc.assert(
       fc.asyncProperty(

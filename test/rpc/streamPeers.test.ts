@@ -1,4 +1,4 @@
-/** Streams, one-way calls and pings, with peers that send and receive plain bytes. */
+/** Streams, one-way calls and pings, tested against raw socket peers. */
 import { afterEach, describe, expect, test } from "vitest";
 import type { RpcHeader } from "../../proto/index.js";
 import { MprpcController, type MprpcChannel } from "../../rpc/index.js";
@@ -47,7 +47,7 @@ async function answering(
 const cancelOf = (headers: readonly RpcHeader[], callId: number): RpcHeader | undefined =>
   headers.find(({ call_id, flags }) => call_id === callId && flags === 1);
 
-describe("a channel's stream", () => {
+describe("a client-side stream", () => {
   test("sends its window and no deadline, and grants half a window at a time", async () => {
     const cost = 100 + 2 + 16;
     const window = 10 * cost;
@@ -71,7 +71,7 @@ describe("a channel's stream", () => {
       expect(grant.service_name).toHaveLength(0);
     }
     stream.cancel();
-    await until(() => cancelOf(headers, id) !== undefined, "the cancel");
+    await until(() => cancelOf(headers, id) !== undefined, "the cancel frame");
   });
 
   test("sends its deadline", async () => {
@@ -85,7 +85,7 @@ describe("a channel's stream", () => {
 
   const misdeeds: [string, (id: number) => Buffer, string, string][] = [
     [
-      "sends more than it was granted",
+      "exceeds its credit",
       (id) => Buffer.concat(Array.from({ length: 9 }, () => messageFrame(id, new Uint8Array(500)))),
       "INTERNAL",
       "more than it was granted",
@@ -117,7 +117,7 @@ describe("a channel's stream", () => {
       const { error } = await collect(watch(channel));
       expect(error).toMatchObject({ code });
       expect(error?.message).toContain(why);
-      await until(() => cancelOf(headers, headers[0]!.call_id) !== undefined, "the cancel");
+      await until(() => cancelOf(headers, headers[0]!.call_id) !== undefined, "the cancel frame");
       expect(text((await get(channel, "k")).Value)).toBe("fine");
     },
   );
@@ -131,15 +131,15 @@ describe("a channel's stream", () => {
     expect(text((await get(channel, "k")).Value)).toBe("v");
   });
 
-  test("a unary call that is answered with a stream fails and is canceled", async () => {
+  test("a unary call that receives a stream fails and is canceled", async () => {
     const { channel, headers } = await answering(({ call_id, flags }, connection) => {
       if (flags === 0) connection.send(messageFrame(call_id, bytes("v")));
     });
     await expect(get(channel, "k")).rejects.toMatchObject({ code: "INTERNAL" });
-    await until(() => cancelOf(headers, headers[0]!.call_id) !== undefined, "the cancel");
+    await until(() => cancelOf(headers, headers[0]!.call_id) !== undefined, "the cancel frame");
   });
 
-  test("goes to the next connection when a server that is closing refuses it", async () => {
+  test("is retried on the next connection when a draining server rejects it", async () => {
     let refused = 0;
     const { channel, headers } = await answering(({ call_id, credit }, connection) => {
       if (credit === 0) return;
@@ -155,7 +155,7 @@ describe("a channel's stream", () => {
     expect(headers.map(({ credit }) => credit)).toEqual([65_536, 65_536]);
   });
 
-  test("to a revision-1 server fails with UNIMPLEMENTED, whether it is the first call or not", async () => {
+  test("to a protocol v1 server fails with UNIMPLEMENTED, whether or not it is the first call", async () => {
     const { channel } = await answering((_header, connection) =>
       connection.send(encodeReply(bytes("v"))),
     );
@@ -167,14 +167,14 @@ describe("a channel's stream", () => {
     expect(second.controller.notSent).toBe(true);
   });
 
-  test("to a server that never answers fails after callTimeoutMs", async () => {
+  test("to an unresponsive server fails after callTimeoutMs", async () => {
     const { channel } = await answering(() => {}, { callTimeoutMs: 30 });
     expect((await collect(watch(channel))).error?.code).toBe("DEADLINE_EXCEEDED");
   });
 });
 
-describe("a provider's stream", () => {
-  test("is refused to a revision-1 client", async () => {
+describe("a server-side stream", () => {
+  test("is rejected for a protocol v1 client", async () => {
     const { feed, port } = await startFeed();
     const client = await rawClient(port);
     client.send(feedFrame("Watch", {}));
@@ -182,7 +182,7 @@ describe("a provider's stream", () => {
     expect(feed.controllers).toHaveLength(0);
   });
 
-  test("is refused as a one-way call", async () => {
+  test("is rejected as a one-way call", async () => {
     const { feed, port, errors } = await startFeed();
     const client = await rawClient(port);
     client.send(feedFrame("Watch", { call_id: 1, flags: 2 }));
@@ -222,29 +222,29 @@ async function startRecording() {
 }
 
 describe("one-way calls", () => {
-  test("reach their handler in order; before the revision is known they are sent as ordinary calls", async () => {
+  test("reach their handler in order, and are sent as ordinary calls until the protocol version is known", async () => {
     const { port, keys } = await startRecording();
     const channel = openChannel(port);
     const names = Array.from({ length: 100 }, (_, index) => `${index}`);
     channel.notify(getMethod, { Key: bytes("first") });
-    await until(() => channel.revision === 2, "the revision is known");
+    await until(() => channel.revision === 2, "the protocol version is known");
     for (const name of names) channel.notify(getMethod, { Key: bytes(name) });
-    await until(() => keys.length === 101, "all have arrived");
+    await until(() => keys.length === 101, "all calls have arrived");
     expect(keys).toEqual(["first", ...names]);
   });
 
-  test("are never answered, not even when they fail", async () => {
+  test("never get a reply, even when they fail", async () => {
     const { port, keys, feed, errors } = await startRecording();
     const client = await rawClient(port);
     client.send(feedFrame("Get", { call_id: 1, flags: 2 }));
     client.send(feedFrame("Missing", { call_id: 1, flags: 2 }));
-    await until(() => keys.length === 1, "it was run");
+    await until(() => keys.length === 1, "the call was executed");
     feed.get = () => {
       throw new Error("broken");
     };
     client.send(feedFrame("Get", { call_id: 1, flags: 2 }));
     client.send(feedFrame("Watch", { call_id: 2 }));
-    await until(() => readReplies(client.received).some((f) => f.call_id === 2), "an answer");
+    await until(() => readReplies(client.received).some((f) => f.call_id === 2), "a reply");
     await settled();
     expect(readReplies(client.received).filter((f) => f.call_id === 1)).toHaveLength(0);
     expect(errors.map(({ message }) => message)).toEqual([
@@ -253,7 +253,7 @@ describe("one-way calls", () => {
     ]);
   });
 
-  test("carry metadata, and a deadline that ends their handler", async () => {
+  test("carry metadata, and a deadline that cancels their handler", async () => {
     const { feed, port } = await startFeed();
     let seen: MprpcController | undefined;
     const channel = openChannel(port);
@@ -282,12 +282,12 @@ describe("one-way calls", () => {
       return {};
     };
     channel.notify(getMethod, {}, { timeoutMs });
-    await until(() => deadlines.length === 1 || lost > 0, "it has arrived");
+    await until(() => deadlines.length === 1 || lost > 0, "the call has arrived");
     expect(deadlines).toEqual([Infinity]);
     expect(lost).toBe(0);
   });
 
-  test("beyond maxCallsInFlight wait, and are all run", async () => {
+  test("beyond maxCallsInFlight are queued, and all are executed", async () => {
     const { feed, port } = await startFeed({ maxCallsInFlight: 2 });
     const channel = openChannel(port, { maxCallsInFlight: 10 });
     await get(channel, "k");
@@ -312,13 +312,13 @@ describe("one-way calls", () => {
     };
     const client = await rawClient(port);
     client.send(feedFrame("Get", { call_id: 1, flags: 2 }));
-    await until(() => seen !== undefined, "it runs");
+    await until(() => seen !== undefined, "the handler is running");
     client.socket.destroy();
     await until(() => provider.connections === 0, "the client has disconnected");
     expect(seen?.isCanceled()).toBe(false);
   });
 
-  test("that can't be sent report it only in their controller", async () => {
+  test("that can't be sent report the error only in their controller", async () => {
     const { port } = await startFeed();
     const channel = openChannel(port, { maxRequestBytes: 100 });
     await get(channel, "k");
@@ -334,7 +334,7 @@ describe("one-way calls", () => {
     expect(late).toMatchObject({ status: 14, notSent: true });
   });
 
-  test("to a revision-1 server are ordinary calls whose replies are dropped", async () => {
+  test("to a protocol v1 server are ordinary calls whose replies are dropped", async () => {
     const { channel, headers } = await answering((_header, connection) =>
       connection.send(encodeReply(bytes("v"))),
     );
@@ -350,7 +350,7 @@ describe("one-way calls", () => {
 });
 
 describe("pings", () => {
-  test("a provider answers a ping with only its id, and does not answer a pong", async () => {
+  test("a provider responds to a ping with only its id, and ignores a pong", async () => {
     const { port } = await startFeed();
     const client = await rawClient(port);
     client.send(feedFrame("", { service_name: bytes(""), flags: 16 }));
@@ -358,7 +358,7 @@ describe("pings", () => {
     expect(await client.receive(5)).toEqual(Buffer.from("000308b960", "hex"));
   });
 
-  test("a channel answers a ping of the server", async () => {
+  test("a channel responds to the server's ping", async () => {
     const { channel, headers } = await answering(({ call_id, flags }, connection) => {
       if (flags !== 0) return;
       connection.send(replyFrame({ flags: 4 }));

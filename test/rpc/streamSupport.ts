@@ -28,15 +28,15 @@ const method = (index: number, name: string, kind: "unary" | "server_stream"): M
 
 export const watchMethod = method(0, "Watch", "server_stream");
 export const getMethod = method(1, "Get", "unary");
-/** The streaming method, as a client sees it that takes it for unary. */
+/** The streaming method, misdeclared as unary. */
 export const watchAsUnary = method(0, "Watch", "unary");
-/** The unary method, as a client sees it that takes it for a stream. */
+/** The unary method, misdeclared as streaming. */
 export const getAsStream = method(1, "Get", "server_stream");
 
 /** A service with one streaming and one unary method, which tests can replace. */
 export class Feed implements RpcService {
   readonly descriptor = { name: "Feed", fullName: "test.Feed", methods: [watchMethod, getMethod] };
-  /** The controllers of all calls of Watch, in order. */
+  /** The controllers of all Watch calls, in order. */
   readonly controllers: MprpcController[] = [];
   watch: (request: GetArgs, controller: MprpcController) => unknown = () => texts("one", "two");
   get: (request: GetArgs, controller: MprpcController) => Init | Promise<Init> = ({ Key }) => ({
@@ -106,9 +106,9 @@ export async function* texts(...values: string[]): AsyncGenerator<Init> {
 
 interface Endless {
   readonly iterable: AsyncIterable<Init>;
-  /** How many messages were asked for. */
+  /** Number of messages pulled. */
   made: number;
-  /** How often `return` was called. */
+  /** Number of `return` calls. */
   closed: number;
 }
 
@@ -133,7 +133,7 @@ export function endless(size: number): Endless {
   return counts;
 }
 
-/** Reads a stream to its end: its messages as texts, and the error that it threw. */
+/** Drains a stream, and returns its messages as strings and the error that it threw. */
 export async function collect(
   stream: AsyncIterable<GetReply>,
 ): Promise<{ readonly values: string[]; readonly error: RpcError | null }> {

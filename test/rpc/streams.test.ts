@@ -46,7 +46,7 @@ describe("a stream", () => {
     expect((await collect(watch(openChannel(port)))).values).toEqual(["later"]);
   });
 
-  test("carries metadata with the request, with the first message and with the end", async () => {
+  test("carries request, leading and trailing metadata", async () => {
     const { feed, port } = await startFeed();
     const gate = deferred();
     feed.watch = async function* ({ Key }, controller) {
@@ -66,7 +66,7 @@ describe("a stream", () => {
     expect(controller.replyMetadata.map(({ value }) => text(value))).toEqual(["first"]);
   });
 
-  test("several next() at the same time are answered in order", async () => {
+  test("concurrent next() calls resolve in order", async () => {
     const { port } = await startFeed();
     const stream = watch(openChannel(port));
     const results = await Promise.all([stream.next(), stream.next(), stream.next(), stream.next()]);
@@ -92,7 +92,7 @@ describe("a stream", () => {
     expect(await Promise.all(streams)).toEqual(expected);
   });
 
-  test("a stream without messages delays no other call, even on a new connection", async () => {
+  test("a silent stream does not delay other calls, even on a new connection", async () => {
     const { feed, port } = await startFeed();
     feed.watch = () => new Promise(() => {});
     const channel = openChannel(port);
@@ -103,8 +103,8 @@ describe("a stream", () => {
   });
 });
 
-describe("how a stream fails", () => {
-  test("with status, text and trailing metadata, after the messages that came before", async () => {
+describe("a stream fails", () => {
+  test("with status, text and trailing metadata, after delivering earlier messages", async () => {
     const { feed, port, errors } = await startFeed();
     feed.watch = async function* (_request, controller) {
       yield* texts("one", "two");
@@ -184,13 +184,13 @@ describe("how a stream fails", () => {
     expect(text((await get(channel, "still there")).Value)).toBe("still there");
   });
 
-  test("with UNIMPLEMENTED where the service has no streams", async () => {
+  test("with UNIMPLEMENTED when the service has no streams", async () => {
     const { feed, port } = await startFeed();
     Object.assign(feed, { callStream: undefined });
     expect((await collect(watch(openChannel(port)))).error?.code).toBe("UNIMPLEMENTED");
   });
 
-  test("with RESOURCE_EXHAUSTED beyond maxStreams, of the server or of the channel", async () => {
+  test("with RESOURCE_EXHAUSTED beyond the server's or the channel's maxStreams", async () => {
     const { feed, port } = await startFeed({ maxStreams: 3 });
     feed.watch = async function* () {
       yield* texts("open");
@@ -209,7 +209,7 @@ describe("how a stream fails", () => {
     }
   });
 
-  test("with RESOURCE_EXHAUSTED when the requests of the open ones take too much memory", async () => {
+  test("with RESOURCE_EXHAUSTED when the requests of open streams use too much memory", async () => {
     const { feed, port } = await startFeed();
     feed.watch = async function* () {
       yield* texts("open");
@@ -224,7 +224,7 @@ describe("how a stream fails", () => {
     expect(text((await watch(channel).next()).value!.Value)).toBe("open");
   });
 
-  test("with UNAVAILABLE when the connection is lost, and the handler is told", async () => {
+  test("with UNAVAILABLE when the connection is lost, and the handler is canceled", async () => {
     const { feed, port, provider } = await startFeed();
     const forever = endless(10);
     feed.watch = () => forever.iterable;
@@ -238,7 +238,7 @@ describe("how a stream fails", () => {
 });
 
 describe("canceling a stream", () => {
-  test("leaving the loop ends the handler's iterator and aborts its signal", async () => {
+  test("by leaving the loop closes the handler's iterator and aborts its signal", async () => {
     const { feed, port } = await startFeed();
     let closed = false;
     feed.watch = async function* () {
@@ -259,7 +259,7 @@ describe("canceling a stream", () => {
     expect(feed.controllers[0]!.abortSignal.aborted).toBe(true);
   });
 
-  test("closes a readable stream that the handler has returned, although no message follows", async () => {
+  test("closes a readable stream returned by the handler, even if no message follows", async () => {
     const { feed, port } = await startFeed();
     const values = new PassThrough({ objectMode: true });
     values.write({ Value: bytes("one") });
@@ -304,7 +304,7 @@ describe("canceling a stream", () => {
     },
   );
 
-  test("before the request is sent: it is never sent", async () => {
+  test("before its request is sent prevents it from being sent", async () => {
     const { feed, port } = await startFeed();
     const stream = watch(openChannel(port), { signal: AbortSignal.abort() });
     expect((await collect(stream)).error?.code).toBe("CANCELLED");
@@ -329,19 +329,19 @@ describe("canceling a stream", () => {
 });
 
 describe("a stream's deadline", () => {
-  // On a new connection it leaves time for the server's first reply: a client that has none when the deadline
-  // passes closes the connection, and then the handler learns that its client is gone.
+  // On a new connection the deadline must leave time for the server's first reply. Otherwise the client closes the
+  // connection at the deadline, and the handler sees a disconnect instead.
   test.each([
     ["new", 0, 3_000],
     ["known", 1, 50],
-  ])("ends it on both sides, on a %s connection", async (_name, earlier, timeoutMs) => {
+  ])("terminates it on both sides, on a %s connection", async (_name, earlier, timeoutMs) => {
     const { feed, port } = await startFeed();
     const channel = openChannel(port, { streamWindowBytes: 100 });
     for (let calls = 0; calls < earlier; calls++) await get(channel, "k", { timeoutMs: 10_000 });
     const forever = endless(10);
     feed.watch = () => forever.iterable;
     const stream = watch(channel, { timeoutMs });
-    await until(() => stream.controller.failed(), "the deadline passed");
+    await until(() => stream.controller.failed(), "the deadline has expired");
     expect((await collect(stream)).error?.code).toBe("DEADLINE_EXCEEDED");
     await until(() => forever.closed === 1, "the handler's iterator was closed");
     expect(feed.controllers[0]!.abortSignal.reason).toMatchObject({ code: "DEADLINE_EXCEEDED" });
@@ -350,7 +350,7 @@ describe("a stream's deadline", () => {
   test.each([
     ["new", 0],
     ["known", 1],
-  ])("does not exist without timeoutMs, on a %s connection", async (_name, earlier) => {
+  ])("is unlimited without timeoutMs, on a %s connection", async (_name, earlier) => {
     const { feed, port } = await startFeed();
     const gate = deferred();
     feed.watch = async function* (_request, controller) {

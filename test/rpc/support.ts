@@ -22,19 +22,19 @@ export const bytes = (text: string): Uint8Array => Buffer.from(text);
 export const text = (value: Uint8Array): string => Buffer.from(value).toString();
 export const hex = (value: string): Buffer => Buffer.from(value, "hex");
 
-/** Works also while a test fakes timers. */
+/** Captured early, so that it works while a test uses fake timers. */
 const realSetTimeout = setTimeout;
 
-/** Waits until `condition` is true; fails if it never is. */
+/** Polls until `condition` is true, and fails after a timeout. */
 export async function until(condition: () => boolean, what: string): Promise<void> {
   const deadline = performance.now() + patienceMs;
   while (!condition()) {
-    if (performance.now() > deadline) throw new Error(`never came true: ${what}`);
+    if (performance.now() > deadline) throw new Error(`timed out waiting for: ${what}`);
     await new Promise((resolve) => realSetTimeout(resolve, 1));
   }
 }
 
-/** Waits long enough for everything that was sent over the loopback to arrive. */
+/** Waits long enough for data in flight on loopback to arrive. */
 export async function settled(): Promise<void> {
   for (let turns = 0; turns < 50; turns++) await new Promise((resolve) => setImmediate(resolve));
 }
@@ -55,7 +55,7 @@ export function deferred(): Deferred {
 
 const closers: (() => unknown)[] = [];
 
-/** Lets `closeAll` call `close`. */
+/** Registers `close` to be run by `closeAll`. */
 export function closeLater(close: () => unknown): void {
   closers.push(close);
 }
@@ -65,7 +65,7 @@ export async function closeAll(): Promise<void> {
   for (const close of closers.splice(0).toReversed()) await close();
 }
 
-/** A key-value service for tests, which can replace the handlers of Get and PutAppend. */
+/** A key-value service whose Get and PutAppend handlers tests can replace. */
 export class TestService extends kvServerRpc {
   get: (request: GetArgs, controller: MprpcController) => unknown = (request) => ({
     Err: bytes("OK"),
@@ -98,15 +98,15 @@ export class TestService extends kvServerRpc {
 type Handler = (request: never, controller: MprpcController) => unknown;
 
 interface HeldCalls {
-  /** One for each call that has begun, held or not. */
+  /** One per started call, whether or not it is held. */
   readonly controllers: readonly MprpcController[];
-  /** Lets these calls and all later ones go on. */
+  /** Unblocks the held calls and all later ones. */
   readonly release: () => void;
 }
 
 /**
- * Makes the handler `name` of a `TestService` or `Feed` wait for `release` before it does its work;
- * with `key`, only in calls with this key.
+ * Blocks the handler `name` of a `TestService` or `Feed` until `release` is called. With `key`, only calls with that
+ * key are blocked.
  */
 export function hold<Name extends "get" | "put">(
   service: Record<Name, Handler>,
@@ -153,7 +153,7 @@ export function openChannel(
   return channel;
 }
 
-/** A socket that records what it received, in which chunks, and how the connection ended. */
+/** A socket that records the received chunks and how the connection was closed. */
 export class RawSocket {
   readonly socket: Socket;
   readonly chunks: Buffer[] = [];
@@ -184,7 +184,7 @@ export class RawSocket {
     this.socket.write(data);
   }
 
-  /** The first `count` bytes, once they are there. */
+  /** Waits for the first `count` bytes and returns them. */
   async receive(count: number): Promise<Buffer> {
     await until(() => this.receivedBytes >= count || this.ending !== "open", `${count} bytes`);
     return this.received;
@@ -196,7 +196,7 @@ export class RawSocket {
   }
 }
 
-/** Connects a client that sends and receives plain bytes. */
+/** Connects a raw TCP client. */
 export async function rawClient(port: number): Promise<RawSocket> {
   const client = new RawSocket(connect({ host: "127.0.0.1", port }));
   await until(() => !client.socket.connecting || client.ending !== "open", "a connection");
@@ -210,7 +210,7 @@ export interface RawServer {
   close(): Promise<void>;
 }
 
-/** Starts a server that sends and receives plain bytes. */
+/** Starts a raw TCP server. */
 export async function rawServer(
   onConnection: (connection: RawSocket) => void = () => {},
   port = 0,

@@ -1,7 +1,7 @@
-/** For tests that a server shares its event loop. */
+/** Helpers for testing that a server yields to the event loop. */
 import { onTestFinished } from "vitest";
 
-/** Watches by how much `count()` grows in each turn of the event loop; returns the most so far. */
+/** Tracks the growth of `count()` per event-loop iteration, and returns a getter for the maximum. */
 export function largestTurn(count: () => number): () => number {
   let nextTick: NodeJS.Immediate;
   let before = 0;
@@ -17,7 +17,7 @@ export function largestTurn(count: () => number): () => number {
   return () => Math.max(largest, count() - before);
 }
 
-/** Takes 0.2 ms, or longer on a busy machine. Then a turn has time for even fewer requests. */
+/** Busy-waits for 0.2 ms. On a busy machine it takes longer, which only lowers the requests per tick. */
 export function work(): void {
   for (const endMs = performance.now() + 0.2; performance.now() < endMs;);
 }

@@ -65,7 +65,7 @@ describe.each(channels)("timeoutMs on %s", (_name, open) => {
     };
     await get(channel, "", { timeoutMs: 10_000 });
     const endless = get(channel, "endless", { timeoutMs: Infinity });
-    // This call has the default timeout, and fails long before the first one ends.
+    // This call has the default timeout, and fails long before the first one completes.
     await expect(get(channel, "default")).rejects.toMatchObject({ code: "DEADLINE_EXCEEDED" });
     gate.resolve();
     await endless;
@@ -73,7 +73,7 @@ describe.each(channels)("timeoutMs on %s", (_name, open) => {
   });
 });
 
-test("a handler can pass remainingMs() on, even when no time is left", async () => {
+test("a handler can propagate remainingMs(), even when it is 0", async () => {
   const { feed: inner, port: innerPort } = await startFeed();
   const { feed: outer, port: outerPort } = await startFeed();
   const onward = openChannel(innerPort);

@@ -39,7 +39,7 @@ afterEach(async () => {
   for (const api of [trace, context, propagation]) api.disable();
 });
 
-/** The spans of one call: what the client and the server have made, once both have ended. */
+/** Returns the client and server spans of one call, once both have ended. */
 async function spansOf(name: string): Promise<{ client: ReadableSpan; server: ReadableSpan }> {
   const find = (kind: SpanKind): ReadableSpan | undefined =>
     spans.getFinishedSpans().find((span) => span.kind === kind && span.name === name);
@@ -48,7 +48,7 @@ async function spansOf(name: string): Promise<{ client: ReadableSpan; server: Re
   return { client: find(SpanKind.CLIENT)!, server: find(SpanKind.SERVER)! };
 }
 
-/** A traced channel to a feed whose calls are traced, too. */
+/** Starts a traced feed and a traced channel to it. */
 async function startTracedFeed(): Promise<{ feed: Feed; port: number; channel: RpcChannel }> {
   const { provider, port } = await startProvider();
   const feed = new Feed();
@@ -56,7 +56,7 @@ async function startTracedFeed(): Promise<{ feed: Feed; port: number; channel: R
   return { feed, port, channel: traceChannel(openChannel(port)) };
 }
 
-test("a call makes a span at the client, and one below it at the server", async () => {
+test("a call creates a client span and a child span on the server", async () => {
   const { feed, port, channel } = await startTracedFeed();
   let inHandler: SpanContext | undefined;
   feed.get = ({ Key }) => {
@@ -84,7 +84,7 @@ test("a call makes a span at the client, and one below it at the server", async 
   expect(server.attributes).toEqual(common);
 });
 
-test("a failure is an error of the server only when the server is to blame", async () => {
+test("the server span has an error status only for server faults", async () => {
   const { feed, channel } = await startTracedFeed();
   for (const [status, code, blamed] of [
     [RpcStatus.NOT_FOUND, "NOT_FOUND", SpanStatusCode.UNSET],
@@ -130,7 +130,7 @@ test("the spans of a stream end with the stream", async () => {
   }
 });
 
-test("calls with streamed requests have spans, too", async () => {
+test("client-streaming calls create spans", async () => {
   const { provider, port } = await startProvider();
   provider.notifyService(traceService(new Upload()));
   const channel = traceChannel(openChannel(port));
@@ -143,7 +143,7 @@ test("calls with streamed requests have spans, too", async () => {
   }
 });
 
-test("a repeated call sends one context only", async () => {
+test("a retried call sends only one trace context", async () => {
   const { feed, channel } = await startTracedFeed();
   const sent: string[][] = [];
   feed.get = (_request, { metadata }) => {
@@ -157,7 +157,7 @@ test("a repeated call sends one context only", async () => {
   expect(sent).toEqual([names, names]);
 });
 
-test("the Clerk and the nodes of a cluster make spans", async () => {
+test("the Clerk and the cluster's nodes create spans", async () => {
   const cluster = await startTestCluster({ nodes: 1 });
   const clerk = new Clerk(cluster.nodes);
   await clerk.put("x", "1");
@@ -168,7 +168,7 @@ test("the Clerk and the nodes of a cluster make spans", async () => {
   await cluster.close();
 });
 
-test("without a registered provider, channels and services stay what they are", () => {
+test("without a tracer provider, channels and services are returned unwrapped", () => {
   trace.disable();
   const channel = openChannel(1);
   const feed = new Feed();

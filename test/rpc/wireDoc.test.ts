@@ -32,7 +32,7 @@ import {
 import { closeAll, closeLater, openChannel, rawClient, text, until } from "./support.js";
 import { scriptedServer } from "./wireFrames.js";
 
-/** Checks the examples in docs/reference/wire.md, from which others implement the wire format. */
+/** Checks the examples in docs/reference/wire.md, the specification for other implementations. */
 
 afterEach(closeAll);
 
@@ -115,7 +115,7 @@ const encoders: Readonly<Record<string, (writer: ByteWriter) => unknown>> = {
     ),
 };
 
-test("each example on the page has its encoder here", () => {
+test("each documented example has an encoder in this test", () => {
   expect([...examples.keys()].toSorted()).toEqual(Object.keys(encoders).toSorted());
 });
 
@@ -125,7 +125,7 @@ test.each(Object.entries(encoders))("rpc/frames writes the example %s", (name, e
   expect(writer.finish().toString("hex")).toBe(example(name).toString("hex"));
 });
 
-test("the page shows the headers as proto/rpcheader.proto declares them", () => {
+test("the documented headers match proto/rpcheader.proto", () => {
   const page = readFileSync("docs/reference/wire.md", "utf8");
   const proto = readFileSync("proto/rpcheader.proto", "utf8");
   for (const message of ["RpcHeader", "RpcReplyHeader", "MetadataEntry", "ErrorDetail"]) {
@@ -163,7 +163,7 @@ async function start() {
 }
 
 describe("a running provider", () => {
-  /** Sends the examples one after the other, and expects exactly these answers. */
+  /** Sends the examples in sequence, and expects exactly these replies. */
   test.each([
     ["rev1-request", ["rev1-reply"]],
     ["request", ["reply"]],
@@ -171,14 +171,14 @@ describe("a running provider", () => {
     ["request cancel ping", ["reply", "ping-answer"]],
     ["request pong credit ping", ["reply", "ping-answer"]],
     ["request requests-message requests-end ping", ["reply", "ping-answer"]],
-  ])("answers %s as the page says", async (sent, answers) => {
+  ])("responds to %s as documented", async (sent, answers) => {
     const { client } = await start();
     client.send(Buffer.concat(sent.split(" ").map(example)));
     const expected = Buffer.concat(answers.map(example));
     expect((await client.receive(expected.length)).toString("hex")).toBe(expected.toString("hex"));
   });
 
-  test("reads the metadata of a request, and says goaway when it closes", async () => {
+  test("reads the metadata of a request, and sends a goaway when it closes", async () => {
     const { health, provider, client } = await start();
     client.send(Buffer.concat([example("request"), example("watch")]));
     const message = Buffer.from("00060804200230010801", "hex");
@@ -186,7 +186,7 @@ describe("a running provider", () => {
     const all = await client.receive(example("reply").length + message.length);
     for (const part of [example("reply"), message]) expect(all.includes(part)).toBe(true);
     expect(health.metadata).toEqual(["token=t1"]);
-    // Without any grace the reset might come before the goaway.
+    // Without a grace period the reset might arrive before the goaway.
     const closed = provider.close();
     await until(() => client.received.includes(example("goaway")), "the goaway");
     client.socket.destroy();
@@ -195,7 +195,7 @@ describe("a running provider", () => {
 });
 
 describe("a channel", () => {
-  test("understands the examples of replies, and answers as the page says", async () => {
+  test("decodes the example replies, and responds as documented", async () => {
     const server = await scriptedServer((connection, header) => {
       if (header.call_id === 0) return;
       const id = header.call_id;
@@ -231,7 +231,7 @@ function withCallId(frame: Buffer, callId: number): Buffer {
   return new ByteWriter().byte(0).bytes(header).raw(frame.subarray(headerEnd)).finish();
 }
 
-test("any protobuf library reads the examples of requests", () => {
+test("a generic protobuf library decodes the example requests", () => {
   const request = example("request");
   const header = RpcHeaderCodec.decode(request.subarray(1, 1 + request[0]!));
   expect(header).toMatchObject({ args_size: 6, call_id: 1, timeout_ms: 1500 });

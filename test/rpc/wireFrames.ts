@@ -1,4 +1,4 @@
-/** Writes and reads frames independently of `rpc/frames`, with the generated codecs alone. */
+/** Encodes and decodes frames using only the generated codecs, independently of `rpc/frames`. */
 import {
   GetArgsCodec,
   GetReplyCodec,
@@ -11,14 +11,14 @@ import {
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { bytes, rawServer, type RawServer, type RawSocket } from "./support.js";
 
-/** A request, with any header. */
+/** Encodes a request with an arbitrary header. */
 export function frame(header: RpcHeader.$Properties, args: Uint8Array = new Uint8Array(0)): Buffer {
   const encoded = new ByteWriter();
   RpcHeaderCodec.encode({ ...header, args_size: header.args_size ?? args.length }, encoded);
   return new ByteWriter().bytes(encoded.finish()).raw(args).finish();
 }
 
-/** A request for a method of the key-value service. With `call_id` 0 it is a revision-1 request. */
+/** Encodes a request to the key-value service. With `call_id` 0 it is a protocol v1 request. */
 export function kvFrame(
   method: string,
   call_id: number,
@@ -35,7 +35,7 @@ export function getFrame(call_id: number, request: GetArgs.$Properties): Buffer 
   return kvFrame("Get", call_id, args.finish());
 }
 
-/** A request to the service `Feed` of `streamSupport.ts`. */
+/** Encodes a request to the `Feed` service of `streamSupport.ts`. */
 export function feedFrame(method: string, header: RpcHeader.$Properties): Buffer {
   return frame({ service_name: bytes("Feed"), method_name: bytes(method), ...header });
 }
@@ -47,16 +47,16 @@ export interface ReplyFrame extends Pick<
   readonly body: Buffer;
 }
 
-/** The whole replies in `stream`. */
+/** Parses the complete replies in `stream`. */
 export function readReplies(stream: Buffer): ReplyFrame[] {
   const frames: ReplyFrame[] = [];
   for (let position = 0; position < stream.length;) {
-    if (stream[position] !== 0) throw new Error("a reply without its mark");
+    if (stream[position] !== 0) throw new Error("a reply lacks its marker byte");
     const part = readPart(stream, position + 1, (head) => RpcReplyHeaderCodec.decode(head));
     if (part === null) break;
     const end = part.next + part.header.reply_size;
     if (end > stream.length) break;
-    // One by one: what the header leaves out comes from the prototype.
+    // Copy each field explicitly, because omitted fields are inherited from the prototype.
     const { call_id, status, error_text, flags, metadata, details } = part.header;
     const body = stream.subarray(part.next, end);
     frames.push({ call_id, status, error_text, flags, metadata, details, body });
@@ -65,7 +65,7 @@ export function readReplies(stream: Buffer): ReplyFrame[] {
   return frames;
 }
 
-/** The headers of the whole requests in `stream`. */
+/** Parses the headers of the complete requests in `stream`. */
 export function readRequests(stream: Buffer): RpcHeader[] {
   const headers: RpcHeader[] = [];
   for (let position = 0; position < stream.length;) {
@@ -77,7 +77,7 @@ export function readRequests(stream: Buffer): RpcHeader[] {
   return headers;
 }
 
-/** A header behind its length, and where it ends; null when it is not all there. */
+/** Parses a length-prefixed header and returns it with its end offset, or null if it is incomplete. */
 function readPart<T>(
   stream: Buffer,
   position: number,
@@ -110,12 +110,12 @@ export function encodeReply(value: Uint8Array): Uint8Array {
   return writer.finish();
 }
 
-/** A message of the stream `call_id`, as a server sends it. */
+/** Encodes a server's message on the stream `call_id`. */
 export function messageFrame(call_id: number, value: Uint8Array): Buffer {
   return replyFrame({ call_id, flags: 1 }, encodeReply(value));
 }
 
-/** Starts a server that calls `onRequest` once for each request; `n` counts those of a connection. */
+/** Starts a server that calls `onRequest` for each request; `n` counts the requests per connection. */
 export function scriptedServer(
   onRequest: (connection: RawSocket, header: RpcHeader, n: number) => void,
 ): Promise<RawServer> {

@@ -1,4 +1,4 @@
-/** Authentication on each connection, and what privileged clients may do. */
+/** Per-connection authentication, and the exemptions of privileged clients. */
 import { afterEach, describe, expect, test } from "vitest";
 import {
   MprpcController,
@@ -89,7 +89,7 @@ async function startGuarded(options: RpcProviderOptions = {}): Promise<Guarded> 
   const door = new Door();
   provider.notifyService(door);
   provider.notifyService(new HealthService());
-  // Answers with the name of the client.
+  // Replies with the client's name.
   service.get = (_request, { origin }) => ({
     Value: bytes((origin.principal as Name | undefined)?.name ?? "a stranger"),
   });
@@ -106,19 +106,19 @@ async function callerOf(stub: kvServerRpc_Stub): Promise<string> {
 
 function failureOf(call: Promise<unknown>): Promise<RpcError> {
   return call.then(
-    () => Promise.reject(new Error("it succeeded")),
+    () => Promise.reject(new Error("expected the call to fail")),
     (error: unknown) => error as RpcError,
   );
 }
 
-/** A request for a method of the door, as bytes. */
+/** An encoded request to the authentication service. */
 const knock = frame(
   { service_name: bytes("door"), method_name: bytes("ShowPass"), call_id: 1 },
   Buffer.from("\x0a\x04node"),
 );
 
 describe("a channel with credentials", () => {
-  test("authenticates once for each connection, before all other calls", async () => {
+  test("authenticates once per connection, before all other calls", async () => {
     const { provider, door, stub } = await startGuarded();
     const alice = stub("alice");
     const callers = await Promise.all([1, 2, 3].map(() => callerOf(alice)));
@@ -132,12 +132,15 @@ describe("a channel with credentials", () => {
     const { door, stub } = await startGuarded({ clientIdleTimeoutMs: 40 });
     const alice = stub("alice");
     expect(await callerOf(alice)).toBe("alice");
-    await until(() => (alice.channel as { state?: string }).state === "idle", "it is sent away");
+    await until(
+      () => (alice.channel as { state?: string }).state === "idle",
+      "the server has closed the idle connection",
+    );
     expect(await callerOf(alice)).toBe("alice");
     expect(door.passes).toBe(2);
   });
 
-  test("that are refused: the waiting calls fail with the reason, and the channel backs off", async () => {
+  test("fails queued calls with the reason and backs off when the credentials are rejected", async () => {
     const { port, door, stub } = await startGuarded();
     const nobody = stub("nobody", { minBackoffMs: 60_000, maxBackoffMs: 60_000 });
     const errors = await Promise.all([1, 2, 3].map(() => failureOf(nobody.Get({}))));
@@ -147,7 +150,7 @@ describe("a channel with credentials", () => {
     expect(door.passes).toBe(1);
   });
 
-  test("fails with UNAUTHENTICATED if the server has no authentication, and with UNAVAILABLE if it does not answer", async () => {
+  test("fails with UNAUTHENTICATED if the server has no authentication, and with UNAVAILABLE if it does not respond", async () => {
     const { port } = await startProvider();
     const credentials = pass("alice");
     const plain = new kvServerRpc_Stub(openChannel(port, { credentials }));
@@ -170,7 +173,7 @@ describe("a channel with credentials", () => {
     never.resolve();
   });
 
-  test("authenticates again when the server answers UNAUTHENTICATED", async () => {
+  test("authenticates again when the server returns UNAUTHENTICATED", async () => {
     const { service, door, stub } = await startGuarded();
     const alice = stub("alice");
     expect(await callerOf(alice)).toBe("alice");
@@ -199,7 +202,7 @@ describe("a channel with credentials", () => {
     expect(channel.state).toBe("connecting");
     channel.close();
     expect((await call).code).toBe("CANCELLED");
-    await until(() => provider.connections === 0, "the connection is gone");
+    await until(() => provider.connections === 0, "the connection is closed");
   });
 });
 
@@ -221,20 +224,20 @@ describe("a privileged client", () => {
     const old = stub("node");
     expect(await callerOf(old)).toBe("node");
     const waiting = Promise.all([1, 2, 3].map(() => stub(null).PutAppend({})));
-    await until(() => controllers.length === 3, "all are in flight");
+    await until(() => controllers.length === 3, "all calls are in flight");
     expect((await failureOf(stub(null).Get({}))).code).toBe("RESOURCE_EXHAUSTED");
     expect(await callerOf(old)).toBe("node");
     expect(await callerOf(stub("node"))).toBe("node");
-    // Its own calls don't count for the others.
+    // A privileged client's calls don't count towards the limit of the others.
     const own = Promise.all([1, 2, 3].map(() => old.PutAppend({})));
-    await until(() => controllers.length === 6, "as many are in flight");
+    await until(() => controllers.length === 6, "the privileged calls are in flight");
     release();
     await Promise.all([waiting, own]);
     expect(await callerOf(stub(null))).toBe("a stranger");
   });
 });
 
-test("open streams don't count towards maxTotalCallsInFlight, but have a limit of their own", async () => {
+test("open streams don't count towards maxTotalCallsInFlight, but have a separate limit", async () => {
   const { port, stub } = await startGuarded({ maxTotalCallsInFlight: 4 });
   const watchers = openChannel(port);
   const seen: unknown[] = [];
@@ -246,14 +249,14 @@ test("open streams don't count towards maxTotalCallsInFlight, but have a limit o
   const ends: MprpcController[] = [];
   const fifth = new MprpcController();
   watchers.callStream(HealthMethods.Watch, fifth, {}, { ...sink, onEnd: () => ends.push(fifth) });
-  await until(() => ends.length === 1, "one stream too many ends");
+  await until(() => ends.length === 1, "the excess stream is rejected");
   expect(fifth.status).toBe(RpcStatus.RESOURCE_EXHAUSTED);
 });
 
 async function startFull(): Promise<Guarded> {
   const guarded = await startGuarded({ maxConnections: 1 });
   await rawClient(guarded.port);
-  await until(() => guarded.provider.connections === 1, "it is full");
+  await until(() => guarded.provider.connections === 1, "the connection limit is reached");
   return guarded;
 }
 
@@ -265,7 +268,7 @@ async function enter(port: number): Promise<RawSocket> {
 }
 
 describe("when maxConnections is reached", () => {
-  test("a privileged client is accepted, and stays connected however many others come", async () => {
+  test("a privileged client is accepted, and stays connected however many others connect", async () => {
     const { provider, port, stub } = await startFull();
     const node = await enter(port);
     expect(await callerOf(stub("node"))).toBe("node");
@@ -274,14 +277,14 @@ describe("when maxConnections is reached", () => {
     expect(await others[0]!.ended()).toBe("RST");
     expect(node.ending).toBe("open");
     const most = 3 + maxSurplusConnections;
-    await until(() => provider.connections <= most, "no more than that");
+    await until(() => provider.connections <= most, "the excess connections are closed");
   });
 
   test("any other client is disconnected at its first call", async () => {
     const { provider, stub } = await startFull();
     expect((await failureOf(stub(null).Get({}))).message).toMatch(/reset/i);
     expect((await failureOf(stub("alice").Get({}))).message).toMatch(/reset/i);
-    await until(() => provider.connections === 1, "they are gone");
+    await until(() => provider.connections === 1, "the excess connections are closed");
   });
 
   test("a client that does not authenticate is disconnected after a few seconds", async () => {
@@ -290,24 +293,27 @@ describe("when maxConnections is reached", () => {
       firstRequestTimeoutMs: 60_000,
     });
     const first = await rawClient(port);
-    await until(() => provider.connections === 1, "it is full");
+    await until(() => provider.connections === 1, "the connection limit is reached");
     expect(await (await rawClient(port)).ended()).toBe("RST");
     expect(first.ending).toBe("open");
   });
 
-  test("connections without calls are closed for one that authenticates", async () => {
+  test("idle excess connections are evicted in favor of one that authenticates", async () => {
     const { provider, port } = await startFull();
     for (let i = 0; i < maxSurplusConnections; i++) await rawClient(port);
-    await until(() => provider.connections === 1 + maxSurplusConnections, "that is all");
+    await until(
+      () => provider.connections === 1 + maxSurplusConnections,
+      "the excess connection limit is reached",
+    );
     expect((await enter(port)).ending).toBe("open");
   });
 });
 
-test("when there is room again, clients need not authenticate", async () => {
+test("clients need not authenticate once the count drops below the limit", async () => {
   const { provider, port, stub } = await startGuarded({ maxConnections: 1 });
   const first = await rawClient(port);
-  await until(() => provider.connections === 1, "it is full");
+  await until(() => provider.connections === 1, "the connection limit is reached");
   first.socket.destroy();
-  await until(() => provider.connections === 0, "there is room");
+  await until(() => provider.connections === 0, "the connection is closed");
   expect(await callerOf(stub(null))).toBe("a stranger");
 });

@@ -12,7 +12,7 @@ const codecs = new Map<string, Codec<unknown>>(
   ),
 );
 
-/** protobufjs's reflection, which has only the .proto files in common with the generated code. */
+/** Reference implementation: protobufjs reflection, which shares only the .proto files with the generated code. */
 const root = new protobuf.Root().loadSync(
   ["rpcheader", "raftRPC", "kvServerRPC"].map((name) => `proto/${name}.proto`),
   { keepCase: true },
@@ -36,7 +36,7 @@ function statusOf(action: () => unknown): [RpcStatus, string] {
     if (error instanceof RpcError) return [error.status, error.message];
     throw error;
   }
-  throw new Error("nothing was thrown");
+  throw new Error("expected an exception");
 }
 
 const encodeBad = (message: proto.AppendEntriesArgs.$Properties) => () =>
@@ -90,7 +90,7 @@ const { vectors } = JSON.parse(readFileSync("test/interop/vectors/proto.json", "
   vectors: Vector[];
 };
 
-/** In the vectors a field of type `bytes` is called `<Field>Hex`. */
+/** The test vectors name a `bytes` field `<Field>Hex`. */
 function fromVector(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(fromVector);
   if (typeof value !== "object" || value === null) return value;
@@ -104,13 +104,13 @@ function fromVector(value: unknown): unknown {
 }
 
 describe("generated codecs", () => {
-  test("there is one for each message", () => {
+  test("exist for every message", () => {
     expect(types.length).toBeGreaterThan(15);
     for (const type of types) expect([...codecs.keys()]).toContain(type.name);
   });
 
   test.each(vectors.map((vector) => [vector.message, vector.name, vector] as const))(
-    "%s, %s: the bytes of libprotobuf",
+    "%s, %s: matches the bytes of libprotobuf",
     (message, _name, vector) => {
       const codec = codecs.get(message)!;
       const fields = fromVector(vector.fields);
@@ -170,7 +170,7 @@ describe("generated codecs", () => {
     expect(proto.AppendEntriesReplyCodec.decode(negative).UpdateNextIndex).toBe(-100);
   });
 
-  test("garbage is refused, and does not affect the next message", () => {
+  test("malformed input is rejected and does not affect the next message", () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 40 }), (garbage) => {
         expect(decodeOutcome(garbage)).toMatch(/^(decoded|RpcError)$/);

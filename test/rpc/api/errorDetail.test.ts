@@ -60,7 +60,7 @@ test("details are sent whether the handler throws or calls setFailed", async () 
   expect(errors).toEqual([]);
 });
 
-test("a call that succeeds after one that failed has no details", async () => {
+test("details of a failed call do not leak into the next call", async () => {
   const { feed, port } = await startFeed();
   const channel = openChannel(port);
   feed.get = () => {
@@ -73,7 +73,7 @@ test("a call that succeeds after one that failed has no details", async () => {
   await expect(get(channel, "k")).rejects.toMatchObject({ details: [] });
 });
 
-test("details that don't fit into a header are left out; status and text are still sent", async () => {
+test("details that exceed the header limit are dropped; status and text are still sent", async () => {
   const { feed, port } = await startFeed({ maxHeaderBytes: 1_000 });
   const channel = openChannel(port);
   feed.get = () => {

@@ -9,7 +9,7 @@ function channel(options: Partial<RpcOptions>): MprpcChannel {
 }
 
 describe("options", () => {
-  test.each(names)("%s that is no number within its range is refused, by name", (name) => {
+  test.each(names)("rejects a non-numeric or out-of-range %s, and names the option", (name) => {
     for (const value of [Number.NaN, -1, -Infinity, "7" as never, null as never]) {
       expect(() => resolveRpcOptions({ [name]: value })).toThrow(RangeError);
       expect(() => channel({ [name]: value })).toThrow(
@@ -19,9 +19,9 @@ describe("options", () => {
     }
   });
 
-  // Node's timers take a longer wait for 1 ms.
+  // Node's timers treat a longer delay as 1 ms.
   test.each(names.filter((name) => name.includes("Ms") && name !== "callTimeoutMs"))(
-    "%s beyond what a timer can hold is refused",
+    "rejects a %s above the maximum timer delay",
     (name) => {
       const most = { maxBackoffMs: 2 ** 31 - 1, [name]: 2 ** 31 - 1 };
       expect(resolveRpcOptions(most)).toMatchObject(most);
@@ -31,7 +31,7 @@ describe("options", () => {
     },
   );
 
-  test("sizes and counts are whole numbers, a wait may be a fraction or no end", () => {
+  test("sizes and counts must be integers; durations may be fractional or infinite", () => {
     for (const name of names.filter((one) => !one.includes("Ms"))) {
       expect(() => resolveRpcOptions({ [name]: 1000.5 })).toThrow(
         `${name} is 1000.5; it must be an integer`,
@@ -41,13 +41,13 @@ describe("options", () => {
     expect(resolveRpcOptions({ callTimeoutMs: Infinity }).callTimeoutMs).toBe(Infinity);
   });
 
-  test("a least backoff above the most is refused", () => {
+  test("rejects a minimum backoff above the maximum", () => {
     expect(() => resolveRpcOptions({ minBackoffMs: 20, maxBackoffMs: 10 })).toThrow(
       "minBackoffMs (20) is more than maxBackoffMs (10)",
     );
   });
 
-  test("what is undefined is the default", () => {
+  test("undefined selects the default", () => {
     expect(resolveRpcOptions({ callTimeoutMs: undefined as never })).toEqual(rpcDefaults);
     expect(resolveRpcOptions({})).toEqual(rpcDefaults);
   });

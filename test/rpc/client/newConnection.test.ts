@@ -20,18 +20,18 @@ import {
 } from "../support.js";
 import { getFrame, replyFrame, scriptedServer } from "../wireFrames.js";
 
-/** The first calls of a connection, when the client does not know yet which revision the server speaks. */
+/** The first calls on a connection, before the client knows the server's protocol version. */
 
 afterEach(closeAll);
 
-/** A provider that holds calls with the key "slow". */
+/** Starts a provider that blocks calls with the key "slow". */
 async function withSlowCalls() {
   const { port, service } = await startProvider();
   return { port, ...hold(service, "get", "slow") };
 }
 
-describe("while the first call of a connection runs", () => {
-  test("other calls are sent and answered", async () => {
+describe("while the first call on a connection is running", () => {
+  test("other calls are sent and complete", async () => {
     const { port, release } = await withSlowCalls();
     const stub = new kvServerRpc_Stub(openChannel(port));
     const slow = stub.Get({ Key: bytes("slow") });
@@ -47,7 +47,7 @@ describe("while the first call of a connection runs", () => {
     ["the deadline", () => ({ timeoutMs: 300 }), "DEADLINE_EXCEEDED"],
     ["the cancellation", () => ({ signal: AbortSignal.timeout(300) }), "CANCELLED"],
   ])(
-    "%s of the first call ends only that call, and the connection stays",
+    "%s of the first call fails only that call, and the connection stays open",
     async (_name, options, code) => {
       const { port } = await withSlowCalls();
       const channel = openChannel(port);
@@ -63,7 +63,7 @@ describe("while the first call of a connection runs", () => {
   );
 });
 
-/** Starts a server that stops answering on a connection after a call with a short timeout. */
+/** Starts a server that stops responding on a connection after a call with a short timeout. */
 function silentAfterShortCall(): Promise<RawServer> {
   const silent = new Set<RawSocket>();
   return scriptedServer((connection, { call_id, timeout_ms }) => {
@@ -72,8 +72,8 @@ function silentAfterShortCall(): Promise<RawServer> {
   });
 }
 
-describe("when the first call ends before the server has replied", () => {
-  test("waiting calls are sent on the next connection", async () => {
+describe("when the first call fails before the server has replied", () => {
+  test("queued calls are sent on the next connection", async () => {
     const server = await silentAfterShortCall();
     const stub = new kvServerRpc_Stub(openChannel(server.port));
     const early = [50, 100].map((timeoutMs) => stub.Get({}, { timeoutMs }));
@@ -84,7 +84,7 @@ describe("when the first call ends before the server has replied", () => {
     expect(await Promise.all(waiting)).toHaveLength(3);
   });
 
-  test("a steady load is answered again, although the oldest waiting call is always too late", async () => {
+  test("a steady load recovers, even though the oldest queued call always times out", async () => {
     const server = await scriptedServer((connection, { call_id }) => {
       if (server.connections.length === 1) return;
       setTimeout(() => connection.send(replyFrame({ call_id })), 300);
@@ -99,7 +99,7 @@ describe("when the first call ends before the server has replied", () => {
     };
     const load = setInterval(call, 5);
     closeLater(() => clearInterval(load));
-    await until(() => answered > 0, "an answer");
+    await until(() => answered > 0, "a reply");
     expect(answered).toBeGreaterThan(0);
   });
 
@@ -126,10 +126,10 @@ describe("when the first call ends before the server has replied", () => {
   });
 });
 
-describe("a provider shows a new revision-2 client its revision", () => {
+describe("a provider announces its protocol version to a new v2 client", () => {
   const ping = hex("00023004");
 
-  test("with a ping, when the first call is not answered at once", async () => {
+  test("with a ping, when the first call does not complete immediately", async () => {
     const { port, release } = await withSlowCalls();
     const client = await rawClient(port);
     client.send(getFrame(1, { Key: bytes("slow") }));
@@ -142,7 +142,7 @@ describe("a provider shows a new revision-2 client its revision", () => {
     expect(client.received.indexOf(ping, 1)).toBe(-1);
   });
 
-  test("with the reply, when the first call is answered at once", async () => {
+  test("with the reply, when the first call completes immediately", async () => {
     const { port } = await withSlowCalls();
     const client = await rawClient(port);
     client.send(getFrame(1, { Key: bytes("quick") }));

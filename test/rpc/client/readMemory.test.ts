@@ -4,8 +4,8 @@ import { closeAll, openChannel, startProvider } from "../support.js";
 
 afterEach(closeAll);
 
-/** The `bytes` of a reply are views of the memory that the socket reads into, so nothing may be read there again. */
-test("replies of all sizes stay as they were while others arrive", async () => {
+/** The `bytes` fields of a reply are views of the socket's read buffer, so that memory must never be reused. */
+test("replies of all sizes stay intact while others arrive", async () => {
   const { port } = await startProvider();
   const stub = new kvServerRpc_Stub(openChannel(port));
   const small = Array.from({ length: 300 }, (_, n) => (n * 7919) % 20_000);

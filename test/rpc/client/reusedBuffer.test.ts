@@ -6,14 +6,14 @@ import { MprpcController, type CallOptions, type MprpcChannel } from "../../../r
 import { callUnary } from "../../../rpc/api/stub.js";
 import { closeAll, closeLater, openChannel, startProvider, until } from "../support.js";
 
-/** Large values are sent from the application's memory, which the application may change after the call. */
+/** Large values are sent zero-copy from application memory, which may be modified once the call completes. */
 
 afterEach(closeAll);
 
 const valueBytes = 4 << 20;
 const reused = 0xff;
 
-/** Starts a provider behind a link that can pause, and records the byte that fills each received value. */
+/** Starts a provider behind a pausable link, and records the fill byte of each received value. */
 async function startBehindLink() {
   const { port, service } = await startProvider();
   const values: (number | "a mixture")[] = [];
@@ -53,7 +53,7 @@ async function startBehindLink() {
   };
 }
 
-/** Puts a value full of the byte `fill`, and overwrites its memory as soon as the call has ended. */
+/** Puts a value filled with `fill`, and overwrites its buffer as soon as the call completes. */
 async function putAndReuse(
   channel: MprpcChannel,
   fill: number,
@@ -68,17 +68,17 @@ async function putAndReuse(
 
 const fills = [1, 2, 3, 4, 5, 6, 7, 8];
 
-describe("a server that does not read for a while", () => {
+describe("a server that temporarily stops reading", () => {
   test.each<[string, string, () => CallOptions]>([
     ["pass their deadline", "DEADLINE_EXCEEDED", () => ({ timeoutMs: 200 })],
     ["are canceled", "CANCELLED", () => ({ signal: AbortSignal.timeout(200) })],
-  ])("never gets a mixture when calls %s", async (_name, code, options) => {
+  ])("never receives a partly overwritten value when calls %s", async (_name, code, options) => {
     const { channel, values, stand, goOn } = await startBehindLink();
     stand();
     const given = options();
     const ended = await Promise.all(fills.map((fill) => putAndReuse(channel, fill, given)));
     expect(ended).toContain(code);
-    // The first call that ends closes the connection, on which others may still be waiting.
+    // The first failed call closes the connection, on which other calls may still be queued.
     expect([code, "UNAVAILABLE"]).toEqual(expect.arrayContaining(ended));
     goOn();
     expect(await putAndReuse(channel, 9, {})).toBe("OK");
@@ -86,7 +86,7 @@ describe("a server that does not read for a while", () => {
     expect(values.filter((value) => value === "a mixture" || value === reused)).toEqual([]);
   });
 
-  test("answers the calls behind one that has passed its deadline", async () => {
+  test("serves the calls queued behind one that timed out", async () => {
     const { channel, values, stand, goOn } = await startBehindLink();
     stand();
     const overdue = putAndReuse(channel, 1, { timeoutMs: 200 });
@@ -97,7 +97,7 @@ describe("a server that does not read for a while", () => {
     expect(values.filter((value) => value !== 1)).toEqual([2, 3]);
   });
 
-  test("gets the original value of a one-way call, although the memory has changed since", async () => {
+  test("receives the original value of a one-way call, even though its buffer was modified", async () => {
     const { channel, values, stand, goOn } = await startBehindLink();
     stand();
     for (const fill of [1, 2]) {

@@ -16,7 +16,7 @@ import {
 } from "../support.js";
 import { replyFrame, scriptedServer } from "../wireFrames.js";
 
-/** Whatever a faulty server does, calls end with the right status, and the client's memory is limited. */
+/** Whatever a faulty server does, calls fail with the right status and the client's memory stays bounded. */
 
 afterEach(closeAll);
 
@@ -28,7 +28,7 @@ const beyond = (maxReplyBytes: number) => ({
   ) as string,
 });
 
-/** The header of a frame without its body. */
+/** Returns a frame header without its body. */
 function announced(callId: number, replySize: number): Buffer {
   const header = new ByteWriter();
   RpcReplyHeaderCodec.encode({ call_id: callId, reply_size: replySize }, header);
@@ -41,14 +41,14 @@ function v1Reply(size: number): Buffer {
   return writer.finish();
 }
 
-/** Starts a revision-1 server that sends `answer(n)` to the n-th request. */
+/** Starts a protocol v1 server that replies to the n-th request with `answer(n)`. */
 async function v1Server(answer: (connection: RawSocket, n: number) => void) {
   let n = 0;
   return rawServer((connection) => connection.socket.on("data", () => answer(connection, n++)));
 }
 
 describe("a reply over the limit", () => {
-  test("of a revision-2 server: only its call fails, whether the bytes arrive or not", async () => {
+  test("from a v2 server fails only its call, whether or not the body arrives", async () => {
     const held: number[] = [];
     const server = await scriptedServer((connection, { call_id }, n) => {
       if (n === 0) connection.send(replyFrame({ call_id }));
@@ -58,7 +58,7 @@ describe("a reply over the limit", () => {
     const stub = new kvServerRpc_Stub(channel);
     await stub.Get({});
     const calls = Promise.allSettled([stub.Get({}), stub.Get({}), stub.Get({})]);
-    await until(() => held.length === 3, "all have arrived");
+    await until(() => held.length === 3, "all requests have arrived");
     const [connection] = server.connections;
     const before = bufferBytesInUse();
     const part = Buffer.alloc(MiB);
@@ -73,11 +73,11 @@ describe("a reply over the limit", () => {
   });
 
   test.each([
-    ["whole, in one piece", v1Reply(5_000)],
+    ["complete, in one chunk", v1Reply(5_000)],
     ["announced and never sent", Buffer.from("0affffffff0f", "hex")],
     ["announced within a group", Buffer.from("0b12ffffffff0f", "hex")],
-    ["without an announcement", Buffer.alloc(8_000, "1801")],
-  ])("revision 1, %s: the same status, and the next call has a new connection", async (...row) => {
+    ["without a length prefix", Buffer.alloc(8_000, "1801")],
+  ])("from a v1 server, %s: same status, and the next call reconnects", async (...row) => {
     const server = await v1Server((connection, n) => {
       connection.send(n === 1 ? row[1] : v1Reply(10));
     });
@@ -91,7 +91,7 @@ describe("a reply over the limit", () => {
     expect(server.connections).toHaveLength(2);
   });
 
-  test("of a revision-1 server, to the first call: the channel does not back off", async () => {
+  test("from a v1 server on the first call does not trigger a backoff", async () => {
     const server = await v1Server((connection, n) => {
       connection.send(n === 0 ? v1Reply(5_000) : v1Reply(10));
     });
@@ -103,7 +103,7 @@ describe("a reply over the limit", () => {
 });
 
 describe("a header over the limit", () => {
-  test("ends the connection; all its calls fail with UNAVAILABLE", async () => {
+  test("closes the connection and fails all its calls with UNAVAILABLE", async () => {
     const server = await scriptedServer((connection, { call_id }, n) => {
       const metadata = [{ key: "k", value: new Uint8Array(n === 2 ? 2_000 : 10) }];
       if (n !== 1) connection.send(replyFrame({ call_id, metadata }));
@@ -127,8 +127,8 @@ describe("a header over the limit", () => {
   });
 });
 
-describe("a reply that comes in very small pieces", () => {
-  test("of a revision-2 server: frameTimeoutMs ends the connection all the same", async () => {
+describe("a reply that arrives in tiny chunks", () => {
+  test("from a v2 server is still subject to frameTimeoutMs", async () => {
     const server = await scriptedServer((connection, { call_id }, n) => {
       if (n === 0 || server.connections.length > 1) {
         connection.send(replyFrame({ call_id }));
@@ -148,8 +148,8 @@ describe("a reply that comes in very small pieces", () => {
     await stub.Get({});
   });
 
-  test("of a revision-1 server, within a group: each piece is scanned once", async () => {
-    // Scanning from the start for each of the 4,000 pieces would take minutes.
+  test("from a v1 server, within a group, is scanned only once", async () => {
+    // Rescanning from the start for each of the 4,000 chunks would take minutes.
     const inner = Buffer.alloc(4_000_000, Buffer.from("1801", "hex"));
     const whole = Buffer.concat([Buffer.from("a306", "hex"), inner, Buffer.from("a406", "hex")]);
     const server = await v1Server(({ socket }) => {
@@ -167,7 +167,7 @@ describe("a reply that comes in very small pieces", () => {
 });
 
 describe("a server", () => {
-  test("that sends pings and reads no answers takes no memory", async () => {
+  test("that sends pings and never reads the pongs does not grow the client's memory", async () => {
     const ping = replyFrame({ flags: replyPingFlag });
     const flood = Buffer.alloc(500_000 * ping.length, ping);
     const server = await scriptedServer((connection, { call_id }, n) => {
@@ -188,7 +188,7 @@ describe("a server", () => {
     expect(receivedBytes).toBeLessThan(flood.length / 20);
   });
 
-  test("that refuses new calls and answers none keeps few connections open", async () => {
+  test("that rejects new calls and completes none leaves few connections open", async () => {
     const goAway = replyFrame({ flags: goAwayFlag });
     const server = await scriptedServer((connection, { call_id }, n) => {
       connection.send(n === 0 ? replyFrame({ call_id }) : goAway);
@@ -200,9 +200,9 @@ describe("a server", () => {
     for (let round = 0; round < most + 10; round++) {
       await stub.Get({ Key: bytes("first") });
       stub.Get({}).catch(({ code }: { code: string }) => codes.push(code));
-      await until(() => channel.state === "idle", "sent away");
+      await until(() => channel.state === "idle", "the channel has received the goaway");
     }
-    await until(() => codes.length === 10, "the oldest have ended");
+    await until(() => codes.length === 10, "the oldest calls have failed");
     expect(new Set(codes)).toEqual(new Set(["UNAVAILABLE"]));
     const open = server.connections.filter(({ ending }) => ending === "open");
     expect(open.length).toBeLessThanOrEqual(most + 1);

@@ -7,7 +7,7 @@ afterEach(closeAll);
 
 const at = (port: number): ServerAddress => ({ host: "127.0.0.1", port });
 
-/** A port on which no server listens. */
+/** Returns a port with no listener. */
 async function deadPort(): Promise<number> {
   const server = await rawServer();
   await server.close();
@@ -17,7 +17,7 @@ async function deadPort(): Promise<number> {
 function open(addresses: () => readonly ServerAddress[], refusedPort?: number) {
   const channel: MprpcChannel = new MprpcChannel({
     addresses,
-    // A test that needs a second round of attempts would take a minute.
+    // A long backoff, so that a test that needs a second round of attempts times out.
     minBackoffMs: 60_000,
     maxBackoffMs: 60_000,
     credentials: {
@@ -33,26 +33,26 @@ function open(addresses: () => readonly ServerAddress[], refusedPort?: number) {
 }
 
 describe("a server with several addresses", () => {
-  test("is reached at the first one that works, without a wait", async () => {
+  test("is reached at the first working address, without a backoff", async () => {
     const [dead, { port }] = [await deadPort(), await startProvider()];
     const silent = await rawServer(({ socket }) => socket.destroy());
     const { channel, get } = open(() => [at(dead), at(silent.port), at(port)]);
     const failures: string[] = [];
     channel.onConnectFailed = ({ message }) => failures.push(message);
-    // The server at the second address closes the connection, which ends the call that was sent.
+    // The server at the second address closes the connection, which fails the call in flight.
     await expect(get("a")).rejects.toThrow(`127.0.0.1:${silent.port} closed the connection`);
     expect(await get("b")).toBe("b");
     expect(failures).toEqual([expect.stringContaining(`connecting to 127.0.0.1:${dead}: `)]);
     expect(channel).toMatchObject({ host: "127.0.0.1", port });
   });
 
-  test("is reached at the next one when the first refuses the client's credentials", async () => {
+  test("is reached at the next address when the first rejects the client's credentials", async () => {
     const [other, { port }] = [await startProvider(), await startProvider()];
     const { get } = open(() => [at(other.port), at(port)], other.port);
     expect(await get("a")).toBe("a");
   });
 
-  test("is reached at an address that became known after the channel was made", async () => {
+  test("is reached at an address that was added after the channel was created", async () => {
     const [old, moved] = [await startProvider(), await startProvider()];
     let addresses = [at(old.port)];
     const { channel, get } = open(() => addresses);
@@ -63,7 +63,7 @@ describe("a server with several addresses", () => {
     expect(await get("b")).toBe("b");
   });
 
-  test("makes calls fail when no address works, and the reason prefers a refusal", async () => {
+  test("fails calls when no address works, and prefers an authentication error as the reason", async () => {
     const [other, dead] = [await startProvider(), await deadPort()];
     const { channel, get } = open(() => [at(other.port), at(dead)], other.port);
     const message = `authenticating with 127.0.0.1:${other.port}: who?`;
@@ -71,7 +71,7 @@ describe("a server with several addresses", () => {
     expect(channel.state).toBe("backoff");
   });
 
-  test("without any address makes calls fail", async () => {
+  test("fails calls when the address list is empty", async () => {
     await expect(open(() => []).get("a")).rejects.toThrow("no address is known");
   });
 });

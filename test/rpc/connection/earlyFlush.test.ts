@@ -8,7 +8,7 @@ import { patienceMs } from "../../support/eventually.js";
 
 const ignored = { onData() {}, onEnd() {}, onClosed() {}, onOutputFull() {} };
 
-/** Counts the received bytes in a thread of its own, so that the test can wait within one turn. */
+/** Counts received bytes in a worker thread, so that the test can block within a single tick. */
 const peer = `
   const { parentPort, workerData } = require("node:worker_threads");
   const server = require("node:net").createServer((socket) =>
@@ -44,7 +44,7 @@ function waitFor(received: Int32Array, bytes: number): void {
   }
 }
 
-test("the first part of large output reaches the peer before the turn has ended", async () => {
+test("the first part of large output reaches the peer before the end of the tick", async () => {
   const received = new Int32Array(new SharedArrayBuffer(4));
   const connection = await connected(received);
   const piece = new Uint8Array(1024);
@@ -52,13 +52,13 @@ test("the first part of large output reaches the peer before the turn has ended"
   for (let i = 0; i < bytes / piece.length; i++) connection.open().raw(piece);
   waitFor(received, flushBytes);
   expect(Atomics.load(received, 0)).toBeGreaterThanOrEqual(flushBytes);
-  // In the end everything has arrived, and nothing twice.
+  // Eventually every byte arrives exactly once.
   await new Promise((resolve) => setImmediate(resolve));
   waitFor(received, bytes);
   expect(Atomics.load(received, 0)).toBe(bytes);
 });
 
-test("small output waits for the end of the turn, and goes out in one write", async () => {
+test("small output is coalesced into one write at the end of the tick", async () => {
   const received = new Int32Array(new SharedArrayBuffer(4));
   const connection = await connected(received);
   const write = vi.spyOn(connection.socket, "write");

@@ -29,8 +29,8 @@ test("a frame that stays incomplete is reported once, even if bytes still trickl
   expect(stuck).toBe(1);
 });
 
-test("after this process was stopped for long, the frame still gets time to be read", () => {
-  // A timer that is overdue after the stop fires only once.
+test("after a long process pause, the frame still gets time to be read", () => {
+  // A timer that became overdue during the pause fires only once.
   vi.advanceTimersToNextTimer();
   expect(stuck).toBe(0);
   Object.assign(reader, { framesRead: 1, midFrame: false });
@@ -39,7 +39,7 @@ test("after this process was stopped for long, the frame still gets time to be r
   expect(vi.getTimerCount()).toBe(0);
 });
 
-test("the time starts over with each complete frame, and during the reader's own pauses", () => {
+test("the timeout restarts with each complete frame, and while the reader is paused", () => {
   for (let round = 0; round < 20; round++) {
     vi.advanceTimersByTime(timeoutMs * 0.75);
     reader.framesRead++;

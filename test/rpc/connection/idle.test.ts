@@ -9,7 +9,7 @@ afterEach(closeAll);
 
 const openSession = kvFrame("OpenSession", 1);
 
-test("a channel without calls closes its connection, and opens another for the next call", async () => {
+test("an idle channel closes its connection, and reconnects for the next call", async () => {
   const { port, provider } = await startProvider();
   const channel = openChannel(port, { idleTimeoutMs: 50 });
   const lost: Error[] = [];
@@ -17,7 +17,7 @@ test("a channel without calls closes its connection, and opens another for the n
   const stub = new kvServerRpc_Stub(channel);
   await stub.Get({});
   await until(() => channel.state === "idle", "idle");
-  await until(() => provider.connections === 0, "the connection is gone");
+  await until(() => provider.connections === 0, "the connection is closed");
   await stub.Get({});
   expect(channel.state).toBe("ready");
   expect(lost).toEqual([]);
@@ -34,7 +34,7 @@ test("a connection with a running call is not idle", async () => {
   await call;
 });
 
-test("a provider sends a goaway to a client without calls, and closes the connection", async () => {
+test("a provider sends a goaway to an idle client, and closes the connection", async () => {
   const { port } = await startProvider({ clientIdleTimeoutMs: 50 });
   const client = await rawClient(port);
   client.send(openSession);
@@ -46,7 +46,7 @@ test("a connection on which no request arrives is reset", async () => {
   const { port, provider } = await startProvider({ firstRequestTimeoutMs: 50 });
   const client = await rawClient(port);
   expect(await client.ended()).toBe("RST");
-  await until(() => provider.connections === 0, "the connection is gone");
+  await until(() => provider.connections === 0, "the connection is closed");
 });
 
 test("a connection on which the first request is still arriving is not idle", async () => {
@@ -59,7 +59,7 @@ test("a connection on which the first request is still arriving is not idle", as
   expect(client.ending).toBe("open");
 });
 
-test("a revision-1 client may stay idle, unless v1IdleTimeoutMs is set", async () => {
+test("a protocol v1 client may stay idle, unless v1IdleTimeoutMs is set", async () => {
   const patient = await startProvider({ firstRequestTimeoutMs: 50, clientIdleTimeoutMs: 50 });
   const client = await rawClient(patient.port);
   client.send(kvFrame("PutAppend", 0, noBytes));

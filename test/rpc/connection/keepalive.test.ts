@@ -17,7 +17,7 @@ function countOf(haystack: Buffer, needle: Buffer): number {
 }
 
 describe("a channel", () => {
-  test("fails the waiting calls when the server has become silent", async () => {
+  test("fails pending calls when the server stops responding", async () => {
     const server = await scriptedServer((connection, header, n) => {
       if (n === 0) connection.send(replyFrame({ call_id: header.call_id }));
     });
@@ -29,7 +29,7 @@ describe("a channel", () => {
     });
   });
 
-  test("keeps the connection while the server answers pings, however long a call takes", async () => {
+  test("keeps the connection while the server responds to pings, however long a call takes", async () => {
     let pings = 0;
     const server = await scriptedServer((connection, header, n) => {
       if (header.flags === pingFlag) {
@@ -46,7 +46,7 @@ describe("a channel", () => {
     slow.catch(() => undefined);
   });
 
-  test("answers the server's ping", async () => {
+  test("responds to the server's ping", async () => {
     const server = await scriptedServer((connection, header, n) => {
       if (n === 0) connection.send(replyFrame({ call_id: header.call_id }));
       if (n === 0) connection.send(serverPing);
@@ -57,7 +57,7 @@ describe("a channel", () => {
     expect(readRequests(connection!.received)[1]).toMatchObject({ call_id: 0, flags: pongFlag });
   });
 
-  test("never pings a revision-1 server", async () => {
+  test("never pings a protocol v1 server", async () => {
     const server = await scriptedServer((connection, _header, n) => {
       if (n === 0) connection.send(Buffer.from([0x0a, 2, 0x4f, 0x4b]));
     });
@@ -72,16 +72,16 @@ describe("a channel", () => {
 });
 
 describe("a provider", () => {
-  test("closes the connection of a client that does not answer its ping", async () => {
+  test("disconnects a client that does not respond to its ping", async () => {
     const { port, provider } = await startProvider(impatient);
     const client = await rawClient(port);
     client.send(openSession);
     await client.ended();
-    await until(() => provider.connections === 0, "the connection is gone");
+    await until(() => provider.connections === 0, "the connection is closed");
     expect(countOf(client.received, serverPing)).toBe(1);
   });
 
-  test("keeps the connection of a client that answers", async () => {
+  test("keeps the connection of a client that responds to pings", async () => {
     const { port, provider } = await startProvider(impatient);
     const client = await rawClient(port);
     let answered = 0;
@@ -95,7 +95,7 @@ describe("a provider", () => {
     expect(provider.connections).toBe(1);
   });
 
-  test("keeps a client whose answers it does not read because of its own pause", async () => {
+  test("does not time out a client while it has paused reading from it", async () => {
     const { port, service, provider } = await startProvider({ ...impatient, maxCallsInFlight: 1 });
     const stub = new kvServerRpc_Stub(openChannel(port));
     await stub.PutAppend({});

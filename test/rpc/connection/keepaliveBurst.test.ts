@@ -12,7 +12,7 @@ afterEach(() => {
   for (const keepalive of keepalives.splice(0)) keepalive.stop();
 });
 
-/** Counts turns of the event loop until it is stopped. */
+/** Counts event-loop iterations until it is stopped. */
 function countTurns(): { now: number; stop: () => void } {
   const turns = { now: 0, stop: () => {} };
   const next = (): void => {
@@ -24,7 +24,7 @@ function countTurns(): { now: number; stop: () => void } {
   return turns;
 }
 
-test("when many connections become silent together, only a few are pinged in each turn", async () => {
+test("when many connections go idle together, only a few are pinged per tick", async () => {
   const count = 10 * pacedTasksPerTick;
   const pingsOf = new Map<number, number>();
   const pinged = new Set<KeepaliveOwner>();
@@ -43,7 +43,7 @@ test("when many connections become silent together, only a few are pinged in eac
     keepalives.push(keepalive);
     keepalive.start();
   }
-  await until(() => pinged.size === count, "each is pinged");
+  await until(() => pinged.size === count, "every connection is pinged");
   turns.stop();
   expect(Math.max(...pingsOf.values())).toBeLessThanOrEqual(2 * pacedTasksPerTick);
 });

@@ -18,7 +18,7 @@ async function connected(onPeer: (socket: Socket) => void): Promise<Connection> 
   return new Connection(socket, ignored, rpcDefaults);
 }
 
-test("lent and copied output arrives in order, also at a peer that reads slowly", async () => {
+test("borrowed and copied output arrives in order, even at a slow reader", async () => {
   const peers: Socket[] = [];
   const sent = createHash("sha256");
   const received = createHash("sha256");
@@ -45,12 +45,12 @@ test("lent and copied output arrives in order, also at a peer that reads slowly"
     }
     await new Promise((resolve) => setImmediate(resolve));
   }
-  await until(() => peers.length === 1, "the peer is there");
+  await until(() => peers.length === 1, "the peer is connected");
   expect(connection.outputBytes).toBeGreaterThan(0);
   peers[0]!.resume();
-  await until(() => receivedBytes === bytes, "all has arrived");
+  await until(() => receivedBytes === bytes, "all bytes have arrived");
   expect(received.digest("hex")).toBe(sent.digest("hex"));
-  await until(() => connection.outputBytes === 0, "nothing waits any more");
+  await until(() => connection.outputBytes === 0, "the output is drained");
 });
 
 function varint(value: number): Uint8Array {

@@ -50,7 +50,7 @@ function vectors(file: string): readonly Vector[] {
   return (JSON.parse(content) as { vectors: Vector[] }).vectors;
 }
 
-/** For comparisons, which are much faster with strings than with large buffers. */
+/** Strings compare much faster than large buffers. */
 const latin1 = (value: Uint8Array): string => Buffer.from(value).toString("latin1");
 function expectBytes(actual: Buffer, expected: Buffer): void {
   expect(latin1(actual)).toBe(latin1(expected));
@@ -125,7 +125,7 @@ const body = fc.oneof(
   fc.integer({ min: 0, max: 40_000 }).map((size) => new Uint8Array(size).fill(size % 251)),
 );
 
-/** Cuts a stream at random places, some of them next to each other. */
+/** Random split points for a stream, some of them adjacent. */
 const cuts = fc.array(fc.nat(1 << 17), { maxLength: 40 });
 function* pieces(stream: Buffer, places: readonly number[]): Generator<Buffer> {
   let start = 0;
@@ -148,7 +148,7 @@ describe("requests", () => {
     (_name, vector) => {
       const writer = new ByteWriter();
       const framer = new RequestFramer(method(vector.service, vector.method));
-      // The second one finds the first one's size remembered; neither may depend on it.
+      // The second write reuses the size cached by the first; both must produce the same bytes.
       framer.write(writer, hex(vector.argsHex), 0, 0, [], limits);
       framer.write(writer, hex(vector.argsHex), 0, 0, [], limits);
       expect(writer.finish().toString("hex")).toBe(vector.hex + vector.hex);
@@ -169,7 +169,7 @@ describe("requests", () => {
     }
   });
 
-  test("are written as protobuf writes them", () => {
+  test("are encoded exactly as by protobuf", () => {
     fc.assert(
       fc.property(
         name,
@@ -198,7 +198,7 @@ describe("requests", () => {
     );
   });
 
-  test("are read however the stream is split", () => {
+  test("are decoded regardless of how the stream is split", () => {
     const call = fc.record({
       service: name,
       method: name,
@@ -270,9 +270,9 @@ describe("requests", () => {
     ["an unknown wire type", "010f"],
     ["a length beyond the header", "030a7f61"],
     ["an endless varint", "0cf806ffffffffffffffffffff"],
-    ["an id beyond the safe integers", "0a20808080808080808001"],
-    ["groups without end", "027b7b"],
-  ])("garbage in a header ends it: %s", (_name, sent) => {
+    ["an id above the safe integer range", "0a20808080808080808001"],
+    ["unterminated groups", "027b7b"],
+  ])("a malformed header is a fatal error: %s", (_name, sent) => {
     const { reader, frames, garbage } = requests();
     reader.push(hex(sent));
     reader.push(frame({ service_name: bytes("s"), method_name: bytes("m") }));
@@ -280,7 +280,7 @@ describe("requests", () => {
     expect(frames).toEqual([]);
   });
 
-  test("any garbage gives frames, one error, or nothing", () => {
+  test("arbitrary input yields frames, one error, or nothing", () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), cuts, (stream, places) => {
         const { reader, garbage } = requests({ maxHeaderBytes: 100, maxBodyBytes: 100 });
@@ -316,7 +316,7 @@ describe("requests", () => {
     );
   });
 
-  test("a paused reader passes on nothing until it is resumed", () => {
+  test("a paused reader emits nothing until it is resumed", () => {
     const { reader, frames } = requests();
     const one = frame({ service_name: bytes("s"), method_name: bytes("m") }, bytes("args"));
     reader.push(one.subarray(0, 7));
@@ -337,7 +337,7 @@ describe("requests", () => {
     expect(process.memoryUsage().arrayBuffers - before).toBeLessThan(1 << 20);
   });
 
-  test("a request over a limit is refused, and nothing of it is written", () => {
+  test("a request over a limit is rejected, and no part of it is written", () => {
     const writer = new ByteWriter().raw(bytes("before"));
     const framer = new RequestFramer(method("s", "m"));
     const small = { maxHeaderBytes: 50, maxBodyBytes: 50 };
@@ -359,13 +359,13 @@ describe("requests", () => {
     expect(writer.length).toBeGreaterThan(50);
   });
 
-  test("a cancel is a header with a flag and the id of the call", () => {
+  test("a cancel frame is a header with a flag and the call id", () => {
     const writer = new ByteWriter();
     writeCancel(writer, 300);
     expect(writer.finish()).toEqual(frame({ call_id: 300, flags: 1 }));
   });
 
-  test("control frames are written as protobuf writes them", () => {
+  test("control frames are encoded exactly as by protobuf", () => {
     fc.assert(
       fc.property(fc.oneof(fc.constant(0), callId), uint32, uint32, (id, flags, credit) => {
         const writer = new ByteWriter();
@@ -383,7 +383,7 @@ describe("requests", () => {
   test.each([
     ["flags", "0638ffffffff1f"],
     ["credit", "0640ffffffff1f"],
-  ])("garbage in a header ends it: %s beyond 32 bits", (_name, sent) => {
+  ])("a malformed header is a fatal error: %s beyond 32 bits", (_name, sent) => {
     const { reader, garbage } = requests();
     reader.push(hex(sent));
     expect(garbage).toHaveLength(1);
@@ -394,14 +394,14 @@ function emptyEntries(tag: number, count: number): Buffer {
   return Buffer.alloc(2 * count, Buffer.of(tag, 0));
 }
 
-describe("the entries of a header", () => {
+describe("header entries", () => {
   const maxEntries = rpcLimits.maxHeaderEntries;
 
   test.each([
     ["metadata of a request", new RequestHeader(), 0x32],
     ["metadata of a reply", new ReplyHeader(), 0x2a],
     ["details of a reply", new ReplyHeader(), 0x3a],
-  ])("%s: one too many makes the header unreadable", (_name, header, tag) => {
+  ])("%s: exceeding the entry limit invalidates the header", (_name, header, tag) => {
     const most = emptyEntries(tag, maxEntries);
     expect(header.decode(most, 0, most.length)).toBe(true);
     const tooMany = emptyEntries(tag, maxEntries + 1);
@@ -409,7 +409,7 @@ describe("the entries of a header", () => {
     expect(header.decode(most, 0, most.length)).toBe(true);
   });
 
-  test("can be kept after the buffer has changed, also with other fields between them", () => {
+  test("stay valid after the buffer is reused, even when interleaved with other fields", () => {
     const header = new RequestHeader();
     const sent = hex("32050a016b12003803320012076d6574686f64732001");
     expect(header.decode(sent, 0, sent.length)).toBe(true);
@@ -424,14 +424,14 @@ describe("the entries of a header", () => {
     ]);
   });
 
-  test("make the header invalid if one can't be decoded, even if nobody reads it", () => {
+  test("invalidate the header if one can't be decoded, even if it is never accessed", () => {
     const sent = hex("32020a05");
     expect(new RequestHeader().decode(sent, 0, sent.length)).toBe(false);
   });
 });
 
-describe("revision-2 replies", () => {
-  test("are written as protobuf writes them", () => {
+describe("protocol v2 replies", () => {
+  test("are encoded exactly as by protobuf", () => {
     fc.assert(
       fc.property(fc.array(fc.tuple(callId, metadata, body, uint32), { maxLength: 5 }), (sent) => {
         const framer = new ReplyFramer(raw);
@@ -446,7 +446,7 @@ describe("revision-2 replies", () => {
     );
   });
 
-  test("without a message are written as protobuf writes them", () => {
+  test("without a message are encoded exactly as by protobuf", () => {
     fc.assert(
       fc.property(fc.oneof(fc.constant(0), callId), uint32, (id, flags) => {
         const writer = new ByteWriter();
@@ -456,7 +456,7 @@ describe("revision-2 replies", () => {
     );
   });
 
-  test("with a failure are written as protobuf writes them", () => {
+  test("with a failure are encoded exactly as by protobuf", () => {
     fc.assert(
       fc.property(
         callId,
@@ -487,7 +487,7 @@ describe("revision-2 replies", () => {
     ["metadata", 40, 20, { details: [{ type: "d" }], metadata: [] }],
     ["details", 20, 40, { details: [], metadata: [{ key: "k" }] }],
     ["both", 60, 60, { details: [], metadata: [] }],
-  ])("what would pass the limit of a header is left out: %s", (_name, entry, item, expected) => {
+  ])("omit fields that would exceed the header limit: %s", (_name, entry, item, expected) => {
     const writer = new ByteWriter();
     const outcome = {
       status: RpcStatus.NOT_FOUND,
@@ -501,7 +501,7 @@ describe("revision-2 replies", () => {
     expect(frames).toMatchObject([{ header: { errorText: "no", ...expected } }]);
   });
 
-  test("are read however the stream is split", () => {
+  test("are decoded regardless of how the stream is split", () => {
     const reply = fc.record({
       callId,
       status: fc.nat(20),
@@ -541,7 +541,7 @@ describe("revision-2 replies", () => {
     );
   });
 
-  test("must begin with a zero byte", () => {
+  test("must start with a zero byte", () => {
     const { reader, garbage } = replies();
     reader.push(replyFrame({ call_id: 1 }, bytes("x")));
     reader.push(hex("0a00"));
@@ -549,9 +549,9 @@ describe("revision-2 replies", () => {
   });
 });
 
-describe("revision-1 replies", () => {
+describe("protocol v1 replies", () => {
   test("are complete only when their last field is", () => {
-    // Err "OK" and a Value of 300 bytes: only the part that ends after Err looks complete.
+    // Err "OK" and a 300-byte Value: the only prefix that looks complete ends right after Err.
     const reply = Buffer.concat([hex("0a024f4b12ac02"), Buffer.alloc(300, 0x61)]);
     for (let cut = 1; cut < reply.length; cut++) {
       if (cut === 4) continue;
@@ -561,7 +561,7 @@ describe("revision-1 replies", () => {
     }
   });
 
-  test("garbage is told from an incomplete reply", () => {
+  test("malformed input is distinguished from an incomplete reply", () => {
     expect(new V1ReplyReader().push(hex("07"))).toBeUndefined();
     expect(new V1ReplyReader().push(hex("0a"))).toBeNull();
   });

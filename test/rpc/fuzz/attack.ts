@@ -1,4 +1,4 @@
-/** Sends one input to a provider, on its own connection, and checks what comes back. */
+/** Sends one input to a provider on a new connection, and validates the response. */
 import { connect, type Socket } from "node:net";
 import type { Prng } from "../../support/prng.js";
 import { frame } from "../wireFrames.js";
@@ -8,19 +8,19 @@ import type { Limits } from "./wireModel.js";
 
 /** Far more time than a provider needs for one input, also on a busy machine. */
 const inputTimeoutMs = 30_000;
-/** Follows an input that ends with a complete frame: the answer shows that the provider agrees. */
+/** Sent after an input that ends on a frame boundary. The pong proves that the provider is at a boundary too. */
 const lastPingId = Number.MAX_SAFE_INTEGER - 2;
 const lastPing = frame({ call_id: lastPingId, flags: 4 });
 
 /**
- * `answered`: all expected replies came; `ended`: the provider closed the connection, as expected;
- * `left`: the attacker closed it.
+ * `answered`: all expected replies arrived; `ended`: the provider closed the connection, as expected; `left`: the
+ * attacker closed it.
  */
 export type Ending = "answered" | "ended" | "left";
 
 export interface AttackResult {
   readonly ending: Ending;
-  /** What the provider did wrong, or null. */
+  /** Describes the provider's violation, or is null. */
   readonly fault: string | null;
   readonly frames: number;
   readonly oneWayHangs: number;
@@ -44,7 +44,7 @@ export async function attack(
   const fault = findFault(expected, connection.received);
   return {
     ending: expected.ends ? "ended" : leaves ? "left" : "answered",
-    fault: fault ?? connection.fault ?? (satisfied ? null : "an expected reply never came"),
+    fault: fault ?? connection.fault ?? (satisfied ? null : "an expected reply never arrived"),
     frames: expected.frames,
     oneWayHangs: expected.oneWayHangs,
   };
@@ -66,7 +66,7 @@ class Attacker {
       this.#changed();
     });
     this.#socket.on("error", (error: NodeJS.ErrnoException) => {
-      // A reset is allowed; any other error is a problem of the fuzzer.
+      // A reset is allowed; any other error is a bug in the fuzzer.
       if (error.code !== "ECONNRESET" && error.code !== "EPIPE") this.fault = String(error);
     });
     this.#socket.on("close", () => this.#onEnd());
@@ -77,7 +77,7 @@ class Attacker {
     return Buffer.concat(this.#chunks);
   }
 
-  /** Sends all pieces, and returns whether all expected replies came. */
+  /** Sends all chunks, and returns whether all expected replies arrived. */
   async run(pieces: readonly Buffer[], leaves: boolean): Promise<boolean> {
     for (const piece of pieces) {
       this.#socket.write(piece);

@@ -1,7 +1,7 @@
 /**
- * The real streams that the fuzzer damages: requests of C++ clients, and the bytes of channels and
- * a provider, which are recorded in `corpus.json` so that a seed gives the same input everywhere.
- * `npm run fuzz:rpc -- --record` writes the file again.
+ * The seed corpus of the fuzzer: requests of C++ clients, and traffic between channels and a provider. The traffic is
+ * stored in `corpus.json`, so that a seed yields the same input everywhere. `npm run fuzz:rpc -- --record` regenerates
+ * the file.
  */
 import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
@@ -22,7 +22,7 @@ export interface Corpus {
   readonly replies: readonly (readonly Buffer[])[];
 }
 
-/** Relative to the root of the project, because the compiled code lies in another folder. */
+/** Relative to the project root, because the compiled code is in a different directory. */
 const file = join("test", "rpc", "fuzz", "corpus.json");
 
 function fromHex(texts: string[][]): Buffer[][] {
@@ -43,12 +43,12 @@ interface Vector {
   readonly hex?: string;
 }
 
-/** The arguments of Get for a key of less than 128 bytes. */
+/** Encodes the arguments of Get for a key shorter than 128 bytes. */
 function argsOfGet(text: string): Buffer {
   return Buffer.concat([Buffer.of(0x0a, text.length), Buffer.from(text)]);
 }
 
-/** Recorded requests of C++ clerks, alone and in a row, and some requests for this service. */
+/** Recorded requests of C++ clerks, single and pipelined, plus some requests for this service. */
 function v1Streams(): Buffer[][] {
   const vectors = ["frames", "wire"].flatMap((name) => {
     const text = readFileSync(join("test", "interop", "vectors", `${name}.json`), "utf8");
@@ -116,7 +116,7 @@ const collect = (channel: MprpcChannel, ...texts: string[]) =>
 const mirror = (channel: MprpcChannel, ...texts: string[]) =>
   callServerStream<unknown, GetReply>(channel, mirrorMethod, requests(...texts));
 
-/** Everything that clients do, each on its own connection. */
+/** Scenarios that cover all client behavior, each on its own connection. */
 const talks: readonly Talk[] = [
   (channel) => get(channel, "key"),
   (channel) => get(channel, ""),
@@ -124,7 +124,7 @@ const talks: readonly Talk[] = [
   (channel) => get(channel, "error").catch(() => {}),
   (channel) => get(channel, "k", { timeoutMs: 100_000_000 }),
   (channel) => get(channel, Buffer.alloc(3_000, "x")),
-  // Over the limits of the provider under attack.
+  // Exceeds the limits of the fuzzed provider.
   (channel) => get(channel, Buffer.alloc(20_000, "x")),
   (channel) => get(channel, "k", { metadata: [{ key: "long", value: Buffer.alloc(1_500) }] }),
   (channel) =>
@@ -191,13 +191,13 @@ const talks: readonly Talk[] = [
   },
   async (channel) => {
     await get(channel, "first");
-    // The channel's silence makes it ping.
+    // Stay idle until the channel sends a ping.
     await new Promise((resolve) => setTimeout(resolve, 60));
     await get(channel, "last");
   },
 ];
 
-/** Small windows, so that grants are needed; impatience, so that there are pings. */
+/** Small windows force credit grants, and a short keepalive forces pings. */
 const channelOptions = { streamWindowBytes: 2_000, keepaliveMs: 20 };
 
 export async function record(): Promise<void> {
@@ -207,7 +207,7 @@ export async function record(): Promise<void> {
     const { port, chunks, close } = await tap(target.port);
     const channel = new MprpcChannel({ host: "127.0.0.1", port, ...channelOptions });
     await talk(channel);
-    // What was written last, a cancel above all, has no answer to wait for.
+    // The last frame, typically a cancel, has no reply to wait for.
     await new Promise((resolve) => setTimeout(resolve, 20));
     channel.close();
     close();
@@ -218,7 +218,7 @@ export async function record(): Promise<void> {
   writeFileSync(file, `${JSON.stringify(streams, null, 1)}\n`);
 }
 
-/** A whole stream cut into its frames; each has a mark of so many bytes before its header. */
+/** Splits a complete stream into frames, each with `markBytes` marker bytes before its header. */
 function cut(stream: Buffer, markBytes: 0 | 1): string[] {
   const frames: string[] = [];
   const bodySizeTag = markBytes === 0 ? 3 : 4;
@@ -244,7 +244,7 @@ function readVarint(
   }
 }
 
-/** The integer with this field number in a header, which holds varints and lengths alone. */
+/** Reads an integer field from a header that has only varint and length-delimited fields. */
 function integerField(header: Buffer, number: number): number {
   for (let position = 0; position < header.length;) {
     const tag = readVarint(header, position);

@@ -1,4 +1,4 @@
-/** What a provider may and must answer to a stream of requests, foretold from its bytes alone. */
+/** The fuzzer's oracle: predicts a provider's allowed and required replies from the request bytes alone. */
 import {
   GetArgsCodec,
   GetReplyCodec,
@@ -12,7 +12,7 @@ import { readReplies, type ReplyFrame } from "../wireFrames.js";
 import { answerOf, messagesOf, methods, mirrored, serviceName } from "./fuzzService.js";
 import { readStream, type Limits, type ModelFrame, type StreamEnd } from "./wireModel.js";
 
-// Bits of RpcHeader.flags and RpcReplyHeader.flags, as proto/rpcheader.proto has them.
+// Bits of RpcHeader.flags and RpcReplyHeader.flags, as defined in proto/rpcheader.proto.
 const cancel = 1;
 const notify = 2;
 const ping = 4;
@@ -27,9 +27,9 @@ const replyCredit = 16;
 const maxCredit = 2 ** 31 - 1;
 const windowDefault = 65_536;
 const messageOverhead = 16;
-/** What a caller who speaks TLS begins with; a provider without TLS hangs up on it at once. */
+/** The first bytes of a TLS handshake. A plaintext provider closes such a connection immediately. */
 const tlsHello = [0x16, 0x03];
-/** A deadline above this never passes within the time that one input takes. */
+/** A deadline above this never expires while one input is processed. */
 const deadlineMsFar = 60_000;
 
 const codecs: Readonly<Record<string, readonly [Codec<never>, Codec<unknown>]>> = {
@@ -40,12 +40,12 @@ const codecs: Readonly<Record<string, readonly [Codec<never>, Codec<unknown>]>> 
   "Mirror(stream)": [GetArgsCodec, GetReplyCodec],
 } as never;
 
-/** Streams of requests begin with a frame that has no request. */
+/** A request stream opens with a frame that carries no request. */
 const opensStream = (method: string): boolean => method.endsWith("(stream)");
 
-/** The replies that may come for one call id. If an id is used twice, they are added up. */
+/** The replies allowed for one call id. If an id is reused, the counts accumulate. */
 interface ForId {
-  /** How many final frames must come, and how many may. */
+  /** Minimum and maximum number of final frames. */
   min: number;
   max: number;
   maxMessages: number;
@@ -53,33 +53,33 @@ interface ForId {
   readonly messages: Set<string>;
 }
 
-/** A stream of requests that a call has begun. */
+/** An open request stream. */
 interface Opened {
   readonly method: string;
-  /** What the provider may send before it is granted more. */
+  /** Bytes that the provider may send before it needs more credit. */
   readonly window: number;
-  /** What the requests so far cost. */
+  /** Credit consumed by the requests so far. */
   cost: number;
   replyCost: number;
   ended: boolean;
 }
 
-/** What a provider must do with a stream of requests. */
+/** The expected behavior of a provider for one input. */
 export interface Expectation {
   readonly end: StreamEnd;
   readonly frames: number;
   readonly ids: ReadonlyMap<number, ForId>;
-  /** A revision-2 frame was sent, so the server may ping once. */
+  /** A protocol v2 frame was sent, so the server may ping once. */
   readonly greeted: boolean;
   /** Whether the provider must close the connection. */
   readonly ends: boolean;
-  /** The revision-1 replies, one after the other. */
+  /** The concatenated protocol v1 replies. */
   readonly bare: Buffer;
-  /** The stream has frames of both revisions, whose replies can't be told apart. */
+  /** The stream mixes protocol v1 and v2 frames, whose replies can't be distinguished. */
   readonly mixed: boolean;
-  /** The provider may close the connection, depending on how the stream is split into pieces. */
+  /** The provider may close the connection, depending on how the stream is chunked. */
   readonly mayEnd: boolean;
-  /** The number of revision-1 frames. */
+  /** The number of protocol v1 frames. */
   readonly v1: number;
   /** One-way calls whose handlers hang: a client can't cancel them. */
   readonly oneWayHangs: number;
@@ -90,13 +90,13 @@ class Predictor {
   readonly bare: Buffer[] = [];
   readonly canceled = new Set<number>();
   readonly granted = new Set<number>();
-  /** By call id: the newest stream of requests. */
+  /** The latest request stream for each call id. */
   readonly #opened = new Map<number, Opened>();
   greeted = false;
   ends = false;
-  /** A revision-1 call hangs, which delays the replies to all later requests. */
+  /** A protocol v1 call hangs, which blocks the replies to all later requests. */
   v1Blocked = false;
-  /** The provider stops reading after a revision-1 request that it can't pass to a handler. */
+  /** The provider stops reading after a protocol v1 request that it can't dispatch. */
   stopped = false;
   oneWayHangs = 0;
   framed = 0;
@@ -130,13 +130,13 @@ class Predictor {
     this.#final(callId, 1, RpcStatus.OK);
   }
 
-  /** One more request of a stream, or its end, or both. */
+  /** Handles a frame of a request stream: a request, the end of the stream, or both. */
   #streamed({ callId, flags }: ModelFrame, args: Buffer): void {
     const opened = this.#opened.get(callId);
     if (opened === undefined) return;
     if ((flags & oneMore) !== 0) {
       const request = decode(opened.method, args);
-      // Whether the credit is used up depends on how fast the handler takes the requests.
+      // Whether the credit runs out depends on how fast the handler consumes the requests.
       if (request === null || opened.cost >= windowDefault)
         this.#allow(callId, RpcStatus.INVALID_ARGUMENT);
       if (request === null) opened.ended = true;
@@ -272,7 +272,7 @@ function wireName({ name, kind }: MethodDescriptor): string {
   return kind === "client_stream" || kind === "bidi_stream" ? `${name}(stream)` : name;
 }
 
-/** What a handler gets for the first frame of a call; null if the frame is wrong. */
+/** Decodes the handler's argument from the first frame of a call; returns null if the frame is invalid. */
 function decodeFirst(method: string, args: Buffer): object | null {
   if (opensStream(method)) return args.length === 0 ? {} : null;
   return decode(method, args);
@@ -314,7 +314,7 @@ export function predict(bytes: Buffer, limits: Limits): Expectation {
   };
 }
 
-/** Whether all expected replies have come. */
+/** Returns whether all expected replies have arrived. */
 export function isSatisfied(expected: Expectation, received: Buffer, closed: boolean): boolean {
   if (expected.ends) return closed;
   if (expected.mixed) return true;
@@ -332,22 +332,22 @@ function countFinals(replies: readonly ReplyFrame[]): Map<number, number> {
   return finals;
 }
 
-/** What is wrong with the replies, or null. */
+/** Describes the first violation in the replies, or returns null. */
 export function findFault(expected: Expectation, received: Buffer): string | null {
   if (expected.mixed) return null;
   if (expected.bare.length > 0) {
     const same = expected.bare.subarray(0, received.length).equals(received);
-    return same ? null : "the revision-1 replies don't match the requests";
+    return same ? null : "the v1 replies don't match the requests";
   }
   let replies: readonly ReplyFrame[];
   try {
     replies = readReplies(received);
   } catch (error) {
-    return `the replies can't be read: ${String(error)}`;
+    return `the replies can't be parsed: ${String(error)}`;
   }
   for (const [id, count] of countFinals(replies)) {
     const max = id === 0 ? 1 : (expected.ids.get(id)?.max ?? 0);
-    if (count > max) return `${count} answers to call ${id} instead of at most ${max}`;
+    if (count > max) return `${count} replies to call ${id}, expected at most ${max}`;
   }
   for (const reply of replies) {
     const fault = faultOf(expected, reply);
@@ -371,13 +371,13 @@ function faultOf(expected: Expectation, reply: ReplyFrame): string | null {
     return all.messages.has(content) ? null : `an unexpected message for call ${call_id}`;
   }
   const known = all.finals.has(`${status} ${content}`);
-  return known ? null : `call ${call_id} ended with ${status} and ${body.length} bytes`;
+  return known ? null : `call ${call_id} ended with status ${status} and ${body.length} bytes`;
 }
 
 function tooManyMessages(expected: Expectation, replies: readonly ReplyFrame[]): string | null {
   for (const [id, { maxMessages }] of expected.ids) {
     const count = replies.filter(({ call_id, flags }) => call_id === id && (flags & more) !== 0);
-    if (count.length > maxMessages) return `${count.length} messages of call ${id}`;
+    if (count.length > maxMessages) return `too many messages (${count.length}) for call ${id}`;
   }
   return null;
 }

@@ -24,7 +24,7 @@ function get(header: RpcHeader.$Properties): Buffer {
   return frame({ ...names, ...header }, getArgs);
 }
 
-test("a provider answers thousands of damaged streams as predicted", async () => {
+test("a provider handles thousands of mutated streams as predicted", async () => {
   const target = await LocalTarget.start();
   try {
     const end = sampleOf(3_000);
@@ -37,14 +37,14 @@ test("a provider answers thousands of damaged streams as predicted", async () =>
   }
 });
 
-test("the same seed and number give the same input", () => {
+test("the same seed and index give the same input", () => {
   const { requests } = readCorpus();
   const make = (index: number) => mutate(requests, inputPrng(5, index));
   expect(make(17)).toEqual(make(17));
   expect(make(17)).not.toEqual(make(18));
 });
 
-test("the recorded streams are complete, and have each kind of frame", () => {
+test("the recorded streams are complete and cover every kind of frame", () => {
   const streams = readCorpus().requests.map((frames) => Buffer.concat(frames));
   const all = streams.flatMap((stream) => {
     const { frames, end } = readStream(stream, {
@@ -62,9 +62,9 @@ test("the recorded streams are complete, and have each kind of frame", () => {
 });
 
 test.each<[string, Buffer, Buffer, string]>([
-  ["the reply", get({ call_id: 7 }), replyFrame({ call_id: 7 }, getReply), "nothing"],
+  ["the correct reply", get({ call_id: 7 }), replyFrame({ call_id: 7 }, getReply), "nothing"],
   [
-    "a reply twice",
+    "a duplicate reply",
     get({ call_id: 7 }),
     Buffer.concat([replyFrame({ call_id: 7 }, getReply), replyFrame({ call_id: 7 }, getReply)]),
     "2 answers",
@@ -73,36 +73,41 @@ test.each<[string, Buffer, Buffer, string]>([
     "the reply to another call",
     get({ call_id: 7 }),
     replyFrame({ call_id: 7 }, bytes("x")),
-    "ended with 0",
+    "ended with status 0",
   ],
   [
     "a reply to a call that was never made",
     get({ call_id: 7 }),
     replyFrame({ call_id: 8 }),
-    "answers to call 8",
+    "replies to call 8",
   ],
-  ["another status", get({ call_id: 7 }), replyFrame({ call_id: 7, status: 13 }), "ended with 13"],
   [
-    "an answer to a one-way call",
+    "a wrong status",
+    get({ call_id: 7 }),
+    replyFrame({ call_id: 7, status: 13 }),
+    "ended with status 13",
+  ],
+  [
+    "a reply to a one-way call",
     get({ call_id: 7, flags: 2 }),
     replyFrame({ call_id: 7 }),
     "at most 0",
   ],
   [
-    "a message of a unary call",
+    "a stream message for a unary call",
     get({ call_id: 7 }),
     replyFrame({ call_id: 7, flags: 1 }),
     "unexpected message",
   ],
-  ["a revision-1 reply to a revision-2 call", get({ call_id: 7 }), getReply, "can't be read"],
-  ["another revision-1 reply", kvFrame("Get", 0, getArgs), bytes("x"), "revision-1 replies"],
-  ["the revision-1 reply", kvFrame("Get", 0, getArgs), getReply, "nothing"],
-])("findFault judges %s", (_name, requests, replies, fault) => {
+  ["a v1 reply to a v2 call", get({ call_id: 7 }), getReply, "can't be parsed"],
+  ["a wrong v1 reply", kvFrame("Get", 0, getArgs), bytes("x"), "v1 replies"],
+  ["the correct v1 reply", kvFrame("Get", 0, getArgs), getReply, "nothing"],
+])("findFault classifies %s", (_name, requests, replies, fault) => {
   const found = findFault(predict(requests, limits), replies);
   expect(found ?? "nothing").toContain(fault);
 });
 
-test("isSatisfied waits for each expected reply, and for an expected end of the connection", () => {
+test("isSatisfied waits for each expected reply, and for an expected disconnect", () => {
   const two = predict(Buffer.concat([get({ call_id: 7 }), get({ call_id: 8 })]), limits);
   const reply = replyFrame({ call_id: 7 }, getReply);
   expect(isSatisfied(two, reply, false)).toBe(false);

@@ -1,4 +1,4 @@
-/** The service under attack. Its replies depend only on the request, so they can be predicted. */
+/** The fuzzed service. Its replies depend only on the request, so they can be predicted. */
 import {
   GetArgsCodec,
   GetReplyCodec,
@@ -22,14 +22,14 @@ export const watchMethod: MethodDescriptor<GetArgs.$Properties, GetReply> = {
   response: GetReplyCodec,
   kind: "server_stream",
 };
-/** Reads all requests, and answers with an OK. */
+/** Reads all requests, then replies with OK. */
 export const collectMethod = {
   ...watchMethod,
   name: "Collect",
   index: 3,
   kind: "client_stream",
 } as const;
-/** Answers each request with its key. */
+/** Echoes the key of each request. */
 export const mirrorMethod = {
   ...watchMethod,
   name: "Mirror",
@@ -47,14 +47,14 @@ export const methods: readonly MethodDescriptor[] = [
 
 const ok = Buffer.from("OK");
 
-/** How a unary call ends: "hang" waits until the client cancels, "late" takes some turns. */
+/** The behavior of a unary call: "hang" waits for cancellation, "late" replies after a few ticks. */
 export interface Answer {
   readonly when: "now" | "late" | "hang";
   readonly status: RpcStatus;
   readonly reply: unknown;
 }
 
-/** The first byte of the key selects the answer: h(ang), l(ate), e(rror), or an echo. */
+/** The first byte of the key selects the behavior: h(ang), l(ate), e(rror), or an echo. */
 export function answerOf(method: string, request: unknown): Answer {
   if (method === "PutAppend") return { when: "now", status: RpcStatus.OK, reply: { Err: ok } };
   const { Key } = request as GetArgs;
@@ -65,7 +65,7 @@ export function answerOf(method: string, request: unknown): Answer {
   return { when, status: RpcStatus.OK, reply };
 }
 
-/** The messages of Watch: the first byte of the key is their number, the second their size. */
+/** Returns the messages of Watch. The first byte of the key gives their count, the second their size. */
 export function messagesOf(request: unknown): readonly GetReply.$Properties[] {
   const { Key } = request as GetArgs;
   const count = (Key[0] ?? 0) % 16;
@@ -79,19 +79,17 @@ export function mirrored({ Key }: GetArgs): GetReply.$Properties {
 
 export class FuzzService implements RpcService {
   readonly descriptor = { name: serviceName, fullName: `test.${serviceName}`, methods };
-  /** Handlers that were started, and handlers that have ended. */
+  /** Counts of started and finished handlers. */
   begun = 0;
   ended = 0;
-  /** Ends the handlers that wait for a cancel. */
+  /** Callbacks that release the handlers waiting for cancellation. */
   readonly #hanging = new Set<() => void>();
 
   get hanging(): number {
     return this.#hanging.size;
   }
 
-  /**
-   * Ends all hanging handlers. One-way calls have no other end, because clients can't cancel them.
-   */
+  /** Releases all hanging handlers. One-way calls need this, because clients can't cancel them. */
   releaseHanging(): void {
     for (const end of this.#hanging) end();
   }

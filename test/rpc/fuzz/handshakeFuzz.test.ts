@@ -5,6 +5,6 @@ import { fuzzHandshakes } from "./handshakeFuzz.js";
 
 afterEach(closeAll);
 
-test.runIf(noOpenssl === "")("a port with allowPlain survives damaged handshakes", async () => {
+test.runIf(noOpenssl === "")("a port with allowPlain survives mutated handshakes", async () => {
   await expect(fuzzHandshakes(1, 1_000)).resolves.toBeUndefined();
 });

@@ -1,4 +1,4 @@
-/** Sends damaged ClientHellos, with plain requests around them, to a port that takes both. */
+/** Sends mutated ClientHellos, mixed with plaintext requests, to a port that accepts both. */
 import { connect as connectTls } from "node:tls";
 import { kvServerRpcMethods } from "../../../proto/index.js";
 import { MprpcChannel } from "../../../rpc/index.js";
@@ -13,9 +13,9 @@ import { limits, LocalTarget } from "./target.js";
 const batchInputs = 32;
 
 /**
- * After each batch two ordinary clients, with TLS and without, must get their answers. There is room
- * for few connections, so a connection that the provider forgets to count down blocks them.
- * @throws Error that names the first input of the batch after which something was wrong.
+ * After each batch, a TLS client and a plaintext client must both be served. The connection limit is low, so a leaked
+ * connection count would block them.
+ * @throws Error that names the first input of the failing batch.
  */
 export async function fuzzHandshakes(seed: number, inputs: number): Promise<void> {
   const pki = new TestPki();
@@ -46,8 +46,7 @@ export async function fuzzHandshakes(seed: number, inputs: number): Promise<void
         const Key = Buffer.from("key");
         const { Value } = await callUnary(channel, kvServerRpcMethods.Get, { Key });
         channel.close();
-        if (!Key.equals(Value))
-          throw new Error(`seed ${seed}, after input ${first}: a wrong reply`);
+        if (!Key.equals(Value)) throw new Error(`seed ${seed}, after input ${first}: wrong reply`);
       }
     }
   } finally {
@@ -66,14 +65,14 @@ async function send(
   const client = await rawClient(port);
   for (const piece of mutate(corpus, prng).pieces) {
     client.send(piece);
-    // Often long enough for the provider's answer, so that the next piece comes after the ClientHello.
+    // Sometimes wait for the provider's response, so that the next chunk arrives after the ClientHello.
     if (prng.chance(0.5)) await settled();
   }
   if (prng.chance(0.5)) client.socket.destroySoon();
   else client.socket.resetAndDestroy();
 }
 
-/** What a real client sends first. */
+/** Captures the ClientHello of a real client. */
 async function clientHello(): Promise<Buffer> {
   const server = await rawServer();
   const client = connectTls({ host: "127.0.0.1", port: server.port });

@@ -4,6 +4,6 @@ import { fuzzHttp2 } from "./http2Fuzz.js";
 
 afterEach(closeAll);
 
-test("damaged HTTP/2 has the same effect in pieces as at once", async () => {
+test("mutated HTTP/2 has the same effect whether or not it is chunked", async () => {
   await expect(fuzzHttp2(1, 500)).resolves.toBeUndefined();
 });

@@ -1,4 +1,4 @@
-/** Sends damaged HTTP/2 to a server, each input twice: at once and in pieces. */
+/** Sends mutated HTTP/2 to a server. Each input is sent twice: in one write and in chunks. */
 import { Setting } from "../../../rpc/http2/frames.js";
 import {
   flag,
@@ -50,11 +50,11 @@ const corpus: readonly (readonly Buffer[])[] = [
   ],
 ];
 
-/** So many connections are open at a time, each to a server of its own. */
+/** Number of concurrent connections, each to its own server. */
 const lanes = 8;
 
 /**
- * In pieces an input must have the same effect as at once, and each request must end exactly once.
+ * Chunking must not change the effect of an input, and each request must complete exactly once.
  * @throws Error that names the input.
  */
 export async function fuzzHttp2(seed: number, inputs: number): Promise<void> {
@@ -72,12 +72,13 @@ async function fuzzOne(server: TestServer, seed: number, index: number): Promise
   const atOnce = await effect(server, [Buffer.concat([preface, bytes])]);
   const inPieces = await effect(server, [preface, ...pieces]);
   const what = `seed ${seed}, input ${index} (${kinds.join(", ")}): ${bytes.toString("hex")}`;
-  if (atOnce !== inPieces) throw new Error(`${what}\nat once ${atOnce}\nin pieces ${inPieces}`);
+  if (atOnce !== inPieces)
+    throw new Error(`${what}\nin one write ${atOnce}\nin chunks ${inPieces}`);
   if (server.requests.some(({ ended, wasReset }) => ended === wasReset))
-    throw new Error(`${what}\na request did not end exactly once: ${atOnce}`);
+    throw new Error(`${what}\na request did not complete exactly once: ${atOnce}`);
 }
 
-/** What the server sees of one connection. */
+/** Sends the chunks on one connection, and returns what the server observed. */
 async function effect(server: TestServer, pieces: readonly Buffer[]): Promise<string> {
   server.requests.length = 0;
   server.endings.length = 0;

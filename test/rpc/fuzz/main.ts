@@ -1,10 +1,10 @@
 /**
  *     npm run fuzz:rpc                                 sends a million inputs to a provider
- *     npm run fuzz:rpc -- --inputs 20000 --seed 7      sends other inputs, and fewer
- *     npm run fuzz:rpc -- --seed 7 --input 1234        repeats one input, and prints its bytes
- *     npm run fuzz:rpc -- --handshakes 100000          damages TLS handshakes instead
- *     npm run fuzz:rpc -- --http2 100000               damages HTTP/2 instead
- *     npm run fuzz:rpc -- --record                     records the real streams again
+ *     npm run fuzz:rpc -- --inputs 20000 --seed 7      sends fewer inputs, from another seed
+ *     npm run fuzz:rpc -- --seed 7 --input 1234        replays one input and prints its bytes
+ *     npm run fuzz:rpc -- --handshakes 100000          fuzzes TLS handshakes instead
+ *     npm run fuzz:rpc -- --http2 100000               fuzzes HTTP/2 instead
+ *     npm run fuzz:rpc -- --record                     regenerates the corpus
  */
 import { parseArgs } from "node:util";
 import { readCorpus, record } from "./corpus.js";
@@ -15,7 +15,7 @@ import { fuzzProvider, inputPrng, type FuzzReport } from "./providerFuzz.js";
 import { closeAll } from "../support.js";
 import { ForkedTarget } from "./target.js";
 
-/** Between two progress lines. */
+/** Interval between progress lines. */
 const progressMs = 10_000;
 const MiB = 1024 * 1024;
 
@@ -33,15 +33,15 @@ const { values } = parseArgs({
 function count(name: string, text: string): number {
   const value = Number(text);
   if (Number.isSafeInteger(value) && value >= 0) return value;
-  throw new RangeError(`--${name}: ${text} is not a count`);
+  throw new RangeError(`--${name}: ${text} is not a valid count`);
 }
 
 function line({ inputs, frames, endings, errors, calls, ...rest }: FuzzReport): string {
   const { answered, ended, left } = endings;
   return [
-    `${inputs} inputs with ${frames} complete frames: ${answered} answered, ${ended} ended by the provider, ${left} left`,
+    `${inputs} inputs with ${frames} complete frames: ${answered} served, ${ended} closed by the provider, ${left} closed by the fuzzer`,
     `${errors} client errors reported, ${calls} ordinary calls, slowest ${rest.slowestCallMs.toFixed(0)} ms`,
-    `heap ${mib(rest.heapBytesFirst)} at first, ${mib(rest.maxHeapBytes)} at most, RSS ${mib(rest.maxRssBytes)}`,
+    `heap ${mib(rest.heapBytesFirst)} initially, ${mib(rest.maxHeapBytes)} peak, RSS ${mib(rest.maxRssBytes)}`,
   ].join("; ");
 }
 

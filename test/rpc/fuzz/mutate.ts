@@ -1,7 +1,7 @@
-/** Damages real streams: takes lists of frames, and returns pieces of bytes. */
+/** Mutates recorded streams: turns lists of frames into chunks of bytes. */
 import type { Prng } from "../../support/prng.js";
 
-/** Each piece is sent in its own write. */
+/** Each chunk is sent in its own write. */
 export interface Input {
   readonly pieces: readonly Buffer[];
   readonly kinds: readonly Mutation[];
@@ -24,9 +24,9 @@ export type Mutation =
 
 type Frames = readonly Buffer[];
 
-/** Bytes that are hard to decode: ends of varints, tags of each wire type, field 0. */
+/** Edge-case bytes: varint terminators, tags of each wire type, field number 0. */
 const awkwardBytes = [0x00, 0x01, 0x07, 0x0a, 0x0b, 0x0f, 0x16, 0x20, 0x38, 0x7f, 0x80, 0xff];
-/** Lengths that are hard to count with: 32 and 64 bits, signs, one byte too many. */
+/** Edge-case lengths: 32- and 64-bit boundaries, sign bits, overlong varints. */
 const awkwardVarints = [
   "00",
   "7f",
@@ -40,7 +40,7 @@ const awkwardVarints = [
   "ffffffffffffffffffff01",
 ].map((hex) => Buffer.from(hex, "hex"));
 
-/** The most frames after joins; more would only take longer. */
+/** Maximum frames after joining streams; more would only slow the fuzzer down. */
 const maxFrames = 24;
 
 const onFrames: Readonly<
@@ -107,7 +107,7 @@ const onBytes: Readonly<
 const frameKinds = Object.keys(onFrames) as (keyof typeof onFrames)[];
 const byteKinds = Object.keys(onBytes) as (keyof typeof onBytes)[];
 
-/** Returns a real stream with up to three kinds of damage. */
+/** Returns a corpus stream with up to three mutations. */
 export function mutate(corpus: readonly Frames[], prng: Prng): Input {
   let frames = prng.pick(corpus);
   const kinds: Mutation[] = [];

@@ -11,9 +11,9 @@ import { limits, type Target, type TargetState } from "./target.js";
 
 export interface FuzzOptions {
   readonly seed: number;
-  /** The number of the first input. */
+  /** Index of the first input. */
   readonly first: number;
-  /** One more than the number of the last input. */
+  /** End index of the inputs (exclusive). */
   readonly end: number;
   /** Called after each batch. */
   readonly onBatch?: (report: FuzzReport) => void;
@@ -24,7 +24,7 @@ export interface FuzzReport {
   frames: number;
   readonly endings: Record<Ending, number>;
   readonly mutations: Map<Mutation, number>;
-  /** Calls of an ordinary client that runs beside the attackers. */
+  /** Calls by a well-behaved client that runs alongside the attackers. */
   calls: number;
   slowestCallMs: number;
   /** Client errors that the provider has reported. */
@@ -36,19 +36,19 @@ export interface FuzzReport {
 
 const concurrency = 32;
 const batchInputs = 2_000;
-/** How much the heap of the provider may grow after the first batch. */
+/** Allowed growth of the provider's heap after the first batch. */
 const maxHeapGrowthBytes = 32 * 1024 * 1024;
 /** The call timeout of the ordinary client. */
 const callTimeoutMs = 30_000;
 /** How long a provider may take to clean up closed connections. */
 const settleMs = 20_000;
 
-/** The source of chance for one input, so that it can be repeated without those before it. */
+/** Returns a per-input PRNG, so that an input can be replayed on its own. */
 export function inputPrng(seed: number, index: number): Prng {
   return new Prng(Math.imul(seed, 0x9e37_79b1) ^ index);
 }
 
-/** @throws Error that names the input after which something was wrong. */
+/** @throws Error that names the failing input. */
 export async function fuzzProvider(target: Target, options: FuzzOptions): Promise<FuzzReport> {
   const run = new ProviderFuzz(target, options);
   try {
@@ -124,7 +124,7 @@ class ProviderFuzz {
     this.#oneWayHangs += result.oneWayHangs;
   }
 
-  /** The ordinary client makes one call after the other. */
+  /** Issues the well-behaved client's calls sequentially. */
   async #callOn(calling: { readonly over: boolean }): Promise<void> {
     do {
       const Key = Buffer.from(`call ${this.#report.calls}`);
@@ -132,23 +132,24 @@ class ProviderFuzz {
       const options = { timeoutMs: callTimeoutMs };
       const reply = await callUnary(this.#caller, kvServerRpcMethods.Get, { Key }, options);
       if (!Key.equals(reply.Value))
-        throw this.#failure(this.#next, "an ordinary call got the reply to another call");
+        throw this.#failure(this.#next, "an ordinary call received the reply to another call");
       const tookMs = performance.now() - started;
       this.#report.calls++;
       this.#report.slowestCallMs = Math.max(this.#report.slowestCallMs, tookMs);
     } while (!calling.over);
   }
 
-  /** The provider must have cleaned up after all attackers, and its heap must not grow. */
+  /** Checks that the provider has released all attackers' resources and that its heap has not grown. */
   async #look(): Promise<void> {
-    const gone = "all attackers to be disconnected, and their handlers to end";
+    const gone = "all attackers to be disconnected, and their handlers to finish";
     await eventually(gone, () => this.#isQuiet(), settleMs).catch((error: unknown) => {
       throw this.#failure(this.#next, String(error));
     });
     await this.#target.release();
     const state = await this.#target.state();
     const { begun, ended, heapBytes, rssBytes, errors } = state;
-    if (begun !== ended) throw this.#failure(this.#next, `${begun - ended} handlers never ended`);
+    if (begun !== ended)
+      throw this.#failure(this.#next, `${begun - ended} handlers never finished`);
     this.#oneWayHangs = 0;
     const report = this.#report;
     if (report.heapBytesFirst === 0) report.heapBytesFirst = heapBytes;
@@ -170,6 +171,6 @@ class ProviderFuzz {
 
   #failure(index: number, fault: string): Error {
     const replay = `npm run fuzz:rpc -- --seed ${this.#options.seed} --input ${index}`;
-    return new Error(`input ${index}: ${fault}\n  again: ${replay}`);
+    return new Error(`input ${index}: ${fault}\n  reproduce with: ${replay}`);
   }
 }

@@ -1,4 +1,4 @@
-/** The provider under attack, in this process or in another one. */
+/** The fuzzed provider, in this process or in a child process. */
 import { fork, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { fileURLToPath } from "node:url";
@@ -9,7 +9,7 @@ import type { Limits } from "./wireModel.js";
 /** Small, so that inputs exceed them. */
 export const limits: Limits = { maxHeaderBytes: 1024, maxRequestBytes: 16_384 };
 
-/** Shorter than the time in which a provider must clean up closed connections. */
+/** Shorter than the time allowed for a provider to clean up closed connections. */
 const halfClosedTimeoutMs = 2_000;
 
 export interface TargetState {
@@ -27,7 +27,7 @@ export interface TargetState {
 export interface Target {
   readonly port: number;
   state(): Promise<TargetState>;
-  /** Ends the hanging handlers. */
+  /** Releases the hanging handlers. */
   release(): Promise<void>;
   stop(): Promise<void>;
 }
@@ -90,7 +90,7 @@ export class LocalTarget implements Target {
 
 export type Order = "state" | "release";
 
-/** Runs the provider in another process. The fuzzer fails if that process ends. */
+/** Runs the provider in a child process. The fuzzer fails if that process exits. */
 export class ForkedTarget implements Target {
   readonly port: number;
   readonly #child: ChildProcess;
@@ -121,7 +121,7 @@ export class ForkedTarget implements Target {
 
   #ask<T>(order: Order): Promise<T> {
     if (this.#child.exitCode !== null || this.#child.signalCode !== null) {
-      throw new Error("the provider's process has ended");
+      throw new Error("the provider process has exited");
     }
     this.#child.send(order);
     return nextMessage<T>(this.#child);
@@ -132,7 +132,7 @@ function nextMessage<T>(child: ChildProcess): Promise<T> {
   return new Promise((resolve, reject) => {
     const onExit = (code: number | null, signal: string | null): void => {
       child.off("message", onMessage);
-      reject(new Error(`the provider's process ended with ${code ?? signal ?? "?"}`));
+      reject(new Error(`the provider process exited with ${code ?? signal ?? "?"}`));
     };
     const onMessage = (message: unknown): void => {
       child.off("exit", onExit);

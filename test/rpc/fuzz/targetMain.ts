@@ -1,4 +1,4 @@
-/** The process of `ForkedTarget`. */
+/** Entry point of the `ForkedTarget` child process. */
 import { LocalTarget, type Order } from "./target.js";
 
 const target = await LocalTarget.start();

@@ -1,6 +1,6 @@
 /**
- * A second reader for streams of requests: simple, slow, with bigints, and written only from
- * docs/reference/wire.md. If this reader and the provider disagree, one of them is wrong.
+ * A reference parser for request streams: simple, slow, bigint-based, and written solely from docs/reference/wire.md.
+ * If it disagrees with the provider, one of them has a bug.
  */
 import { rpcLimits, type RpcOptions } from "../../../rpc/options.js";
 
@@ -13,11 +13,11 @@ export interface ModelFrame {
   readonly timeoutMs: number;
   readonly flags: number;
   readonly credit: number;
-  /** Null if the arguments are over the limit, and so are skipped. */
+  /** Null if the arguments exceed the limit and are skipped. */
   readonly args: Buffer | null;
 }
 
-/** How a stream ends: after a frame, within a frame, or with bytes that are no frame. */
+/** Where a stream ends: on a frame boundary, within a frame, or at malformed bytes. */
 export type StreamEnd = "whole" | "cut" | "garbage";
 
 export interface ModelStream {
@@ -35,7 +35,7 @@ interface Varint {
   readonly next: number;
 }
 
-/** "cut" if more bytes are needed, "garbage" if more bytes would not help. */
+/** Returns "cut" if the varint is incomplete, and "garbage" if it is malformed. */
 function varint(bytes: Buffer, start: number): Varint | "cut" | "garbage" {
   let value = 0n;
   for (let index = 0; index < maxVarintBytes; index++) {
@@ -48,7 +48,7 @@ function varint(bytes: Buffer, start: number): Varint | "cut" | "garbage" {
 }
 
 interface Field {
-  /** Field number and wire type; 0 for a tag of several bytes, which no known field has. */
+  /** Field number and wire type; 0 for a multi-byte tag, which no known field has. */
   readonly tag: number;
   readonly integer: bigint;
   readonly content: Buffer;
@@ -57,7 +57,7 @@ interface Field {
 
 const nothing: Buffer = Buffer.alloc(0);
 
-/** The field that begins at `start`, or null. */
+/** Parses the field at `start`, or returns null. */
 function field(bytes: Buffer, start: number, depth = 0): Field | null {
   const head = varint(bytes, start);
   if (typeof head === "string" || head.value < 8n || head.value > maxUint32) return null;
@@ -107,7 +107,7 @@ function fields(bytes: Buffer): readonly Field[] | null {
 const integerTags = { args_size: 0x18, call_id: 0x20, timeout_ms: 0x28, flags: 0x38, credit: 0x40 };
 const metadataTag = 0x32;
 
-/** Reads an RpcHeader, in which the last value of each field counts; null if it is invalid. */
+/** Parses an RpcHeader, in which the last value of each field wins; returns null if it is invalid. */
 function header(bytes: Buffer): (Omit<ModelFrame, "args"> & { readonly argsSize: number }) | null {
   const all = fields(bytes);
   if (all === null) return null;
@@ -147,7 +147,7 @@ export function readStream(bytes: Buffer, limits: Limits): ModelStream {
     const { argsSize, ...rest } = head;
     position = headEnd + argsSize;
     const skipped = argsSize > limits.maxRequestBytes;
-    // A request over the limit is answered as soon as its header is there.
+    // An oversized request is rejected as soon as its header has arrived.
     if (skipped || position <= bytes.length) {
       frames.push({ ...rest, args: skipped ? null : bytes.subarray(headEnd, position) });
     }

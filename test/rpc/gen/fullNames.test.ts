@@ -3,7 +3,7 @@ import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
 import { MprpcChannel, RpcProvider, type RpcChannel, type RpcService } from "../../../rpc/index.js";
 import { Protos } from "./support.js";
 
-/** Two versions of one service, as gRPC's users name them: `shop.v1.Users` and `shop.v2.Users`. */
+/** Two versions of one service, named by gRPC convention: `shop.v1.Users` and `shop.v2.Users`. */
 
 const protoOf = (version: string): string => `syntax = "proto3";
 package shop.${version};
@@ -41,7 +41,7 @@ beforeAll(() => protos.write({ "v1.proto": protoOf("v1"), "v2.proto": protoOf("v
 afterEach(() => Promise.all(providers.splice(0).map((provider) => provider.close(0))));
 afterAll(() => rmSync(protos.folder, { recursive: true, force: true }));
 
-test("one server offers two versions of a service", async () => {
+test("one server serves two versions of a service", async () => {
   const versions = { v1: await generated("v1"), v2: await generated("v2", "--full-names") };
   const provider = new RpcProvider();
   providers.push(provider);
@@ -55,7 +55,7 @@ test("one server offers two versions of a service", async () => {
   channel.close();
 });
 
-test("without full names, the second version is refused", async () => {
+test("without full names, the second version is rejected", async () => {
   const provider = new RpcProvider();
   offer(provider, await generated("v1"), "v1");
   const second = await generated("v2");

@@ -58,7 +58,7 @@ message Note { string text = 1; }
 message Everything { int32 not_the_same = 1; }
 `;
 
-// Inside the project, so that the generated code finds its packages.
+// Inside the project, so that the generated code can resolve its imports.
 const folder = resolve("build", `gen-test-${process.pid}`);
 let generated: Record<string, unknown>;
 const out = join(folder, "out");
@@ -138,12 +138,12 @@ describe("mprpc gen", () => {
     [{ counts: { bad: 0.5 } }, 'everything.v1.Everything.counts["bad"]: 0.5 is out of range'],
     [{ a_fixed32: "5" as never }, 'everything.v1.Everything.a_fixed32: "5" is out of range'],
     [{ some_bytes: "text" }, "everything.v1.Everything: not a Uint8Array"],
-  ])("a value that does not fit is refused by its path: %o", (message, path) => {
+  ])("rejects an invalid value and reports its field path: %o", (message, path) => {
     expect(() => encode(message)).toThrow(RpcError);
     expect(() => encode(message)).toThrow(path);
   });
 
-  test("names are short, unless two packages have the same name", () => {
+  test("names are unqualified, unless they collide across packages", () => {
     expect(Object.keys(generated).toSorted()).toEqual([
       "InnerCodec",
       "NoteCodec",
@@ -166,7 +166,7 @@ describe("mprpc gen", () => {
     });
   });
 
-  test("comments become documentation, and can't break out of it", () => {
+  test("proto comments become doc comments, with terminators escaped", () => {
     const types = readFileSync(join(out, "services.d.ts"), "utf8");
     expect(types).toContain("/** Asks one thing. */");
     expect(types).toContain("/** Answers. Ends no comment: * / */");
@@ -194,7 +194,7 @@ describe("mprpc gen", () => {
     ["no file", ["--out", "x"], 2, "name a .proto file"],
     ["an unknown flag", ["--frobnicate"], 2, "frobnicate"],
     ["a missing file", ["--out", "x", "missing.proto"], 1, "missing.proto"],
-  ])("refuses bad arguments: %s", async (_name, args, code, text) => {
+  ])("rejects bad arguments: %s", async (_name, args, code, text) => {
     const result = await run(...args);
     expect(result.code).toBe(code);
     expect(result.err).toContain(text);
@@ -204,11 +204,11 @@ describe("mprpc gen", () => {
     ["a syntax error", "message {", "bad.proto:1: illegal"],
     ["an unknown type", 'syntax = "proto3"; message M { Missing m = 1; }', "Missing"],
     [
-      "a method with a name of the class itself",
+      "a method name that collides with a class member",
       'syntax = "proto3"; message M {} service S { rpc callMethod(M) returns (M); }',
       "S.callMethod: the name is taken",
     ],
-  ])("a bad file is refused by what is wrong in it: %s", async (_name, content, text) => {
+  ])("rejects an invalid file and reports the cause: %s", async (_name, content, text) => {
     const file = join(mkdtempSync(join(folder, "bad-")), "bad.proto");
     writeFileSync(file, content);
     const result = await run("--out", join(folder, "bad-out"), file);

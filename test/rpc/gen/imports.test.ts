@@ -35,7 +35,7 @@ beforeAll(() => {
 afterAll(() => rmSync(protos.folder, { recursive: true, force: true }));
 
 describe("imports", () => {
-  test("beside the file, in --proto-path, twice by a diamond, and Google's own", async () => {
+  test("resolves relative, --proto-path, diamond and well-known imports", async () => {
     const include = protos.path("include");
     const result = await protos.generate("out", "--proto-path", include, protos.path("top.proto"));
     expect(result).toEqual({ code: 0, out: "", err: "" });
@@ -53,7 +53,7 @@ describe("imports", () => {
     expect(await protos.import("out", "messages")).toHaveProperty("Timestamp");
   });
 
-  test("a main file may be named as an import would name it, and given beside its imports", async () => {
+  test("an input file may be given by its import path, and together with its imports", async () => {
     const include = protos.path("include");
     const files = ["lib/far.proto", protos.path("base.proto"), protos.path("left.proto")];
     expect((await protos.generate("out2", "--proto-path", include, ...files)).code).toBe(0);
@@ -62,7 +62,7 @@ describe("imports", () => {
     );
   });
 
-  test("files that come with protobufjs", async () => {
+  test("resolves files bundled with protobufjs", async () => {
     protos.write({
       "meta.proto": `syntax = "proto3"; package meta; import "google/protobuf/source_context.proto";
         message Holder { google.protobuf.SourceContext context = 1; }`,
@@ -73,7 +73,7 @@ describe("imports", () => {
     expect(codec.decode(encode(codec, message))).toMatchObject(message);
   });
 
-  test("comments of a .proto are the documentation of messages, fields, services and methods", async () => {
+  test(".proto comments document messages, fields, services and methods", async () => {
     protos.write({
       "doc.proto": `syntax = "proto3"; package doc;
         // A whole message.
@@ -123,8 +123,8 @@ test("the schema of a service names the edition of each file", async () => {
   expect([fields["text"]!.hasPresence, fields["plain"]!.hasPresence]).toEqual([true, false]);
 });
 
-test("the schema of a service has a file under one name, however others import it", async () => {
-  // As `mprpc gen *.proto` does it: the imported file comes first.
+test("a service's schema lists each file under one name, however it is imported", async () => {
+  // As with `mprpc gen *.proto`, the imported file comes first.
   const files = ["base.proto", "left.proto", "sub/right.proto"].map((name) => protos.path(name));
   expect((await protos.generate("one-name", ...files)).err).toBe("");
   const service = (await protos.import("one-name"))["ThirdDescriptor"] as ServiceDescriptor;
@@ -138,7 +138,7 @@ test("the schema of a service has a file under one name, however others import i
   ]);
 });
 
-test("the schema of a service is as protoc makes it, because grpcurl refuses all else", async () => {
+test("a service's schema matches protoc's output, as grpcurl requires", async () => {
   protos.write({
     "strict.proto": `/* Licence */ syntax = "proto3"; package strict; import "open.proto";
       message All {
@@ -182,7 +182,7 @@ test("the schema of a service is as protoc makes it, because grpcurl refuses all
 });
 
 describe("names", () => {
-  test("names that JavaScript or the generated code uses get a _ at the end", async () => {
+  test("names reserved by JavaScript or the generated code get a _ suffix", async () => {
     protos.write({
       "words.proto": `syntax = "proto3"; package function;
         message class { string delete = 1; int32 new = 2; repeated int64 length = 3; }
@@ -245,7 +245,7 @@ describe("names", () => {
   });
 });
 
-describe("an error in a file names its line", () => {
+describe("an error in a file reports its line", () => {
   const head = 'syntax = "proto3";\npackage p;\n';
   test.each([
     ["a syntax error", `${head}message M {\n  int32 = 1;\n}`, "bad.proto:4: illegal"],
@@ -260,12 +260,12 @@ describe("an error in a file names its line", () => {
       'bad.proto:4: import "no/where.proto": no such file',
     ],
     [
-      "a name twice",
+      "a duplicate name",
       `${head}message M {\n  int32 a = 1;\n  int32 a = 2;\n}`,
       "bad.proto:5: duplicate name 'a'",
     ],
     [
-      "a number twice",
+      "a duplicate field number",
       `${head}message M {\n  int32 a = 1;\n  int32 b = 1;\n}`,
       "bad.proto:5: duplicate id 1",
     ],
@@ -275,7 +275,7 @@ describe("an error in a file names its line", () => {
       "bad.proto:5: id 4 is reserved",
     ],
     [
-      "an unknown message of a method",
+      "an unknown message type in a method",
       `${head}message M {}\nservice S {\n  rpc A(M) returns (N);\n}`,
       "bad.proto:5: p.S.A: no message N",
     ],
@@ -285,7 +285,7 @@ describe("an error in a file names its line", () => {
       "bad.proto:6: p.S.A: no message E",
     ],
     [
-      "a field that a class has itself",
+      "a field name that collides with a class member",
       `${head}message M {\n  string constructor = 1;\n}`,
       "bad.proto:4: p.M.constructor: the name is taken",
     ],

@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { RpcError } from "../../../rpc/index.js";
 import { codecOf, encode, Protos } from "./support.js";
 
-/** Code for one .proto file with both values of --int64, in one process. */
+/** Generates code for one .proto file with both values of --int64, and loads both in one process. */
 
 const protos = new Protos("gen-int64");
 const fields = ["int64", "uint64", "sint64", "fixed64", "sfixed64"] as const;
@@ -80,7 +80,7 @@ describe.each(fields)("%s", (type) => {
     );
   });
 
-  test("one beyond the boundary is refused by its path", () => {
+  test("rejects a value just out of range and reports its field path", () => {
     const [min, max] = rangeOf(type);
     const cases = [
       [numbers, type === "int64" || signed.has(type) ? Number.MIN_SAFE_INTEGER - 1 : -1],
@@ -110,7 +110,7 @@ describe.each(fields)("%s", (type) => {
   });
 });
 
-test("a field that is left out is 0n, and 0n takes no bytes", () => {
+test("an omitted field is 0n, and 0n is not encoded", () => {
   const codec = codecOf(bigints, "Wide");
   const empty = codec.decode(new Uint8Array(0));
   for (const type of fields) expect(empty[`a_${type}`]).toBe(0n);
@@ -134,7 +134,7 @@ test("the application's own use of protobufjs still gets exact 64-bit integers",
 test.each([
   ["number", 5, 0],
   ["bigint", 5n, 0n],
-])("the message classes for %s decode without a codec, too", async (out, five, zero) => {
+])("the message classes for %s also decode without a codec", async (out, five, zero) => {
   const { Wide } = (await protos.import(out, "messages")) as {
     Wide: { decode(bytes: Uint8Array): Record<string, unknown> };
   };
@@ -142,7 +142,7 @@ test.each([
   expect([a_int64, a_uint64]).toEqual([five, zero]);
 });
 
-test("a second copy of the same code, as in another package, leaves the first one alone", async () => {
+test("a second copy of the same code, as in another package, does not affect the first", async () => {
   const { Wide } = await protos.import("number", "messages");
   await protos.generate("copy", protos.path("wide.proto"));
   await protos.import("copy");
@@ -150,7 +150,7 @@ test("a second copy of the same code, as in another package, leaves the first on
 });
 
 describe("maps", () => {
-  test("of every kind of key", () => {
+  test("support every key type", () => {
     for (const services of [numbers, bigints]) {
       const codec = codecOf(services, "Wide");
       const message = {
@@ -172,7 +172,7 @@ describe("maps", () => {
     [{ by_sint: { "": 1 } }, 'by_sint[""]'],
     [{ colours: { a: 0.5 } }, 'colours["a"]: 0.5'],
     [{ by_bool: { yes: 1 } }, "yes is no boolean"],
-  ])("a key or value that does not fit is refused: %o", (message, path) => {
+  ])("reject an invalid key or value: %o", (message, path) => {
     for (const services of [numbers, bigints]) {
       expect(() => encode(codecOf(services, "Wide"), message)).toThrow(RpcError);
       expect(() => encode(codecOf(services, "Wide"), message)).toThrow(path);
@@ -180,7 +180,7 @@ describe("maps", () => {
   });
 });
 
-test("--int64 takes number or bigint", async () => {
+test("--int64 accepts only number or bigint", async () => {
   const { code, err } = await protos.generate("no", "--int64", "long", protos.path("wide.proto"));
   expect(code).toBe(2);
   expect(err).toContain("--int64 is number or bigint, not long");

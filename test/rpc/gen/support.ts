@@ -5,7 +5,7 @@ import { ByteWriter } from "../../../rpc/runtime.js";
 import { command } from "../../../cli/gen.js";
 import { runInTerminal, type Ran } from "../../support/terminal.js";
 
-/** A folder of .proto files inside the project, so that the generated code finds its packages. */
+/** A directory of .proto files inside the project, so that the generated code can resolve its imports. */
 export class Protos {
   readonly folder: string;
 
@@ -26,7 +26,7 @@ export class Protos {
     return join(this.folder, name);
   }
 
-  /** Runs `mprpc gen` with `--out` below the folder. */
+  /** Runs `mprpc gen` with `--out` inside this directory. */
   generate(out: string, ...args: string[]): Promise<Ran> {
     const runtime = ["--runtime", "../../../rpc/runtime.js"];
     return runInTerminal(command, ["--out", this.path(out), ...runtime, ...args]);

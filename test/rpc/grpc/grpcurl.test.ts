@@ -7,9 +7,9 @@ import { patienceMs } from "../../support/eventually.js";
 import { closeAll } from "../support.js";
 import { startGrpc } from "./support.js";
 
-/** grpcurl calls services of which it knows nothing but the port. */
+/** grpcurl discovers and calls services through reflection alone. */
 
-const missing = spawnSync("grpcurl", ["--version"]).status === 0 ? "" : "no grpcurl on the PATH";
+const missing = spawnSync("grpcurl", ["--version"]).status === 0 ? "" : "grpcurl not found on PATH";
 if (missing !== "") console.log(`skipped: ${missing}`);
 
 const execute = promisify(execFile);

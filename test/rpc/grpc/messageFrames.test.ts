@@ -5,7 +5,7 @@ import { framed } from "./support.js";
 
 const maxBytes = 300;
 
-/** What `MessageFrames` finds in `data`, which arrives in pieces that end at `cuts`. */
+/** Feeds `data` to `MessageFrames` in chunks split at `cuts`, and returns the result. */
 function read(data: Buffer, cuts: readonly number[]) {
   const messages: string[] = [];
   const errors: string[] = [];
@@ -27,7 +27,7 @@ function read(data: Buffer, cuts: readonly number[]) {
 const message = fc.uint8Array({ maxLength: maxBytes }).map((bytes) => Buffer.from(bytes));
 const cuts = fc.array(fc.nat());
 
-test("finds the same messages, however the data is cut", () => {
+test("yields the same messages regardless of how the data is split", () => {
   fc.assert(
     fc.property(fc.array(message), cuts, (sent, at) => {
       const found = read(Buffer.concat(sent.map(framed)), at);
@@ -37,7 +37,7 @@ test("finds the same messages, however the data is cut", () => {
   );
 });
 
-test("keeps an incomplete message, and stops at one that is too large or compressed", () => {
+test("buffers an incomplete message, and stops at one that is too large or compressed", () => {
   fc.assert(
     fc.property(message, cuts, fc.integer({ min: 1, max: 5 }), (first, at, missing) => {
       const good = framed(first);

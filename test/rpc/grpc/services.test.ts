@@ -15,7 +15,7 @@ import { GrpcClient, startGrpc } from "./support.js";
 
 afterEach(closeAll);
 
-test("gRPC's health service answers, and sends changes", async () => {
+test("gRPC's health service responds to checks and streams changes", async () => {
   const { port, service } = await startGrpc({}, new HealthService());
   const client = new GrpcClient(port, "grpc.health.v1.Health");
   const { message } = await client.call(HealthMethods.Check, {});
@@ -56,7 +56,7 @@ test.each(["v1", "v1alpha"])("gRPC's reflection service %s lists the services", 
   ]);
 });
 
-test("a file comes with its imports, by its path or by a name in it", async () => {
+test("a file is returned with its imports, by path or by symbol", async () => {
   const byName = [
     "raftKVRpcProctoc.kvServerRpc",
     "raftKVRpcProctoc.kvServerRpc.Get",
@@ -77,7 +77,7 @@ test("a file comes with its imports, by its path or by a name in it", async () =
   expect(schemas.length).toBe(4);
 });
 
-test("what has no schema is NOT_FOUND, and the next request is answered", async () => {
+test("a lookup without a schema returns NOT_FOUND, and the next request is served", async () => {
   const responses = await reflect(
     "v1",
     { file_containing_symbol: "test.Feed" },

@@ -20,7 +20,7 @@ async function startUpload() {
   return { ...running, client: new GrpcClient(running.port, "test.Upload") };
 }
 
-test("a stream of replies arrives whole, with its metadata and status", async () => {
+test("a reply stream arrives complete, with its metadata and status", async () => {
   const { client, service } = await startFeed();
   const sent = Array.from({ length: 1_000 }, (_, index) => `${index}`);
   service.watch = (_, controller) => {
@@ -53,7 +53,7 @@ test("a stream may end with an error, before or after its first message", async 
   }
 });
 
-test("close ends streams that take too long with a status, also while the client has much to read", async () => {
+test("close terminates long-running streams with a status, even while the client has a backlog", async () => {
   const { client, server, service } = await startFeed();
   const messages = endless(100_000);
   service.watch = () => messages.iterable;
@@ -69,7 +69,7 @@ test("close ends streams that take too long with a status, also while the client
   });
 });
 
-test("a handler makes no more messages than the client reads, and learns that it is gone", async () => {
+test("a handler is subject to backpressure, and is notified when the client disconnects", async () => {
   const { port, service } = await startFeed();
   const messages = endless(10_000);
   service.watch = () => messages.iterable;
@@ -89,7 +89,7 @@ test("a handler makes no more messages than the client reads, and learns that it
   await until(() => messages.closed === 1, "the end of the iterator");
 });
 
-/** The count, once it no longer grows. */
+/** Returns the count once it has stopped growing. */
 async function settledCount(count: () => number): Promise<number> {
   for (let before = -1; ;) {
     const now = count();
@@ -99,7 +99,7 @@ async function settledCount(count: () => number): Promise<number> {
   }
 }
 
-test("a stream has a deadline, too, and there is a limit to their number", async () => {
+test("streams have deadlines, and their number is limited", async () => {
   const { client, service } = await startFeed({ maxStreams: 1 });
   service.watch = () => ({ [Symbol.asyncIterator]: () => ({ next: () => deferred().promise }) });
   const stream = client.open(watchMethod, { deadline: Date.now() + 2_000 });
@@ -123,7 +123,7 @@ test("a client may stream its requests", async () => {
   expect(ended.code).toBe(status.OK);
 });
 
-test("requests and replies can take turns", async () => {
+test("requests and replies can be interleaved", async () => {
   const { client } = await startUpload();
   const stream = client.open(echoMethod);
   const replies = stream[Symbol.asyncIterator]();
@@ -136,7 +136,7 @@ test("requests and replies can take turns", async () => {
   expect(await replies.next()).toEqual({ value: undefined, done: true });
 });
 
-test("a client can't send much more than the handler reads", async () => {
+test("a client can't send far ahead of the handler", async () => {
   const { port, service } = await startUpload();
   const held = deferred();
   let read = 0;
@@ -145,7 +145,7 @@ test("a client can't send much more than the handler reads", async () => {
     for await (const { Key } of requests) read += Key.length;
     return {};
   };
-  // grpc-js would take a megabyte before it sends anything.
+  // grpc-js would buffer a megabyte before sending anything.
   const socket = createConnection(port, "127.0.0.1");
   const client = connect(`http://127.0.0.1:${port}`, { createConnection: () => socket });
   closeLater(() => client.destroy());
@@ -159,7 +159,7 @@ test("a client can't send much more than the handler reads", async () => {
   await until(() => read === 2_000_000, "the other requests");
 });
 
-test("a handler may answer before the client has sent everything", async () => {
+test("a handler may reply before the client has sent all requests", async () => {
   const { client, service } = await startUpload();
   service.join = async (requests: Texts) => {
     for await (const { Key } of requests) return { Value: Key };
@@ -172,7 +172,7 @@ test("a handler may answer before the client has sent everything", async () => {
   expect(ended.code).toBe(status.OK);
 });
 
-test("a large request of a stream arrives, and one over the limit ends the call", async () => {
+test("a large streamed request is delivered, and one over the limit fails the call", async () => {
   const { client } = await startUpload();
   const stream = client.open(joinMethod);
   stream.end({ Key: Buffer.alloc(1_000_000, "a") });

@@ -30,7 +30,7 @@ export interface RunningGrpc<Service> {
   readonly errors: Error[];
 }
 
-/** Offers `service` over gRPC alone. */
+/** Serves `service` over gRPC only. */
 export async function startGrpc<Service extends RpcService = TestService>(
   options: RpcProviderOptions & { readonly grpc?: GrpcServerOptions } = {},
   service = new TestService() as RpcService as Service,
@@ -45,14 +45,14 @@ export async function startGrpc<Service extends RpcService = TestService>(
   return { provider, server, service, port, errors };
 }
 
-/** The headers of a gRPC request, for clients that speak HTTP/2 by themselves. */
+/** The headers of a gRPC request, for raw HTTP/2 clients. */
 export const postTo = (path: string): Record<string, string> => ({
   ":method": "POST",
   ":path": path,
   "content-type": "application/grpc",
 });
 
-/** A message as it is sent. */
+/** Adds the gRPC length prefix to a message. */
 export function framed(message: Buffer): Buffer {
   const prefix = Buffer.alloc(5);
   prefix.writeUInt32BE(message.length, 1);
@@ -73,7 +73,7 @@ interface GrpcReply<Res> {
   readonly trailers: Metadata;
 }
 
-/** A client of @grpc/grpc-js for one service. */
+/** A @grpc/grpc-js client for one service. */
 export class GrpcClient {
   readonly client: Client;
   readonly #service: string;
@@ -121,7 +121,7 @@ export class GrpcClient {
     });
   }
 
-  /** Makes a call with streams. A method that takes one request is sent one message. */
+  /** Starts a streaming call. For a method with a unary request, send exactly one message. */
   open<Req, Res>(
     method: MethodDescriptor<Req, Res>,
     options: CallOptions = {},
@@ -144,7 +144,7 @@ export async function readAll(stream: ClientDuplexStream<never, GetReply>) {
   try {
     for await (const { Value } of stream as AsyncIterable<GetReply>) values.push(text(Value));
   } catch {
-    // `ended` says the same.
+    // The error is also reported through `ended`.
   }
   await until(() => ended !== undefined, "the end of the stream");
   return { values, ended: ended! };

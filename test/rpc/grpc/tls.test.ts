@@ -11,7 +11,7 @@ const service = "raftKVRpcProctoc.kvServerRpc";
 
 if (noOpenssl !== "") console.log(`skipped: ${noOpenssl}`);
 
-/** Starts a server that notes the identities of its clients. */
+/** Starts a server that records the identities of its clients. */
 async function start(tls: ServerTlsOptions) {
   const running = await startGrpc({ tls });
   const identities: (PeerIdentity | undefined)[] = [];
@@ -45,14 +45,14 @@ describe.skipIf(noOpenssl !== "")("TLS", () => {
     });
   });
 
-  test("with mTLS handlers learn the client's identity, and others are refused", async () => {
+  test("with mTLS handlers see the client's identity, and untrusted clients are rejected", async () => {
     const { port, identities } = await start(pki.mutualTls());
     await clientOf(port, pki.alice).call(Get, {});
     expect(identities).toMatchObject([{ authorized: true, subject: "O=Tests\nCN=alice" }]);
     await expect(clientOf(port).call(Get, {})).rejects.toMatchObject({ code: status.UNAVAILABLE });
   });
 
-  test("with allowPlain the same port takes clients without TLS", async () => {
+  test("with allowPlain the same port accepts plaintext clients", async () => {
     const { port, identities } = await start(pki.serverTls({ allowPlain: true }));
     await clientOf(port).call(Get, {});
     await new GrpcClient(port, service).call(Get, {});

@@ -32,7 +32,7 @@ async function failure(reply: Promise<unknown>): Promise<ServiceError> {
   );
 }
 
-test("calls are answered, many at once", async () => {
+test("serves many concurrent calls", async () => {
   const { port } = await startGrpc();
   const client = new GrpcClient(port, service);
   const keys = Array.from({ length: 200 }, (_, index) => `key ${index}`);
@@ -40,7 +40,7 @@ test("calls are answered, many at once", async () => {
   expect(replies.map(({ message }) => text(message.Value))).toEqual(keys);
 });
 
-test("metadata goes both ways, as text and as bytes", async () => {
+test("text and binary metadata is sent in both directions", async () => {
   const running = await startGrpc();
   let seen: unknown;
   running.service.get = (_, controller) => {
@@ -127,7 +127,7 @@ function readStatus(bytesOfStatus: Buffer): unknown {
   return { code, message, type, key: text(Key) };
 }
 
-test("a bug in a handler is INTERNAL, and only onError learns of it", async () => {
+test("an exception in a handler becomes INTERNAL, and is reported only to onError", async () => {
   const { port, service: kv, errors } = await startGrpc();
   kv.get = () => {
     throw new Error("a secret");
@@ -157,7 +157,7 @@ function encodeHalf(_: unknown, writer: ByteWriter): void {
   writer.byte(0x0a);
 }
 
-test("the handler learns the client's deadline, and that it has passed", async () => {
+test("the handler sees the client's deadline and its expiry", async () => {
   const { port, service: kv } = await startGrpc();
   const held = hold(kv, "get");
   const client = new GrpcClient(port, service);
@@ -169,7 +169,7 @@ test("the handler learns the client's deadline, and that it has passed", async (
   held.release();
 });
 
-test("the handler learns that the client cancels", async () => {
+test("the handler is notified when the client cancels", async () => {
   const { port, service: kv } = await startGrpc();
   const held = hold(kv, "get");
   const client = new GrpcClient(port, service);
@@ -178,12 +178,12 @@ test("the handler learns that the client cancels", async () => {
   await until(() => held.controllers.length === 1, "the call");
   expect(held.controllers[0]!.isCanceled()).toBe(false);
   abort.abort();
-  await until(() => held.controllers[0]!.isCanceled(), "the cancel");
+  await until(() => held.controllers[0]!.isCanceled(), "the cancellation");
   expect(await cancelled).toMatchObject({ code: status.CANCELLED });
   held.release();
 });
 
-test("the handler learns that the client is gone", async () => {
+test("the handler is notified when the client disconnects", async () => {
   const { port, service: kv, server, errors } = await startGrpc();
   const held = hold(kv, "get");
   const socket = createConnection(port, "127.0.0.1");
@@ -199,7 +199,7 @@ test("the handler learns that the client is gone", async () => {
   expect(errors).toEqual([]);
 });
 
-test("a request that is not gRPC gets an error of HTTP", async () => {
+test("a non-gRPC request gets an HTTP error", async () => {
   const { port } = await startGrpc();
   const client = connect(`http://127.0.0.1:${port}`);
   for (const [method, type, code] of [
@@ -217,7 +217,7 @@ test("a request that is not gRPC gets an error of HTTP", async () => {
   client.close();
 });
 
-test("a client of mprpc learns that the port speaks HTTP/2", async () => {
+test("an mprpc client reports that the port speaks HTTP/2", async () => {
   const { port } = await startGrpc();
   const reply = new kvServerRpc_Stub(openChannel(port)).Get({});
   await expect(reply).rejects.toMatchObject({
@@ -226,7 +226,7 @@ test("a client of mprpc learns that the port speaks HTTP/2", async () => {
   });
 });
 
-test("large messages arrive whole, within the limits", async () => {
+test("large messages arrive intact, within the limits", async () => {
   const limit = 1_000_000;
   const { port, service: kv } = await startGrpc({ maxRequestBytes: limit, maxReplyBytes: limit });
   const client = new GrpcClient(port, service);
@@ -246,40 +246,37 @@ test("large messages arrive whole, within the limits", async () => {
 
 test.each([
   ["are incomplete", 1],
-  ["are complete, but without the end of their streams,", 0],
-])(
-  "requests of one connection that %s have a limit, and the others are answered",
-  async (_, missing) => {
-    const { port } = await startGrpc();
-    const client = connect(`http://127.0.0.1:${port}`);
-    closeLater(() => client.destroy());
-    const request = framed(encoded(Get.request)({ Key: Buffer.alloc(4_000_000) }));
-    let refused = 0;
-    let answered = 0;
-    const streams: ClientHttp2Stream[] = [];
-    for (let i = 0; i < 20; i++) {
-      const stream = client.request(postTo(`/${service}/Get`));
-      stream.on("response", (headers) => {
-        if (headers["grpc-status"] === String(status.RESOURCE_EXHAUSTED)) refused++;
-      });
-      stream.on("trailers", (trailers) => {
-        if (trailers["grpc-status"] === String(status.OK)) answered++;
-      });
-      stream.on("error", () => {});
-      streams.push(stream.resume());
-      // One after the other, so that each request has arrived before the next begins.
-      const part = request.subarray(0, request.length - missing);
-      await new Promise((resolve) => stream.write(part, resolve));
-    }
-    await until(() => refused > 0, "a refusal");
-    for (const stream of streams)
-      if (stream.writable) stream.end(request.subarray(request.length - missing));
-    await until(() => answered >= 10, "the other replies");
-    expect(refused).toBeLessThan(10);
-  },
-);
+  ["are complete but not half-closed", 0],
+])("requests that %s are limited per connection, and the others are served", async (_, missing) => {
+  const { port } = await startGrpc();
+  const client = connect(`http://127.0.0.1:${port}`);
+  closeLater(() => client.destroy());
+  const request = framed(encoded(Get.request)({ Key: Buffer.alloc(4_000_000) }));
+  let refused = 0;
+  let answered = 0;
+  const streams: ClientHttp2Stream[] = [];
+  for (let i = 0; i < 20; i++) {
+    const stream = client.request(postTo(`/${service}/Get`));
+    stream.on("response", (headers) => {
+      if (headers["grpc-status"] === String(status.RESOURCE_EXHAUSTED)) refused++;
+    });
+    stream.on("trailers", (trailers) => {
+      if (trailers["grpc-status"] === String(status.OK)) answered++;
+    });
+    stream.on("error", () => {});
+    streams.push(stream.resume());
+    // Send sequentially, so that each request has arrived before the next starts.
+    const part = request.subarray(0, request.length - missing);
+    await new Promise((resolve) => stream.write(part, resolve));
+  }
+  await until(() => refused > 0, "a refusal");
+  for (const stream of streams)
+    if (stream.writable) stream.end(request.subarray(request.length - missing));
+  await until(() => answered >= 10, "the other replies");
+  expect(refused).toBeLessThan(10);
+});
 
-test("a compressed request is refused, with the encodings that the server takes", async () => {
+test("a compressed request is rejected, with the list of supported encodings", async () => {
   const { port } = await startGrpc();
   const gzip = { "grpc.default_compression_algorithm": 2 };
   const client = new GrpcClient(port, service, undefined, gzip);
@@ -288,7 +285,7 @@ test("a compressed request is refused, with the encodings that the server takes"
   expect(error.metadata.get("grpc-accept-encoding")).toEqual(["identity"]);
 });
 
-test("interceptors of the provider see the calls, and its counts include them", async () => {
+test("gRPC calls pass through the provider's interceptors and counters", async () => {
   const methods: string[] = [];
   const { port, provider } = await startGrpc({
     interceptors: [
@@ -304,7 +301,7 @@ test("interceptors of the provider see the calls, and its counts include them", 
   expect(counted?.ended[RpcStatus.OK]).toBe(1);
 });
 
-test("a service gets no more than maxRequestBytesInFlight from one connection at a time", async () => {
+test("maxRequestBytesInFlight limits the concurrent requests of one connection", async () => {
   const kv = Object.assign(new TestService(), { maxRequestBytesInFlight: 10_000 });
   const { port } = await startGrpc({}, kv);
   const held = hold(kv, "get");
@@ -319,7 +316,7 @@ test("a service gets no more than maxRequestBytesInFlight from one connection at
   expect(held.controllers.length).toBe(6);
 });
 
-test("close answers the running calls, and refuses new ones", async () => {
+test("close completes running calls and rejects new ones", async () => {
   const { port, service: kv, server } = await startGrpc();
   const held = hold(kv, "get");
   const client = new GrpcClient(port, service);
@@ -335,7 +332,7 @@ test("close answers the running calls, and refuses new ones", async () => {
   expect(server.connections).toBe(0);
 });
 
-test("close ends calls that take too long with a status", async () => {
+test("close terminates long-running calls with a status", async () => {
   const { port, service: kv, server } = await startGrpc();
   const held = hold(kv, "get");
   const reply = failure(new GrpcClient(port, service).call(Get, {}));

@@ -19,7 +19,7 @@ async function received(stream: ClientHttp2Stream): Promise<Buffer> {
   return Buffer.concat(chunks);
 }
 
-test("node:http2 sends and receives bodies of any size, many at once", async () => {
+test("node:http2 sends and receives concurrent bodies of any size", async () => {
   const server = await TestServer.start();
   const session = client(server.port, { settings: { initialWindowSize: 20_000 } });
   const prng = new Prng(1);
@@ -35,17 +35,17 @@ test("node:http2 sends and receives bodies of any size, many at once", async () 
     expect(body.equals(await answers[index]!)).toBe(true);
 });
 
-test("any text of a header arrives, also in Huffman code", async () => {
+test("any valid header value is decoded, including Huffman-coded ones", async () => {
   const requests: TestRequest[] = [];
   const server = await TestServer.start({}, (request) => {
     requests.push(request);
     request.stream.reply(replyHeaders, written(Buffer.from("x")), trailers);
   });
-  // With a table of its own size 0, the client checks that the server uses none.
+  // With a header table size of 0, the client verifies that the server uses no dynamic table.
   const session = client(server.port, { settings: { headerTableSize: 0 } });
   const characters = Array.from({ length: 256 }, (_, code) => String.fromCharCode(code));
   const valid = characters.filter((character) => /[\t -~\x80-\xff]/.test(character));
-  // Enough common letters that the client finds the whole text shorter in Huffman code.
+  // Pad with common letters, so that the client chooses Huffman coding.
   const texts = valid.map((character) => `${"e".repeat(20)}${character}e`);
   const stream = session.request({ ":method": "POST", text: texts });
   stream.end();

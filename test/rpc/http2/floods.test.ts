@@ -53,7 +53,7 @@ test.each<[string, (id: number) => Buffer, Buffer?]>([
       if (client.raw.ending === "open")
         client.send(...Array.from({ length: 1000 }, () => flood((id += 2))));
       return server.endings.length === 1;
-    }, "the end");
+    }, "the connection is closed");
     expect(server.endings[0]).toMatchObject({
       message: expect.stringContaining("it floods") as string,
     });
@@ -61,7 +61,7 @@ test.each<[string, (id: number) => Buffer, Buffer?]>([
   },
 );
 
-test("a header list that never ends is disconnected", async () => {
+test("a client that sends an endless header list is disconnected", async () => {
   const server = await TestServer.start({ maxHeaderBytes: 1000 });
   const client = await FrameClient.connect(server.port);
   const more = frame(type.continuation, 0, 1, Buffer.alloc(1000));
@@ -78,7 +78,7 @@ test("a client has at most maxStreams streams", async () => {
   await until(() => server.requests.length === 3, "another request");
 });
 
-test("many frames at once only take turns with other clients", async () => {
+test("a burst of frames does not starve other clients", async () => {
   const server = await TestServer.start();
   const client = await FrameClient.connect(server.port);
   const part = frame(type.data, 0, 1, Buffer.of(7));
@@ -93,24 +93,24 @@ test("many frames at once only take turns with other clients", async () => {
 
 const burst = Array.from({ length: 100 }, (_, n) => request(2 * n + 1));
 
-/** Opens connections that the server has accepted, so that it can read from all of them in one turn. */
+/** Opens connections and waits until they are accepted, so that the server can read from all of them in one tick. */
 async function manyClients({ port }: TestServer): Promise<FrameClient[]> {
   const clients = await Promise.all(Array.from({ length: 40 }, () => FrameClient.connect(port)));
   await Promise.all(clients.map((client) => client.settled()));
   return clients;
 }
 
-test("many clients together don't hold up the event loop, and each gets all its requests run", async () => {
+test("many concurrent clients don't block the event loop, and all their requests are executed", async () => {
   const server = await TestServer.start({}, work);
   const clients = await manyClients(server);
   const largest = largestTurn(() => server.requests.length);
   for (const client of clients) client.send(...burst);
   const total = burst.length * clients.length;
-  await until(() => server.requests.length === total, "all requests were run");
+  await until(() => server.requests.length === total, "all requests were executed");
   expect(largest()).toBeLessThanOrEqual(total / 5);
 });
 
-test("when many clients leave together, their streams are reset over several turns", async () => {
+test("when many clients disconnect together, their streams are reset over several ticks", async () => {
   let resets = 0;
   const server = await TestServer.start({}, (ended) => {
     ended.onReset = () => {
@@ -129,7 +129,7 @@ test("when many clients leave together, their streams are reset over several tur
   expect(largest()).toBeLessThanOrEqual(total / 5);
 });
 
-test("output is full while much of it waits for a window", async () => {
+test("output counts as full while much of it is blocked by flow control", async () => {
   const server = await TestServer.start({ maxOutputBytes: 1000 });
   const client = await FrameClient.connect(server.port, setting(Setting.INITIAL_WINDOW_SIZE, 0));
   client.send(request(1, Buffer.alloc(1001)));
@@ -141,7 +141,7 @@ test("output is full while much of it waits for a window", async () => {
   expect(connection!.outputFull).toBe(false);
 });
 
-test("windows of one byte make no server keep a message for each stream", async () => {
+test("one-byte windows don't make the server buffer a message per stream", async () => {
   const server = await TestServer.start({ maxOutputBytes: 1000 }, ({ stream }) => {
     stream.respond(replyHeaders);
     if (stream.ready) stream.send(written(Buffer.alloc(800)));
@@ -159,26 +159,26 @@ test("windows of one byte make no server keep a message for each stream", async 
   expect(server.requests.map(({ stream }) => stream.ready)).toEqual([true, true, true, true]);
 });
 
-test("a client that opens no window is disconnected", async () => {
+test("a client that never opens its window is disconnected", async () => {
   const server = await TestServer.start({ slowReaderTimeoutMs: 20 });
   const client = await FrameClient.connect(server.port, setting(Setting.INITIAL_WINDOW_SIZE, 0));
   client.send(request(1, hello));
-  await until(() => server.endings.length === 1, "the end");
+  await until(() => server.endings.length === 1, "the connection is closed");
   expect(server.endings[0]).toMatchObject({ message: "the client has opened no window for 20 ms" });
 });
 
-test("a client that sends half a frame, or answers no ping, is disconnected", async () => {
+test("a client that sends a partial frame, or ignores pings, is disconnected", async () => {
   const server = await TestServer.start({ frameTimeoutMs: 20 });
   const client = await FrameClient.connect(server.port);
   client.send(ping.subarray(0, 10));
   const other = await rawClient(server.port);
   other.send(preface.subarray(0, 10));
-  await until(() => server.endings.length === 2, "the ends");
+  await until(() => server.endings.length === 2, "both connections are closed");
   expect(server.endings[0]).toMatchObject({ message: "a frame was incomplete for 20 ms" });
 
   const silent = await TestServer.start({ keepaliveMs: 20, keepaliveTimeoutMs: 20 }, echo);
   const mute = await FrameClient.connect(silent.port);
   mute.send(request(1, hello));
-  await until(() => silent.endings.length === 1, "the end");
+  await until(() => silent.endings.length === 1, "the connection is closed");
   expect(String(silent.endings[0])).toContain("the client has sent nothing for");
 });

@@ -18,7 +18,7 @@ const get = (scheme: string, path: string): string[] => [
   "www.example.com",
 ];
 
-test("the examples of RFC 7541, C.4: Huffman code, and a table that grows", () => {
+test("decodes the examples of RFC 7541, C.4: Huffman coding and a growing dynamic table", () => {
   const decoder = new HpackDecoder(1000);
   const first = "8286 8441 8cf1 e3c2 e5f2 3a6b a0ab 90f4 ff";
   expect(decode(decoder, first)).toEqual(get("http", "/"));
@@ -34,7 +34,7 @@ test("the examples of RFC 7541, C.4: Huffman code, and a table that grows", () =
   ]);
 });
 
-test("a repeated list has its meaning from the table of the moment", () => {
+test("a repeated header block is decoded against the current dynamic table", () => {
   const decoder = new HpackDecoder(1000);
   expect(decode(decoder, "40 01 61 01 31")).toEqual(["a", "1"]);
   const list = decode(decoder, "be");
@@ -42,15 +42,15 @@ test("a repeated list has its meaning from the table of the moment", () => {
   expect(decode(decoder, "be")).toBe(list);
   expect(decode(decoder, "40 01 62 01 32")).toEqual(["b", "2"]);
   expect(decode(decoder, "be")).toEqual(["b", "2"]);
-  // Room for one field of 34 bytes: a larger one empties the table.
+  // The table fits one 34-byte field; a larger field empties it.
   expect(decode(decoder, "3f 03 40 01 61 01 31")).toEqual(["a", "1"]);
   expect(decode(decoder, "be 40 01 62 02 32 32")).toEqual(["a", "1", "b", "22"]);
   expect(() => decode(decoder, "be 40 01 62 02 32 32")).toThrow("it has no field 62");
 });
 
-test("the oldest fields leave a full table", () => {
+test("the oldest fields are evicted from a full table", () => {
   const decoder = new HpackDecoder(1000);
-  // Room for two fields of 34 bytes.
+  // The table fits two 34-byte fields.
   expect(decode(decoder, "3f 26 40 01 61 01 31 40 01 62 01 32")).toEqual(["a", "1", "b", "2"]);
   expect(decode(decoder, "bf be")).toEqual(["a", "1", "b", "2"]);
   expect(decode(decoder, "40 01 63 01 33 be bf")).toEqual(["c", "3", "c", "3", "b", "2"]);
@@ -60,7 +60,7 @@ test("the oldest fields leave a full table", () => {
   expect(() => decode(decoder, "be")).toThrow("it has no field 62");
 });
 
-test("a list that is too large is read to its end, but not kept", () => {
+test("an oversized header list is decoded completely but discarded", () => {
   const decoder = new HpackDecoder(100);
   expect(decode(decoder, `40 01 61 14 ${"31".repeat(20)} be be 40 01 62 01 32`)).toBe(null);
   expect(decode(decoder, "be")).toEqual(["b", "2"]);
@@ -74,6 +74,6 @@ test.each([
   ["82 20", "the size of its table is misplaced"],
   ["3f e2 1f", "the size of its table is misplaced"],
   ["40 01 61 84 ff ff ff fc", "a text in Huffman code is invalid"],
-])("%s is refused: %s", (encoded, reason) => {
+])("rejects %s: %s", (encoded, reason) => {
   expect(() => decode(new HpackDecoder(1000), encoded)).toThrow(reason);
 });

@@ -25,7 +25,7 @@ afterEach(closeAll);
 const hello = Buffer.from("hello");
 const priority = Buffer.from([0, 0, 0, 0, 16]);
 
-test("a request is answered with headers, data and trailers", async () => {
+test("a response consists of headers, data and trailers", async () => {
   const server = await TestServer.start();
   const client = await FrameClient.connect(server.port);
   client.send(request(1, hello));
@@ -38,7 +38,7 @@ test("a request is answered with headers, data and trailers", async () => {
   expect(client.of(1).map(({ flags }) => flags)).toEqual([4, 0, 5]);
 });
 
-test("it does not matter in which pieces and frames a request arrives", async () => {
+test("a request is decoded regardless of chunk and frame boundaries", async () => {
   const server = await TestServer.start();
   const client = await FrameClient.connect(server.port);
   const more = Buffer.of(0x40, 1, 0x61, 1, 0x31);
@@ -67,7 +67,7 @@ test("it does not matter in which pieces and frames a request arrives", async ()
   expect(client.data(1)).toEqual(hello);
 });
 
-test("data waits for the windows of the client, and trailers for the data", async () => {
+test("data waits for the client's flow-control windows, and trailers wait for the data", async () => {
   const server = await TestServer.start();
   const client = await FrameClient.connect(server.port, setting(Setting.INITIAL_WINDOW_SIZE, 2));
   client.send(request(1, hello));
@@ -86,7 +86,7 @@ test("data waits for the windows of the client, and trailers for the data", asyn
   expect(client.data(1)).toEqual(hello);
 });
 
-test("streams share the window of the connection", async () => {
+test("streams share the connection window", async () => {
   const server = await TestServer.start({}, ({ stream, body }) => {
     const reply = body.length > 0 ? body : Buffer.alloc(100_000);
     stream.reply(replyHeaders, written(reply), trailers);
@@ -110,7 +110,7 @@ test("streams share the window of the connection", async () => {
   expect(sizes()).toEqual([100_000, 100_000]);
 });
 
-test("a client gets back its window as the server takes the data", async () => {
+test("the client's window is replenished as the server consumes the data", async () => {
   const server = await TestServer.start({ windowBytes: 70_000 });
   const client = await FrameClient.connect(server.port);
   const part = Buffer.alloc(16_000);
@@ -131,7 +131,7 @@ test("a client gets back its window as the server takes the data", async () => {
   expect(server.requests[0]!.wasReset).toBe(true);
 });
 
-test("a server that streams learns when there is room", async () => {
+test("a streaming server is notified when it can write again", async () => {
   const server = await TestServer.start({}, () => {});
   const client = await FrameClient.connect(server.port, setting(Setting.INITIAL_WINDOW_SIZE, 5));
   client.send(request(1));
@@ -146,14 +146,14 @@ test("a server that streams learns when there is room", async () => {
   await client.settled();
   expect(streaming!.timesReady).toBe(0);
   client.send(frame(type.window, 0, 1, uint32(6)));
-  await until(() => streaming!.timesReady === 1, "the news");
+  await until(() => streaming!.timesReady === 1, "the ready notification");
   expect(stream.ready).toBe(true);
   stream.end(trailers);
   await client.responded(1);
   expect(client.data(1).toString()).toBe("hellohello");
 });
 
-test("a response may end before its request; what still comes is ignored", async () => {
+test("a response may finish before its request, whose remaining frames are ignored", async () => {
   const server = await TestServer.start();
   const client = await FrameClient.connect(server.port);
   client.send(frame(type.headers, flag.endHeaders, 1, post));
@@ -169,7 +169,7 @@ test("a response may end before its request; what still comes is ignored", async
   expect(server.requests[0]!.chunks).toEqual([]);
 });
 
-test("a reset ends only its stream, from either side", async () => {
+test("a reset from either side affects only its stream", async () => {
   const server = await TestServer.start({}, () => {});
   const client = await FrameClient.connect(server.port);
   client.send(request(1), request(3), frame(type.reset, 0, 1, uint32(Http2Error.CANCEL)));
@@ -183,7 +183,7 @@ test("a reset ends only its stream, from either side", async () => {
   expect(client.of(3).length).toBe(1);
 });
 
-test("end lets the running requests finish, and refuses new ones", async () => {
+test("end lets running requests finish and rejects new ones", async () => {
   const server = await TestServer.start({}, () => {});
   const client = await FrameClient.connect(server.port);
   client.send(request(1));
@@ -196,16 +196,19 @@ test("end lets the running requests finish, and refuses new ones", async () => {
   server.requests[0]!.stream.reply(replyHeaders, written(hello), trailers);
   await client.responded(1);
   expect(await client.raw.ended()).toBe("FIN");
-  await until(() => server.endings.length === 1, "the end");
+  await until(() => server.endings.length === 1, "the connection is closed");
   expect(server.endings).toEqual([null]);
 });
 
-test("headers that are too long for one frame go on in others", async () => {
+test("headers that exceed one frame continue in CONTINUATION frames", async () => {
   const long = [...replyHeaders, "a", "1".repeat(40_000)];
   const server = await TestServer.start({}, ({ stream }) => stream.end(long));
   const client = await FrameClient.connect(server.port);
   client.send(request(1));
-  await until(() => client.of(1).some(({ flags }) => (flags & flag.endHeaders) !== 0), "the end");
+  await until(
+    () => client.of(1).some(({ flags }) => (flags & flag.endHeaders) !== 0),
+    "the END_HEADERS flag",
+  );
   const parts = client.of(1);
   expect(parts.map((each) => [each.type, each.flags])).toEqual([
     [1, 1],
@@ -217,7 +220,7 @@ test("headers that are too long for one frame go on in others", async () => {
 });
 
 test.each<[string, number, Buffer]>([
-  ["a path that is empty", Http2Error.PROTOCOL_ERROR, Buffer.of(0x83, 0x86, 0x04, 0)],
+  ["an empty path", Http2Error.PROTOCOL_ERROR, Buffer.of(0x83, 0x86, 0x04, 0)],
   ["no method", Http2Error.PROTOCOL_ERROR, Buffer.of(0x86, 0x84)],
   ["a line break", Http2Error.PROTOCOL_ERROR, Buffer.concat([post, Buffer.of(0, 1, 0x61, 1, 10)])],
   [
@@ -225,13 +228,17 @@ test.each<[string, number, Buffer]>([
     Http2Error.PROTOCOL_ERROR,
     Buffer.concat([post, Buffer.of(0x0f, 42, 0)]),
   ],
-  ["a method after the rest", Http2Error.PROTOCOL_ERROR, Buffer.of(0x86, 0x84, 0x90, 0x83)],
+  [
+    "a pseudo-header after regular headers",
+    Http2Error.PROTOCOL_ERROR,
+    Buffer.of(0x86, 0x84, 0x90, 0x83),
+  ],
   [
     "too many fields",
     Http2Error.ENHANCE_YOUR_CALM,
     Buffer.concat([post, Buffer.alloc(1000, 0x90)]),
   ],
-])("a request with %s fails alone", async (_, code, block) => {
+])("a request with %s fails without closing the connection", async (_, code, block) => {
   const server = await TestServer.start();
   const client = await FrameClient.connect(server.port);
   client.send(frame(type.headers, flag.endHeaders | flag.end, 1, block), request(3, hello));
@@ -241,10 +248,15 @@ test.each<[string, number, Buffer]>([
 });
 
 const violations: readonly [string, number, Buffer, Buffer?][] = [
-  ["an even stream", Http2Error.PROTOCOL_ERROR, request(2)],
+  ["an even stream id", Http2Error.PROTOCOL_ERROR, request(2)],
   ["data before headers", Http2Error.PROTOCOL_ERROR, frame(type.data, 0, 1, hello)],
-  ["a request after its end", ErrorCode.STREAM_CLOSED, request(1), request(1)],
-  ["an interrupted list", Http2Error.PROTOCOL_ERROR, frame(type.headers, 0, 1, post), request(3)],
+  ["a request on a closed stream", ErrorCode.STREAM_CLOSED, request(1), request(1)],
+  [
+    "an interrupted header block",
+    Http2Error.PROTOCOL_ERROR,
+    frame(type.headers, 0, 1, post),
+    request(3),
+  ],
   ["a pushed stream", Http2Error.PROTOCOL_ERROR, frame(type.push, 0, 1, hello)],
   ["too much padding", Http2Error.PROTOCOL_ERROR, frame(type.headers, 12, 1, Buffer.of(9, 1))],
   [
@@ -253,16 +265,20 @@ const violations: readonly [string, number, Buffer, Buffer?][] = [
     frame(type.window, 0, 0, uint32(2 ** 31 - 1)),
   ],
   ["a short ping", ErrorCode.FRAME_SIZE_ERROR, frame(type.ping, 0, 0, hello)],
-  ["a large frame", ErrorCode.FRAME_SIZE_ERROR, frame(type.ping, 0, 0, Buffer.alloc(16_385))],
-  ["a list of nonsense", ErrorCode.COMPRESSION_ERROR, frame(type.headers, 4, 1, Buffer.of(0x80))],
+  ["an oversized frame", ErrorCode.FRAME_SIZE_ERROR, frame(type.ping, 0, 0, Buffer.alloc(16_385))],
+  [
+    "a malformed header block",
+    ErrorCode.COMPRESSION_ERROR,
+    frame(type.headers, 4, 1, Buffer.of(0x80)),
+  ],
 ];
 
-test.each(violations)("%s ends the connection", async (_, code, first, second = noContent) => {
+test.each(violations)("%s is a connection error", async (_, code, first, second = noContent) => {
   const server = await TestServer.start({}, () => {});
   const client = await FrameClient.connect(server.port);
   client.send(first, second);
   expect(await client.goneWith()).toBe(code);
-  await until(() => server.endings.length === 1, "the end");
+  await until(() => server.endings.length === 1, "the connection is closed");
   expect(server.endings[0]).toMatchObject({ message: /^a client violates HTTP\/2: / });
   expect(server.requests.every(({ wasReset }) => wasReset)).toBe(true);
 });
@@ -270,12 +286,12 @@ test.each(violations)("%s ends the connection", async (_, code, first, second = 
 test.each([
   ["GET / HTTP/1.1\r\n\r\n", "a client violates HTTP/2: it does not begin with HTTP/2's preface"],
   ["\x16\x03\x01\x02\x00\x01", "a client speaks TLS, and this port does not"],
-])("a client that begins with %j is disconnected", async (input, message) => {
+])("a client that starts with %j is disconnected", async (input, message) => {
   const server = await TestServer.start();
   const client = await rawClient(server.port);
   client.send(Buffer.from(input, "latin1"));
   await client.ended();
   expect(readFrames(client.received).at(-1)!.type).toBe(type.goAway);
-  await until(() => server.endings.length === 1, "the end");
+  await until(() => server.endings.length === 1, "the connection is closed");
   expect(server.endings[0]).toMatchObject({ message });
 });

@@ -7,12 +7,12 @@ interface Stream {
 }
 
 const step = fc.oneof(
-  // A client may skip ids, also so that its streams compete for one place.
+  // A client may skip ids, including in a way that makes its streams collide in one slot.
   fc.record({ skips: fc.constantFrom(0, 0, 0, 1, 7, 1023), opens: fc.constantFrom(1, 3, 600) }),
   fc.record({ closesEach: fc.integer({ min: 1, max: 5 }) }),
 );
 
-test("the table has the streams that a Map would have, however they begin and end", () => {
+test("the table behaves like a Map for any sequence of opened and closed streams", () => {
   fc.assert(
     fc.property(fc.array(step, { maxLength: 12 }), (steps) => {
       const table = new StreamTable<Stream>();

@@ -18,7 +18,7 @@ import { closeLater, rawClient, until, type RawSocket } from "../support.js";
 export const replyHeaders: HeaderList = [":status", "200", "content-type", "application/grpc"];
 export const trailers: HeaderList = ["grpc-status", "0"];
 
-/** What the server has received of one request. */
+/** Records what the server has received for one request. */
 export class TestRequest implements Http2StreamOwner {
   readonly stream: Http2Stream;
   readonly headers: HeaderList;
@@ -58,7 +58,7 @@ export class TestRequest implements Http2StreamOwner {
 
 export const written = (bytes: Uint8Array): ByteWriter => new ByteWriter().raw(bytes);
 
-/** Answers a request with its own body. */
+/** Echoes the request body. */
 export function echo({ stream, body }: TestRequest): void {
   stream.taken(body.length);
   stream.reply(replyHeaders, written(body), trailers);
@@ -67,12 +67,12 @@ export function echo({ stream, body }: TestRequest): void {
 export class TestServer {
   readonly requests: TestRequest[] = [];
   readonly connections: Http2Connection[] = [];
-  /** How the connections have ended. */
+  /** The close reason of each closed connection. */
   readonly endings: (Error | null)[] = [];
   timesRoom = 0;
   port = 0;
 
-  /** Serves HTTP/2; `onEnded` sees each complete request. */
+  /** Serves HTTP/2, and calls `onEnded` for each complete request. */
   static async start(
     limits: Partial<Http2Limits> = {},
     onEnded: (request: TestRequest) => void = echo,
@@ -137,7 +137,7 @@ export function uint32(value: number): Buffer {
 
 export const noContent = Buffer.alloc(0);
 export const preface = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
-/** Method POST, scheme http and path / are in HPACK's table. */
+/** Method POST, scheme http and path /, as indexes into HPACK's static table. */
 export const post = Buffer.of(0x83, 0x86, 0x84);
 
 export function setting(name: number, value: number): Buffer {
@@ -150,7 +150,7 @@ export const request = (id: number, body: Uint8Array | null = null): Buffer =>
     body === null ? noContent : frame(type.data, flag.end, id, body),
   ]);
 
-/** Cuts a stream into its complete frames. */
+/** Splits a byte stream into its complete frames. */
 export function readFrames(bytes: Buffer): Frame[] {
   const frames: Frame[] = [];
   for (let at = 0; at + 9 <= bytes.length;) {
@@ -168,7 +168,7 @@ export function readFrames(bytes: Buffer): Frame[] {
   return frames;
 }
 
-/** A client that sends frames written by hand. */
+/** A client that sends hand-written frames. */
 export class FrameClient {
   static async connect(port: number, ...settings: Buffer[]): Promise<FrameClient> {
     const client = new FrameClient(await rawClient(port));
@@ -203,23 +203,27 @@ export class FrameClient {
     return Buffer.concat(parts.map(({ content }) => content));
   }
 
-  /** The first frame of this kind, once it is there. */
+  /** Waits for the first frame of this type. */
   async next(kind: number, id = 0): Promise<Frame> {
     const find = (): Frame | undefined =>
       this.of(id).find((each) => each.type === kind && (kind !== type.ping || each.flags === 1));
-    await until(() => find() !== undefined || this.raw.ending !== "open", `frame ${kind} of ${id}`);
+    await until(
+      () => find() !== undefined || this.raw.ending !== "open",
+      `a frame of type ${kind} on stream ${id}`,
+    );
     const found = find();
-    if (found === undefined) throw new Error(`the connection ended without frame ${kind} of ${id}`);
+    if (found === undefined)
+      throw new Error(`the connection closed before a frame of type ${kind} on stream ${id}`);
     return found;
   }
 
-  /** Waits until the server has answered everything before this. */
+  /** Waits until the server has processed all frames sent so far. */
   async settled(): Promise<void> {
     const content = uint32(this.frames.length);
     this.send(frame(type.ping, 0, 0, Buffer.concat([content, content])));
     const isAnswer = (each: Frame): boolean =>
       each.type === type.ping && each.flags === 1 && each.content.subarray(0, 4).equals(content);
-    await until(() => this.frames.some(isAnswer), "the answer to a ping");
+    await until(() => this.frames.some(isAnswer), "the ping acknowledgement");
   }
 
   /** Waits until the response on a stream is complete. */
@@ -238,6 +242,6 @@ export class FrameClient {
   }
 }
 
-/** Decodes one header list, of a server that uses no table. */
+/** Decodes one header list from a server that uses no dynamic table. */
 export const decoded = ({ content }: Frame): HeaderList | null =>
   new HpackDecoder(1 << 20).decode(content, 0, content.length);

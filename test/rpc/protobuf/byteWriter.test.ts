@@ -9,7 +9,7 @@ const unsigned = fc.oneof(fc.maxSafeNat(), fc.nat(300));
 const int32 = fc.oneof(fc.integer(), fc.integer({ min: -300, max: 300 }));
 const uint32 = fc.nat(0xffff_ffff);
 
-/** One write that both writers know, by the method's name. */
+/** An arbitrary write operation that both writers support, identified by method name. */
 const operation = fc.oneof(
   fc.record({ name: fc.constantFrom("int64", "sint64", "sfixed64"), value: safeInteger }),
   fc.record({ name: fc.constantFrom("uint64", "fixed64"), value: unsigned }),
@@ -38,7 +38,7 @@ function run(writer: object, name: string, value: unknown): void {
 }
 
 describe("ByteWriter", () => {
-  test("writes what protobufjs writes", () => {
+  test("produces the same bytes as protobufjs", () => {
     fc.assert(
       fc.property(fc.array(operation, { maxLength: 40 }), (operations) => {
         const ours = new ByteWriter(1);
@@ -77,13 +77,13 @@ describe("ByteWriter", () => {
     ["sfixed32", 2 ** 31],
     ["bytes", "not base64 either"],
     ["string", 5],
-  ])("refuses %s(%s), which protobufjs would write as another value", (name, value) => {
+  ])("rejects %s(%s), which protobufjs would silently coerce", (name, value) => {
     const writer = new ByteWriter();
     expect(() => run(writer, name, value)).toThrow(/./);
     expect(writer.length).toBe(0);
   });
 
-  test("a part is moved when its length takes more than one byte", () => {
+  test("a nested part is moved when its length prefix needs more than one byte", () => {
     for (const size of [0, 127, 128, 16_383, 16_384, 2_097_151, 2_097_152]) {
       const part = Buffer.alloc(size, 0xab);
       const whole = new ByteWriter().byte(1).fork().raw(part).ldelim().byte(2).finish();
@@ -92,7 +92,7 @@ describe("ByteWriter", () => {
     }
   });
 
-  test("what `take` returned is not overwritten", () => {
+  test("a buffer returned by `take` is not overwritten", () => {
     const writer = new ByteWriter(64);
     const first = writer.raw(Buffer.from("first")).take();
     const second = writer.raw(Buffer.from("second")).take();
@@ -101,7 +101,7 @@ describe("ByteWriter", () => {
     expect(second.toString()).toBe("second");
   });
 
-  test("shift moves the rest forward and back", () => {
+  test("shift moves the trailing bytes in either direction", () => {
     const writer = new ByteWriter(4).string("abcd").shift(2, 3);
     expect(writer.length).toBe(8);
     expect(writer.view(5).toString()).toBe("bcd");
@@ -109,7 +109,7 @@ describe("ByteWriter", () => {
   });
 });
 
-describe("ByteWriter that borrows", () => {
+describe("ByteWriter in zero-copy mode", () => {
   const large = fc
     .nat(2 * rpcLimits.minZeroCopyBytes)
     .map((length) => new Uint8Array(length).fill(length));
@@ -121,7 +121,7 @@ describe("ByteWriter that borrows", () => {
     readonly fails: boolean;
   }
 
-  /** Writes as frames are written: the message first, then the header, whose size is unknown before. */
+  /** Writes in the same order as the framer: the message first, then the header, whose size depends on it. */
   function write(writer: ByteWriter, { header, head, values, fails }: Message): void {
     const start = writer.length;
     const guessed = 3;
@@ -149,7 +149,7 @@ describe("ByteWriter that borrows", () => {
     fails: fc.boolean(),
   });
 
-  test("writes the same bytes as one that copies", () => {
+  test("produces the same bytes as the copying mode", () => {
     fc.assert(
       fc.property(fc.array(message, { maxLength: 5 }), (messages) => {
         const copying = new ByteWriter(1);
@@ -172,7 +172,7 @@ describe("ByteWriter that borrows", () => {
     );
   });
 
-  test("copies no large value, and every small one", () => {
+  test("borrows large values and copies small ones", () => {
     const writer = new ByteWriter(1, true);
     const value = new Uint8Array(rpcLimits.minZeroCopyBytes);
     const small = new Uint8Array(rpcLimits.minZeroCopyBytes - 1);
@@ -182,7 +182,7 @@ describe("ByteWriter that borrows", () => {
     expect(writer.parts()).toHaveLength(3);
   });
 
-  test("can overwrite the beginning and keep what is behind it", () => {
+  test("can overwrite a prefix and keep the rest", () => {
     const writer = new ByteWriter(4);
     writer.skip(1).raw(Uint8Array.of(1, 2, 3));
     const end = writer.length;

@@ -28,7 +28,7 @@ function refusal(callId: number): Buffer {
 }
 
 describe("a channel that receives a goaway", () => {
-  test("sends new calls over another connection, and still gets the replies of the old ones", async () => {
+  test("sends new calls over a new connection, and still receives the replies to earlier calls", async () => {
     let finish: (() => void) | null = null;
     const server = await scriptedServer((connection, { call_id }, n) => {
       const reply = (): void => connection.send(replyFrame({ call_id }));
@@ -43,7 +43,7 @@ describe("a channel that receives a goaway", () => {
     const stub = new kvServerRpc_Stub(channel);
     await stub.Get({});
     const old = stub.Get({});
-    await until(() => lost.length === 1, "the channel was told");
+    await until(() => lost.length === 1, "the channel has received the goaway");
     await stub.Get({});
     expect(server.connections).toHaveLength(2);
     expect(server.connections[0]!.ending).toBe("open");
@@ -53,7 +53,7 @@ describe("a channel that receives a goaway", () => {
     expect(lost[0]!.message).toContain("takes no more calls");
   });
 
-  test("repeats a refused call over the next connection", async () => {
+  test("retries a rejected call on the next connection", async () => {
     const server = await scriptedServer((connection, { call_id }, n) => {
       if (n === 1 && server.connections.length === 1) {
         connection.send(Buffer.concat([goAway, refusal(call_id)]));
@@ -65,7 +65,7 @@ describe("a channel that receives a goaway", () => {
     expect(server.connections).toHaveLength(2);
   });
 
-  test("repeats a refused call only once; then the call fails with notSent", async () => {
+  test("retries a rejected call only once, then fails it with notSent", async () => {
     const server = await scriptedServer((connection, { call_id }, n) => {
       if (n === 0 && server.connections.length === 1) connection.send(replyFrame({ call_id }));
       else connection.send(Buffer.concat([goAway, refusal(call_id)]));
@@ -83,7 +83,7 @@ describe("a channel that receives a goaway", () => {
 });
 
 describe("RpcProvider.close", () => {
-  test("answers every call that was sent before the client received the goaway", async () => {
+  test("completes every call that was sent before the client received the goaway", async () => {
     const { port, provider, service } = await startProvider();
     const channel = openChannel(port);
     const stub = new kvServerRpc_Stub(channel);
@@ -92,7 +92,7 @@ describe("RpcProvider.close", () => {
     const calls = ["a", "b", "c"].map((key) => stub.Get({ Key: bytes(key) }));
     await until(() => controllers.length === 3, "three calls run");
     const closed = provider.close(10_000);
-    await until(() => channel.state !== "ready", "the channel was told");
+    await until(() => channel.state !== "ready", "the channel has received the goaway");
     release();
     const replies = await Promise.all(calls);
     expect(replies.map(({ Value }) => text(Value))).toEqual(["a", "b", "c"]);
@@ -100,7 +100,7 @@ describe("RpcProvider.close", () => {
   });
 });
 
-test("a provider refuses calls over maxTotalCallsInFlight, and the client knows that they did not run", async () => {
+test("a provider rejects calls over maxTotalCallsInFlight, and the client knows that they did not run", async () => {
   const { port, service } = await startProvider({ maxTotalCallsInFlight: 2 });
   const { controllers, release } = hold(service, "get");
   const stubs = [1, 2, 3].map(() => new kvServerRpc_Stub(openChannel(port)));

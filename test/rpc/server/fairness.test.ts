@@ -19,7 +19,7 @@ afterEach(closeAll);
 
 const get = (callId: number, key: string): Buffer => getFrame(callId, { Key: bytes(key) });
 
-test("a client that sends many requests at once gets its share of each turn, and all replies", async () => {
+test("a burst of requests from one client is spread over several ticks, and all are served", async () => {
   const { service, port } = await startProvider({ maxCallsInFlight: 100_000 });
   const keys: string[] = [];
   service.get = ({ Key }) => {
@@ -31,9 +31,9 @@ test("a client that sends many requests at once gets its share of each turn, and
   const requests = Buffer.concat(Array.from({ length: total }, (_, i) => get(i + 1, `k${i}`)));
   const largest = largestTurn(() => keys.length);
   client.send(requests);
-  await until(() => keys.length === total, "all requests were run");
+  await until(() => keys.length === total, "all requests were executed");
   expect(keys).toEqual(Array.from({ length: total }, (_, i) => `k${i}`));
-  // The rest of one turn may run just before the next.
+  // The remainder of one tick's budget may run just before the next tick.
   expect(largest()).toBeLessThanOrEqual(2 * maxRequestsPerTick);
 });
 
@@ -49,12 +49,12 @@ test("while maxCallsInFlight is reached, the provider reads no more than one chu
   const request = get(1, "k".repeat(300));
   const requests = Buffer.alloc(80_000 * request.length, request);
   client.send(requests);
-  await until(() => run >= 1_000, "a thousand requests were run");
-  // The rest waits at the client, except for a few MiB in the kernel's buffers.
+  await until(() => run >= 1_000, "a thousand requests were executed");
+  // The rest stays queued at the client, except for a few MiB in the kernel's buffers.
   expect(client.socket.writableLength).toBeGreaterThan(requests.length / 2);
 });
 
-test("a service gets no more than maxRequestBytesInFlight from one connection at a time", async () => {
+test("maxRequestBytesInFlight limits the concurrent requests of one connection", async () => {
   class SharedQueue extends TestService {
     readonly maxRequestBytesInFlight = 10_000;
   }
@@ -75,7 +75,7 @@ test("a service gets no more than maxRequestBytesInFlight from one connection at
   await until(() => waiting.length === 3, "the other connection is served");
   expect(keys()).toBe("g0 g1 m0");
   waiting[0]!.answer();
-  await until(() => waiting.length === 4, "the next one begins when another has ended");
+  await until(() => waiting.length === 4, "the next request starts when another has completed");
   waiting[1]!.answer();
   await settled();
   expect(keys()).toBe("g0 g1 m0 g2");
@@ -84,11 +84,11 @@ test("a service gets no more than maxRequestBytesInFlight from one connection at
   await settled();
   expect(keys()).toBe("g0 g1 m0 g2 g3");
   waiting[4]!.answer();
-  await until(() => waiting.length === 7, "small ones run together again");
+  await until(() => waiting.length === 7, "small requests run concurrently again");
   expect(keys()).toBe("g0 g1 m0 g2 g3 g4 g5");
 });
 
-/** Opens connections that the server has accepted, so that it can read from all of them in one turn. */
+/** Opens connections and waits until they are accepted, so that the server can read from all of them in one tick. */
 async function manyClients(port: number, provider: RpcProvider): Promise<RawSocket[]> {
   const clients = await Promise.all(Array.from({ length: 40 }, () => rawClient(port)));
   await until(() => provider.connections === clients.length, "all connections were accepted");
@@ -98,7 +98,7 @@ async function manyClients(port: number, provider: RpcProvider): Promise<RawSock
 const burstRequests = 100;
 const burst = Buffer.concat(Array.from({ length: burstRequests }, (_, i) => get(i + 1, "k")));
 
-test("many clients together don't hold up the event loop, and each gets all its requests run", async () => {
+test("many concurrent clients don't block the event loop, and all their requests are executed", async () => {
   const { service, port, provider } = await startProvider();
   let run = 0;
   service.get = () => {
@@ -109,11 +109,11 @@ test("many clients together don't hold up the event loop, and each gets all its 
   const clients = await manyClients(port, provider);
   const largest = largestTurn(() => run);
   for (const client of clients) client.send(burst);
-  await until(() => run === burstRequests * clients.length, "all requests were run");
+  await until(() => run === burstRequests * clients.length, "all requests were executed");
   expect(largest()).toBeLessThanOrEqual(run / 5);
 });
 
-test("when many clients leave together, their calls are cancelled over several turns", async () => {
+test("when many clients disconnect together, their calls are canceled over several ticks", async () => {
   const { service, port, provider } = await startProvider();
   let [run, cancelled] = [0, 0];
   service.get = (_request, controller) =>

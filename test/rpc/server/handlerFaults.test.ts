@@ -5,13 +5,13 @@ import { closeAll, openChannel, startProvider } from "../support.js";
 import { collect, startFeed, watch } from "../streamSupport.js";
 
 /**
- * Handlers in plain JavaScript can return values that their types forbid. Such a call fails, but its
- * provider, the connection and the other calls go on.
+ * Plain JavaScript handlers can return values that violate their types. Such a call fails without affecting the
+ * provider, the connection or other calls.
  */
 
 afterEach(closeAll);
 
-/** Passes a value of a wrong type. */
+/** Casts a value to bypass the type checker. */
 function wrongly(value: unknown): never {
   return value as never;
 }
@@ -37,7 +37,7 @@ const faults: [string, (controller: MprpcController) => unknown, object][] = [
     unencodable,
   ],
   [
-    "metadata that is no array",
+    "metadata that is not an array",
     (controller) => {
       controller.replyMetadata = wrongly(7);
       return {};
@@ -77,7 +77,7 @@ const faults: [string, (controller: MprpcController) => unknown, object][] = [
   ],
 ];
 
-describe("a handler that answers with", () => {
+describe("a handler that responds with", () => {
   test.each(faults)("%s", async (_name, handler, outcome) => {
     const { port, service, provider } = await startProvider();
     const stub = new kvServerRpc_Stub(openChannel(port));
@@ -111,7 +111,7 @@ describe("a handler that answers with", () => {
     expect(errors).toHaveLength(1);
   });
 
-  test("invalid metadata before its deadline passes", async () => {
+  test("invalid metadata before its deadline expires", async () => {
     const { port, service } = await startProvider();
     const stub = new kvServerRpc_Stub(openChannel(port));
     await stub.Get({});

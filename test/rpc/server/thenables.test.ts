@@ -11,7 +11,7 @@ import { RpcError, RpcProvider, RpcStatus, type Interceptor } from "../../../rpc
 import { collect, startFeed, texts, watch } from "../streamSupport.js";
 import { bytes, closeAll, closeLater, openChannel, text } from "../support.js";
 
-/** Like a query of Prisma or knex: it is no Promise, and runs when `then` is called. */
+/** A lazy thenable, like a Prisma or knex query: it runs when `then` is called. */
 class Query<T> implements PromiseLike<T> {
   readonly #run: () => T;
 
@@ -57,7 +57,7 @@ const chains: [string, Interceptor[]][] = [
 afterEach(closeAll);
 
 test.each(chains)(
-  "a handler may return a thenable that is no Promise, %s",
+  "a handler may return a thenable that is not a Promise, %s",
   async (_name, interceptors) => {
     const provider = new RpcProvider({ interceptors });
     provider.notifyService(new QueryingService());
@@ -82,10 +82,10 @@ test.each(chains)(
 );
 
 test.each(chains)(
-  "a query that can be awaited and iterated is a stream of its rows, %s",
+  "a query that is both thenable and iterable is streamed row by row, %s",
   async (_name, interceptors) => {
     const { feed, port } = await startFeed({ interceptors });
-    // As with knex: `await query` gives an array of all rows, `for await` gives row by row.
+    // As with knex, `await query` returns all rows and `for await` yields them one by one.
     feed.watch = () =>
       Object.assign(new Query(() => ["all rows at once"]), {
         [Symbol.asyncIterator]: () => texts("one", "two")[Symbol.asyncIterator](),

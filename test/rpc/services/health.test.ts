@@ -34,7 +34,7 @@ test("a server is SERVING from the start; an unknown service is NOT_FOUND", asyn
   });
 });
 
-test("Watch sends the status at once, and each change once", async () => {
+test("Watch sends the current status immediately, and each change once", async () => {
   const watch = stub.Watch({ service: "shop" });
   expect(await nextOf(watch)).toBe(ServingStatus.SERVICE_UNKNOWN);
   health.setStatus("other", ServingStatus.SERVING);
@@ -44,7 +44,7 @@ test("Watch sends the status at once, and each change once", async () => {
   health.setStatus("shop", ServingStatus.NOT_SERVING);
   expect(await nextOf(watch)).toBe(ServingStatus.NOT_SERVING);
   await watch.return();
-  // The handler must have ended, or `close` would wait for it.
+  // The handler must have finished, or `close` would wait for it.
   await provider.close(60_000);
 });
 

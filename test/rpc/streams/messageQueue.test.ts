@@ -9,7 +9,7 @@ function open() {
   return { taken, messages: new MessageQueue<string>((bytes) => taken.push(bytes)) };
 }
 
-test("the reader gets the messages in order, and room is given back as it takes them", async () => {
+test("delivers messages in order, and returns credit as they are consumed", async () => {
   const { taken, messages } = open();
   messages.push("a", 1);
   messages.push("b", 2);
@@ -22,7 +22,7 @@ test("the reader gets the messages in order, and room is given back as it takes 
   expect(taken).toEqual([1, 2]);
 });
 
-test("a reader that waits gets the next message at once", async () => {
+test("a waiting reader receives the next message immediately", async () => {
   const { taken, messages } = open();
   const next = messages.next();
   expect(messages.isWaiting).toBe(true);
@@ -32,7 +32,7 @@ test("a reader that waits gets the next message at once", async () => {
   expect(await next).toEqual({ value: "a", done: false });
 });
 
-test("a cancel reaches the reader once, in place of what has arrived", async () => {
+test("cancellation discards buffered messages and is reported once", async () => {
   const { taken, messages } = open();
   messages.push("a", 1);
   messages.end();
@@ -43,14 +43,14 @@ test("a cancel reaches the reader once, in place of what has arrived", async () 
   expect(taken).toEqual([]);
 });
 
-test("a cancel after the last message was taken changes nothing", async () => {
+test("cancellation after the last message was consumed has no effect", async () => {
   const { messages } = open();
   messages.end();
   messages.cancel(canceled);
   expect(await messages.next()).toEqual({ value: undefined, done: true });
 });
 
-test("a reader that leaves its loop gets nothing more", async () => {
+test("a reader that leaves its loop receives nothing more", async () => {
   const { taken, messages } = open();
   messages.push("a", 1);
   messages.push("b", 2);
@@ -60,7 +60,7 @@ test("a reader that leaves its loop gets nothing more", async () => {
   expect(taken).toEqual([1]);
 });
 
-test("a failure comes after the messages that have arrived", async () => {
+test("a failure is delivered after the buffered messages", async () => {
   const { messages } = open();
   messages.push("a", 1);
   messages.end(canceled);

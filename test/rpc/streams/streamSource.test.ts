@@ -23,7 +23,7 @@ async function readOne(controller: MprpcController): Promise<WeakRef<StreamSourc
   return new WeakRef(source);
 }
 
-test("a call that reads one source after the other keeps none of them", async () => {
+test("a call that reads sources sequentially does not retain them", async () => {
   const controller = new MprpcController();
   const source = await readOne(controller);
   await new Promise((resolve) => setImmediate(resolve));

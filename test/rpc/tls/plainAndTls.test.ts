@@ -17,7 +17,7 @@ import {
 } from "../support.js";
 import { kvFrame } from "../wireFrames.js";
 
-/** A port that takes clients with TLS and without, and a client that tries both. */
+/** A port that accepts both TLS and plaintext clients, and a client that tries both. */
 
 let pki: TestPki;
 
@@ -30,7 +30,7 @@ afterEach(closeAll);
 const clientHelloBegin = Buffer.from("160301", "hex");
 
 describe.runIf(noOpenssl === "")("a port with allowPlain", () => {
-  test("serves both kinds of clients, and handlers see which one called", async () => {
+  test("serves both kinds of clients, and handlers can distinguish them", async () => {
     const { port, service } = await startProvider({ tls: pki.serverTls({ allowPlain: true }) });
     const origins: CallOrigin[] = [];
     service.get = (request, { origin }) => {
@@ -47,7 +47,7 @@ describe.runIf(noOpenssl === "")("a port with allowPlain", () => {
     expect(origins.every(({ isPrivate }) => isPrivate)).toBe(true);
   });
 
-  test("a plain request may begin with the first byte of a ClientHello, and arrive in parts", async () => {
+  test("a plaintext request may start with the first byte of a ClientHello, and arrive in chunks", async () => {
     const { port } = await startProvider({ tls: pki.serverTls({ allowPlain: true }) });
     const request = [1, 200, 20_000, 3_000_000]
       .map((callId) => kvFrame("Get", callId, Buffer.alloc(0)))
@@ -61,7 +61,7 @@ describe.runIf(noOpenssl === "")("a port with allowPlain", () => {
     expect(client.ending).toBe("open");
   });
 
-  test("silent connections count, and end after firstRequestTimeoutMs or with the provider", async () => {
+  test("silent connections count towards the limit, and are closed after firstRequestTimeoutMs or on close", async () => {
     const tls = pki.serverTls({ allowPlain: true });
     const patient = await startProvider({ tls, maxConnections: 1, firstRequestTimeoutMs: 0 });
     const silent = await rawClient(patient.port);
@@ -75,7 +75,7 @@ describe.runIf(noOpenssl === "")("a port with allowPlain", () => {
   });
 });
 
-/** Clients that the provider has accepted, and a count of the handshakes that it has begun. */
+/** Returns accepted clients, and a counter of the handshakes that the provider has started. */
 async function manyClients(count: number) {
   const { cert, key } = pki.server;
   const credentials = { cert, key };
@@ -86,14 +86,14 @@ async function manyClients(count: number) {
   };
   const { port } = await startProvider({ tls: { credentials: { load } }, maxConnections: count });
   const clients = await Promise.all(Array.from({ length: count }, () => rawClient(port)));
-  // The provider accepts in order, so it has accepted them when it refuses one more.
+  // The provider accepts in order, so once it rejects one more client, it has accepted these.
   await (await rawClient(port)).ended();
   handshakes.begun = 0;
   return { port, clients, handshakes };
 }
 
-describe.runIf(noOpenssl === "")("when many clients begin a handshake at once", () => {
-  test("only a few are begun in each turn of the event loop", async () => {
+describe.runIf(noOpenssl === "")("when many clients start a handshake concurrently", () => {
+  test("only a few handshakes are started per tick", async () => {
     const { clients, handshakes } = await manyClients(200);
     for (const client of clients) client.send(clientHelloBegin);
     const perTurn: number[] = [];
@@ -103,11 +103,11 @@ describe.runIf(noOpenssl === "")("when many clients begin a handshake at once", 
       before = handshakes.begun;
       await new Promise((resolve) => setImmediate(resolve));
     }
-    // Between two looks of this test the event loop may have begun the next turn.
+    // The event loop may start another tick between two samples.
     expect(Math.max(...perTurn)).toBeLessThanOrEqual(2 * tlsHandshakesPerTick);
   });
 
-  test("the newest is begun first, because the others are about to give up", async () => {
+  test("the newest handshake is started first, because older clients are about to time out", async () => {
     const { port, clients, handshakes } = await manyClients(400);
     clients.pop()!.socket.destroy();
     await settled();
@@ -116,7 +116,7 @@ describe.runIf(noOpenssl === "")("when many clients begin a handshake at once", 
     expect(handshakes.begun).toBeLessThan(clients.length);
   });
 
-  test("those whose client has given up are not begun", async () => {
+  test("handshakes of disconnected clients are skipped", async () => {
     const { clients, handshakes } = await manyClients(200);
     for (const { socket } of clients) socket.end(clientHelloBegin);
     await Promise.all(clients.map((client) => client.ended()));
@@ -127,7 +127,7 @@ describe.runIf(noOpenssl === "")("when many clients begin a handshake at once", 
 describe.runIf(noOpenssl === "")("a channel with allowPlain", () => {
   const backoff = { minBackoffMs: 1, maxBackoffMs: 1 };
 
-  test("reaches a server before and after it has got TLS", async () => {
+  test("reaches a server before and after it has enabled TLS", async () => {
     const plain = await startProvider();
     const channel = openChannel(plain.port, {
       ...backoff,
@@ -147,7 +147,7 @@ describe.runIf(noOpenssl === "")("a channel with allowPlain", () => {
     expect(encrypted).toEqual([true]);
   });
 
-  test("without it, a channel never sends plain text", async () => {
+  test("without allowPlain, a channel never sends plaintext", async () => {
     const { port, connections } = await rawServer(({ socket }) => {
       socket.once("data", () => socket.resetAndDestroy());
     });

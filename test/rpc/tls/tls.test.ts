@@ -22,7 +22,7 @@ import {
   until,
 } from "../support.js";
 
-if (noOpenssl !== "") console.log(`the TLS tests do not run: ${noOpenssl}`);
+if (noOpenssl !== "") console.log(`skipping the TLS tests: ${noOpenssl}`);
 
 let pki: TestPki;
 
@@ -41,7 +41,7 @@ function openStub(port: number, tls?: ClientTlsOptions): kvServerRpc_Stub {
 }
 
 describe.runIf(noOpenssl === "")("TLS", () => {
-  test("calls work, and the channel learns the revision", async () => {
+  test("calls succeed, and the channel learns the protocol version", async () => {
     const { port, service } = await startProvider({ tls: pki.serverTls() });
     let origin: CallOrigin | undefined;
     service.get = (request, controller) => {
@@ -57,7 +57,7 @@ describe.runIf(noOpenssl === "")("TLS", () => {
     expect(origin?.identity).toBeUndefined();
   });
 
-  test("a channel refuses a server whose authority it does not trust", async () => {
+  test("a channel rejects a server with an untrusted CA", async () => {
     const { port, provider } = await startProvider({ tls: pki.serverTls() });
     const channel = openChannel(port, { tls: {}, minBackoffMs: 60_000, maxBackoffMs: 60_000 });
     await expect(new kvServerRpc_Stub(channel).Get({})).rejects.toMatchObject({
@@ -68,7 +68,7 @@ describe.runIf(noOpenssl === "")("TLS", () => {
     await until(() => provider.connections === 0, "the connection is closed");
   });
 
-  test("a channel refuses a server with another name than servername", async () => {
+  test("a channel rejects a server whose name does not match servername", async () => {
     const { port } = await startProvider({ tls: pki.serverTls() });
     const wrong = openStub(port, pki.clientTls(undefined, { servername: "other.example" }));
     await expect(wrong.Get({})).rejects.toThrow(/other.example. is not in the cert's altnames/);
@@ -98,7 +98,7 @@ describe.runIf(noOpenssl === "")("TLS", () => {
     expect(identity.certificate.issuer).toBe("CN=test authority");
   });
 
-  test("mTLS: a client without a certificate, or with one of another authority, can't call", async () => {
+  test("mTLS: a client without a certificate, or with one from another CA, is rejected", async () => {
     const { port, service, provider } = await startProvider({ tls: pki.mutualTls() });
     let calls = 0;
     service.get = () => {
@@ -134,7 +134,7 @@ describe.runIf(noOpenssl === "")("TLS", () => {
     expect(origin?.identity).toBeUndefined();
   });
 
-  test("the constructor of a provider refuses invalid credentials", async () => {
+  test("the provider's constructor rejects invalid credentials", async () => {
     const { cert, key } = pki.server;
     await expectRefused({ credentials: {} }, /need cert and key/);
     await expectRefused({ credentials: { cert } }, /credentials.cert needs credentials.key/);
@@ -158,7 +158,7 @@ describe.runIf(noOpenssl === "")("TLS", () => {
   });
 });
 
-/** A provider with room for one connection, on which a handshake has begun and does not go on. */
+/** Starts a provider limited to one connection, which is occupied by a stalled handshake. */
 async function withUnfinished(tlsHandshakeTimeoutMs: number) {
   const options = { tls: pki.serverTls(), tlsHandshakeTimeoutMs, maxConnections: 1 };
   const running = await startProvider(options);
@@ -168,7 +168,7 @@ async function withUnfinished(tlsHandshakeTimeoutMs: number) {
 }
 
 describe.runIf(noOpenssl === "")("peers without TLS, or with an unfinished handshake", () => {
-  test("calls of a plain channel to a TLS port fail with a hint, and the provider goes on", async () => {
+  test("calls from a plaintext channel to a TLS port fail with a hint, and the provider keeps serving", async () => {
     const { port, errors } = await startProvider({ tls: pki.serverTls() });
     await expect(openStub(port).Get({})).rejects.toMatchObject({
       code: "UNAVAILABLE",
@@ -180,18 +180,18 @@ describe.runIf(noOpenssl === "")("peers without TLS, or with an unfinished hands
     await openStub(port, pki.clientTls()).Get({});
   });
 
-  test("calls of a TLS channel to a plain port fail with a hint, and the provider goes on", async () => {
+  test("calls from a TLS channel to a plaintext port fail with a hint, and the provider keeps serving", async () => {
     const { port, errors } = await startProvider();
     await expect(openStub(port, pki.clientTls()).Get({})).rejects.toMatchObject({
       code: "UNAVAILABLE",
       message: expect.stringMatching(/TLS handshake .*does the server speak TLS/) as string,
     });
-    await until(() => errors.length > 0, "the provider reports it");
+    await until(() => errors.length > 0, "the provider reports the error");
     expect(errors[0]!.message).toBe("a client speaks TLS, and this port does not");
     await openStub(port).Get({});
   });
 
-  test("a plain channel recognizes the alert of a TLS server", async () => {
+  test("a plaintext channel recognizes the alert of a TLS server", async () => {
     const alert = Buffer.from("15030300020246", "hex");
     const { port } = await rawServer(({ socket }) => {
       socket.once("data", () => socket.end(alert));
@@ -207,14 +207,14 @@ describe.runIf(noOpenssl === "")("peers without TLS, or with an unfinished hands
     expect(errors.map(({ message }) => message)).toEqual([
       "the TLS handshake failed: TLS handshake timeout",
     ]);
-    // There is room again. On a busy machine a real handshake may take longer than 100 ms too.
+    // The slot is free again. Retry, because a real handshake may also exceed 100 ms on a busy machine.
     await eventually("a call", () => {
       const call = openStub(port, pki.clientTls()).Get({});
       return call.catch(() => false as const);
     });
   });
 
-  test("when there is no room, a client that is slow in its handshake gives way to others", async () => {
+  test("at the connection limit, a client with a slow handshake is evicted in favor of others", async () => {
     const { port, client } = await withUnfinished(patienceMs * 2);
     const call = eventually("a call", () => {
       return openStub(port, pki.clientTls())
@@ -225,7 +225,7 @@ describe.runIf(noOpenssl === "")("peers without TLS, or with an unfinished hands
     expect(client.ending).not.toBe("open");
   });
 
-  test("a client that leaves during the handshake makes room at once", async () => {
+  test("a client that disconnects during the handshake frees its slot immediately", async () => {
     const { port, client } = await withUnfinished(patienceMs * 2);
     client.socket.end();
     const call = eventually("a call", () => {
@@ -236,7 +236,7 @@ describe.runIf(noOpenssl === "")("peers without TLS, or with an unfinished hands
     await expect(call).resolves.toBeDefined();
   });
 
-  test("an attempt to connect ends after connectTimeoutMs, also during the handshake", async () => {
+  test("connectTimeoutMs also covers the handshake", async () => {
     const { port } = await rawServer();
     const channel = openChannel(port, { tls: pki.clientTls(), connectTimeoutMs: 50 });
     await expect(new kvServerRpc_Stub(channel).Get({})).rejects.toMatchObject({
@@ -281,7 +281,7 @@ describe.runIf(noOpenssl === "")("output over TLS", () => {
       slowReaderTimeoutMs: 200,
     });
     service.get = () => ({ Value: new Uint8Array(1 << 20) });
-    // This proxy stops passing on data from the provider after 100,000 bytes.
+    // This proxy stops forwarding data from the provider after 100,000 bytes.
     const proxy = await rawServer((near) => {
       const far = connectPlain({ host: "127.0.0.1", port });
       let passed = 0;
@@ -306,7 +306,7 @@ describe.runIf(noOpenssl === "")("output over TLS", () => {
 });
 
 describe("splitAltNames", () => {
-  test("keeps a quoted name with a comma together", () => {
+  test("does not split a quoted name at a comma", () => {
     expect(splitAltNames("")).toEqual([]);
     expect(splitAltNames("DNS:a.example, IP Address:127.0.0.1")).toEqual([
       "DNS:a.example",

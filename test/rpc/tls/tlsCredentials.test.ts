@@ -31,7 +31,7 @@ function changing(first: TlsCredentials) {
 
 describe.runIf(noOpenssl === "")("credentials", () => {
   test.each(["", "garbage", "-----BEGIN CERTIFICATE-----\n"])(
-    "a ca without a certificate is refused: %j",
+    "rejects a ca without a certificate: %j",
     (ca) => {
       const { cert, key } = pki.server;
       expect(start({ cert, key, ca })).toThrow(
@@ -41,7 +41,7 @@ describe.runIf(noOpenssl === "")("credentials", () => {
     },
   );
 
-  test("a text that is cut off after its first certificate is refused", () => {
+  test("rejects PEM data that is truncated after its first certificate", () => {
     const { cert, key } = pki.server;
     const ca = pki.authority.root.cert.toString();
     expect(start({ cert, key, ca: `# a comment\n${ca}${ca}` })).not.toThrow();
@@ -70,7 +70,7 @@ describe.runIf(noOpenssl === "")("credentials", () => {
     expect(files({ key: undefined })).toThrow(`${cert} needs credentials.key too`);
   });
 
-  test("a channel with an empty ca trusts no server, not even those of the web", async () => {
+  test("a channel with an empty ca trusts no server, not even publicly trusted ones", async () => {
     const { port, provider } = await startProvider({ tls: pki.serverTls() });
     const stub = new kvServerRpc_Stub(openChannel(port, { tls: { credentials: { ca: "" } } }));
     await expect(stub.Get({})).rejects.toMatchObject({
@@ -80,7 +80,7 @@ describe.runIf(noOpenssl === "")("credentials", () => {
     expect(provider.connections).toBe(0);
   });
 
-  test("a provider whose new credentials are invalid goes on with the old ones", async () => {
+  test("a provider keeps its old credentials if the new ones are invalid", async () => {
     const { cert, key } = pki.server;
     const ca = pki.authority.root.cert;
     const source = changing({ cert, key, ca });
@@ -96,7 +96,7 @@ describe.runIf(noOpenssl === "")("credentials", () => {
     ]);
   });
 
-  test("a channel that still uses old credentials says so when a handshake fails", async () => {
+  test("a channel that still uses old credentials mentions that when a handshake fails", async () => {
     const strangers = new TestCa("strangers");
     try {
       const { port } = await startProvider({ tls: pki.serverTls() });
@@ -118,9 +118,9 @@ describe.runIf(noOpenssl === "")("credentials", () => {
   });
 });
 
-describe.runIf(noOpenssl === "")("refused clients", () => {
+describe.runIf(noOpenssl === "")("rejected clients", () => {
   test.each(["TLSv1.2", "TLSv1.3"] as const)(
-    "the provider reports the address and why it refused the certificate: %s",
+    "the provider reports the address and why it rejected the certificate: %s",
     async (version) => {
       const told: string[] = [];
       const { port } = await startProvider({
@@ -135,20 +135,20 @@ describe.runIf(noOpenssl === "")("refused clients", () => {
       } finally {
         strangers.remove();
       }
-      await until(() => told.length > 0, "the provider has reported it");
+      await until(() => told.length > 0, "the provider has reported the error");
       expect(told[0]).toMatch(
         /^127\.0\.0\.1:\d+ the TLS handshake failed: the client's certificate is refused: [A-Z_]+$/,
       );
     },
   );
 
-  test("a handshake that arrives byte by byte has no longer than tlsHandshakeTimeoutMs", async () => {
+  test("a handshake that arrives byte by byte is still limited to tlsHandshakeTimeoutMs", async () => {
     const { port, errors } = await startProvider({
       tls: pki.serverTls(),
       tlsHandshakeTimeoutMs: 100,
     });
     const client = await rawClient(port);
-    // The beginning of a record that would take a minute at this speed.
+    // The header of a record that would take a minute to arrive at this rate.
     client.send(Buffer.from("1603014000", "hex"));
     const drip = setInterval(() => client.send(Buffer.from([1])), 5);
     try {

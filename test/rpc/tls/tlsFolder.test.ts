@@ -41,8 +41,8 @@ function own({ certPath, keyPath }: Identity): void {
 
 const inDays = (ms: number): number => Math.round((ms - Date.now()) / dayMs);
 
-describe.runIf(noOpenssl === "")("a folder with certificates", () => {
-  test("lets a node serve, and clients with and without a certificate of their own", async () => {
+describe.runIf(noOpenssl === "")("a certificate directory", () => {
+  test("configures a node, and clients with and without their own certificate", async () => {
     const clientTls = clientTlsOf(folder);
     own(node);
     const credentials = tlsFolder(folder);
@@ -63,7 +63,7 @@ describe.runIf(noOpenssl === "")("a folder with certificates", () => {
     expect(nodeIdsIn({ ...identities[0]!, authorized: false })).toEqual([]);
   });
 
-  test("a client refuses a server whose certificate names no node", async () => {
+  test("a client rejects a server whose certificate names no node", async () => {
     own(authority.issue("alice", "DNS:localhost,IP:127.0.0.1"));
     const { port } = await startProvider({ tls: { credentials: tlsFolder(folder) } });
     const stub = new kvServerRpc_Stub(openChannel(port, { tls: clientTlsOf(folder) }));
@@ -77,7 +77,7 @@ describe.runIf(noOpenssl === "")("a folder with certificates", () => {
     await expect(starting).rejects.toThrow(/tls\.key needs .*tls\.crt too/);
   });
 
-  test("getCertificateExpiry tells when the first authority ends", () => {
+  test("getCertificateExpiry returns the earliest CA expiry", () => {
     expect(getCertificateExpiry(tlsFolder(folder)).ownMs).toBe(0);
     own(node);
     const longer = new TestCa("longer", 30);

@@ -15,7 +15,7 @@ beforeAll(() => {
 afterAll(() => pki?.remove());
 afterEach(closeAll);
 
-/** Files that the test can replace. */
+/** Creates credential files that the test can replace. */
 function files(identity: Identity) {
   const cert = join(pki.authority.directory, "current.crt");
   const key = join(pki.authority.directory, "current.key");
@@ -27,7 +27,7 @@ function files(identity: Identity) {
   return { use, cert, key, source: new TlsFiles({ cert, key, ca: pki.authority.root.certPath }) };
 }
 
-/** The serial number of the certificate that the server shows to a new connection. */
+/** Returns the serial number of the certificate that the server presents to a new connection. */
 function shown(port: number): Promise<string> {
   return new Promise((resolve, reject) => {
     const ca = pki.authority.root.cert;
@@ -39,8 +39,8 @@ function shown(port: number): Promise<string> {
   });
 }
 
-describe.runIf(noOpenssl === "")("certificates that change at run time", () => {
-  test("the provider uses the new one for new connections, and running calls go on", async () => {
+describe.runIf(noOpenssl === "")("certificate rotation", () => {
+  test("the provider uses the new certificate for new connections, and running calls continue", async () => {
     const next = pki.authority.issue("next", "DNS:localhost,IP:127.0.0.1");
     const { source, use } = files(pki.server);
     const { port, provider, service } = await startProvider({ tls: { credentials: source } });
@@ -60,7 +60,7 @@ describe.runIf(noOpenssl === "")("certificates that change at run time", () => {
     expect(lost).toBe(0);
   });
 
-  test("the provider notices changed files at the next connection", async () => {
+  test("the provider detects changed files at the next connection", async () => {
     const next = pki.authority.issue("next", "DNS:localhost,IP:127.0.0.1");
     const { source, use } = files(pki.server);
     const { port } = await startProvider({ tls: { credentials: source } });
@@ -70,7 +70,7 @@ describe.runIf(noOpenssl === "")("certificates that change at run time", () => {
     expect(await shown(port)).not.toBe(before);
   });
 
-  test("invalid new ones leave the old ones in use, and are reported once", async () => {
+  test("invalid new certificates are reported once, and the old ones stay in use", async () => {
     const { source, cert, use } = files(pki.server);
     const { port, provider, errors } = await startProvider({ tls: { credentials: source } });
     const before = await shown(port);
@@ -85,7 +85,7 @@ describe.runIf(noOpenssl === "")("certificates that change at run time", () => {
     expect(await shown(port)).not.toBe(before);
   });
 
-  test("a channel reads its own again for each connection", async () => {
+  test("a channel reloads its certificate for each connection", async () => {
     const { port, service, provider } = await startProvider({ tls: pki.mutualTls() });
     const subjects: string[] = [];
     service.get = (_request, { origin }) => {

@@ -28,7 +28,7 @@ function reply(value: string): Buffer {
   return writer.finish();
 }
 
-/** Starts a server that takes each chunk for one whole request, as the C++ original does. */
+/** Starts a server that treats each chunk as one complete request, as the C++ original does. */
 function v1Server(
   answer: (connection: RawSocket, request: Buffer) => void,
   port = 0,
@@ -42,8 +42,8 @@ function headerOf(request: Buffer): RpcHeader {
   return RpcHeaderCodec.decode(request.subarray(1, 1 + request[0]!));
 }
 
-describe("a channel to a revision-1 server", () => {
-  test("learns the revision from the first reply, and then sends only revision-1 fields", async () => {
+describe("a channel to a protocol v1 server", () => {
+  test("detects the protocol version from the first reply, and then sends only v1 fields", async () => {
     const headers: RpcHeader[] = [];
     const server = await v1Server((connection, request) => {
       headers.push(headerOf(request));
@@ -80,7 +80,7 @@ describe("a channel to a revision-1 server", () => {
     expect(server.connections).toHaveLength(1);
   });
 
-  test("reads a reply that arrives in pieces (C++ original: misreads it)", async () => {
+  test("reads a reply that arrives in chunks (C++ original: misreads it)", async () => {
     const value = "a value that is longer than one recv of the C++ original ".repeat(100);
     const server = await v1Server((connection) => {
       const whole = reply(value);
@@ -99,7 +99,7 @@ describe("a channel to a revision-1 server", () => {
     expect(text((await stub.Get({})).Value)).toBe(value);
   });
 
-  test("does not use a connection again on which a call has passed its deadline", async () => {
+  test("does not reuse a connection on which a call has timed out", async () => {
     let silent = false;
     const server = await v1Server((connection) => {
       if (!silent) connection.send(reply("v"));
@@ -111,7 +111,7 @@ describe("a channel to a revision-1 server", () => {
     const late = stub.Get({ Key: bytes("late") }, { timeoutMs: 50 });
     const behind = stub.Get({ Key: bytes("behind") }, { timeoutMs: 10_000 });
     await expect(late).rejects.toMatchObject({ code: "DEADLINE_EXCEEDED" });
-    // The waiting call uses a new connection, so the late reply to the first call can't be its reply.
+    // The queued call uses a new connection, so it can't receive the late reply to the first call.
     silent = false;
     await until(() => server.connections.length === 2, "a second connection");
     server.connections[0]!.send(reply("meant for late"));
@@ -119,7 +119,7 @@ describe("a channel to a revision-1 server", () => {
     expect(["v", "meant for behind"]).toContain(text((await behind).Value));
   });
 
-  test("can't see an empty reply, and so the call passes its deadline", async () => {
+  test("can't detect an empty reply, so the call times out", async () => {
     const server = await v1Server((connection) => connection.send(Buffer.alloc(0)));
     const stub = new kvServerRpc_Stub(openChannel(server.port));
     await expect(stub.OpenSession({}, { timeoutMs: 50 })).rejects.toMatchObject({
@@ -131,7 +131,7 @@ describe("a channel to a revision-1 server", () => {
     ["FIN", (connection: RawSocket) => connection.socket.end()],
     ["RST", (connection: RawSocket) => connection.socket.resetAndDestroy()],
     ["FIN after half a reply", (connection: RawSocket) => connection.socket.end(Buffer.of(0x0a))],
-  ])("fails the call when the server answers with a %s", async (_name, close) => {
+  ])("fails the call when the server responds with a %s", async (_name, close) => {
     const server = await v1Server(close);
     const stub = new kvServerRpc_Stub(openChannel(server.port));
     const controller = new MprpcController();
@@ -141,15 +141,15 @@ describe("a channel to a revision-1 server", () => {
   });
 
   test.each([
-    ["bytes that are no message", Buffer.of(0x07, 0x07)],
+    ["malformed bytes", Buffer.of(0x07, 0x07)],
     ["a message of another type", Buffer.of(0x0a, 0x00, 0x10)],
-  ])("fails the call when the server answers with %s", async (_name, garbage) => {
+  ])("fails the call when the server responds with %s", async (_name, garbage) => {
     const server = await v1Server((connection) => connection.socket.end(garbage));
     const stub = new kvServerRpc_Stub(openChannel(server.port));
     await expect(stub.Get({})).rejects.toMatchObject({ code: "UNAVAILABLE" });
   });
 
-  test("closes the connection after a reply without a request", async () => {
+  test("closes the connection after an unsolicited reply", async () => {
     const server = await v1Server((connection) => connection.send(reply("v")));
     const channel = openChannel(server.port);
     const stub = new kvServerRpc_Stub(channel);

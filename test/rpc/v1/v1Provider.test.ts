@@ -49,7 +49,7 @@ function watchWrites(): (peerPort: number) => Buffer[] {
     });
 }
 
-/** Records when each write to the client at `peerPort` began. */
+/** Records the start time of each write to the client at `peerPort`. */
 function watchWriteTimes(peerPort: number): number[] {
   const times: number[] = [];
   const write = Socket.prototype.write;
@@ -62,7 +62,7 @@ function watchWriteTimes(peerPort: number): number[] {
 
 const everyByte = Uint8Array.from({ length: 256 }, (_, index) => index);
 
-describe("a provider with a revision-1 client", () => {
+describe("a provider with a protocol v1 client", () => {
   test.each([
     ["0 bytes", new Uint8Array(0)],
     ["every byte value", everyByte],
@@ -79,7 +79,7 @@ describe("a provider with a revision-1 client", () => {
     expect(sent.map((data) => data.length)).toEqual([expected.length]);
   });
 
-  test("answers a recorded request of the C++ original with the recorded reply", async () => {
+  test("responds to a recorded request of the C++ original with the recorded reply", async () => {
     interface WireVector {
       readonly method: string;
       readonly requestHex: string;
@@ -116,14 +116,14 @@ describe("a provider with a revision-1 client", () => {
     expect(await client.receive(expected.length)).toEqual(expected);
   });
 
-  test("answers two requests of one write in order, in two writes (C++ original: in one)", async () => {
+  test("replies to two pipelined requests in order, in two writes (C++ original: in one)", async () => {
     const { port, service } = await startProvider();
     const { controllers, release } = hold(service, "get", "first");
     const client = await rawClient(port);
     const writes = watchWrites();
     client.send(Buffer.concat([get({ Key: bytes("first") }), get({ Key: bytes("second") })]));
-    // Both handlers run, and the second ends before the first.
-    await until(() => controllers.length === 2, "both calls have begun");
+    // Both handlers run, and the second finishes before the first.
+    await until(() => controllers.length === 2, "both calls have started");
     await settled();
     expect(client.receivedBytes).toBe(0);
     release();
@@ -133,7 +133,7 @@ describe("a provider with a revision-1 client", () => {
     expect(writes(client.socket.localPort!)).toEqual(expected);
   });
 
-  test("sends each reply in a write of its own, even if all are ready", async () => {
+  test("sends each reply in a separate write, even if all are ready", async () => {
     const { port } = await startProvider();
     const client = await rawClient(port);
     const writes = watchWrites();
@@ -146,10 +146,10 @@ describe("a provider with a revision-1 client", () => {
   });
 
   test.each([
-    ["at once", 0],
+    ["together", 0],
     ["after the event loop was blocked", 10],
   ])(
-    "leaves the client time to read each reply alone when they are ready %s",
+    "spaces out replies so that the client reads them separately, when they are ready %s",
     async (_name, ms) => {
       const { port, service } = await startProvider();
       service.get = async (request) => {
@@ -168,15 +168,15 @@ describe("a provider with a revision-1 client", () => {
     },
   );
 
-  test("does not count a call as running when its client has gone before the reply was sent", async () => {
+  test("does not count a call as running when its client disconnected before the reply was sent", async () => {
     const { port, service, provider } = await startProvider({ maxTotalCallsInFlight: 2 });
     const { controllers, release } = hold(service, "get", "slow");
     const client = await rawClient(port);
     client.send(Buffer.concat([get({ Key: bytes("slow") }), get({ Key: bytes("quick") })]));
-    await until(() => controllers.length === 2, "both calls have begun");
+    await until(() => controllers.length === 2, "both calls have started");
     await settled();
     client.socket.resetAndDestroy();
-    await until(() => provider.connections === 0, "the provider has seen the client leave");
+    await until(() => provider.connections === 0, "the provider has detected the disconnect");
     release();
     await settled();
     const next = await rawClient(port);
@@ -185,7 +185,7 @@ describe("a provider with a revision-1 client", () => {
     expect(await next.receive(expected.length)).toEqual(expected);
   });
 
-  test("does not run the requests after one that can't be answered", async () => {
+  test("does not execute the requests that follow a failed one", async () => {
     const { port, service } = await startProvider();
     const { release } = hold(service, "get");
     const put = vi.spyOn(service, "put");
@@ -211,7 +211,7 @@ describe("a provider with a revision-1 client", () => {
     expect(client.receivedBytes).toBe(0);
   });
 
-  test("sends the replies before a failed call, and only then resets the connection", async () => {
+  test("flushes the replies that precede a failed call before it resets the connection", async () => {
     const { port, service } = await startProvider();
     const { release } = hold(service, "get");
     const reset = vi.spyOn(Socket.prototype, "resetAndDestroy");
@@ -220,7 +220,7 @@ describe("a provider with a revision-1 client", () => {
     await settled();
     expect(client.ending).toBe("open");
     release();
-    // Right after data, the client's socket may report the reset as an end.
+    // Right after data, the client's socket may report the reset as EOF.
     await client.ended();
     expect(reset).toHaveBeenCalledTimes(1);
     expect(client.received).toEqual(replyOf(bytes("first")));
@@ -248,13 +248,13 @@ describe("a provider with a revision-1 client", () => {
       client.send(get({}));
       expect(await client.ended()).toBe("RST");
     }
-    await until(() => provider.connections === 0, "all connections have ended");
+    await until(() => provider.connections === 0, "all connections are closed");
     const client = await rawClient(port);
     client.send(get({ Key: bytes("k") }));
     expect(await client.receive(1)).toEqual(replyOf(bytes("k")));
   });
 
-  test("resets the connection at once when a request is over the limit", async () => {
+  test("resets the connection immediately when a request is over the limit", async () => {
     const { port } = await startProvider({ maxRequestBytes: 1000 });
     const client = await rawClient(port);
     client.send(kvFrame("Get", 0, noBytes, { args_size: 1001 }));
@@ -268,14 +268,14 @@ describe("a provider with a revision-1 client", () => {
     const [, request, replyBytes] = row;
     const { port, provider } = await startProvider();
     const client = await rawClient(port);
-    await until(() => provider.connections === 1, "the provider has accepted");
+    await until(() => provider.connections === 1, "the provider has accepted the connection");
     client.send(request);
     await client.receive(replyBytes);
     await provider.close(1000);
     expect(await client.ended()).toBe("RST");
   });
 
-  test("answers a client that has half-closed its connection", async () => {
+  test("replies to a client that has half-closed its connection", async () => {
     const { port } = await startProvider();
     const client = await rawClient(port);
     client.socket.end(get({ Key: bytes("k") }));
@@ -285,7 +285,7 @@ describe("a provider with a revision-1 client", () => {
   test.each([
     ["after", true],
     ["before", false],
-  ])("tells onEnded that the client has closed %s its last reply", async (_name, finished) => {
+  ])("reports to onEnded that the client has closed %s its last reply", async (_name, finished) => {
     const { port, service } = await startProvider();
     const ended: boolean[] = [];
     service.get = ({ Key }, { origin }) => {
@@ -311,14 +311,14 @@ describe("a provider with a revision-1 client", () => {
       return new Promise(() => {});
     };
     const client = await rawClient(port);
-    // A running call, and behind it a request that is refused.
+    // A running call, followed by a request that is rejected.
     client.socket.end(Buffer.concat([get({ Key: bytes("k") }), kvFrame("Nothing", 0)]));
     expect(await client.ended()).toBe("RST");
     await canceled.promise;
     await until(() => provider.connections === 0, "the connection is closed");
   });
 
-  test("resets the connection after garbage, and reports it", async () => {
+  test("resets the connection after malformed input, and reports it", async () => {
     const { port, errors } = await startProvider();
     const client = await rawClient(port);
     client.send(
