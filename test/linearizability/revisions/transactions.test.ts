@@ -206,7 +206,7 @@ describe("checkTransactions", () => {
     const stale = readCall([2, 3], "a", ok(2, found()));
     const calls = [write([0, 1], steps(put("a", "1")), ok(2)), stale];
     expect(() => checkTransactions(logOf([["a", "1"]]), calls)).toThrow(
-      /at this revision there was .*value:1.*: reader's read .*key:a.*, answered .*revision:2/,
+      /expected .*value:1.* at this revision: reader's read .*key:a.*, returned .*revision:2/,
     );
   });
 });
