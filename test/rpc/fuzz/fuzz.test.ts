@@ -67,7 +67,7 @@ test.each<[string, Buffer, Buffer, string]>([
     "a duplicate reply",
     get({ call_id: 7 }),
     Buffer.concat([replyFrame({ call_id: 7 }, getReply), replyFrame({ call_id: 7 }, getReply)]),
-    "2 answers",
+    "2 replies",
   ],
   [
     "the reply to another call",

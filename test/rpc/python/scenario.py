@@ -1,4 +1,4 @@
-"""What test/rpc/python.test.ts has examples/python/mprpc.py do; prints what it saw as JSON."""
+"""Runs the scenario of test/rpc/python.test.ts with examples/python/mprpc.py; prints the results as JSON."""
 
 import json
 import sys

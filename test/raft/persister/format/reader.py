@@ -1,8 +1,8 @@
-"""Reads a data directory, written from docs/reference/storage.md alone. Prints the content as JSON.
+"""Prints a data directory as JSON. Written solely from docs/reference/storage.md.
 
     python3 reader.py DIRECTORY
 
-Exit code 0: the directory is undamaged. 1: it is damaged, and `problem` says where.
+Exit code 0: the directory is intact. 1: it is corrupt, and `problem` gives the location.
 """
 
 import hashlib
@@ -45,7 +45,7 @@ class Problem(Exception):
 
 
 def check_head(data, magic, name, newest=1):
-    """The first 64 bytes of every file."""
+    """Validates the 64-byte header common to all files."""
     if len(data) < 64 or data[:8] != magic or u32(data, 60) != crc(data[:60]):
         raise Problem("CORRUPT", name, 0)
     if u32(data, 8) > newest:
@@ -84,7 +84,7 @@ class Segment:
 
     @property
     def synced(self):
-        """The mark; 0 where it says nothing."""
+        """Returns the segment's mark, or 0 if it is absent or invalid."""
         mark = self.data[64:128]
         return u64(mark, 0) if u32(mark, 60) == crc(mark[:60], self.seed) else 0
 
@@ -109,8 +109,8 @@ class Segment:
         payload = data[at + 24 : at + 24 + length]
         return {"type": data[at + 20], "payload": payload, "end": end, "batch": batch_start}
 
-    def proof_of_damage(self):
-        """Whether a whole record behind the end was written when the bytes at the end were synced."""
+    def proof_of_corruption(self):
+        """Whether a valid later record proves that the bytes at the end of the log had been synced."""
         for at in range(self.end + 8, len(self.data) - 23, 8):
             record = self.record(at)
             if record is not None and record["batch"] > self.end:
@@ -119,7 +119,7 @@ class Segment:
 
 
 class Log:
-    """What the records come to, one after the other."""
+    """The state that results from replaying the records in order."""
 
     def __init__(self):
         self.term, self.voted_for, self.joining = 0, -1, False
@@ -188,7 +188,7 @@ def read_log(directory, names, storage_id):
         if segment.is_sealed and at == len(segments) - 1:
             raise Problem("MISSING", f"wal-{numbers[-1] + 1:016}.log")
         if not segment.rest_is_zero:
-            if segment.proof_of_damage() or not is_last or segment.is_sealed:
+            if segment.proof_of_corruption() or not is_last or segment.is_sealed:
                 raise Problem("CORRUPT", segment.name, segment.end)
             torn = {"file": segment.name, "offset": segment.end}
         for record in segment.records:
@@ -234,7 +234,7 @@ def read_snapshot(path, name, storage_id):
 
 
 def read_snapshots(directory, names, storage_id):
-    """The newest whole one, and the problems of those that are newer and not whole."""
+    """Returns the newest intact snapshot, and the problems of any newer, corrupt ones."""
     places = []
     for name in names:
         match = re.fullmatch(r"snapshot-(\d+)-(\d+)", name)
