@@ -10,73 +10,55 @@ export const joiningMutants: readonly Mutant[] = [
     name: "wiped node votes at once",
     breaks: "a node with a new data directory assumes that its cluster is new, too",
     layer,
-    edits: [
-      {
-        file: "raft/persister/walPersister.ts",
-        from: "hardState: settings.newNodeVotes ? nobody : joining,",
-        to: "hardState: nobody,",
-      },
-    ],
+    file: "raft/persister/walPersister.ts",
+    from: "hardState: settings.newNodeVotes ? nobody : joining,",
+    to: "hardState: nobody,",
   },
   {
     name: "joining node votes",
     breaks: "a node that may have forgotten its vote votes again in the same term",
     layer,
-    edits: [
-      { file: core, from: "const mayVote = this.#joining === null;", to: "const mayVote = true;" },
-    ],
+    file: core,
+    from: "const mayVote = this.#joining === null;",
+    to: "const mayVote = true;",
   },
   {
     name: "joining node counts",
     breaks: "nodes without a vote count in the majority that commits entries and confirms reads",
     layer,
-    edits: [
-      {
-        file: "raft/core/leader.ts",
-        from: "return follower.joining === 0 ? valueOf(follower) : -Infinity;",
-        to: "return valueOf(follower);",
-      },
-    ],
+    file: "raft/core/leader.ts",
+    from: "return follower.joining === 0 ? valueOf(follower) : -Infinity;",
+    to: "return valueOf(follower);",
   },
   {
     name: "admitted before it has caught up",
     breaks: "a joining node votes before it has all entries that it acknowledged earlier",
     layer: "core",
-    edits: [
-      {
-        file: progress,
-        from: "Math.min(this.matchIndex, this.log.commitIndex) >= this.#admitAt",
-        to: "this.log.commitIndex >= this.#admitAt",
-      },
-    ],
+    file: progress,
+    from: "Math.min(this.matchIndex, this.log.commitIndex) >= this.#admitAt",
+    to: "this.log.commitIndex >= this.#admitAt",
   },
   {
     name: "admitted before the others can refuse",
     breaks: "a joining node votes, although its forgotten vote may still elect a candidate",
     layer: "core",
-    edits: [
-      {
-        file: progress,
-        from: "Math.min(this.matchIndex, this.log.commitIndex) >= this.#admitAt",
-        to: "this.matchIndex >= this.#admitAt",
-      },
-    ],
+    file: progress,
+    from: "Math.min(this.matchIndex, this.log.commitIndex) >= this.#admitAt",
+    to: "this.matchIndex >= this.#admitAt",
   },
   {
     name: "cluster assumed new too early",
     breaks:
       "a node with a new disk votes once all other nodes have answered, even if they have data",
     layer,
-    edits: [
-      {
-        file: "raft/core/joining.ts",
-        from: "return others.every((peer) => this.#terms.get(peer) === 0);",
-        to: "return others.every((peer) => this.#terms.has(peer));",
-      },
+    file: "raft/core/joining.ts",
+    from: "return others.every((peer) => this.#terms.get(peer) === 0);",
+    to: "return others.every((peer) => this.#terms.has(peer));",
+    also: [
       {
         file: core,
-        from: "this.#currentTerm === 0 &&\n      this.log.lastIndex === 0;",
-        to: "true;",
+        from: "&& this.#currentTerm === 0 && this.log.lastIndex === 0;",
+        to: ";",
       },
     ],
   },
@@ -84,43 +66,33 @@ export const joiningMutants: readonly Mutant[] = [
     name: "lost vote not saved",
     breaks: "a node that learns that it lost entries may vote again after a restart",
     layer,
-    edits: [
-      {
-        file: core,
-        from: "this.#joining = this.#newJoining();\n    this.#hardStateDirty = true;",
-        to: "this.#joining = this.#newJoining();",
-      },
-    ],
+    file: core,
+    from: "this.#joining = this.#newJoining();\n    this.#hardStateDirty = true;",
+    to: "this.#joining = this.#newJoining();",
   },
   {
     name: "last answer of the lost process counts",
     breaks: "a follower that lost its disk counts for what its earlier process acknowledged",
     layer,
-    edits: [
-      {
-        file: progress,
-        from: "if (context.sequence <= this.#sentBeforeLoss) return false;",
-        to: "if (context.sequence < this.#sentBeforeLoss) return false;",
-      },
-    ],
+    file: progress,
+    from: "if (context.sequence <= this.#sentBeforeLoss) return false;",
+    to: "if (context.sequence < this.#sentBeforeLoss) return false;",
   },
   {
     name: "admitted at the leader's commit index",
     breaks: "a joining node votes without entries that were committed under an earlier leader",
     layer: "core",
-    edits: [
-      {
-        file: progress,
-        from: "this.#admitAt = this.log.lastIndex + 1;",
-        to: "this.#admitAt = this.log.commitIndex;",
-      },
-    ],
+    file: progress,
+    from: "this.#admitAt = this.log.lastIndex + 1;",
+    to: "this.#admitAt = this.log.commitIndex;",
   },
   {
     name: "admission of an earlier process counts",
     breaks:
       "a node that lost its data twice votes because of what the leader told it the first time",
     layer: "core",
-    edits: [{ file: core, from: "admits === joining.nonce", to: "admits !== undefined" }],
+    file: core,
+    from: "admits === joining.nonce",
+    to: "admits !== undefined",
   },
 ];

@@ -12,169 +12,115 @@ export const logMutants: readonly Mutant[] = [
     name: "no conflict truncation",
     breaks: "§5.3: a follower acknowledges entries, but keeps its own conflicting ones",
     layer,
-    edits: [
-      {
-        file: follower,
-        from: "if (index <= log.lastIndex) log.truncate(index);",
-        to: "if (index <= log.lastIndex) return true;",
-      },
-    ],
+    file: follower,
+    from: "if (index <= log.lastIndex) log.truncate(index);",
+    to: "if (index <= log.lastIndex) return true;",
   },
   {
     name: "truncation without a conflict",
     breaks: "a late AppendEntries removes what was acknowledged after it",
     layer,
-    edits: [
-      {
-        file: follower,
-        from: "if (start === entries.length) return true;",
-        to: "if (start === entries.length) {\n    const end = Math.max(log.commitIndex, entries.at(-1)?.index ?? log.lastIndex);\n    if (end < log.lastIndex) log.truncate(end + 1);\n    return true;\n  }",
-      },
-    ],
+    file: follower,
+    from: "if (start === entries.length) return true;",
+    to: "if (start === entries.length) {\n    const end = Math.max(log.commitIndex, entries.at(-1)?.index ?? log.lastIndex);\n    if (end < log.lastIndex) log.truncate(end + 1);\n    return true;\n  }",
   },
   {
     name: "previous term unchecked",
     breaks: "§5.3: a follower only looks whether it has an entry at prevLogIndex",
     layer,
-    edits: [
-      {
-        file: follower,
-        from: "return log.term(request.prevLogIndex) === request.prevLogTerm;",
-        to: "return log.term(request.prevLogIndex) >= 0;",
-      },
-    ],
+    file: follower,
+    from: "return log.term(request.prevLogIndex) === request.prevLogTerm;",
+    to: "return log.term(request.prevLogIndex) >= 0;",
   },
   {
     name: "commit beyond what was sent",
     breaks: "a follower commits entries up to leaderCommit that the request did not compare",
     layer,
-    edits: [
-      {
-        file: follower,
-        from: "Math.min(request.leaderCommit, lastOfRequest)",
-        to: "Math.min(request.leaderCommit, log.lastIndex)",
-      },
-    ],
+    file: follower,
+    from: "Math.min(request.leaderCommit, lastOfRequest)",
+    to: "Math.min(request.leaderCommit, log.lastIndex)",
   },
   {
     name: "commit of an older term by counting",
     breaks: "§5.4.2, Figure 8: entries of older terms are committed when a majority has them",
     layer,
-    edits: [
-      {
-        file: leader,
-        from: "return index > this.#log.commitIndex && this.#log.term(index) === this.term ? index : 0;",
-        to: "return index > this.#log.commitIndex ? index : 0;",
-      },
-    ],
+    file: leader,
+    from: "return index > this.#log.commitIndex && this.#log.term(index) === this.term ? index : 0;",
+    to: "return index > this.#log.commitIndex ? index : 0;",
   },
   {
     name: "commit by acknowledgement count",
     breaks: "the leader commits its whole log once a majority has answered any recent request",
     layer,
-    edits: [
-      {
-        file: leader,
-        from: "const index = this.#quorumOf(this.#log.durableIndex, (follower) => follower.matchIndex);",
-        to: "const since = this.#heartbeatAt - this.#options.heartbeatMs;\n    const answers = this.#followers.filter(({ ackedSentAt }) => ackedSentAt >= since);\n    const index = 2 * (answers.length + 1) > this.#configuration.voters.length ? this.#log.durableIndex : 0;",
-      },
-    ],
+    file: leader,
+    from: "const index = this.#quorumOf(this.#log.durableIndex, (follower) => follower.matchIndex);",
+    to: "const since = this.#heartbeatAt - this.#options.heartbeatMs;\n    const answers = this.#followers.filter(({ ackedSentAt }) => ackedSentAt >= since);\n    const index = 2 * (answers.length + 1) > this.#configuration.voters.length ? this.#log.durableIndex : 0;",
   },
   {
     name: "heartbeat acknowledges everything",
     breaks: "the answer to a heartbeat acknowledges all entries that were ever sent",
     layer,
-    edits: [
-      {
-        file: progress,
-        from: "if (context.lastIndex > this.matchIndex) this.matchIndex = context.lastIndex;",
-        to: "this.matchIndex = Math.max(this.matchIndex, context.lastIndex, this.nextIndex - 1);",
-      },
-    ],
+    file: progress,
+    from: "if (context.lastIndex > this.matchIndex) this.matchIndex = context.lastIndex;",
+    to: "this.matchIndex = Math.max(this.matchIndex, context.lastIndex, this.nextIndex - 1);",
   },
   {
     name: "own disk counted before it is done",
     breaks: "the leader counts itself for entries that it is still writing",
     layer,
-    edits: [
-      {
-        file: leader,
-        from: "const index = this.#quorumOf(this.#log.durableIndex, (follower) => follower.matchIndex);",
-        to: "const index = this.#quorumOf(this.#log.lastIndex, (follower) => follower.matchIndex);",
-      },
-    ],
+    file: leader,
+    from: "const index = this.#quorumOf(this.#log.durableIndex, (follower) => follower.matchIndex);",
+    to: "const index = this.#quorumOf(this.#log.lastIndex, (follower) => follower.matchIndex);",
   },
   {
     name: "acknowledgement before it is on disk",
     breaks: "a follower acknowledges entries that it is still writing",
     layer,
-    edits: [
-      {
-        file: core,
-        from: "const unsaved = this.#hardStateUnsaved || result.matchIndex > this.log.durableIndex;",
-        to: "const unsaved = this.#hardStateUnsaved;",
-      },
-    ],
+    file: core,
+    from: "const unsaved = this.#hardStateUnsaved || result.matchIndex > this.log.durableIndex;",
+    to: "const unsaved = this.#hardStateUnsaved;",
   },
   {
     name: "term revealed before it is on disk",
     breaks: "the answer to AppendEntries does not wait for a new term to be saved",
     layer,
-    edits: [
-      {
-        file: core,
-        from: "const unsaved = this.#hardStateUnsaved || result.matchIndex > this.log.durableIndex;",
-        to: "const unsaved = result.matchIndex > this.log.durableIndex;",
-      },
-    ],
+    file: core,
+    from: "const unsaved = this.#hardStateUnsaved || result.matchIndex > this.log.durableIndex;",
+    to: "const unsaved = result.matchIndex > this.log.durableIndex;",
   },
   {
     name: "overtaken save counts (ABA)",
     breaks:
       "a save whose entries were truncated meanwhile acknowledges the entries that replaced them",
     layer,
-    edits: [
-      {
-        file: "raft/core/raftLog.ts",
-        from: "for (const save of this.#saves) save.lastIndex = Math.min(save.lastIndex, from - 1);",
-        to: "",
-      },
-    ],
+    file: "raft/core/raftLog.ts",
+    from: "for (const save of this.#saves) save.lastIndex = Math.min(save.lastIndex, from - 1);",
+    to: "",
   },
   {
     name: "packed before it is committed",
     breaks: "entries that a conflict may still replace are packed, which makes them unchangeable",
     layer,
-    edits: [
-      {
-        file: "raft/core/raftLog.ts",
-        from: "this.#pack(Math.min(this.#commit, this.#saving));",
-        to: "this.#pack(Math.min(this.lastIndex, this.#saving));",
-      },
-    ],
+    file: "raft/core/raftLog.ts",
+    from: "this.#pack(Math.min(this.#commit, this.#saving));",
+    to: "this.#pack(Math.min(this.lastIndex, this.#saving));",
   },
   {
     name: "match index moves back",
     breaks: "a late acknowledgement takes back a newer one",
     layer,
-    edits: [
-      {
-        file: progress,
-        from: "if (context.lastIndex > this.matchIndex) this.matchIndex",
-        to: "this.matchIndex",
-      },
-    ],
+    file: progress,
+    from: "if (context.lastIndex > this.matchIndex) this.matchIndex",
+    to: "this.matchIndex",
   },
   {
     name: "reply of an older term counts",
     breaks: "an acknowledgement from an earlier term of this leader counts in its current term",
     layer,
-    edits: [
-      {
-        file: core,
-        from: "if (context.term !== this.#currentTerm || reply.term !== this.#currentTerm) return;",
-        to: "",
-      },
+    file: core,
+    from: "if (context.term !== this.#currentTerm || reply.term !== this.#currentTerm) return;",
+    to: "",
+    also: [
       {
         file: leader,
         from: "if (follower === undefined || context.term !== this.term) return;",
@@ -186,54 +132,40 @@ export const logMutants: readonly Mutant[] = [
     name: "no-op left out",
     breaks: "§8: a new leader can't commit its predecessor's entries before a client writes",
     layer,
-    edits: [
-      {
-        file: leader,
-        from: "log.append([{ index: this.termStartIndex, term, command: options.noop }]);",
-        to: "",
-      },
-    ],
+    file: leader,
+    from: "log.append([{ index: this.termStartIndex, term, command: options.noop }]);",
+    to: "",
   },
   {
     name: "backtracking one by one",
     breaks: "§5.3: each mismatch moves the leader back by one entry, not by a term",
     layer,
-    edits: [
-      {
-        file: follower,
-        from: "while (index > log.commitIndex + 1 && log.term(index - 1) === term) index--;",
-        to: "if (log.term(index) !== term) index--;",
-      },
-    ],
+    file: follower,
+    from: "while (index > log.commitIndex + 1 && log.term(index - 1) === term) index--;",
+    to: "if (log.term(index) !== term) index--;",
   },
   {
     name: "lost probe not repeated",
     breaks: "a follower whose probe got no answer is never sent entries again",
     layer,
-    edits: [
-      {
-        file: progress,
-        from: "if (this.#isProbe(context)) this.#probeSequence = 0;",
-        to: "",
-      },
-    ],
+    file: progress,
+    from: "if (this.#isProbe(context)) this.#probeSequence = 0;",
+    to: "",
   },
   {
     name: "window never freed",
     breaks: "answered requests still count as in flight",
     layer,
-    edits: [{ file: progress, from: "this.inflight--;", to: "" }],
+    file: progress,
+    from: "this.inflight--;",
+    to: "",
   },
   {
     name: "uncommitted bytes never freed",
     breaks: "committed entries still count against the limit on uncommitted bytes",
     layer,
-    edits: [
-      {
-        file: leader,
-        from: "this.#uncommittedBytes -= this.#log.bytesAt(index);",
-        to: "this.#log.bytesAt(index);",
-      },
-    ],
+    file: leader,
+    from: "this.#uncommittedBytes -= this.#log.bytesAt(index);",
+    to: "this.#log.bytesAt(index);",
   },
 ];

@@ -2,7 +2,7 @@
 import { fork } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
 import { parseArgs } from "node:util";
-import type { Mutant } from "./mutant.js";
+import { applyEdit, getEdits, type Mutant } from "./mutant.js";
 import { mutants } from "./mutants.js";
 import {
   documentFile,
@@ -20,8 +20,9 @@ import { filesOf, suiteNames, type SuiteName } from "./suites.js";
 /** A suite that runs for longer counts as hanging, which is a way to notice a mutant. */
 const maxSuiteMs = 900_000;
 const runner = new URL("./runSuite.js", import.meta.url);
-const usage = `usage: npm run mutate -- [--only TEXT] [--layer LAYER] [--write]
+const usage = `usage: npm run mutate -- [--only TEXT] [--layer LAYER] [--write] [--check]
 
+  --check        only check that the mutants still apply to the source; runs no tests
   --only TEXT    mutants whose names contain it
   --layer LAYER  of ${[...new Set(mutants.map(({ layer }) => layer))].join(", ")}
   --write        runs all suites against each mutant, not only until one notices it, and updates
@@ -115,6 +116,25 @@ async function judge(mutant: Mutant, isWhole: boolean): Promise<Verdict> {
   return { mutant, outcomes };
 }
 
+/** Returns the reasons why a mutant cannot be run or reported. */
+function findProblems(mutant: Mutant): string[] {
+  const problems: string[] = [];
+  if (mutants.find(({ name }) => name === mutant.name) !== mutant) problems.push("duplicate name");
+  if (check && !page.includes(`| ${mutant.name} `))
+    problems.push(`missing from ${documentFile}; run it with --write`);
+  const sources = new Map<string, string>();
+  try {
+    for (const edit of getEdits(mutant))
+      sources.set(
+        edit.file,
+        applyEdit(sources.get(edit.file) ?? readFileSync(edit.file, "utf8"), edit),
+      );
+  } catch (error) {
+    problems.push((error as Error).message);
+  }
+  return problems.map((problem) => `"${mutant.name}": ${problem}`);
+}
+
 function chosenBy(name = "", layer?: string): Mutant[] {
   const chosen = mutants.filter(
     (mutant) => mutant.name.includes(name) && (layer ?? mutant.layer) === mutant.layer,
@@ -130,10 +150,11 @@ function optionsOrEnd() {
         only: { type: "string" },
         layer: { type: "string" },
         write: { type: "boolean", default: false },
+        check: { type: "boolean", default: false },
         help: { type: "boolean", short: "h", default: false },
       },
     });
-    if (!values.help) return { write: values.write, chosen: chosenBy(values.only, values.layer) };
+    if (!values.help) return { ...values, chosen: chosenBy(values.only, values.layer) };
     console.log(usage);
   } catch (error) {
     console.error(`${(error as Error).message}\n${usage}`);
@@ -143,7 +164,15 @@ function optionsOrEnd() {
 }
 
 const page = readFileSync(documentFile, "utf8");
-const { write, chosen } = optionsOrEnd();
+const { write, check, chosen } = optionsOrEnd();
+// A mutant that does not apply would fail its suite and count as caught.
+const problems = chosen.flatMap(findProblems);
+for (const problem of problems) console.error(problem);
+if (problems.length > 0) process.exit(1);
+if (check) {
+  console.log(`All ${chosen.length} mutants apply.`);
+  process.exit(0);
+}
 const verdicts: Verdict[] = [];
 for (const mutant of chosen) {
   const verdict = await judge(mutant, write);

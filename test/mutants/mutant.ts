@@ -1,4 +1,4 @@
-/** Replaces a piece of source that must occur exactly once in its file. */
+/** Replaces `from`, which must occur exactly once in the file, ignoring whitespace, comments and trailing commas. */
 export interface Edit {
   /** Relative to the root of the project. */
   readonly file: string;
@@ -7,7 +7,7 @@ export interface Edit {
 }
 
 /** A deliberate bug, which the tests must notice. */
-export interface Mutant {
+export interface Mutant extends Edit {
   readonly name: string;
   /** What it does wrong, in a few words. */
   readonly breaks: string;
@@ -26,19 +26,29 @@ export interface Mutant {
     | "http2"
     | "clerk"
     | "access";
-  readonly edits: readonly Edit[];
+  /** Additional edits, applied after the first. */
+  readonly also?: readonly Edit[];
 }
 
-export class AnchorError extends Error {
-  override readonly name = "AnchorError";
+export const getEdits = (mutant: Mutant): Edit[] => [mutant, ...(mutant.also ?? [])];
+
+const comment = String.raw`//[^\n]*(?:\n|$)|/\*(?:[^*]|\*(?!/))*\*/`;
+const gap = String.raw`(?:\s|${comment})*`;
+
+function toPattern(code: string): RegExp {
+  const bare = code.replace(new RegExp(comment, "g"), " ").replace(/,(?=\s*[)\]}])/g, "");
+  const tokens = bare.match(/\w+|\S/g)!.map((token, i) => {
+    const escaped = /\w/.test(token) ? token : `\\${token}`;
+    return i > 0 && ")]}".includes(token) ? `(?:,${gap})?${escaped}` : escaped;
+  });
+  return new RegExp(tokens.join(gap));
 }
 
-/** @throws AnchorError unless `from` occurs exactly once. */
+/** @throws Error unless `from` occurs exactly once and differs from `to`. */
 export function applyEdit(source: string, { file, from, to }: Edit): string {
-  const parts = source.split(from);
+  const parts = source.split(toPattern(from));
   if (parts.length !== 2)
-    throw new AnchorError(
-      `${file} must contain this once, not ${parts.length - 1} times:\n${from}`,
-    );
+    throw new Error(`expected 1 occurrence in ${file}, found ${parts.length - 1}:\n${from}`);
+  if (from === to) throw new Error(`the edit does not change ${file}`);
   return parts.join(to);
 }

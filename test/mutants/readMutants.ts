@@ -11,164 +11,112 @@ export const readMutants: readonly Mutant[] = [
     name: "ReadIndex without a quorum",
     breaks: "the leader confirms a read without asking its followers",
     layer,
-    edits: [
-      {
-        file: rounds,
-        from: "if (!this.#isOpen || quorumRound < this.#begun ||",
-        to: "if (!this.#isOpen ||",
-      },
-    ],
+    file: rounds,
+    from: "if (!this.#isOpen || quorumRound < this.#begun ||",
+    to: "if (!this.#isOpen ||",
   },
   {
     name: "ReadIndex before the term's first commit",
     breaks: "a new leader reads at a commit index that may be behind its predecessor's",
     layer,
-    edits: [
-      {
-        file: leader,
-        from: "this.#reads.begin(Math.max(this.#log.commitIndex, this.termStartIndex));",
-        to: "this.#reads.begin(this.#log.commitIndex);",
-      },
-    ],
+    file: leader,
+    from: "this.#reads.begin(Math.max(this.#log.commitIndex, this.termStartIndex));",
+    to: "this.#reads.begin(this.#log.commitIndex);",
   },
   {
     name: "read joins a round under way",
     breaks: "a read is confirmed by answers to requests that were sent before the read",
     layer,
-    edits: [
-      {
-        file: rounds,
-        from: "return this.#begun + 1;",
-        to: "return this.#isOpen ? this.#begun : this.#begun + 1;",
-      },
-    ],
+    file: rounds,
+    from: "return this.#begun + 1;",
+    to: "return this.#isOpen ? this.#begun : this.#begun + 1;",
   },
   {
     name: "reads forgotten with the lead",
     breaks: "a leader that steps down doesn't fail the reads that wait for confirmation",
     layer,
-    edits: [
-      { file: core, from: "if (this.#leader !== null) this.#outbox.readsLost = true;", to: "" },
-    ],
+    file: core,
+    from: "if (this.#leader !== null) this.#outbox.readsLost = true;",
+    to: "",
   },
   {
     name: "lease without the clock bound",
     breaks: "the lease ignores that the clocks of the nodes drift apart",
     layer,
-    edits: [
-      {
-        file: leader,
-        from: "return options.minElectionTimeoutMs / (1 + options.maxLeaseClockDriftPpm / 1_000_000);",
-        to: "return options.minElectionTimeoutMs;",
-      },
-    ],
+    file: leader,
+    from: "return options.minElectionTimeoutMs / (1 + options.maxLeaseClockDriftPpm / 1_000_000);",
+    to: "return options.minElectionTimeoutMs;",
   },
   {
     name: "lease from the answer's arrival",
     breaks: "the lease starts when the answer arrives, not when the request was sent",
     layer,
-    edits: [
-      {
-        file: "raft/core/progress.ts",
-        from: "this.ackedSentAt = Math.max(this.ackedSentAt, context.sentAt);",
-        to: "this.ackedSentAt = now;",
-      },
-    ],
+    file: "raft/core/progress.ts",
+    from: "this.ackedSentAt = Math.max(this.ackedSentAt, context.sentAt);",
+    to: "this.ackedSentAt = now;",
   },
   {
     name: "lease outlives a transfer",
     breaks: "a leader reads under its lease after it told another node to campaign",
     layer,
-    edits: [
-      {
-        file: leader,
-        from: "if (this.#leaseIsForfeit || this.#transfer !== null) return false;",
-        to: "",
-      },
-    ],
+    file: leader,
+    from: "if (this.#leaseIsForfeit || this.#transfer !== null) return false;",
+    to: "",
   },
   {
     name: "lease before the term's first commit",
     breaks: "a new leader reads before it knows what its predecessor had committed",
     layer,
-    edits: [
-      {
-        file: leader,
-        from: "if (this.#log.commitIndex < this.termStartIndex) return false;",
-        to: "",
-      },
-    ],
+    file: leader,
+    from: "if (this.#log.commitIndex < this.termStartIndex) return false;",
+    to: "",
   },
   {
     name: "restart forgets the lease it upholds",
     breaks: "a node that was restarted votes at once, within a lease of the leader it had answered",
     layer,
-    edits: [
-      {
-        file: core,
-        from: 'if (options.readMode === "lease" && this.#currentTerm > 0) this.#leaderHeardAt = now;',
-        to: "",
-      },
-    ],
+    file: core,
+    from: 'if (options.readMode === "lease" && this.#currentTerm > 0) this.#leaderHeardAt = now;',
+    to: "",
   },
   {
     name: "newer term ends the lease that is upheld",
     breaks: "a follower that learns of a newer term votes within a lease that it has granted",
     layer,
-    edits: [
-      {
-        file: core,
-        from: "this.#votedFor = -1;\n      this.#hardStateDirty = true;",
-        to: "this.#votedFor = -1;\n      this.#leaderHeardAt = -Infinity;\n      this.#hardStateDirty = true;",
-      },
-    ],
+    file: core,
+    from: "this.#votedFor = -1;\n      this.#hardStateDirty = true;",
+    to: "this.#votedFor = -1;\n      this.#leaderHeardAt = -Infinity;\n      this.#hardStateDirty = true;",
   },
   {
     name: "follower reads without the leader",
     breaks: "a node that does not lead answers a linearizable read with what it has",
     layer: "server",
-    edits: [
-      {
-        file: "kvserver/service/linearizableReads.ts",
-        from: "if (isLeader) return serveNow();",
-        to: "return serveNow();",
-      },
-    ],
+    file: "kvserver/service/linearizableReads.ts",
+    from: "if (isLeader) return serveNow();",
+    to: "return serveNow();",
   },
   {
     name: "follower read joins a request under way",
     breaks: "a read gets an index that the leader may have chosen before the read came",
     layer: "peer",
-    edits: [
-      {
-        file: "raft/driver/followerReads.ts",
-        from: "if (this.#waiting.length > 0) this.#askNext();\n      for (const done of asked) done(index);",
-        to: "for (const done of [...asked, ...this.#waiting.splice(0)]) done(index);",
-      },
-    ],
+    file: "raft/driver/followerReads.ts",
+    from: "if (this.#waiting.length > 0) this.#askNext();\n      for (const done of asked) done(index);",
+    to: "for (const done of [...asked, ...this.#waiting.splice(0)]) done(index);",
   },
   {
     name: "age from the answer's arrival",
     breaks: "the age of a state counts from the leader's answer, not from the question",
     layer: "server",
-    edits: [
-      {
-        file: "kvserver/service/linearizableReads.ts",
-        from: "atMs: calledMs };",
-        to: "atMs: this.#now() };",
-      },
-    ],
+    file: "kvserver/service/linearizableReads.ts",
+    from: "atMs: calledMs };",
+    to: "atMs: this.#now() };",
   },
   {
     name: "lease read of any term",
     breaks: "a value that was read under a lease of an earlier term is still valid in a later one",
     layer,
-    edits: [
-      {
-        file: core,
-        from: "return this.#leader !== null && this.#currentTerm === term && this.#leader.holdsLease(now);",
-        to: "return this.#leader !== null && term >= 0 && this.#leader.holdsLease(now);",
-      },
-    ],
+    file: core,
+    from: "return this.#leader !== null && this.#currentTerm === term && this.#leader.holdsLease(now);",
+    to: "return this.#leader !== null && term >= 0 && this.#leader.holdsLease(now);",
   },
 ];

@@ -10,84 +10,56 @@ export const rpcMutants: readonly Mutant[] = [
     name: "small stream messages cost no credit",
     breaks: "a stream of tiny messages fills the client's memory beyond the credit that it granted",
     layer,
-    edits: [
-      {
-        file: "rpc/streams/streamSender.ts",
-        from: "this.#credit -= size + streamMessageOverhead;",
-        to: "this.#credit -= size;",
-      },
-    ],
+    file: "rpc/streams/streamSender.ts",
+    from: "this.#credit -= size + streamMessageOverhead;",
+    to: "this.#credit -= size;",
   },
   {
     name: "streamed requests need no credit",
     breaks: "a client fills the server's memory with requests that no handler has asked for",
     layer,
-    edits: [
-      {
-        file: "rpc/streams/receiveWindow.ts",
-        from: "if (this.#credit <= 0) return -1;",
-        to: "",
-      },
-    ],
+    file: "rpc/streams/receiveWindow.ts",
+    from: "if (this.#credit <= 0) return -1;",
+    to: "",
   },
   {
     name: "overload refused without the flag",
     breaks: "an overloaded server doesn't tell its client that the call was never started",
     layer,
-    edits: [
-      {
-        file: dispatch,
-        from: "this.#refuseCall(offered, callId, refusal, refusedFlag);",
-        to: "this.#refuseCall(offered, callId, refusal);",
-      },
-    ],
+    file: dispatch,
+    from: "this.#refuseCall(offered, callId, refusal, refusedFlag);",
+    to: "this.#refuseCall(offered, callId, refusal);",
   },
   {
     name: "expired call begins all the same",
     breaks: "a call whose deadline passed in the queue is executed after it has failed",
     layer,
-    edits: [
-      {
-        file: runner,
-        from: "if (parked.call.abandoned) this.release(parked.call);\n    else this.#start(parked.call, parked.request);",
-        to: "this.#start(parked.call, parked.request);",
-      },
-    ],
+    file: runner,
+    from: "if (parked.call.abandoned) this.release(parked.call);\n    else this.#start(parked.call, parked.request);",
+    to: "this.#start(parked.call, parked.request);",
   },
   {
     name: "late reply goes to the next call",
     breaks: "the late reply to a call that timed out answers a newer call",
     layer,
-    edits: [
-      {
-        file: "rpc/client/callWindow.ts",
-        from: "return call?.id === id ? call : null;",
-        to: "return call ?? null;",
-      },
-    ],
+    file: "rpc/client/callWindow.ts",
+    from: "return call?.id === id ? call : null;",
+    to: "return call ?? null;",
   },
   {
     name: "deadline without a cancel",
     breaks: "a handler is not told that the deadline of its call has passed",
     layer,
-    edits: [
-      {
-        file: runner,
-        from: "if (!answered) this.#owner.writeStatus(call);\n    this.#cancel(call);",
-        to: "if (!answered) this.#owner.writeStatus(call);",
-      },
-    ],
+    file: runner,
+    from: "if (!answered) this.#owner.writeStatus(call);\n    this.#cancel(call);",
+    to: "if (!answered) this.#owner.writeStatus(call);",
   },
   {
     name: "any certificate names a node",
     breaks: "a client that makes its own certificate with the name of a node counts as that node",
     layer,
-    edits: [
-      {
-        file: "rpc/tls/tlsFolder.ts",
-        from: "if (identity?.authorized !== true) return [];",
-        to: "if (identity === undefined) return [];",
-      },
-    ],
+    file: "rpc/tls/tlsFolder.ts",
+    from: "if (identity?.authorized !== true) return [];",
+    to: "if (identity === undefined) return [];",
   },
 ];

@@ -8,10 +8,9 @@
  */
 import { relative } from "node:path";
 import { startVitest, type TestCase, type Vitest } from "vitest/node";
-import { applyEdit, type Edit } from "./mutant.js";
+import { applyEdit, getEdits, type Edit, type Mutant } from "./mutant.js";
 import { mutants } from "./mutants.js";
 import { filesOf, type SuiteName } from "./suites.js";
-import type { Mutant } from "./mutant.js";
 
 /** Long, so that a busy machine causes no failure. The parent process ends a suite that hangs. */
 const maxTestMs = 600_000;
@@ -82,7 +81,7 @@ async function main(): Promise<void> {
       hookTimeout: maxTestMs,
       reporters: [{}],
     },
-    { plugins: [mutation(mutant?.edits ?? [])] },
+    { plugins: [mutation(mutant === undefined ? [] : getEdits(mutant))] },
   );
   const result = resultOf(vitest);
   await vitest.close();

@@ -11,12 +11,10 @@ export const snapshotMutants: readonly Mutant[] = [
     name: "snapshot moves backwards",
     breaks: "a late snapshot replaces a log that has committed more",
     layer,
-    edits: [
-      {
-        file: core,
-        from: "if (!this.#acceptLeader(term, from) || meta.index <= this.log.commitIndex) return false;\n    if (this.log.term(meta.index) === meta.term) {",
-        to: "if (!this.#acceptLeader(term, from)) return false;\n    if (meta.index > this.log.commitIndex && this.log.term(meta.index) === meta.term) {",
-      },
+    file: core,
+    from: "if (!this.#acceptLeader(term, from) || meta.index <= this.log.commitIndex) return false;\n    if (this.log.term(meta.index) === meta.term) {",
+    to: "if (!this.#acceptLeader(term, from)) return false;\n    if (meta.index > this.log.commitIndex && this.log.term(meta.index) === meta.term) {",
+    also: [
       {
         file: log,
         from: "invariant(snapshot.index > this.#commit, () => `snapshot ${snapshot.index} moves back`);",
@@ -29,72 +27,56 @@ export const snapshotMutants: readonly Mutant[] = [
     breaks:
       "§7: the log after the snapshot is dropped though it matches, with acknowledged entries",
     layer,
-    edits: [
-      {
-        file: core,
-        from: "if (this.log.term(meta.index) === meta.term) {",
-        to: "if (this.log.term(meta.index) === Infinity) {",
-      },
-    ],
+    file: core,
+    from: "if (this.log.term(meta.index) === meta.term) {",
+    to: "if (this.log.term(meta.index) === Infinity) {",
   },
   {
     name: "compaction forgets the last term",
     breaks: "the log remembers an older term for the last compacted entry",
     layer,
-    edits: [{ file: log, from: "this.#termBefore = this.term(index);", to: "" }],
+    file: log,
+    from: "this.#termBefore = this.term(index);",
+    to: "",
   },
   {
     name: "failed transfer counts as installed",
     breaks: "the leader believes that a follower has a snapshot that never arrived",
     layer,
-    edits: [
-      {
-        file: progress,
-        from: "if (installed) this.matchIndex = Math.max(this.matchIndex, index);",
-        to: "this.matchIndex = Math.max(this.matchIndex, index);\n    if (installed) this.#paused = false;",
-      },
-    ],
+    file: progress,
+    from: "if (installed) this.matchIndex = Math.max(this.matchIndex, index);",
+    to: "this.matchIndex = Math.max(this.matchIndex, index);\n    if (installed) this.#paused = false;",
   },
   {
     name: "failed transfer not repeated",
     breaks: "a follower whose snapshot was lost gets no more messages",
     layer,
-    edits: [
-      {
-        file: progress,
-        from: "else this.#paused = true;\n    this.becomeProbe();",
-        to: "else return;\n    this.becomeProbe();",
-      },
-    ],
+    file: progress,
+    from: "else this.#paused = true;\n    this.becomeProbe();",
+    to: "else return;\n    this.becomeProbe();",
   },
   {
     name: "save overtaken by a snapshot counts",
     breaks: "a save from before a snapshot acknowledges entries that were added after the snapshot",
     layer,
-    edits: [{ file: log, from: "for (const save of this.#saves) save.lastIndex = 0;", to: "" }],
+    file: log,
+    from: "for (const save of this.#saves) save.lastIndex = 0;",
+    to: "",
   },
   {
     name: "snapshot confirmed before the log is on disk",
     breaks: "a follower confirms a snapshot whose entries are only in its memory",
     layer,
-    edits: [
-      {
-        file: log,
-        from: "return index <= this.#commit && index <= this.#durable;",
-        to: "return index <= this.#commit;",
-      },
-    ],
+    file: log,
+    from: "return index <= this.#commit && index <= this.#durable;",
+    to: "return index <= this.#commit;",
   },
   {
     name: "chunk answered before the term is on disk",
     breaks: "the answer to a snapshot chunk reveals a term that is not on disk yet",
     layer,
-    edits: [
-      {
-        file: core,
-        from: "this.#outbox.reply(replyTo, { ...reply, accepted, nextOffset }, true);",
-        to: "this.#outbox.reply(replyTo, { ...reply, accepted, nextOffset }, false);",
-      },
-    ],
+    file: core,
+    from: "this.#outbox.reply(replyTo, { ...reply, accepted, nextOffset }, true);",
+    to: "this.#outbox.reply(replyTo, { ...reply, accepted, nextOffset }, false);",
   },
 ];
