@@ -7,7 +7,7 @@ const files: Readonly<Record<string, string>> = {
   quick: all,
   /** C++ nodes beside this project's: needs a C++ compiler, see `npm run test:interop`. */
   interop: "test/interop/**/*.interop.ts",
-  /** Nodes in network namespaces: needs `unshare --net`, see `npm run soak:network`. */
+  /** Nodes in network namespaces: needs `unshare --net`, see `npm run soak -- network`. */
   netns: "test/process/network/*.netns.ts",
 };
 

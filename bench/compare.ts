@@ -18,7 +18,7 @@ import { markdownTable } from "./markdown.js";
 import { median } from "./median.js";
 import { orUsage } from "./usage.js";
 
-const help = `usage: npm run bench:compare -- --with DIR [options]
+const help = `usage: npm run bench -- compare --with DIR [options]
 
   --with DIR     another checkout of this project, in which npm ci has run
   --work LIST    workloads and their calls in flight: put, get, or rpc (calls to a

@@ -10,11 +10,11 @@ import { median } from "./median.js";
 import { orUsage } from "./usage.js";
 
 const signals = ["SIGKILL", "SIGTERM", "SIGSTOP", "VANISH"] as const;
-const help = `usage: npm run bench:failover -- [options]
+const help = `usage: npm run bench -- failover [options]
 
   --signal S   fault to inject into the leader (SIGKILL): SIGKILL, SIGTERM, SIGSTOP, or VANISH (its
                host drops off the network without a FIN or RST). VANISH requires root;
-               run it with: unshare --net npm run bench:failover -- --signal VANISH
+               run it with: unshare --net npm run bench -- failover --signal VANISH
   --rounds N   number of failovers (10)
   --writers N  writes in flight (8)`;
 

@@ -9,7 +9,7 @@ import { Appenders, MovingCluster } from "../test/support/movingCluster.js";
 import { median } from "./median.js";
 import { orUsage } from "./usage.js";
 
-const help = `usage: npm run bench:members -- [options]
+const help = `usage: npm run bench -- members [options]
 
   --rounds N   number of times each of the three nodes is replaced (3)
   --writers N  writes in flight (8)`;

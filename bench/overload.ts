@@ -13,7 +13,7 @@ import { markdownTable } from "./markdown.js";
 import { median } from "./median.js";
 import { orUsage } from "./usage.js";
 
-const help = `usage: npm run bench:overload -- [options]
+const help = `usage: npm run bench -- overload [options]
 
   --minutes N      duration (10)
   --callers N      writes in flight (16384)

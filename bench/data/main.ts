@@ -17,7 +17,7 @@ import { orUsage } from "../usage.js";
 import { connectTo } from "./connect.js";
 import { works, type Bench, type Figure, type Work } from "./works.js";
 
-const help = `usage: npm run bench:data -- [options]
+const help = `usage: npm run bench -- data [options]
 
   --targets LIST  any of mprpc-raft, etcd, and etcd-port, which is mprpc-raft with
                   etcd's API (mprpc-raft,etcd)

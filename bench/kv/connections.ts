@@ -15,7 +15,7 @@ import { inMs, percent, whole } from "./report.js";
 import type { Caller, Target } from "./target.js";
 import { note, targetOf } from "./targets.js";
 
-const help = `usage: npm run bench:connections -- [options]
+const help = `usage: npm run bench -- connections [options]
 
   --connections LIST  connection counts, ascending (64,1000,10000)
   --targets LIST      any of mprpc-raft, mprpc-raft-tls, etcd, etcd-tls

@@ -15,7 +15,7 @@ import { cpuMicros, inMs, whole } from "./report.js";
 import { stepTimes } from "./steps.js";
 import { note } from "./targets.js";
 
-const help = `usage: npm run bench:growth -- [options]
+const help = `usage: npm run bench -- growth [options]
 
   --keys LIST      key counts, ascending (1000,10000,100000,1000000)
   --value-bytes N  size of a value (256)

@@ -23,7 +23,7 @@ export interface Plan extends Setup {
   readonly out: string | null;
 }
 
-const help = `usage: npm run bench -- [options]
+const help = `usage: npm run bench -- kv [options]
 
   --targets LIST      any of mprpc-raft, mprpc-raft-tls, etcd, etcd-tls, redis, and
                       etcd-port: mprpc-raft with etcd's API (mprpc-raft)

@@ -11,7 +11,7 @@ import { eventually, residentBytes } from "./processes.js";
 import { inMs, whole } from "./report.js";
 import { note } from "./targets.js";
 
-const help = `usage: npm run bench:slow -- [options]
+const help = `usage: npm run bench -- slow [options]
 
   --in-flight LIST  puts in flight (16,64)
   --faults LIST     any of stopped (a follower is paused), slow (it runs 10% of the time)

@@ -9,7 +9,7 @@ import type { Target } from "./target.js";
 import { note, targetOf } from "./targets.js";
 import { orUsage } from "../usage.js";
 
-const help = `usage: npm run bench:state -- [options]
+const help = `usage: npm run bench -- state [options]
 
   --keys N         number of keys (200000)
   --value-bytes N  size of a value (256)

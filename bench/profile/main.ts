@@ -15,7 +15,7 @@ import { orUsage } from "../usage.js";
 import { layerTimes, type LayerTimes } from "./cpuProfile.js";
 import { layers } from "./layers.js";
 
-const help = `usage: npm run bench:profile -- [options]
+const help = `usage: npm run bench -- profile [options]
 
   --work W         put or get (put)
   --in-flight N    calls in flight (256)

@@ -11,7 +11,7 @@ import { Pair, type Measured } from "./pair.js";
 import { isKind, kinds, type Kind } from "./peers.js";
 import { formatLayers, formatTable, type Cell } from "./report.js";
 
-const usage = `usage: npm run bench:rpc -- [options]
+const usage = `usage: npm run bench -- rpc [options]
 
   --duration MS    duration of one measurement (default 1000)
   --warm-up MS     warm-up before each measurement (default 300)

@@ -16,7 +16,7 @@ import { markdownTable } from "../markdown.js";
 import type { Order, Report } from "./messages.js";
 import { orUsage } from "../usage.js";
 
-const help = `usage: npm run bench:snapshot -- [options]
+const help = `usage: npm run bench -- snapshot [options]
 
   --keys N         number of keys (1000000)
   --value-bytes N  size of a value (256)

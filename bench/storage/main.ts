@@ -15,7 +15,7 @@ import type { Store } from "./store.js";
 import { WalStore } from "./walStore.js";
 import { orUsage } from "../usage.js";
 
-const help = `usage: npm run bench:storage -- [options]
+const help = `usage: npm run bench -- storage [options]
 
   --install        installs better-sqlite3 and classic-level first (bench/storage/peers)
   --batches LIST   entries per fsync (1,8,64,512)

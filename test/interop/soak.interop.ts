@@ -5,7 +5,7 @@ import { Load, ClerkWriter, CppWriter } from "./load.js";
 import { MixedProcessCluster, type Kind } from "./mixedProcessCluster.js";
 
 /**
- * Mixed clusters under load and faults, one after the other. `npm run soak:interop` runs for
+ * Mixed clusters under load and faults, one after the other. `npm run soak -- interop` runs for
  * longer.
  */
 const seconds = Number(process.env["INTEROP_SECONDS"] ?? 20);

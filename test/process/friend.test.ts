@@ -1,6 +1,5 @@
 import { execFile, spawn, spawnSync, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
-import { readFile } from "node:fs/promises";
 import path from "node:path";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
@@ -15,23 +14,11 @@ const root = fileURLToPath(new URL("../..", import.meta.url));
 let callee: ChildProcess;
 let port: string;
 
-/** The command that `npm run` would start. */
-async function script(name: string): Promise<string> {
-  const { scripts } = JSON.parse(await readFile(path.join(root, "package.json"), "utf8")) as {
-    scripts: Record<string, string>;
-  };
-  return scripts[name]!.replace(/^node /, "");
-}
-
 async function call(user: string, ...host: string[]) {
-  const run = execute(
-    process.execPath,
-    [await script("example:friend:caller"), user, port, ...host],
-    {
-      cwd: root,
-      timeout: patienceMs,
-    },
-  );
+  const run = execute(process.execPath, ["dist/examples/friend/caller.js", user, port, ...host], {
+    cwd: root,
+    timeout: patienceMs,
+  });
   return run.then(
     ({ stdout, stderr }) => ({ code: 0, stdout, stderr }),
     (error: { code: number; stdout: string; stderr: string }) => error,
@@ -39,7 +26,7 @@ async function call(user: string, ...host: string[]) {
 }
 
 async function startCallee(...host: string[]): Promise<void> {
-  callee = spawn(process.execPath, [await script("example:friend:callee"), "0", ...host], {
+  callee = spawn(process.execPath, ["dist/examples/friend/callee.js", "0", ...host], {
     cwd: root,
     stdio: ["ignore", "pipe", "inherit"],
   });

@@ -7,7 +7,7 @@ import { Prng } from "../support/prng.js";
 import { leaderOf, ProcessCluster } from "../support/processCluster.js";
 import { Workload } from "./workload.js";
 
-/** `npm run soak:kill` sets this. */
+/** `npm run soak -- kill` sets this. */
 const kills = Number(process.env["KILLS"] ?? 6);
 const seed = Number(process.env["KILL_SEED"] ?? 1);
 const maxKillMs = 60_000;

@@ -6,7 +6,7 @@ import { callPauseMs } from "../support/eventually.js";
 import { ProcessCluster } from "../support/processCluster.js";
 import { Appenders, MovingCluster } from "../support/movingCluster.js";
 
-/** `npm run soak:members` sets this. */
+/** `npm run soak -- members` sets this. */
 const rounds = Number(process.env["MEMBER_ROUNDS"] ?? 1);
 
 let processes: ProcessCluster;

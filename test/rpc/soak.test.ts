@@ -8,7 +8,7 @@ import { bytes, closeAll, closeLater, openChannel, startProvider, text, until } 
 
 afterEach(closeAll);
 
-/** `npm run soak:rpc` sets SOAK_SECONDS. */
+/** `npm run soak -- rpc` sets SOAK_SECONDS. */
 const seconds = Number(process.env["SOAK_SECONDS"] ?? 2);
 const seed = Number(process.env["SOAK_SEED"] ?? 1);
 const lanes = 32;

@@ -1,5 +1,5 @@
 /**
- *     npm run sim:speed      how many seconds of a usual cluster are simulated in one real second
+ *     npm run bench -- sim   how many seconds of a usual cluster are simulated in one real second
  */
 import { calmNetwork } from "./network.js";
 import { ServerSimulation } from "./servers/serverSimulation.js";

@@ -1,4 +1,4 @@
-/** `npm run test:thorough` tries all random cases, and so does `npm run mutate`; `npm test` tries a fifth. */
+/** `npm run soak -- thorough` tries all random cases, and so does `npm run mutate`; `npm test` tries a fifth. */
 export const isThorough = process.env["THOROUGH"] === "1";
 
 /** So many of the `all` random cases are tried. */

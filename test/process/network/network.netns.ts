@@ -10,7 +10,7 @@ import { leaderOf } from "../../support/processCluster.js";
 import { Workload } from "../workload.js";
 import { NamespaceCluster } from "./namespaceCluster.js";
 
-/** `npm run soak:network` sets them. */
+/** `npm run soak -- network` sets them. */
 const faults = Number(process.env["NETWORK_FAULTS"] ?? 5);
 const seed = Number(process.env["NETWORK_SEED"] ?? 1);
 const maxFaultMs = 2_500;

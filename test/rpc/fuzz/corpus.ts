@@ -1,6 +1,6 @@
 /**
  * The seed corpus of the fuzzer: requests of C++ clients, and traffic between channels and a provider. The traffic is
- * stored in `corpus.json`, so that a seed yields the same input everywhere. `npm run fuzz:rpc -- --record` regenerates
+ * stored in `corpus.json`, so that a seed yields the same input everywhere. `npm run soak -- fuzz --record` regenerates
  * the file.
  */
 import { once } from "node:events";

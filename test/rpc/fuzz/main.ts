@@ -1,10 +1,10 @@
 /**
- *     npm run fuzz:rpc                                 sends a million inputs to a provider
- *     npm run fuzz:rpc -- --inputs 20000 --seed 7      sends fewer inputs, from another seed
- *     npm run fuzz:rpc -- --seed 7 --input 1234        replays one input and prints its bytes
- *     npm run fuzz:rpc -- --handshakes 100000          fuzzes TLS handshakes instead
- *     npm run fuzz:rpc -- --http2 100000               fuzzes HTTP/2 instead
- *     npm run fuzz:rpc -- --record                     regenerates the corpus
+ *     npm run soak -- fuzz                              sends a million inputs to a provider
+ *     npm run soak -- fuzz --inputs 20000 --seed 7      sends fewer inputs, from another seed
+ *     npm run soak -- fuzz --seed 7 --input 1234        replays one input and prints its bytes
+ *     npm run soak -- fuzz --handshakes 100000          fuzzes TLS handshakes instead
+ *     npm run soak -- fuzz --http2 100000               fuzzes HTTP/2 instead
+ *     npm run soak -- fuzz --record                     regenerates the corpus
  */
 import { parseArgs } from "node:util";
 import { readCorpus, record } from "./corpus.js";

@@ -170,7 +170,7 @@ class ProviderFuzz {
   }
 
   #failure(index: number, fault: string): Error {
-    const replay = `npm run fuzz:rpc -- --seed ${this.#options.seed} --input ${index}`;
+    const replay = `npm run soak -- fuzz --seed ${this.#options.seed} --input ${index}`;
     return new Error(`input ${index}: ${fault}\n  reproduce with: ${replay}`);
   }
 }

@@ -1,6 +1,6 @@
 /**
  * Corrupts every bit, length, sector and file of a directory. Recovery must either succeed completely, lose only a last
- * write that could have been torn, or fail. It must never return wrong data. `npm run proof:storage` tries every
+ * write that could have been torn, or fail. It must never return wrong data. `npm run soak -- storage` tries every
  * corruption; `npm test` tries a sample.
  */
 import assert from "node:assert/strict";

@@ -1,6 +1,6 @@
 /**
  * Injects an error into each disk call of a recovery: startup must fail and report the cause. A later recovery returns
- * exactly the acknowledged data, even if the power fails soon after it. `npm run proof:storage` tries every call; `npm
+ * exactly the acknowledged data, even if the power fails soon after it. `npm run soak -- storage` tries every call; `npm
  * test` tries a sample.
  */
 import assert from "node:assert/strict";

@@ -4,9 +4,9 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 
-const script = new URL("../../ui/isBuilt.mjs", import.meta.url).pathname;
+const script = new URL("../../scripts/build.mjs", import.meta.url).pathname;
 
-test("the first npx mprpc after npm start builds nothing anew", async () => {
+test("a build is stale after a source change, but not after npm start has written data", async () => {
   const folder = await mkdtemp(path.join(tmpdir(), "is-built-"));
   onTestFinished(() => rm(folder, { recursive: true }));
   const write = async (file: string, minutesAgo: number): Promise<void> => {
@@ -16,7 +16,8 @@ test("the first npx mprpc after npm start builds nothing anew", async () => {
     const time = Date.now() / 1000 - 60 * minutesAgo;
     await utimes(name, time, time);
   };
-  const isBuilt = (): boolean => spawnSync("node", [script], { cwd: folder }).status === 0;
+  const isBuilt = (): boolean =>
+    spawnSync("node", [script, "is-fresh"], { cwd: folder }).status === 0;
   await write("raft/raft.ts", 3);
   expect(isBuilt()).toBe(false);
   await write("dist/ui/licenses.txt", 2);

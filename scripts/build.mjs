@@ -1,0 +1,181 @@
+// Usage: node scripts/build.mjs [STEP...]
+// Without arguments, builds the package into dist/. The steps are listed at the end of this file.
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import * as fs from "node:fs";
+import { createRequire } from "node:module";
+import path from "node:path";
+import { build } from "esbuild";
+
+const libraries = "adapters clerk config kvserver lib proto raft rpc testing".split(" ");
+/** Invocations of `mprpc gen`. `protos` names files in the proto/ directory of `cwd`. */
+const schemas = [
+  {
+    out: "proto/gen",
+    args: "--runtime ../../rpc/runtime.js",
+    protos: "rpcheader raftRPC nodeHandshake kvServerRPC keyValue access cluster maintenance",
+  },
+  {
+    out: "rpc/services/gen",
+    args: "--runtime ../../runtime.js",
+    protos: "health reflection grpcReflection",
+  },
+  {
+    cwd: "kvserver/etcd",
+    out: "kvserver/etcd/gen",
+    args: "--runtime ../../../rpc/runtime.js --int64 bigint --proto-path proto",
+    protos: "rpc lock election",
+  },
+  { out: "examples/friend/gen", args: "examples/friend/friend.proto" },
+  { out: "bench/rpc/gen", args: "--runtime ../../../rpc/runtime.js bench/rpc/echo.proto" },
+];
+
+async function runNode(script, args, cwd) {
+  const child = spawn(process.execPath, [path.resolve(script), ...args], { cwd, stdio: "inherit" });
+  const [code] = await once(child, "exit");
+  if (code !== 0) process.exit(code ?? 1);
+}
+
+/** Transpiles into build/ without type checking. */
+async function transpile(directories) {
+  const entryPoints = directories
+    .flatMap((dir) => fs.readdirSync(dir, { recursive: true }).map((file) => path.join(dir, file)))
+    .filter((file) => /(?<!\.d|\.test)\.ts$/.test(file) && !file.includes("node_modules"));
+  await build({
+    entryPoints,
+    outbase: ".",
+    outdir: "build",
+    target: "es2023",
+    logLevel: "warning",
+  });
+}
+
+async function generate() {
+  await transpile(["cli", "lib", "rpc"]);
+  const jobs = schemas.map(({ cwd, out, args, protos }) => {
+    const files = protos?.split(" ").map((name) => `proto/${name}.proto`) ?? [];
+    const all = ["gen", "--out", path.resolve(out), ...args.split(" "), ...files];
+    return runNode("build/cli/main.js", all, cwd);
+  });
+  await Promise.all(jobs);
+}
+
+function copyGenerated(target) {
+  for (const { out } of schemas)
+    if (target === "build" || !out.startsWith("bench/"))
+      fs.cpSync(out, `${target}/${out}`, { recursive: true });
+}
+
+/**
+ * Builds dist/cjs, which Node.js and Jest load for both `import` and `require`, so that `instanceof ClerkError` holds
+ * in a program that mixes them. Bundlers use the ES modules in dist instead, through the "module" export condition.
+ */
+async function buildEntryPoints() {
+  const bundle = path.resolve("dist/cjs/bundle.js");
+  const entryPoints = Object.entries(JSON.parse(fs.readFileSync("package.json", "utf8")).exports);
+
+  fs.rmSync("dist/cjs", { recursive: true, force: true });
+  // Each entry point is a function, so a client runs no server code and needs no optional peer dependency.
+  const loaders = entryPoints.map(
+    ([name, { module }]) => `exports["${name}"] = () => require("${module}");`,
+  );
+  await build({
+    stdin: { contents: loaders.join("\n"), resolveDir: "." },
+    outfile: bundle,
+    bundle: true,
+    packages: "external",
+    platform: "node",
+    format: "cjs",
+    // Jest supports neither `import()` nor `import.meta` in CommonJS.
+    supported: { "dynamic-import": false },
+    define: { "import.meta.url": "bundleUrl" },
+    banner: {
+      js: '"use strict";\nconst bundleUrl = require("node:url").pathToFileURL(__filename).href;',
+    },
+    logLevel: "warning",
+  });
+  fs.writeFileSync("dist/cjs/package.json", '{ "type": "commonjs" }\n');
+
+  // Below that package.json, TypeScript reads the same declarations as CommonJS.
+  const filter = (file) => file.endsWith(".d.ts") || fs.statSync(file).isDirectory();
+  for (const folder of libraries)
+    fs.cpSync(`dist/${folder}`, `dist/cjs/${folder}`, { recursive: true, filter });
+
+  // An ES module can import only the names that Node.js finds in the text of a CommonJS file.
+  const load = createRequire(import.meta.url)(bundle);
+  for (const [name, { default: file }] of entryPoints) {
+    const bundlePath = path.relative(path.dirname(file), bundle).replaceAll(path.sep, "/");
+    const lines = [
+      '"use strict";',
+      `const entryPoint = require("${bundlePath}")["${name}"]();`,
+      ...Object.keys(load[name]()).map((key) => `exports.${key} = entryPoint.${key};`),
+    ];
+    fs.writeFileSync(file, `${lines.join("\n")}\n`);
+  }
+}
+
+async function buildUi() {
+  fs.rmSync("dist/ui", { recursive: true, force: true });
+  await build({
+    entryPoints: ["ui/main.tsx", "ui/style.css", "ui/index.html"],
+    outdir: "dist/ui",
+    bundle: true,
+    minify: true,
+    format: "esm",
+    target: "es2022",
+    jsx: "automatic",
+    jsxImportSource: "preact",
+    loader: { ".html": "copy" },
+    logLevel: "warning",
+  });
+}
+
+/** Written last, so its modification time is that of the last complete build. */
+const licensesFile = "dist/ui/licenses.txt";
+
+async function buildPackage() {
+  await generate();
+  await runNode("node_modules/typescript/bin/tsc", ["-p", "tsconfig.build.json"]);
+  copyGenerated("dist");
+  // npm sets the mode only on the first `npx mprpc`, which a later clean build would undo.
+  fs.chmodSync("dist/cli/main.js", 0o755);
+  await buildEntryPoints();
+  await buildUi();
+  fs.writeFileSync(
+    licensesFile,
+    `preact\n\n${fs.readFileSync("node_modules/preact/LICENSE", "utf8")}`,
+  );
+}
+
+/** Builds the simulator, the benchmarks and the other development tools into build/. */
+async function buildTools() {
+  await transpile([...libraries, "cli", "bench", "test"]);
+  copyGenerated("build");
+}
+
+/** Exits with 1 if a source file is newer than the build. */
+function checkFresh() {
+  const ignored = new Set(["node_modules", "dist", "build", ".git", "test", "docs", "data"]);
+  const builtMs = fs.statSync(licensesFile, { throwIfNoEntry: false })?.mtimeMs ?? 0;
+  const hasChanges = (dir) =>
+    fs.readdirSync(dir, { withFileTypes: true }).some((entry) => {
+      const file = path.join(dir, entry.name);
+      if (ignored.has(entry.name)) return false;
+      if (entry.isDirectory()) return hasChanges(file);
+      return entry.isFile() && fs.statSync(file).mtimeMs > builtMs;
+    });
+  if (hasChanges(".")) process.exit(1);
+}
+
+const steps = {
+  package: buildPackage,
+  gen: generate,
+  ui: buildUi,
+  tools: buildTools,
+  "is-fresh": checkFresh,
+};
+for (const name of process.argv.length > 2 ? process.argv.slice(2) : ["package"]) {
+  if (!Object.hasOwn(steps, name))
+    throw new Error(`unknown step "${name}"; expected one of ${Object.keys(steps).join(", ")}`);
+  await steps[name]();
+}

@@ -1,0 +1,73 @@
+// Implements `npm run bench -- NAME` and `npm run soak -- NAME`. Additional arguments are passed to the command.
+import { spawnSync } from "node:child_process";
+
+const tool = (file, flags = "") => `node scripts/build.mjs tools && node ${flags} build/${file}.js`;
+const vitest = (variable, value, command) =>
+  `npm run -s prepare && ${variable}=\${${variable}:-${value}} ${command}`;
+
+const groups = {
+  bench: {
+    kv: [tool("bench/kv/main"), "put and get throughput and latency, against etcd and Redis"],
+    data: [
+      tool("bench/data/main", "--initial-old-space-size=256"),
+      "transactions, ranges, watches and locks",
+    ],
+    rpc: [tool("bench/rpc/main"), "RPC calls, against grpc-js and a raw socket"],
+    storage: [tool("bench/storage/main"), "the WAL, against better-sqlite3 and classic-level"],
+    compare: [tool("bench/compare"), "this checkout against another one"],
+    floor: [tool("bench/floor/main"), "sequential writes, against raw sockets and fsync"],
+    failover: [tool("bench/failover"), "write downtime after a leader failure"],
+    members: [tool("bench/members"), "write downtime while nodes are replaced"],
+    state: [tool("bench/kv/state"), "memory use and restart time, against etcd and Redis"],
+    snapshot: [tool("bench/snapshot/main"), "write latency during a snapshot of a million keys"],
+    growth: [tool("bench/kv/growth"), "throughput with a thousand and a million keys"],
+    connections: [tool("bench/kv/connections"), "ten thousand connections, against etcd"],
+    slow: [tool("bench/kv/slow"), "throughput with a slow or paused follower"],
+    overload: [tool("bench/overload"), "behavior under sustained overload"],
+    profile: [tool("bench/profile/main"), "CPU time per write, by layer"],
+    sim: [tool("test/sim/speed", "--max-semi-space-size=64"), "simulated seconds per real second"],
+  },
+  soak: {
+    thorough: [vitest("THOROUGH", 1, "vitest run"), "all tests, with more seeds and cases"],
+    storage: [
+      vitest("STORAGE_PROOF", "full", "vitest run test/raft/persister/proof"),
+      "every crash point, I/O error and corruption of a data directory",
+    ],
+    fuzz: [
+      tool("test/rpc/fuzz/main", "--expose-gc"),
+      "sends a million malformed messages to a server",
+    ],
+    kill: [
+      vitest("KILLS", 100, "vitest run test/process/killLoop.test.ts"),
+      "kills nodes under load",
+    ],
+    members: [
+      vitest("MEMBER_ROUNDS", 3, "vitest run test/process/replaceAll.test.ts"),
+      "replaces every node under load",
+    ],
+    network: [
+      vitest("NETWORK_FAULTS", 100, "unshare --net vitest run --mode netns"),
+      "packet loss, delay and partitions in network namespaces (requires root)",
+    ],
+    rpc: [
+      vitest("SOAK_SECONDS", 600, "vitest run test/rpc/soak.test.ts"),
+      "drops connections during calls",
+    ],
+    interop: [
+      vitest("INTEROP_SECONDS", 240, "sh test/interop/run.sh test/interop/soak.interop.ts"),
+      "clusters with C++ nodes under load and faults",
+    ],
+  },
+};
+
+const [group, name = "--help", ...args] = process.argv.slice(2);
+if (!Object.hasOwn(groups[group], name)) {
+  console.log(`usage: npm run ${group} -- NAME [options]\n`);
+  for (const [key, [, description]] of Object.entries(groups[group]))
+    console.log(`  ${key.padEnd(13)}${description}`);
+  process.exit(name === "--help" ? 0 : 2);
+}
+// Ctrl-C also reaches the command. Wait until it has stopped its nodes.
+process.on("SIGINT", () => {});
+const script = `${groups[group][name][0]} "$@"`;
+process.exitCode = spawnSync("sh", ["-c", script, name, ...args], { stdio: "inherit" }).status ?? 1;
