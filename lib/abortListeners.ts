@@ -4,8 +4,8 @@ export interface AbortListener {
 }
 
 /**
- * All listeners of one signal behind a single event listener. Thousands of calls may share a
- * signal, and Node warns of a memory leak when a signal has more than ten event listeners.
+ * Multiplexes all listeners of a signal onto one event listener. Thousands of calls may share a signal, and Node.js
+ * warns of a memory leak above ten event listeners.
  */
 class SignalListeners {
   readonly #listeners = new Set<AbortListener>();
@@ -15,7 +15,7 @@ class SignalListeners {
     this.#listeners.add(listener);
   }
 
-  /** Removes the event listener with the last of `#listeners`, so that the signal can be collected. */
+  /** Removes the event listener along with the last listener, so the signal can be garbage-collected. */
   delete(signal: AbortSignal, listener: AbortListener): void {
     if (!this.#listeners.delete(listener) || this.#listeners.size > 0) return;
     signal.removeEventListener("abort", this);
@@ -28,25 +28,25 @@ class SignalListeners {
 
 const listenersOf = new WeakMap<AbortSignal, SignalListeners>();
 
-/** Calls `listener.onAbort` when `signal` is aborted, but not if that has already happened. */
+/** Calls `listener.onAbort` when `signal` is aborted. Does not fire for an already aborted signal. */
 export function listenToAbort(signal: AbortSignal, listener: AbortListener): void {
   let listeners = listenersOf.get(signal);
   if (listeners === undefined) listenersOf.set(signal, (listeners = new SignalListeners()));
   listeners.add(signal, listener);
 }
 
-/** Must be called for every listener when its work has ended, aborted or not. */
+/** Must be called for every listener once its operation completes, aborted or not. */
 export function stopListeningToAbort(signal: AbortSignal, listener: AbortListener): void {
   listenersOf.get(signal)?.delete(signal, listener);
 }
 
-/** Keeps the controller of a signal for as long as somebody has the signal. */
+/** Keeps each controller alive while its signal is reachable. */
 const controllers = new WeakMap<AbortSignal, AbortController>();
 const forgotten = new FinalizationRegistry<() => void>((stopListening) => stopListening());
 
 /**
- * Does the same as `AbortSignal.any`. In Node.js 20, that function keeps some memory for each result until all
- * `sources` are garbage. A signal for the end of the process never is.
+ * Equivalent to `AbortSignal.any`, which in Node.js 20 retains memory for each result until all `sources` are
+ * garbage-collected. That leaks with a process-wide shutdown signal.
  */
 export function anyAborted(...sources: readonly AbortSignal[]): AbortSignal {
   const controller = new AbortController();

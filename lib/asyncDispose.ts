@@ -1,4 +1,4 @@
-/** Makes `await using` call `end`. Early releases of Node 20 don't have the symbol. */
+/** Registers `end` as the `await using` disposer. Early Node.js 20 releases lack the symbol. */
 export function setAsyncDispose<T extends object>(
   prototype: T,
   end: (this: T) => Promise<void>,

@@ -1,7 +1,7 @@
 /**
- * How long to wait before the next attempt: a random time between `minMs` and a bound that doubles
- * with each failure up to `maxMs`, so that clients that failed together don't come back together.
- * @param failures How many attempts failed before the last one.
+ * Exponential backoff with jitter: returns a random delay between `minMs` and a bound that doubles with each failure up
+ * to `maxMs`. The jitter avoids synchronized retries.
+ * @param failures Number of failed attempts before the last one.
  * @param random In [0, 1).
  */
 export function backoffMs(failures: number, minMs: number, maxMs: number, random: number): number {

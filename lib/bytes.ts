@@ -1,10 +1,10 @@
 export const KiB = 1024;
 export const MiB = 1024 * KiB;
 
-/** Shared, so that fields without content need no new array. */
+/** Shared empty array, to avoid allocating for empty fields. */
 export const noBytes: Uint8Array = new Uint8Array(0);
 
-/** As `noBytes`, where a Buffer is needed. */
+/** Like `noBytes`, for APIs that require a Buffer. */
 export const emptyBuffer: Buffer = Buffer.alloc(0);
 
 export function equalBytes(a: Uint8Array, b: Uint8Array): boolean {
@@ -13,10 +13,10 @@ export function equalBytes(a: Uint8Array, b: Uint8Array): boolean {
   return true;
 }
 
-/** Up to this length a loop is faster than a call of native code. */
+/** Up to this length, a JavaScript loop is faster than a native call. */
 const maxComparedHere = 64;
 
-/** As `Buffer.compare`: below 0 when `a` comes first. Faster for short keys. */
+/** Like `Buffer.compare`, but faster for short keys. Negative if `a` sorts first. */
 export function compareBytes(a: Uint8Array, b: Uint8Array): number {
   const common = Math.min(a.length, b.length);
   if (common > maxComparedHere) return Buffer.compare(a, b);
@@ -24,7 +24,7 @@ export function compareBytes(a: Uint8Array, b: Uint8Array): number {
   return a.length - b.length;
 }
 
-/** Each byte as one character, for keys of a Map. The texts sort like the bytes. */
+/** Maps each byte to one character, for use as a Map key. Preserves the sort order. */
 export function latin1Of(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("latin1");
 }
@@ -33,7 +33,7 @@ export function hexOf(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString("hex");
 }
 
-/* Little-endian integers, for the files of the data directory. */
+/* Little-endian integers, used by the on-disk formats. */
 
 const TWO_32 = 0x1_0000_0000;
 
@@ -50,34 +50,33 @@ export function getU32(bytes: Uint8Array, at: number): number {
   );
 }
 
-/** `value` is a safe integer and not negative. */
+/** `value` must be a non-negative safe integer. */
 export function putU64(bytes: Uint8Array, at: number, value: number): void {
   putU32(bytes, at, value % TWO_32);
   putU32(bytes, at + 4, Math.floor(value / TWO_32));
 }
 
-/** Above 2^53 the result is not exact: the reader of a file must check for safe integers. */
+/** Loses precision above 2^53: callers must check that the result is a safe integer. */
 export function getU64(bytes: Uint8Array, at: number): number {
   return joinHalves(getU32(bytes, at + 4), getU32(bytes, at));
 }
 
 /**
- * The number whose upper and lower 32 bits these are. Small numbers are returned without a calculation. Its result
- * would be a floating-point number for V8, whose code is slow when the same property holds small integers in some
- * objects and floating-point numbers in others.
+ * Combines two 32-bit halves. Skips the arithmetic for small values, because V8 would produce a double, and property
+ * access is slow when a property holds Smis in some objects and doubles in others.
  */
 export function joinHalves(high: number, low: number): number {
   return high === 0 ? low : high * TWO_32 + low;
 }
 
-/** True for a safe integer that is not negative, such as a term or a log index. */
+/** Returns true for a non-negative safe integer, such as a term or a log index. */
 export function isCount(value: unknown): boolean {
   return Number.isSafeInteger(value) && (value as number) >= 0;
 }
 
 const zeros = new Uint8Array(64 * 1024);
 
-/** The position after the last byte that is not zero, but at least `from`. */
+/** Returns the offset after the last non-zero byte, but at least `from`. */
 export function endOfContent(bytes: Uint8Array, from: number): number {
   let end = bytes.length;
   while (end > from) {
@@ -89,13 +88,13 @@ export function endOfContent(bytes: Uint8Array, from: number): number {
   return end;
 }
 
-/** Copies `old` to the beginning of `larger`, which it returns. */
+/** Copies `old` to the start of `larger` and returns `larger`. */
 export function enlarged<T extends Uint8Array | Int32Array | Float64Array>(old: T, larger: T): T {
   larger.set(old);
   return larger;
 }
 
-/** As people read it: "1.5 MiB". */
+/** Formats a size in human-readable form: "1.5 MiB". */
 export function formatBytes(bytes: number): string {
   const units = ["B", "KiB", "MiB", "GiB", "TiB"] as const;
   let value = bytes;

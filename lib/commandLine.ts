@@ -1,4 +1,4 @@
-/** What all commands of `mprpc` share: flags, help, errors, exit codes, and the terminal. */
+/** Infrastructure shared by all `mprpc` commands: flags, help, errors, exit codes and terminal I/O. */
 import { createInterface } from "node:readline";
 import { Writable } from "node:stream";
 import { parseArgs, type ParseArgsConfig } from "node:util";
@@ -9,76 +9,76 @@ import { escapeControls } from "./escape.js";
 /** The numbers follow sysexits.h where possible. `mprpc call` adds one for each RPC status. */
 export const exitCodes = {
   done: 0,
-  /** The message says why. A write that failed with this code did not happen. */
+  /** General failure. A write that exits with this code was not applied. */
   failed: 1,
-  /** The command line makes no sense. */
+  /** Invalid command line. */
   usage: 2,
-  /** A write failed, and may have happened. */
+  /** A write failed with an unknown outcome: it may have been applied. */
   mayHaveHappened: 3,
-  /** The data is damaged or incomplete: starting again does not help. */
+  /** The data is corrupt or incomplete; restarting will not help. */
   damaged: 65,
-  /** An error in the program; starting again may help. */
+  /** Internal error; restarting may help. */
   broken: 70,
   /** There is no space left on the disk. */
   diskFull: 73,
   /** A read, write or sync failed. */
   diskFailed: 74,
-  /** A lock was lost before the command had ended. */
+  /** A lock was lost before the command completed. */
   lost: 75,
-  /** The node was removed from the cluster: starting again does not help. */
+  /** The node was removed from the cluster; restarting will not help. */
   removed: 78,
   /** The data directory is in use, belongs to another node, or can't be accessed. */
   directory: 77,
-  /** Ctrl-C; the code that a shell gives to SIGINT. */
+  /** Interrupted by Ctrl-C; the conventional shell exit code for SIGINT. */
   interrupted: 130,
 } as const;
 
-/** The signals that ask a process to stop: Ctrl-C, `kill`, and a closed terminal. */
+/** Signals that request a shutdown: Ctrl-C, `kill`, and terminal hangup. */
 export const stopSignals = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 
-/** The command line makes no sense. The message says what to change. */
+/** Invalid command line. The message explains how to fix it. */
 export class UsageError extends Error {
   override readonly name = "UsageError";
   readonly code = "ERR_USAGE";
 }
 
-/** What a command takes from its process. Tests give their own. */
+/** A command's environment and standard streams. Tests inject a fake. */
 export interface Terminal {
   readonly env: Readonly<Record<string, string | undefined>>;
   readonly stdin: AsyncIterable<Uint8Array>;
   readonly stdoutIsTty: boolean;
   readonly stderrIsTty: boolean;
-  /** Resolves when the output has been taken, so that a slow reader slows the command down. */
+  /** Resolves once the output is flushed, so a slow reader applies backpressure. */
   writeOut(output: string | Uint8Array): Promise<void>;
   writeErr(text: string): void;
-  /** The line that the user types. Null when standard input is no terminal. */
+  /** Reads a line from the user. Returns null if stdin is not a TTY. */
   ask(prompt: string): Promise<string | null>;
-  /** As `ask`, but the terminal does not show what is typed. */
+  /** Like `prompt`, but does not echo the input. */
   askSecret(prompt: string): Promise<string | null>;
   /**
-   * Aborted by Ctrl-C, and when the reader of the output has gone, as in `mprpc ... | head -1`. A
-   * command that asks for this signal must then end itself. Any other command is ended at once.
+   * Returns a signal that is aborted on Ctrl-C or a broken pipe, as in `mprpc ... | head -1`. A command that requests
+   * it must exit on its own; any other command is terminated immediately.
    */
   interrupted(): AbortSignal;
 }
 
 type Flags = NonNullable<ParseArgsConfig["options"]>;
 type Config<T extends Flags> = { readonly options: T; readonly allowPositionals: true };
-/** What `parseArgs` makes of the flags of a command. */
+/** A command's flag values, as returned by `parseArgs`. */
 export type Values<T extends Flags> = ReturnType<typeof parseArgs<Config<T>>>["values"];
 
 export interface Command<T extends Flags = Flags> {
   /** Printed by `--help`. */
   readonly help: string;
-  /** As `parseArgs` takes them. `--help` need not be among them. */
+  /** In `parseArgs` format. `--help` is added automatically. */
   readonly flags: T;
-  /** By name, for the completion of shells. */
+  /** Keyed by name; used for shell completion. */
   readonly subcommands?: Readonly<Record<string, unknown>>;
-  /** A server keeps running when the reader of its output has gone. */
+  /** Servers keep running after a broken pipe on stdout or stderr. */
   readonly isServer?: boolean;
   /** Resolves to the exit code. */
   run(values: Values<T>, operands: readonly string[], terminal: Terminal): Promise<number>;
-  /** The exit code for an error that `run` threw; by default `exitCodes.failed`. */
+  /** Maps an error thrown by `run` to an exit code. Default: `exitCodes.failed`. */
   exitCodeOf?(error: unknown): number;
 }
 
@@ -105,7 +105,7 @@ export async function runCommand<T extends Flags>(
   }
 }
 
-/** Marks a negative number, which `parseArgs` would take for a flag. No argument can hold this byte. */
+/** Escapes negative numbers, which `parseArgs` would treat as flags. Arguments cannot contain NUL. */
 const mark = "\0";
 
 function parse<T extends Flags>(args: readonly string[], options: T) {
@@ -120,12 +120,12 @@ function parse<T extends Flags>(args: readonly string[], options: T) {
   }
 }
 
-/** Writes one line for people to stderr, whatever `message` contains. */
+/** Writes `message` to stderr as a single line, with control characters escaped. */
 export function complain(terminal: Pick<Terminal, "writeErr">, message: string): void {
   terminal.writeErr(`mprpc: ${escapeControls(message.replaceAll(/\s*\n\s*/g, " "))}\n`);
 }
 
-/** Runs a command as this process, and ends the process. */
+/** Runs a command on the process's standard streams, then exits. */
 export async function runProcess(command: Command, args: readonly string[]): Promise<never> {
   const terminal = new ProcessTerminal(command.isServer === true);
   const code = await runCommand(command, args, terminal);
@@ -176,11 +176,11 @@ class ProcessTerminal implements Terminal {
   async #ask(prompt: string, isSecret: boolean): Promise<string | null> {
     const input = process.stdin;
     if (!input.isTTY) return null;
-    // With `terminal`, readline shows what is typed, and a secret must be shown to nobody.
+    // In `terminal` mode readline echoes input to `output`, so discard it for secrets.
     const nobody = new Writable({ write: (_chunk, _encoding, done) => done() });
     const output = isSecret ? nobody : process.stderr;
     const lines = createInterface({ input, output, terminal: true });
-    // Before this line, the terminal itself would show what is typed.
+    // Prompt only now that readline has disabled the TTY's own echo.
     if (isSecret) this.writeErr(prompt);
     lines.once("SIGINT", () => process.exit(exitCodes.interrupted));
     const answer = await new Promise<string>((resolve) => {
@@ -203,8 +203,8 @@ class ProcessTerminal implements Terminal {
 }
 
 /**
- * Asks before something that is hard to undo. `--yes` answers in advance.
- * @throws UsageError when nobody can be asked.
+ * Asks the user to confirm a destructive action. `--yes` skips the prompt.
+ * @throws UsageError if stdin is not a TTY.
  */
 export async function confirm(
   terminal: Terminal,
@@ -213,7 +213,10 @@ export async function confirm(
 ): Promise<boolean> {
   if (yes) return true;
   const answer = await terminal.ask(`${question} [y/N] `);
-  if (answer === null) throw new UsageError("give --yes, because nobody can be asked here");
+  if (answer === null)
+    throw new UsageError(
+      "cannot prompt for confirmation because stdin is not a terminal; pass --yes",
+    );
   return /^y(es)?$/i.test(answer.trim());
 }
 
@@ -225,17 +228,19 @@ export function checkOperands(
 ): void {
   if (operands.length === names.length) return;
   const wanted = names.length === 0 ? "no operands" : names.join(" ");
-  throw new UsageError(`${command} takes ${wanted}, not ${operands.length} operands`);
+  throw new UsageError(`${command} expects ${wanted}, but got ${operands.length} operands`);
 }
 
-/** @throws UsageError that names `flag`. */
+/** @throws UsageError naming `flag` unless `text` is an integer from `min` to `max`. */
 export function parseInteger(flag: string, text: string, min: number, max: number): number {
   const value = /^[0-9]{1,16}$/.test(text) ? Number(text) : Number.NaN;
   if (value >= min && value <= max) return value;
-  throw new UsageError(`${flag} takes a number from ${min} to ${max}, not ${JSON.stringify(text)}`);
+  throw new UsageError(
+    `${flag} must be an integer from ${min} to ${max}, not ${JSON.stringify(text)}`,
+  );
 }
 
-/** All of standard input. */
+/** Reads stdin until EOF. */
 export async function readInput({ stdin }: Terminal, maxBytes: number): Promise<Buffer> {
   const chunks: Uint8Array[] = [];
   let bytes = 0;
@@ -247,7 +252,7 @@ export async function readInput({ stdin }: Terminal, maxBytes: number): Promise<
   return Buffer.concat(chunks);
 }
 
-/** The lines of standard input, each as soon as it is there. */
+/** Yields the lines of stdin as they arrive. */
 export async function* inputLines(
   { stdin }: Terminal,
   maxLineBytes: number,

@@ -1,15 +1,15 @@
 /**
- * CRC-32C (Castagnoli), the checksum of every record and block on disk. `zlib.crc32` has another
- * polynomial. Check value: crc32c("123456789") = 0xe3069283.
+ * CRC-32C (Castagnoli), the checksum of every on-disk record and block. `zlib.crc32` uses a different polynomial. Check
+ * value: crc32c("123456789") = 0xe3069283.
  */
 import { endianness } from "node:os";
 
-/** 0x1edc6f41 with its bits reversed, because the algorithm begins with the lowest bit. */
+/** 0x1edc6f41 bit-reversed, because the algorithm processes the least significant bit first. */
 const POLYNOMIAL = 0x82f63b78;
 
 /**
- * "Slicing by 16": table k advances the checksum of a byte over k zero bytes, so that sixteen bytes
- * need sixteen independent look-ups. Separate arrays are 1.5 times as fast as one for all tables.
+ * Slicing-by-16: table k advances a byte's checksum over k zero bytes, so 16 bytes take 16 independent lookups.
+ * Separate arrays are 1.5 times as fast as one combined array.
  */
 const t0 = firstTable();
 const t1 = nextTable(t0);
@@ -40,19 +40,19 @@ function nextTable(previous: Int32Array): Int32Array {
   return previous.map((crc) => (crc >>> 8) ^ t0[crc & 0xff]!);
 }
 
-/** For fewer bytes, making a view of them as words costs more than it saves. */
+/** Below this size, creating an Int32Array view costs more than it saves. */
 const minWordwiseBytes = 256;
 const wordsAreLittleEndian = endianness() === "LE";
 
 /**
- * The checksum of `bytes[start..end)`. To continue a checksum, pass it as `seed`:
- * crc32c(b, 0, n, crc32c(a)) = crc32c(ab).
+ * Returns the checksum of `bytes[start..end)`. To extend a checksum, pass it as `seed`: crc32c(b, 0, n, crc32c(a)) =
+ * crc32c(ab).
  */
 export function crc32c(bytes: Uint8Array, start = 0, end = bytes.length, seed = 0): number {
   if (end - start < minWordwiseBytes || !wordsAreLittleEndian) {
     return ~bytewise(bytes, start, end, ~seed) >>> 0;
   }
-  // An Int32Array must begin at a multiple of four in the underlying memory.
+  // An Int32Array must be 4-byte aligned in the underlying buffer.
   const firstWord = start + (-(bytes.byteOffset + start) & 3);
   const words = new Int32Array(bytes.buffer, bytes.byteOffset + firstWord, (end - firstWord) >> 2);
   const wholeWords = words.length & -4;
@@ -60,7 +60,7 @@ export function crc32c(bytes: Uint8Array, start = 0, end = bytes.length, seed = 
   return ~bytewise(bytes, firstWord + 4 * wholeWords, end, crc) >>> 0;
 }
 
-/** `count` is a multiple of four. */
+/** `count` must be a multiple of four. */
 function wordwise(words: Int32Array, count: number, before: number): number {
   let crc = before;
   for (let at = 0; at < count; at += 4) {

@@ -5,38 +5,35 @@ import { turn } from "./tick.js";
 /** Maximum delay of a Node.js timer. A longer delay fires immediately. */
 export const maxTimerMs = 2 ** 31 - 1;
 
-/** Cancels a timer when it is called. */
+/** Timer handle; calling it cancels the timer. */
 export interface Timer {
   (): void;
-  /** Sets whether the timer keeps the process alive. At first it does. */
+  /** Sets whether the timer keeps the process alive. By default it does. */
   setRef?(alive: boolean): void;
 }
 
-/** Clock, random numbers and timers. Tests and simulations have their own. */
+/** Clock, random numbers and timers. Tests and simulations inject deterministic versions. */
 export interface Environment {
-  /** Milliseconds of a clock that never goes back. */
+  /** Monotonic time in milliseconds. */
   now(): number;
   /** Uniform in [0, 1). */
   random(): number;
-  /** Calls `task` once, `ms` from now. 0: in the next turn of the event loop, after new input was read. */
+  /** Calls `task` once after `ms`. With 0, it runs in the next event-loop iteration, after I/O. */
   setTimer(ms: number, task: () => void): Timer;
 }
 
 export interface RaftEnvironment extends Environment {
-  /**
-   * Calls `task` once, at the end of this turn of the event loop; or earlier, with `soon`, if nothing else
-   * waits for that.
-   */
+  /** Calls `task` once at the end of the current tick, or earlier if `soon` is set and no other task is scheduled. */
   schedule(task: () => void, soon?: boolean): void;
 }
 
 export interface ClerkEnvironment extends Environment {
-  /** Bytes for the ids of sessions. No two Clerks may get the same bytes. */
+  /** Random bytes for session ids. Must be unique across Clerks. */
   randomBytes(count: number): Uint8Array;
 }
 
 export const realEnvironment: RaftEnvironment & ClerkEnvironment = {
-  // The import is faster than the global `performance`, which is looked up at each use.
+  // The import is faster than the `performance` global, which is resolved on every access.
   now: () => performance.now(),
   random: () => Math.random(),
   randomBytes,
@@ -50,7 +47,7 @@ export const realEnvironment: RaftEnvironment & ClerkEnvironment = {
   schedule: (task, soon) => turn.work(task, soon),
 };
 
-/** `setTimeout` would wait for a millisecond at least. */
+/** `setTimeout` would add a delay of at least 1 ms. */
 function nextTick(task: () => void): Timer {
   const immediate = setImmediate(task);
   return Object.assign(() => clearImmediate(immediate), {

@@ -1,6 +1,6 @@
 /**
- * Use this instead of `instanceof Error`. Jest runs code in a `vm` context with its own `Error` class, while the errors
- * of Node.js come from the main context.
+ * Use this instead of `instanceof Error`. Jest runs code in a `vm` context with its own `Error` class, while Node.js
+ * core errors come from the main context.
  */
 export function isError(value: unknown): value is Error {
   // oxlint-disable-next-line unicorn/no-instanceof-builtins
@@ -9,31 +9,31 @@ export function isError(value: unknown): value is Error {
   return tag === "[object Error]" || tag === "[object DOMException]";
 }
 
-/** The text of anything that was thrown, which need not be an Error. */
+/** Returns the message of any thrown value, which need not be an Error. */
 export function messageOf(thrown: unknown): string {
   return isError(thrown) ? thrown.message : String(thrown);
 }
 
-/** A value as error texts show it, so that "5" does not look like 5. */
+/** Formats a value for an error message, quoting strings to distinguish "5" from 5. */
 export function shown(value: unknown): string {
   return typeof value === "string" ? JSON.stringify(value) : String(value);
 }
 
-/** Wraps anything that was thrown and is no Error. */
+/** Wraps a thrown value in an Error unless it already is one. */
 export function asError(thrown: unknown): Error {
   return isError(thrown) ? thrown : new Error(String(thrown));
 }
 
-/** The code of a system error, such as `ENOENT`; the text of any other error. */
+/** Returns a system error's code, such as `ENOENT`, or the message of any other error. */
 export function errnoOf(thrown: unknown): string {
   const code = isError(thrown) && "code" in thrown ? thrown.code : undefined;
   return typeof code === "string" ? code : messageOf(thrown);
 }
 
 /**
- * Waits for the import of an optional peer dependency, or of a module that needs one.
- * @param user what needs the packages, as the subject of a sentence.
- * @throws Error that says what to install.
+ * Awaits the import of an optional peer dependency, or of a module that requires one.
+ * @param user the feature that requires the packages, for the error message.
+ * @throws Error with installation instructions.
  */
 export async function optionalImport<T>(
   loading: Promise<T>,

@@ -1,30 +1,30 @@
-/** Bytes and text from elsewhere in a form that is safe to print, and to type. */
+/** Escaping of untrusted bytes and text for terminal output and command-line input. */
 import { latin1Of } from "./bytes.js";
 
 /**
- * Bytes as one word without blanks: printable ASCII stands for itself, except for the backslash.
- * The backslash, the blank and every other byte are written as \xNN.
+ * Escapes bytes into a single token. Printable ASCII is kept as is; backslashes, spaces and all other bytes are written
+ * as \xNN.
  */
 export function escapeBytes(bytes: Uint8Array): string {
   return latin1Of(bytes).replaceAll(/[^\x21-\x5b\x5d-\x7e]/g, escapeOne);
 }
 
 /**
- * The bytes of a text in which \xNN is one byte and everything else is UTF-8. Null when a backslash
- * stands for something else.
+ * Parses text in which \xNN denotes one byte and everything else is UTF-8. Returns null for any other backslash
+ * sequence.
  */
 export function unescapeBytes(text: string): Uint8Array | null {
   const parts = text.split(/\\x([0-9a-f]{2})/i);
   if (parts.some((part) => part.includes("\\"))) return null;
-  // Every second part is what the parentheses matched.
+  // The odd-numbered parts are the captured hex digits.
   return Buffer.concat(parts.map((part, at) => Buffer.from(part, at % 2 === 0 ? "utf8" : "hex")));
 }
 
 const controls = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]/gu;
 
 /**
- * Text from another process, made safe for a terminal: characters that control the terminal, or
- * change the direction of the text, become \xNN or \uNNNN. Those in `except` stay.
+ * Sanitizes untrusted text for a terminal: control and bidirectional formatting characters become \xNN or \uNNNN,
+ * unless listed in `except`.
  */
 export function escapeControls(text: string, except = ""): string {
   return text.replaceAll(controls, (character) =>
@@ -32,7 +32,7 @@ export function escapeControls(text: string, except = ""): string {
   );
 }
 
-/** `JSON.stringify`, with the characters escaped that `escapeControls` escapes. */
+/** Like `JSON.stringify`, but also escapes the same characters as `escapeControls`. */
 export function printableJson(value: unknown): string {
   return JSON.stringify(value).replaceAll(
     controls,

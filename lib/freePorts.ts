@@ -1,12 +1,12 @@
 import { randomInt } from "node:crypto";
 import { createServer, type Server } from "node:net";
 
-/** Below are the ports of well-known services. */
+/** Lower ports are commonly used by well-known services. */
 const minPort = 10_000;
-/** From here on are the ports of the project's own tests. */
+/** Ports from this one up are reserved for the project's own tests. */
 export const portsEnd = 22_000;
 
-/** Returns different ports of this machine that were free a moment ago. */
+/** Returns distinct local ports that were free at the time of the check. */
 export async function freePorts(count: number): Promise<number[]> {
   const found = new Map<number, Server>();
   while (found.size < count) {

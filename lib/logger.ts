@@ -1,4 +1,4 @@
-/** The part of pino's logger that this project uses. */
+/** The subset of pino's logger interface that this project uses. */
 export interface Logger {
   debug(fields: object, message: string): void;
   info(fields: object, message: string): void;

@@ -1,23 +1,23 @@
-/** Counts what takes how long. Observing costs a few nanoseconds, so it happens while the program works. */
+/** Latency histograms. An observation costs a few nanoseconds, so they are always enabled. */
 
 const lowestMs = 1 / 32;
-/** Four buckets for each doubling: a quantile is at most 19 % too high. */
+/** Four buckets per doubling, so a quantile is overestimated by at most 19%. */
 const perDoubling = 4;
 const doublings = 22;
 
-/** The upper limits of the buckets, in ms. The last bucket has none. */
+/** Upper bucket bounds in ms. The last bucket is unbounded. */
 export const bucketLimitsMs: readonly number[] = Array.from(
   { length: doublings * perDoubling + 1 },
   (_, bucket) => lowestMs * 2 ** (bucket / perDoubling),
 );
 
-/** How many durations fell into each bucket since the start of the process. */
+/** Counts durations per bucket since process start. */
 export class Histogram {
   readonly buckets = new Float64Array(bucketLimitsMs.length + 1);
   sumMs = 0;
   lastMs = 0;
 
-  /** Counts `times` operations that have all taken `ms`. */
+  /** Records `times` operations that each took `ms`. */
   observe(ms: number, times = 1): void {
     const bucket = ms <= lowestMs ? 0 : Math.ceil(Math.log2(ms / lowestMs) * perDoubling);
     this.buckets[Math.min(bucket, bucketLimitsMs.length)]! += times;
@@ -30,7 +30,7 @@ export class Histogram {
   }
 }
 
-/** Looks at the last part of what a histogram has counted. */
+/** A sliding window over a histogram's most recent observations. */
 export class RecentTimes {
   readonly #histogram: Histogram;
   #before: Float64Array;
@@ -42,7 +42,7 @@ export class RecentTimes {
     this.#last = this.#before;
   }
 
-  /** From now on, only what was counted since the call before this one matters. */
+  /** Slides the window, dropping observations recorded before the previous `advance`. */
   advance(): void {
     this.#before = this.#last;
     this.#last = this.#histogram.buckets.slice();
@@ -52,7 +52,7 @@ export class RecentTimes {
     return this.#counts.reduce((sum, count) => sum + count, 0);
   }
 
-  /** The time that the part `share` of the operations has not exceeded; 0 without operations. */
+  /** Returns the latency at the given quantile (0 to 1), or 0 if the window is empty. */
   quantileMs(share: number): number {
     const counts = this.#counts;
     let left = counts.reduce((sum, count) => sum + count, 0) * share;

@@ -1,21 +1,21 @@
 import { shown } from "./errors.js";
 
-/** Every option of `Options`, so that the compiler reports a missing one. Flags are marked "boolean". */
+/** Lists every key of `Options`, so the compiler reports a missing one. Flags are marked "boolean". */
 export type OptionNames<Options> = {
   readonly [Name in keyof Required<Options>]: Required<Options>[Name] extends boolean | undefined
     ? "boolean"
     : true;
 };
 
-/** The `OptionNames` of options without flags, from an object that has all of them, such as their defaults. */
+/** Builds `OptionNames` from an object that has every option, such as the defaults. Does not mark flags. */
 export function toOptionNames<Name extends string>(all: Record<Name, unknown>): Record<Name, true> {
   return Object.fromEntries(Object.keys(all).map((name) => [name, true])) as Record<Name, true>;
 }
 
 /**
- * Rejects what would otherwise be ignored or misread: options that are not an object, an unknown name, and a flag
- * that is not a boolean. The owner of an option checks its range.
- * @param owner the function or class that takes the options, for the message.
+ * Rejects input that would otherwise be ignored or misread: non-object options, unknown names and non-boolean flags.
+ * Range checks are left to the caller.
+ * @param owner the function or class that accepts the options, for the error message.
  * @throws the result of `toError`. Default: a TypeError.
  */
 export function checkOptionNames(
@@ -37,7 +37,7 @@ export function checkOptionNames(
   }
 }
 
-/** Prefers a name that starts alike ("ttl" for "ttlMs"), then one with a typo. */
+/** Prefers a prefix match ("ttl" for "ttlMs"), then the closest name by edit distance. */
 function suggest(unknown: string, names: readonly string[]): string {
   const given = unknown.toLowerCase();
   const distanceTo = (name: string): number => editDistance(given, name.toLowerCase());

@@ -1,7 +1,6 @@
 /**
- * Everything that differs between operating systems. The project is tested and measured on Linux;
- * on other systems each function here does something plainer, so that a client, the code generator
- * and a development cluster run there as well.
+ * Operating system abstraction. The project is tested and benchmarked on Linux; other systems get simpler fallbacks,
+ * which are enough to run a client, the code generator and a development cluster.
  */
 import type { ChildProcess } from "node:child_process";
 import { readFileSync } from "node:fs";
@@ -10,12 +9,12 @@ import { totalmem } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import { errnoOf } from "./errors.js";
 
-/** A boot id or a start time that the system does not provide. */
+/** Placeholder for a boot id or start time that the OS does not provide. */
 const UNKNOWN = "unknown";
 
-/** Bytes that `unlink` gives back to the file system at once, which takes a millisecond or two. */
+/** Bytes that `unlink` frees per step, which takes 1 to 2 ms. */
 const unlinkStepBytes = 4 * 1024 * 1024;
-/** Pause between two such steps, in which the disk can sync other files. */
+/** Delay between truncation steps, so that fsyncs of other files can proceed. */
 const unlinkPauseMs = 5;
 
 const maxRenameAttempts = 20;
@@ -25,13 +24,13 @@ export class Platform {
   readonly #isLinux: boolean;
   readonly #isWindows: boolean;
 
-  /** @param name Tests pass another system's name to run that system's fallbacks. */
+  /** @param name Overridden by tests to exercise another platform's fallbacks. */
   constructor(name: NodeJS.Platform = process.platform) {
     this.#isLinux = name === "linux";
     this.#isWindows = name === "win32";
   }
 
-  /** Files and sockets that this process may open (`ulimit -n`); Infinity when it is not known. */
+  /** Returns the file descriptor limit (`ulimit -n`), or Infinity if unknown. */
   maxOpenFiles(): number {
     if (!this.#isLinux) return Infinity;
     try {
@@ -42,55 +41,55 @@ export class Platform {
     }
   }
 
-  /** Memory of the machine, or of the container that this process runs in. */
+  /** Returns the machine's total memory, or the container's memory limit if lower. */
   memoryBytes(): number {
-    // 0 or undefined without a limit, or when the system has none.
+    // 0 or undefined if there is no limit or the OS does not support one.
     const limit = process.constrainedMemory() || Infinity;
     return Math.min(totalmem(), limit);
   }
 
-  /** An id that changes with each restart of the machine, if the system has one. */
+  /** Returns an id that changes on every reboot, if the OS provides one. */
   async bootId(): Promise<string> {
     const id = await this.#readProc("sys/kernel/random/boot_id");
     return id === null ? UNKNOWN : id.trim().replaceAll("-", "");
   }
 
   /**
-   * When a process started, in clock ticks since the boot. A later process with the same pid has
-   * another start. Null when there is no such process.
+   * Returns a process's start time in clock ticks since boot, which detects pid reuse. Returns null if there is no such
+   * process.
    */
   async startOfProcess(pid: number): Promise<string | null> {
     const stat = await this.#readProc(`${pid}/stat`);
     if (stat === null) return isRunning(pid) ? UNKNOWN : null;
-    // The second field is the program's name in brackets, and may hold blanks and brackets itself.
+    // The second field is the parenthesized command name, which may contain spaces and parentheses.
     const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
     const [state] = fields;
-    // A zombie: the process has ended, but its parent has not fetched the exit status yet.
+    // Zombie: the process has exited but has not been reaped yet.
     if (state === "Z" || state === "X") return null;
     return fields[19] ?? null;
   }
 
-  /** @param parentPid `process.ppid` when this process started. */
+  /** @param parentPid `process.ppid` at startup. */
   hasLostParent(parentPid: number): boolean {
-    // Windows never gives an orphan a new parent.
+    // Windows does not reparent orphaned processes.
     return this.#isWindows ? !isRunning(parentPid) : process.ppid !== parentPid;
   }
 
   /**
-   * Asks a child process to stop. Windows has no SIGTERM that a process could handle; there the
-   * channel to the child is closed, which `stopWhenParentDies` takes for the end of its parent.
+   * Requests a graceful shutdown of a child process. Windows has no catchable SIGTERM, so the IPC channel is closed
+   * instead, which `stopWhenParentDies` treats as the parent exiting.
    */
   stopChild(child: ChildProcess): void {
     if (!this.#isWindows) child.kill("SIGTERM");
     else if (child.connected) child.disconnect();
   }
 
-  /** Whether other users may read or write a file with this mode. Windows has no such modes. */
+  /** Returns true if `mode` grants any access to group or others. Always false on Windows. */
   isOpenToOthers(mode: number): boolean {
     return !this.#isWindows && (mode & 0o077) !== 0;
   }
 
-  /** Makes the names in a directory survive a crash. Windows can't sync a directory. */
+  /** Fsyncs a directory to make its entries durable. Windows does not support this. */
   async syncDirectory(path: string): Promise<void> {
     if (this.#isWindows) return;
     const handle = await open(path, "r");
@@ -101,7 +100,7 @@ export class Platform {
     }
   }
 
-  /** Tries again on Windows, which refuses while another program has one of the files open. */
+  /** Retries on Windows, where a rename fails while another process has either file open. */
   async rename(from: string, to: string): Promise<void> {
     for (let attempt = 1; ; attempt++) {
       try {
@@ -115,9 +114,8 @@ export class Platform {
   }
 
   /**
-   * Removes a file that nobody reads any more. Linux frees a large file in one go, which holds up
-   * every sync on that disk: 70 ms for 256 MiB. So the name goes at once, and the space in steps,
-   * 500 MB a second.
+   * Deletes a file that is no longer in use. Linux frees a large file in one operation, which stalls every fsync on
+   * that disk (70 ms for 256 MiB). The file is therefore unlinked first and then truncated in steps, at 500 MB/s.
    */
   async unlink(path: string): Promise<void> {
     const file = this.#isLinux ? await open(path, "r+").catch(() => null) : null;
@@ -138,7 +136,7 @@ export class Platform {
 
 export const platform = new Platform();
 
-/** Whether there is a process with this id. */
+/** Returns true if a process with this pid exists. */
 export function isRunning(pid: number): boolean {
   try {
     process.kill(pid, 0);
@@ -151,14 +149,14 @@ export function isRunning(pid: number): boolean {
 async function truncateInSteps(file: FileHandle): Promise<void> {
   try {
     const { size, nlink } = await file.stat();
-    // The file has another name too: a backup may be made of hard links.
+    // Do not truncate a file that has other hard links: they may belong to a backup.
     if (nlink > 0) return;
     for (let left = size - unlinkStepBytes; left > 0; left -= unlinkStepBytes) {
       await file.truncate(left);
       await sleep(unlinkPauseMs, undefined, { ref: false });
     }
   } catch {
-    // The close frees what is left.
+    // Closing the file frees the remaining space.
   } finally {
     await file.close().catch(() => undefined);
   }

@@ -1,7 +1,6 @@
 /**
- * Yields `read(0)`, `read(1)` ... `read(count - 1)`, and reads the next part while the current one
- * is used. Once the generator has ended, even by an error, no read is running: the file can be
- * closed.
+ * Yields `read(0)`, `read(1)` ... `read(count - 1)`, prefetching the next part while the current one is consumed. No
+ * read is in flight once the generator returns or throws, so the file can be closed.
  */
 export async function* readAhead<T>(
   count: number,
@@ -10,7 +9,7 @@ export async function* readAhead<T>(
   let ahead: Promise<T> | null = null;
   const begin = (part: number): Promise<T> => {
     const reading = read(part);
-    // A part is never awaited if an earlier one has failed. Its own failure must then be ignored.
+    // A prefetched part is never awaited if an earlier one fails; avoid an unhandled rejection.
     reading.catch(() => {});
     return reading;
   };

@@ -2,9 +2,9 @@ import { open } from "node:fs/promises";
 import { platform } from "./platform.js";
 
 /**
- * Reads a file that holds a key or a password.
- * @throws Error when the file can't be read, is too large, or is open to other users of the machine. The
- *   message names the file, and never quotes from it.
+ * Reads a key or password file.
+ * @throws Error if the file is unreadable, too large, or accessible to other users. The message names the file but
+ *   never includes its contents.
  */
 export async function readSecretFile(path: string, maxBytes: number): Promise<string> {
   const handle = await open(path, "r");

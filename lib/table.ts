@@ -1,6 +1,6 @@
 /**
- * Lines with the cells below each other.
- * @param notes is written behind each row, whatever its length is.
+ * Formats rows as a table with aligned columns.
+ * @param notes optional text appended to each row; does not affect column widths.
  */
 export function formatTable(
   heading: readonly string[],

@@ -1,14 +1,14 @@
-/** How many tasks run at the end of one turn of the event loop; the others wait for the next turn. */
+/** Maximum number of tasks per event-loop iteration; the rest are deferred to the next one. */
 export const maxTasksPerTick = 16_384;
 
 type Task = () => void;
 
 /**
- * Runs tasks at the end of a turn of the event loop, after all sockets have been read:
- * 1. work, such as handling the messages that arrived, and the work that this adds;
- * 2. flushes, which send the output of the work with one write for each socket;
- * 3. late tasks, such as synchronous disk writes, which would delay the flushes;
- * 4. the work and the flushes that the late tasks added.
+ * Runs tasks at the end of an event-loop iteration (a tick), after all sockets have been read:
+ * 1. work, such as handling received messages, including any work that it schedules;
+ * 2. flushes, which send the resulting output with one write per socket;
+ * 3. late tasks, such as synchronous disk writes, which would otherwise delay the flushes;
+ * 4. work and flushes scheduled by the late tasks.
  *
  *     data events ─► work() ─► setImmediate ─► work ... ─► flush ... ─► late ... ─┐
  *                                  ▲             │ too much    ▲                  │ if any
@@ -22,37 +22,37 @@ export class Tick {
   #running = false;
   #count = 0;
 
-  /** Counts the turns in which tasks have run. */
+  /** Number of ticks that have run tasks. */
   get count(): number {
     return this.#count;
   }
 
   /**
-   * Runs `task` at the end of this turn. Work that is added meanwhile runs in the same turn.
-   * `soon`: what other sockets have received would not change the task, so the turn ends right after the
-   * current callback, unless other tasks already wait for its end.
+   * Runs `task` at the end of this tick. Work scheduled by a task runs in the same tick. Set `soon` if the task does
+   * not benefit from batching with input from other sockets: it then runs right after the current callback, unless
+   * other tasks are already scheduled.
    */
   work(task: Task, soon = false): void {
     this.#work.push(task);
     this.#schedule(soon);
   }
 
-  /** Runs `task` after the work of this turn. */
+  /** Runs `task` after this tick's work phase. */
   flush(task: Task): void {
     this.#flushes.push(task);
     this.#schedule();
   }
 
   /**
-   * Runs `task` right after the current callback, for output that need not wait for more; or as
-   * `flush` does, if the end of the turn has already begun.
+   * Runs `task` right after the current callback, for output that needs no batching. Behaves like `flush` if this
+   * tick's tasks are already running.
    */
   flushSoon(task: Task): void {
     if (this.#running) this.flush(task);
     else process.nextTick(task);
   }
 
-  /** Runs `task` after the flushes of this turn. Work and flushes that it adds run in the same turn. */
+  /** Runs `task` after this tick's flushes. Work and flushes that it schedules run in the same tick. */
   late(task: Task): void {
     this.#late.push(task);
     this.#schedule();
@@ -91,7 +91,7 @@ export class Tick {
   }
 }
 
-/** Runs up to `count` tasks in order, including tasks that are added meanwhile; returns how many ran. */
+/** Runs up to `count` tasks in order, including tasks appended along the way. Returns the number run. */
 function runUpTo(tasks: readonly Task[], count: number): number {
   let done = 0;
   while (done < tasks.length && done < count) {
@@ -104,12 +104,12 @@ function runUpTo(tasks: readonly Task[], count: number): number {
   return done;
 }
 
-/** Throws `error` as an uncaught exception, after the current code has run. */
+/** Rethrows `error` asynchronously, as an uncaught exception. */
 export function throwLater(error: unknown): void {
   queueMicrotask(() => {
     throw error;
   });
 }
 
-/** Shared by the whole process. */
+/** The process-wide scheduler. */
 export const turn = new Tick();

@@ -1,11 +1,11 @@
-/** Protobuf's base-128 varints, on plain numbers. */
+/** Protobuf base-128 varints, using numbers rather than bigints. */
 import { joinHalves } from "./bytes.js";
 
 const two32 = 2 ** 32;
-/** A varint of 64 bits, such as that of any negative integer. */
+/** Size of a 64-bit varint. Negative integers always have this size. */
 export const maxVarintBytes = 10;
 
-/** How many bytes `value`, a safe integer, takes as a varint. */
+/** Returns the encoded size of `value`, which must be a safe integer. */
 export function varintBytes(value: number): number {
   if (value < 0x80) return value < 0 ? maxVarintBytes : 1;
   if (value < 0x4000) return 2;
@@ -32,7 +32,7 @@ export function writeVarint(into: Uint8Array, at: number, value: number): number
   return end;
 }
 
-/** Two's complement of 64 bits: nine bytes with seven bits each, and one with the last bit. */
+/** 64-bit two's complement: nine bytes of seven bits each, plus one byte for the top bit. */
 function writeNegative(into: Uint8Array, at: number, value: number): number {
   let rest = BigInt.asUintN(64, BigInt(value));
   for (let i = 0; i < maxVarintBytes - 1; i++) {
@@ -43,7 +43,7 @@ function writeNegative(into: Uint8Array, at: number, value: number): number {
   return at + maxVarintBytes;
 }
 
-/** What `readVarint` found. The caller reuses one object, so that reading makes no garbage. */
+/** Output parameter of `readVarint`. Callers reuse one object to avoid allocations. */
 export interface VarintResult {
   /** The integer, `varintIncomplete` or `varintInvalid`. */
   value: number;
@@ -51,12 +51,12 @@ export interface VarintResult {
   next: number;
 }
 
-/** The varint continues beyond the bytes that are there. */
+/** The varint extends past the available bytes. */
 export const varintIncomplete = -1;
 /** The varint is longer than ten bytes, or its value is above 2^53. */
 export const varintInvalid = -2;
 
-/** Reads one unsigned varint from `bytes[start..end)`, which may end within the varint. */
+/** Reads one unsigned varint from `bytes[start..end)`, which may hold only part of it. */
 export function readVarint(
   bytes: Uint8Array,
   start: number,
@@ -88,14 +88,14 @@ export function readVarint(
   result.value = varintIncomplete;
 }
 
-/** A position in some bytes, which reading moves forward. */
+/** A read offset into a byte array. */
 export interface ByteCursor {
   at: number;
 }
 
 /**
- * Reads one signed varint at the cursor. Returns NaN if the varint is cut off or has more than 64
- * bits, and Infinity if its value is no safe integer.
+ * Reads one signed varint at the cursor. Returns NaN if it is truncated or exceeds 64 bits, and Infinity if its value
+ * is not a safe integer.
  */
 export function readInt64(bytes: Uint8Array, cursor: ByteCursor): number {
   const first = bytes[cursor.at];
@@ -113,7 +113,7 @@ function readLongInt64(bytes: Uint8Array, cursor: ByteCursor): number {
     const byte = bytes[cursor.at++];
     if (byte === undefined) return Number.NaN;
     const bits = byte & 0x7f;
-    // The first four bytes hold 28 bits; the fifth has bits of both halves.
+    // The first four bytes hold 28 bits; the fifth straddles the two 32-bit halves.
     if (i < 4) low |= bits << (7 * i);
     else if (i === 4) {
       low |= bits << 28;
@@ -129,12 +129,12 @@ function readLongInt64(bytes: Uint8Array, cursor: ByteCursor): number {
   return Number.NaN;
 }
 
-/** The lower half of a signed integer's two's complement, unsigned. */
+/** Returns the low 32 bits of a signed integer's two's complement, unsigned. */
 export function low32(value: number): number {
   return value >>> 0;
 }
 
-/** The upper half of a signed integer's two's complement, unsigned. */
+/** Returns the high 32 bits of a signed integer's two's complement, unsigned. */
 export function high32(value: number): number {
   return Math.floor(value / two32) >>> 0;
 }

@@ -1,6 +1,6 @@
 import { readFileSync } from "node:fs";
 
-/** The version in package.json, which is one folder up from the sources and two from dist/lib. */
+/** Reads the version from package.json, one directory above lib/ and two above dist/lib/. */
 export function packageVersion(): string {
   for (const place of ["../package.json", "../../package.json"]) {
     try {

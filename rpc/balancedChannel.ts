@@ -17,8 +17,8 @@ import { rpcDefaults } from "./options.js";
 const silentServerTrialMs = 30_000;
 
 /**
- * `pick_first`: all calls go to the first server that can be reached, until its connection is lost.
- * `round_robin`: calls go to all servers that can be reached, in turn.
+ * `pick_first`: all calls go to the first reachable server until its connection is lost.
+ * `round_robin`: calls rotate across all reachable servers.
  */
 export type BalancePolicy = "pick_first" | "round_robin";
 
@@ -38,24 +38,24 @@ const optionNames: OptionNames<BalancedChannelOptions> = {
 interface Attempts<Req = unknown> {
   readonly controller: MprpcController;
   readonly request: Req;
-  /** For all attempts together; Infinity for a stream without a timeout. */
+  /** Covers all attempts; Infinity for a stream without a timeout. */
   readonly deadline: number;
   readonly tried: Set<MprpcChannel>;
 }
 
 /**
- * One channel to several servers. When a server can't be reached or refuses a call without running
- * it, the call goes to the next server: to each at most once, and all within the call's deadline. A
- * call that a server may have run is not repeated.
+ * A load-balancing channel over several servers. If a server is unreachable or rejects a call without executing it, the
+ * call fails over to the next one, trying each at most once within the call's deadline. A call that may have been
+ * executed is never retried.
  */
 export class BalancedChannel implements RpcChannel {
   readonly channels: readonly MprpcChannel[];
   readonly #policy: BalancePolicy;
-  /** The time for a call that has no deadline of its own. */
+  /** Default timeout for calls that do not set one. */
   readonly callTimeoutMs: number;
-  /** The server that `pick_first` uses, and the one that `round_robin` uses next. */
+  /** Index of the current server for `pick_first`, or of the next one for `round_robin`. */
   #at = 0;
-  /** When `round_robin` may next try a server that has stopped answering. */
+  /** Earliest time at which `round_robin` may probe each unresponsive server. */
   readonly #nextTrials = new Map<MprpcChannel, number>();
 
   /** @throws RangeError for an empty list, an invalid port, or an option that is out of range. */
@@ -142,7 +142,7 @@ export class BalancedChannel implements RpcChannel {
     for (const channel of this.channels) channel.close();
   }
 
-  /** The server at which a failed call may be repeated; null if there is none. */
+  /** Returns the server to fail over to, or null if the call cannot be retried. */
   #nextFor({ controller, request, deadline, tried }: Attempts): MprpcChannel | null {
     if (!controller.notSent || controller.status !== RpcStatus.UNAVAILABLE) return null;
     if (!isRepeatable(request)) return null;
@@ -165,8 +165,8 @@ export class BalancedChannel implements RpcChannel {
   }
 
   /**
-   * Prefers connected servers that answer, and meanwhile connects to the others. A server whose process hangs still
-   * accepts connections, so only a call shows whether it answers again.
+   * Prefers connected, responsive servers and connects to the others in the background. A hung server still accepts
+   * connections, so only a call can detect that it has recovered.
    */
   #pickInTurn(tried: ReadonlySet<MprpcChannel>): MprpcChannel {
     const left = this.channels.filter((channel) => !tried.has(channel));

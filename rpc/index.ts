@@ -1,4 +1,4 @@
-/** What programs use that offer or call services. Generated code has `runtime.ts`. */
+/** Public API for RPC servers and clients. Generated code imports `runtime.ts` instead. */
 export { BalancedChannel } from "./balancedChannel.js";
 export type { BalancedChannelOptions, BalancePolicy } from "./balancedChannel.js";
 export {

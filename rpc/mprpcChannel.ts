@@ -36,8 +36,8 @@ export type MprpcChannelOptions = ChannelOptions & (ServerAddress | SeveralAddre
 
 export interface SeveralAddresses {
   /**
-   * Called before each attempt to connect: where this one server may be reached. When an attempt
-   * fails, or the server refuses the client's credentials, the next address is tried at once.
+   * Returns the server's candidate addresses; called before each connection attempt. If an attempt fails or the server
+   * rejects the credentials, the next address is tried immediately.
    */
   readonly addresses: () => readonly ServerAddress[];
 }
@@ -46,8 +46,8 @@ export interface ChannelOptions extends Partial<RpcOptions> {
   /** Use TLS, and verify the server's certificate. Default: plain TCP. */
   readonly tls?: ClientTlsOptions;
   /**
-   * Authenticates this client on each new connection, before any other call is sent. If the server
-   * refuses, the waiting calls fail with UNAUTHENTICATED. Default: no authentication.
+   * Authenticates the client on each new connection, before any other call is sent. If the server rejects the
+   * credentials, queued calls fail with UNAUTHENTICATED. Default: no authentication.
    */
   readonly credentials?: ChannelCredentials | undefined;
 }
@@ -70,39 +70,37 @@ const optionNames: OptionNames<ChannelOptions & ServerAddress & SeveralAddresses
 };
 
 /**
- * `idle`: no connection; the next call makes one. `connecting`: TCP, TLS or authentication is under
- * way. `backoff`: the last attempt failed, and calls fail at once until the wait is over.
+ * `idle`: not connected; the next call connects. `connecting`: TCP, TLS or authentication is in progress. `backoff`:
+ * the last attempt failed, and calls fail fast until the backoff expires.
  */
 export type ChannelState = "idle" | "connecting" | "ready" | "backoff" | "closed";
 
 /**
- * A client's connection to one server, as `MprpcChannel` of the C++ original. It is made when it is
- * first needed, and again after it was lost. Up to `maxQueuedCalls` calls may wait at once. Without calls the
- * connection does not keep the process alive.
+ * A client's channel to one server, like `MprpcChannel` in the C++ original. It connects lazily and reconnects on
+ * demand, queuing up to `maxQueuedCalls` calls. An idle connection does not keep the process alive.
  *
  *     idle ── call ──► connecting ── connected ──► ready
  *      ▲                  │  ▲                       │
  *      │           failed │  │ connectNow            │ lost
- *      └─ wait is over ─ backoff ◄── without reply ──┤
+ *      └─── expired ──── backoff ◄── without reply ──┤
  *      ▲                                             │ after a reply
  *      └─────────────────────────────────────────────┘
  */
 export class MprpcChannel implements RpcChannel {
-  /** Called when a connection is established, after the waiting calls were sent. */
+  /** Called when a connection is established, after the queued calls are sent. */
   onConnected: () => void = () => {};
   /**
-   * Called when an established connection is lost, after its calls have failed; when authentication
-   * fails; and when the server accepts no more calls on the connection, whose running calls
-   * continue. `gaveUp`: this side closed the connection, because a call ended early and a
-   * revision-1 server can't be told in any other way.
+   * Called when an established connection is lost (after its calls have failed), when authentication fails, and when
+   * the server starts draining the connection (in-flight calls continue). `closedToCancel` is true if the client closed
+   * the connection to abandon a call, the only way to cancel in protocol v1.
    */
   onConnectionLost: (error: RpcError, gaveUp: boolean) => void = () => {};
-  /** Called when an attempt to connect fails; if it was the last address, after the waiting calls have failed. */
+  /** Called when a connection attempt fails. If no address is left, the queued calls fail first. */
   onConnectFailed: (error: RpcError) => void = () => {};
 
   readonly #options: RpcOptions;
   readonly #kinds = new WeakMap<object, CallKind>();
-  /** Calls that are not sent yet; canceled ones stay here for a while. */
+  /** Calls not sent yet. Canceled calls are removed lazily. */
   readonly #waiting = new Fifo<ClientCall>();
   #canceledWaiting = 0;
   readonly #deadlines = new DeadlineTimer((now) => this.#expireCalls(now));
@@ -115,19 +113,19 @@ export class MprpcChannel implements RpcChannel {
   };
   readonly #callOwner: ClientCallOwner = { onCanceled: (call) => this.#onCanceled(call) };
   #connection: ClientConnection | null = null;
-  /** Connections that take no new calls, and close when their running calls have ended. */
+  /** Draining connections, which accept no new calls and close once their calls complete. */
   readonly #retired = new Set<ClientConnection>();
-  /** The socket of an attempt to connect. */
+  /** The socket of the connection attempt in progress. */
   #socket: Socket | null = null;
-  /** A connection on which `#credentials` authenticate, so that no other call may be sent yet. */
+  /** The connection whose authentication handshake is in progress; it carries no other calls yet. */
   #authenticating: ClientConnection | null = null;
-  /** How often in a row the channel has backed off. */
+  /** Number of consecutive backoffs. */
   #failuresInRow = 0;
   #retryAt = 0;
   #lastError: RpcError | null = null;
-  /** The server at one address refused the credentials, and the others have not been tried yet. */
+  /** An authentication error from one address, kept while the others are tried. */
   #refusal: RpcError | null = null;
-  /** How many connections in a row ended before the server sent a reply. */
+  /** Number of consecutive connections that closed without any reply. */
   #silentInRow = 0;
   #closed = false;
 
@@ -154,7 +152,7 @@ export class MprpcChannel implements RpcChannel {
     };
   }
 
-  /** The address of the last attempt to connect, or of the first one to come. */
+  /** Host of the most recently tried address, or of the first candidate. */
   get host(): string {
     return this.#dialer.address.host;
   }
@@ -163,12 +161,12 @@ export class MprpcChannel implements RpcChannel {
     return this.#dialer.address.port;
   }
 
-  /** The revision that the connected server speaks; undefined before its first reply. */
+  /** The connected server's protocol version; undefined until its first reply. */
   get revision(): 1 | 2 | undefined {
     return this.#connection?.revision;
   }
 
-  /** Whether the last connection ended without a reply, and the current one has had none. */
+  /** True if the last connection closed without a reply and the current one has not received any. */
   get silent(): boolean {
     return this.#silentInRow > 0 && this.revision === undefined;
   }
@@ -184,14 +182,14 @@ export class MprpcChannel implements RpcChannel {
     return this.#closed;
   }
 
-  /** The time for a call that has no deadline of its own. */
+  /** Default timeout for calls that do not set one. */
   get callTimeoutMs(): number {
     return this.#options.callTimeoutMs;
   }
 
   /**
-   * Starts one call. `request` must not change before `done` is called, because it may be encoded later.
-   * The `bytes` fields of the reply may be views of shared memory: copy those that you keep for long.
+   * Starts a call. `request` may be encoded later, so it must not be modified until `done` is called. The reply's
+   * `bytes` fields may be views of a shared buffer: copy any that you retain.
    */
   callMethod<Req, Res>(
     method: MethodDescriptor<Req, Res>,
@@ -225,7 +223,7 @@ export class MprpcChannel implements RpcChannel {
     return this.#startStream(this.#kindOf(method), controller, request, sink, () => {});
   }
 
-  /** Starts a call that has a stream of requests, of replies, or of both. */
+  /** Starts a client-streaming, server-streaming or bidirectional call. */
   #startStream(
     kind: CallKind,
     controller: MprpcController,
@@ -236,8 +234,8 @@ export class MprpcChannel implements RpcChannel {
     const now = performance.now();
     const { callTimeoutMs, streamWindowBytes } = this.#options;
     const { timeoutMs } = controller;
-    // A stream without a deadline must still begin in time: a revision-1 server never answers it,
-    // and meanwhile no other call can be sent.
+    // Even a stream without a deadline needs a setup timeout: a v1 server never replies to it, which would block all
+    // other calls.
     const beginBy = now + (timeoutMs ?? callTimeoutMs);
     const deadline = timeoutMs === undefined ? Infinity : beginBy;
     const requests = kind.messages === null ? null : requestsOf(request as Requests<unknown>);
@@ -262,7 +260,7 @@ export class MprpcChannel implements RpcChannel {
   ): void {
     const controller = options instanceof MprpcController ? options : new MprpcController(options);
     const connection = this.#connection;
-    // Revision 1 has no one-way calls, and before the first reply the revision is unknown.
+    // Protocol v1 has no one-way calls, and the version is unknown until the first reply.
     if (connection?.revision !== 2 || !connection.hasCapacity || this.#waiting.length > 0) {
       this.callMethod(method, controller, request, () => {});
     } else if (controller.isCanceled() || controller.signal?.aborted === true) {
@@ -276,12 +274,12 @@ export class MprpcChannel implements RpcChannel {
     }
   }
 
-  /** Connects even during `backoff`. Does nothing while connecting or connected. */
+  /** Connects immediately, even during `backoff`. No-op while connecting or connected. */
   connectNow(): void {
     if (this.#connection === null && !this.#closed && this.state !== "connecting") this.#connect();
   }
 
-  /** Ends the connection. Running calls fail with CANCELLED, later ones with UNAVAILABLE. */
+  /** Closes the channel. In-flight calls fail with CANCELLED, later calls with UNAVAILABLE. */
   close(): void {
     if (this.#closed) return;
     this.#closed = true;
@@ -323,7 +321,7 @@ export class MprpcChannel implements RpcChannel {
     if (!call.ended) this.#deadlines.watch(call.deadline, now);
   }
 
-  /** Queues a call that can't be sent now, or makes it fail. */
+  /** Queues a call that can't be sent yet, or fails it if queuing is not possible. */
   #queue(call: ClientCall, now: number): void {
     if (this.#closed) {
       call.fail("the channel is closed", RpcStatus.UNAVAILABLE, true);
@@ -331,7 +329,7 @@ export class MprpcChannel implements RpcChannel {
       const text = this.#lastError?.message ?? `${this.#address} can't be reached`;
       call.fail(text, RpcStatus.UNAVAILABLE, true, this.#lastError ?? undefined);
     } else if (this.#waiting.length >= this.#options.maxQueuedCalls) {
-      const text = `${this.#options.maxQueuedCalls} calls wait for ${this.#address} already`;
+      const text = `too many calls queued for ${this.#address} (maxQueuedCalls is ${this.#options.maxQueuedCalls})`;
       call.fail(text, RpcStatus.RESOURCE_EXHAUSTED, true);
     } else {
       this.#waiting.push(call);
@@ -352,9 +350,9 @@ export class MprpcChannel implements RpcChannel {
   }
 
   /**
-   * Takes the oldest call, with one exception. When the first call of a connection reaches its deadline
-   * before the server has replied, the connection is closed. If that happens repeatedly, the oldest of
-   * many waiting calls always has too little time left, so the one with the latest deadline goes first.
+   * Dequeues the oldest call, with one exception. A connection is closed if its first call times out. If that keeps
+   * happening, the oldest queued call always has too little time left, so the call with the latest deadline is sent
+   * first.
    */
   #shiftWaiting({ revision }: ClientConnection): ClientCall | undefined {
     const isOldestLate = revision === undefined && this.#silentInRow > 1;
@@ -367,7 +365,7 @@ export class MprpcChannel implements RpcChannel {
     if (this.#connection?.hasCapacity === true) this.#sendWaiting();
   }
 
-  /** Canceled calls leave the queue together, when they are more than half of it. */
+  /** Purges canceled calls in bulk once they make up more than half of the queue. */
   #dropCanceled(): void {
     this.#canceledWaiting++;
     if (this.#canceledWaiting * 2 <= this.#waiting.length) return;
@@ -375,7 +373,7 @@ export class MprpcChannel implements RpcChannel {
     this.#canceledWaiting = 0;
   }
 
-  /** Ends the calls whose deadlines have passed; returns the earliest deadline that is left. */
+  /** Fails the calls whose deadlines have expired. Returns the earliest remaining deadline. */
   #expireCalls(now: number): number {
     let earliest = Infinity;
     const expired: ClientCall[] = [];
@@ -397,8 +395,8 @@ export class MprpcChannel implements RpcChannel {
     for (const call of expired) {
       call.fail(text, RpcStatus.DEADLINE_EXCEEDED, call.carrier === null);
     }
-    // Only now, because this may close the connection and make its other calls fail. The server
-    // needs no cancel: it knows the deadline.
+    // Abandon in a second pass, because it may close the connection and fail its other calls. No cancel frame is
+    // needed: the server enforces the deadline itself.
     for (const call of expired) call.carrier?.abandon(call, false);
     if (this.#connection?.hasCapacity === true) this.#sendWaiting();
     return earliest;
@@ -440,7 +438,7 @@ export class MprpcChannel implements RpcChannel {
     else this.#onUnauthenticated(connection, unauthenticated(this.#address, failure));
   }
 
-  /** Sends calls only on `connection`. */
+  /** Returns a channel bound to `connection`. */
   #channelOver(connection: ClientConnection): UnaryChannel {
     return {
       callMethod: (method, controller, request, done) => {
@@ -488,7 +486,7 @@ export class MprpcChannel implements RpcChannel {
     if (error !== null) this.onConnectionLost(error, false);
   }
 
-  /** Limits the sockets to a server that refuses new calls and never answers the old ones. */
+  /** Bounds the number of sockets to a server that drains connections but never completes their calls. */
   #dropOldestRetired(): void {
     if (this.#retired.size <= maxRetiredConnections) return;
     const [oldest] = this.#retired;
@@ -499,7 +497,7 @@ export class MprpcChannel implements RpcChannel {
   #sendElsewhere(call: ClientCall): boolean {
     if (this.#closed || !call.recall()) return false;
     const now = performance.now();
-    // A stream that had begun without a deadline must begin in time once more; see `#startStream`.
+    // A resent stream without a deadline needs a new setup timeout; see `#startStream`.
     if (call.deadline === Infinity)
       call.deadline = now + (call.controller.timeoutMs ?? this.#options.callTimeoutMs);
     this.#place(call, now);
@@ -512,8 +510,8 @@ export class MprpcChannel implements RpcChannel {
     this.#connection = null;
     if (this.#closed) return;
     this.#silentInRow = everReplied ? 0 : this.#silentInRow + 1;
-    // A server that closed the connection without a reply will probably do so again. But if this
-    // side closed it, the server is not at fault, and the waiting calls go to the next connection.
+    // A server that closed the connection without replying will probably do so again. If the client closed it, the
+    // server is not at fault, and the queued calls move to a new connection.
     if (everReplied || connection.gaveUp) {
       this.#keepAddress();
       if (this.#waiting.length > 0) this.#connect();
@@ -523,20 +521,20 @@ export class MprpcChannel implements RpcChannel {
     this.onConnectionLost(error, connection.gaveUp);
   }
 
-  /** The server has answered at the last address. */
+  /** Records that the current address works, and resets the backoff. */
   #keepAddress(): void {
     this.#failuresInRow = 0;
     this.#refusal = null;
     this.#dialer.keepAddress();
   }
 
-  /** Once all addresses have failed, the channel backs off. */
+  /** Tries the next address, or backs off if all have failed. */
   #tryNextAddress(error: RpcError): void {
     if (this.#dialer.nextAddress()) {
       this.#connect();
       return;
     }
-    // A refusal tells the caller more than another address where nobody answers.
+    // An authentication error is more informative than a later connection failure.
     const reason = this.#refusal ?? error;
     this.#refusal = null;
     this.#backOff(reason);
@@ -557,7 +555,9 @@ export class MprpcChannel implements RpcChannel {
   }
 }
 
-/** @throws RangeError for an invalid port: Node would throw only in the first call, and calls never throw. */
+/**
+ * @throws RangeError for an invalid port. Node would otherwise throw during the first call, and calls must not throw.
+ */
 function takeAddresses(
   options: Partial<RpcOptions> & (ServerAddress | SeveralAddresses),
 ): [() => readonly ServerAddress[], Partial<RpcOptions>] {
@@ -583,7 +583,7 @@ function mayGoOn({ controller, carrier }: ClientCall, now: number): boolean {
 
 const deadlinePassedText = "the deadline had passed before the call could be sent";
 
-/** Failures after which it is unknown whether the server would accept the credentials. */
+/** Statuses that do not imply that the server rejected the credentials. */
 const undecided: readonly RpcStatus[] = [
   RpcStatus.CANCELLED,
   RpcStatus.DEADLINE_EXCEEDED,

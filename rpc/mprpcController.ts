@@ -22,7 +22,7 @@ export type Metadata = readonly MetadataEntry[];
 
 export const noMetadata: Metadata = Object.freeze([]);
 
-/** Metadata that has arrived and is decoded when it is first read. */
+/** Received metadata, decoded on first access. */
 export class ArrivedMetadata {
   readonly decode: () => Metadata;
 
@@ -33,41 +33,37 @@ export class ArrivedMetadata {
 
 export interface CallOptions {
   /**
-   * How long to wait for the reply, or for the end of the stream. With 0 or less the call fails
-   * with DEADLINE_EXCEEDED and is not sent. `Infinity`: no limit. Default: the channel's
-   * `callTimeoutMs` for a reply, and no limit for a stream that has begun.
+   * Timeout for the reply or for the entire stream, in ms. With 0 or less, the call fails with DEADLINE_EXCEEDED
+   * without being sent. `Infinity` disables it. Default: the channel's `callTimeoutMs` for a unary call, and no limit
+   * for an established stream.
    */
   readonly timeoutMs?: number | undefined;
   readonly metadata?: Metadata | undefined;
-  /** Cancels the call when it is aborted. */
+  /** Aborting this signal cancels the call. */
   readonly signal?: AbortSignal | undefined;
   /**
-   * For a handler that makes calls: the controller of the call that it answers. The new call ends
-   * with that one, when its deadline passes or its client cancels or disconnects.
+   * For calls made from a handler: the controller of the incoming call. Its deadline and cancellation, including a
+   * client disconnect, propagate to the new call.
    */
   readonly parent?: MprpcController | undefined;
-  /**
-   * Waits while the server can't be reached, until the deadline passes, instead of failing with
-   * UNAVAILABLE.
-   */
+  /** While the server is unreachable, wait until the deadline instead of failing with UNAVAILABLE. */
   readonly waitForReady?: boolean | undefined;
-  /** Repeats the call if it fails. Default: a call that a server may have run is never repeated. */
+  /** Retry policy. Default: a call that the server may have executed is never retried. */
   readonly retry?: RetryPolicy | undefined;
 }
 
 /**
- * When a failed call is repeated, in gRPC's terms. All attempts together have the time of one call.
- * A stream is repeated only before its first reply has arrived, and if the client streams requests,
- * only before the server has taken half a window of them.
+ * A retry policy, modeled on gRPC's. The call's timeout covers all attempts. A stream is retried only before its first
+ * reply, and a request stream only until the server has consumed half a window of it.
  */
 export interface RetryPolicy {
-  /** With the first one. */
+  /** Maximum number of attempts, including the first. */
   readonly maxAttempts: number;
-  /** The pause before the second attempt is random and up to twice as long. Default: 50. */
+  /** The first retry waits a random time between this and twice this. Default: 50. */
   readonly initialBackoffMs?: number;
-  /** The bound doubles with each attempt, up to this. Default: 1000. */
+  /** Cap on the backoff, whose upper bound doubles with each attempt. Default: 1000. */
   readonly maxBackoffMs?: number;
-  /** The failures after which the call is repeated. Default: UNAVAILABLE. */
+  /** Statuses that trigger a retry. Default: UNAVAILABLE. */
   readonly retryableStatusCodes?: readonly RpcStatus[];
 }
 
@@ -86,35 +82,35 @@ const retryOptionNames: OptionNames<RetryPolicy> = {
   retryableStatusCodes: true,
 };
 
-/** The options that may take several attempts at a call. */
+/** The call options that can cause multiple attempts. */
 export type RetryOptions = Pick<CallOptions, "waitForReady" | "retry">;
 
 /** The client that a call came from. All calls of a connection share this object. */
 export interface CallOrigin {
-  /** The revision of the wire format that the client speaks: see docs/reference/wire.md. */
+  /** The client's wire protocol version; see docs/reference/wire.md. */
   readonly revision: 1 | 2;
-  /** Address and port of the client, for people to read. */
+  /** The client's address and port, for display. */
   readonly peer: string;
   /** Whether the connection uses TLS. */
   readonly encrypted?: boolean | undefined;
-  /** The connection uses TLS or stays within this machine, so that passwords may be sent over it. */
+  /** True if the connection uses TLS or loopback, and so is safe for passwords. */
   readonly isPrivate?: boolean | undefined;
   /** Undefined without TLS, or when the client has sent no certificate. */
   readonly identity?: PeerIdentity | undefined;
-  /** For a client of gRPC: whether more than `maxOutputBytes` of its replies wait for it to read them. */
+  /** gRPC clients only: returns true if more than `maxOutputBytes` of replies are buffered. */
   readonly isOutputFull?: () => boolean;
   /** Undefined until the client has authenticated. */
   principal?: Principal | undefined;
-  /** Called by a service that `authenticates`. Sets `principal` for all later calls. */
+  /** Called by an authentication service to set `principal` for all later calls. */
   authenticate?: ((principal: Principal) => void) | undefined;
   /**
-   * Set by a handler. Called once when a revision-1 connection has ended. `finished`: the client
-   * closed it, and every request had been answered.
+   * Set by a handler; called once when a protocol v1 connection closes. `finished` is true if the client closed it
+   * after every request had received a reply.
    */
   onEnded?: ((finished: boolean) => void) | undefined;
 }
 
-/** A running call. */
+/** An in-flight call. */
 interface Cancellable {
   cancel(controller: MprpcController): void;
 }
@@ -124,40 +120,37 @@ interface Failure {
   readonly text: string;
   readonly cause: unknown;
   readonly details: readonly ErrorDetail[];
-  /** What `MprpcController.error` has returned. */
+  /** Cached result of `MprpcController.error`. */
   error: RpcError | null;
 }
 
 const noOrigin: CallOrigin = { revision: 2, peer: "" };
-/** Shared, because a server makes a controller for each call. */
+/** Shared to avoid an allocation, since a server creates a controller for every call. */
 const noOptions: CallOptions = {};
 
 /**
- * The options and the outcome of one call, as protobuf's `RpcController` in the C++ original. A
- * client makes one for each call, or reuses one after `reset`; the server passes one to the handler.
+ * Holds the options and outcome of one call, like protobuf's `RpcController` in the C++ original. A client creates one
+ * per call or reuses it after `reset`; the server passes one to each handler.
  */
 export class MprpcController {
-  /** Client: as in `CallOptions`. */
+  /** Client: see `CallOptions`. */
   timeoutMs: number | undefined;
   signal: AbortSignal | undefined;
-  /**
-   * Client, after a failure: true when the server has certainly not run the call, so that it is
-   * safe to repeat.
-   */
+  /** Client, after a failure: true if the server is known not to have executed the call, so it is safe to retry. */
   notSent = false;
   /**
-   * Client: as in `CallOptions`. Not declared as a field, so that a controller without these options,
-   * such as each one in a server, need not store it.
+   * Client: see `CallOptions`. Uses `declare` so that controllers without retry options, including all server-side
+   * ones, do not allocate the field.
    */
   declare repeat?: RetryOptions | undefined;
-  /** Server: when the client stops waiting, on the clock of `performance.now`; Infinity: never. */
+  /** Server: the call's deadline in `performance.now` time, or Infinity. */
   deadline = Infinity;
   origin: CallOrigin = noOrigin;
 
   #metadata: Metadata | ArrivedMetadata;
   #replyMetadata: Metadata | ArrivedMetadata = noMetadata;
   #trailingMetadata: Metadata | ArrivedMetadata = noMetadata;
-  /** One object instead of a field for each part, because most calls don't fail. */
+  /** Grouped in one object to keep the controllers of successful calls small. */
   #failure: Failure | null = null;
   #canceled = false;
   #abort: AbortController | null = null;
@@ -184,7 +177,7 @@ export class MprpcController {
     if (left < Infinity) this.timeoutMs = Math.min(left, this.timeoutMs ?? Infinity);
   }
 
-  /** What the client sends beside the request. */
+  /** Request metadata, sent by the client. */
   get metadata(): Metadata {
     const metadata = this.#metadata;
     if (!(metadata instanceof ArrivedMetadata)) return metadata;
@@ -195,7 +188,7 @@ export class MprpcController {
     this.#metadata = metadata;
   }
 
-  /** What the server sends beside the reply, or with the first message of a stream. */
+  /** Metadata sent by the server with the reply, or with the first message of a stream. */
   get replyMetadata(): Metadata {
     const metadata = this.#replyMetadata;
     if (!(metadata instanceof ArrivedMetadata)) return metadata;
@@ -206,7 +199,7 @@ export class MprpcController {
     this.#replyMetadata = metadata;
   }
 
-  /** What the server sends with the end of a stream. */
+  /** Metadata sent by the server at the end of a stream. */
   get trailingMetadata(): Metadata {
     const metadata = this.#trailingMetadata;
     if (!(metadata instanceof ArrivedMetadata)) return metadata;
@@ -217,7 +210,7 @@ export class MprpcController {
     this.#trailingMetadata = metadata;
   }
 
-  /** Clears everything, options included. Not while the call is running. */
+  /** Clears all state, including the options. Must not be called while the call is in flight. */
   reset(): void {
     this.timeoutMs = undefined;
     this.metadata = noMetadata;
@@ -248,22 +241,22 @@ export class MprpcController {
     return this.#failure === null ? RpcStatus.OK : this.#failure.status;
   }
 
-  /** What went wrong, for people to read; empty when nothing did. */
+  /** Returns the human-readable error message, or an empty string if the call has not failed. */
   errorText(): string {
     return this.#failure === null ? "" : this.#failure.text;
   }
 
-  /** The error behind the failure, if there is one. It is not sent to the other side. */
+  /** The underlying error, if any. It is not sent to the peer. */
   get cause(): unknown {
     return this.#failure?.cause;
   }
 
-  /** Messages that the handler added to the failure; see `findDetail`. */
+  /** Error details attached by the handler; see `findDetail`. */
   get details(): readonly ErrorDetail[] {
     return this.#failure === null ? noDetails : this.#failure.details;
   }
 
-  /** The failure as an error to throw; only when `failed()`. */
+  /** Returns the failure as an RpcError. Valid only if `failed()`. */
   error(): RpcError {
     const failure = this.#failure;
     if (failure === null) return new RpcError(RpcStatus.UNKNOWN, "the call has not failed");
@@ -274,8 +267,8 @@ export class MprpcController {
   }
 
   /**
-   * Makes the call fail with `status`, a text for people and details for programs. OK, and any
-   * number that is not a status, becomes UNKNOWN.
+   * Fails the call with `status`, a human-readable reason and machine-readable details. OK and invalid status codes
+   * become UNKNOWN.
    */
   setFailed(
     reason: string,
@@ -289,8 +282,8 @@ export class MprpcController {
   }
 
   /**
-   * Makes the call fail with what a handler threw. An RpcError keeps its status, text and details;
-   * anything else becomes INTERNAL, and the client learns nothing more of it.
+   * Fails the call with a handler's exception. An RpcError keeps its status, message and details; anything else becomes
+   * INTERNAL and is not disclosed to the client.
    */
   setThrown(thrown: unknown): void {
     // `thrown` came from `error()`, so the failure is already recorded.
@@ -299,13 +292,13 @@ export class MprpcController {
       this.setFailed(thrown.message, thrown.status, thrown, thrown.details);
       return;
     }
-    // Without a cause, nobody would report that the handler has failed.
+    // Always set a cause, or the handler's failure would not be reported to `onError`.
     this.setFailed("the handler failed", RpcStatus.INTERNAL, thrown ?? asError(thrown));
   }
 
   /**
-   * Client: cancels the call, which fails with CANCELLED unless it has already ended.
-   * @throws what the first failing listener threw, after all listeners were called.
+   * Client: cancels the call, which fails with CANCELLED unless it has already completed.
+   * @throws the first exception thrown by a listener, after all listeners have run.
    */
   startCancel(): void {
     if (this.#canceled) return;
@@ -317,7 +310,7 @@ export class MprpcController {
     if (listeners !== null) callEach(listeners);
   }
 
-  /** Server: whether the client has canceled the call or disconnected, or its deadline has passed. */
+  /** Server: returns true if the client canceled the call or disconnected, or the deadline expired. */
   isCanceled(): boolean {
     return this.#canceled;
   }
@@ -333,16 +326,16 @@ export class MprpcController {
 
   #abortReason(): RpcError {
     if (this.failed()) return this.error();
-    return new RpcError(RpcStatus.CANCELLED, "the client no longer waits");
+    return new RpcError(RpcStatus.CANCELLED, "the client canceled the call or disconnected");
   }
 
-  /** Calls `callback` when the call is canceled, or at once if it already is. */
+  /** Calls `callback` when the call is canceled, or immediately if it already is. */
   notifyOnCancel(callback: () => void): void {
     if (this.#canceled) callback();
     else (this.#listeners ??= []).push(callback);
   }
 
-  /** Server: the revision of the wire format that the client speaks. */
+  /** Server: the client's wire protocol version. */
   get revision(): 1 | 2 {
     return this.origin.revision;
   }
@@ -353,8 +346,8 @@ export class MprpcController {
   }
 
   /**
-   * Server: how long the client will still wait, in ms; 0 when the call is canceled, Infinity
-   * without a deadline. Calls that a handler makes with `parent` take over its deadline.
+   * Server: returns the time until the deadline in ms; 0 if the call is canceled, Infinity if it has no deadline. Calls
+   * made with `parent` inherit this deadline.
    */
   remainingMs(): number {
     if (this.#canceled) return 0;
@@ -362,14 +355,14 @@ export class MprpcController {
   }
 
   /**
-   * Client: whether the call may pass its deadline while a reply is arriving on its connection, because
-   * a large reply takes long on a slow link. A subclass that returns true must end the call itself.
+   * Client: if true, the deadline is extended while a reply is being received on the connection, since large replies
+   * are slow on slow links. A subclass that returns true must enforce its own timeout.
    */
   get waitsForProgress(): boolean {
     return false;
   }
 
-  /** Sets what `startCancel` cancels; null when the call has ended. */
+  /** Sets the call that `startCancel` cancels; null once the call has completed. */
   setRunning(running: Cancellable | null): void {
     this.#running = running;
   }

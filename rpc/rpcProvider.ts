@@ -21,11 +21,11 @@ import { serverTlsOptionNames, type ServerTlsOptions } from "./tls/tlsOptions.js
 export type { Address } from "./server/listener.js";
 
 export interface RpcProviderOptions extends Partial<RpcOptions> {
-  /** Called when a handler fails because of a bug, or a client violates the protocol or a limit. */
+  /** Called when a handler fails unexpectedly, or a client violates the protocol or a limit. */
   readonly onError?: (error: Error, context: ServerErrorContext) => void;
-  /** Accepts TLS connections only, unless it has `allowPlain`. Default: plain TCP only. */
+  /** Requires TLS on all connections, unless `allowPlain` is set. Default: plaintext only. */
   readonly tls?: ServerTlsOptions;
-  /** They run around every call of every service. The first in the list sees each call first. */
+  /** Interceptors that wrap every call of every service, outermost first. */
   readonly interceptors?: readonly Interceptor[];
 }
 
@@ -37,29 +37,29 @@ const optionNames: OptionNames<RpcProviderOptions> = {
 };
 
 export interface ProviderLoad extends ListenerTraffic {
-  /** Calls that a limit of the provider has refused. */
+  /** Number of calls rejected by the provider's limits. */
   readonly refused: number;
-  /** `ended`: how many calls have ended with each `RpcStatus`. */
+  /** Per-method statistics; `ended` counts completed calls by `RpcStatus`. */
   readonly methods: readonly { readonly method: MethodDescriptor; readonly ended: Float64Array }[];
 }
 
-/** What a provider has in common with servers of other wire formats. */
+/** Provider state shared with servers for other protocols, such as gRPC. */
 export interface SharedProvider extends ProviderContext {
   readonly tls: ServerTlsOptions | null;
   readonly interceptors: readonly Interceptor[];
-  /** One for each port on which clients can call the services. */
+  /** One listener per port that serves the services. */
   readonly listeners: { readonly traffic: ListenerTraffic }[];
-  /** The ports whose clients count for `maxConnections`. */
+  /** The listeners whose connections count toward `maxConnections`. */
   readonly group: Counted[];
 }
 
-/** Offers services on a port: the server of the RPC framework. */
+/** The RPC server: serves registered services on a port. */
 export class RpcProvider {
-  /** What other servers need to offer the same services: see `GrpcServer`. */
+  /** State that lets other servers serve the same services; see `GrpcServer`. */
   readonly shared: SharedProvider;
   readonly #listener: Listener<ServerConnection>;
 
-  /** @throws RangeError for an option that is out of range; TypeError for an unknown one; Error for invalid TLS credentials. */
+  /** @throws RangeError for an out-of-range option, TypeError for an unknown one, Error for invalid TLS credentials. */
   constructor(given: RpcProviderOptions = {}) {
     checkOptionNames("RpcProvider", given, optionNames);
     checkOptionNames("tls", given.tls ?? undefined, serverTlsOptionNames);
@@ -80,12 +80,12 @@ export class RpcProvider {
     this.shared.listeners.push(this.#listener);
   }
 
-  /** How many clients are connected. */
+  /** Number of connected clients. */
   get connections(): number {
     return this.#listener.connections.size;
   }
 
-  /** Clients that count for `maxConnections`, also those of gRPC. */
+  /** Number of clients counted toward `maxConnections`, including gRPC clients. */
   get clients(): number {
     return this.shared.group.reduce((sum, { clients }) => sum + clients, 0);
   }
@@ -94,7 +94,7 @@ export class RpcProvider {
     return this.shared.options.maxConnections;
   }
 
-  /** What has been done since the provider was made, also for gRPC clients. */
+  /** Cumulative call and traffic statistics, including gRPC. */
   get load(): ProviderLoad {
     const { listeners, load, methods } = this.shared;
     const traffic = listeners.map((listener) => listener.traffic);
@@ -107,15 +107,15 @@ export class RpcProvider {
     };
   }
 
-  /** The services, in the order of `notifyService`. */
+  /** The registered services, in registration order. */
   get services(): readonly ServiceDescriptor[] {
     return this.shared.methods.services;
   }
 
   /**
-   * Offers a service.
-   * @throws Error when a service of the same name is offered already. Packages count only for services that were
-   * generated with `--full-names`.
+   * Registers a service.
+   * @throws Error if a service with the same name is already registered. The package is part of the name only for
+   *   services generated with `--full-names`.
    */
   notifyService(service: RpcService): void {
     const { methods, interceptors } = this.shared;
@@ -123,26 +123,25 @@ export class RpcProvider {
   }
 
   /**
-   * Listens, and resolves with the address; for port 0 it contains the port that the system chose.
-   * @throws RpcError with UNAVAILABLE when the address is in use or not this machine's, or when
-   * `close` was called meanwhile.
+   * Starts listening and resolves with the bound address. Port 0 selects a free port.
+   * @throws RpcError with UNAVAILABLE if the address is in use or not local, or if `close` is called first.
    */
   run(host: string, port: number): Promise<Address> {
     return this.#listener.listen(host, port);
   }
 
   /**
-   * Uses the current TLS credentials for new connections. The provider does this by itself at each
-   * new connection; calling it tells whether the new credentials are valid.
-   * @throws Error when they are invalid; the old ones then stay in use.
+   * Reloads the TLS credentials for new connections. This happens automatically on each new connection; call it to
+   * validate new credentials immediately.
+   * @throws Error if they are invalid; the old ones stay in use.
    */
   reloadTls(): void {
     this.#listener.reloadTls();
   }
 
   /**
-   * Accepts no more connections and calls, waits up to `graceMs` until the running calls are
-   * answered, and closes. Further calls of `close` return the same promise.
+   * Stops accepting connections and calls, waits up to `graceMs` for in-flight calls to complete, then closes. Repeated
+   * calls return the same promise.
    */
   close(graceMs: number = rpcLimits.closeGraceMs): Promise<void> {
     return this.#listener.close(graceMs);

@@ -1,4 +1,4 @@
-/** Spans for OpenTelemetry: one for each call, at the client and at the server. */
+/** OpenTelemetry tracing: one client span and one server span per call. */
 import { createRequire } from "node:module";
 import type * as OpenTelemetry from "@opentelemetry/api";
 import type { Context, Span, SpanKind, Tracer } from "@opentelemetry/api";
@@ -19,10 +19,10 @@ import { interceptService } from "./server/interceptService.js";
 
 type Api = typeof OpenTelemetry;
 
-/** Where version 1 of the API keeps what the application registers. */
+/** The global key under which OpenTelemetry API v1 stores registered providers. */
 const registry = Symbol.for("opentelemetry.js.api.1");
 
-/** Null when the application has registered nothing: loading the API would be a tenth of the start of a node. */
+/** Returns null if the application registered nothing; loading the API would add 10% to node startup time. */
 function loadApi(): Api | null {
   if (!(registry in globalThis)) return null;
   try {
@@ -38,7 +38,7 @@ function tracing(): Tracing | null {
   if (api === null) return null;
   const provider = api.trace.getTracerProvider();
   const scope = ["mprpc-raft", packageVersion()] as const;
-  // The API registers each provider behind a proxy, which has no delegate before that.
+  // The API wraps the provider in a proxy, which has no delegate until one is registered.
   const tracer =
     "getDelegateTracer" in provider
       ? (provider as InstanceType<Api["ProxyTracerProvider"]>).getDelegateTracer(...scope)
@@ -47,21 +47,21 @@ function tracing(): Tracing | null {
 }
 
 /**
- * Returns a channel that makes a span for each call, and sends its context in the metadata. Without a registered
- * tracer provider of `@opentelemetry/api` it returns `channel` itself.
+ * Returns a channel that creates a span for each call and propagates its context in the metadata. Returns `channel`
+ * itself if no `@opentelemetry/api` tracer provider is registered.
  */
 export function traceChannel(channel: RpcChannel & Partial<ServerAddress>): RpcChannel {
   const found = tracing();
   return found === null ? channel : interceptChannel(channel, found.client(channel));
 }
 
-/** As `traceChannel`, for the calls that a service answers. */
+/** The server-side counterpart of `traceChannel`. */
 export function traceService(service: RpcService): RpcService {
   const found = tracing();
   return found === null ? service : interceptService(service, [found.server()]);
 }
 
-/** A server is not to blame for the other failures: OpenTelemetry's conventions for gRPC. */
+/** Statuses that mark a server span as failed, per OpenTelemetry's gRPC conventions. */
 const serverErrors: ReadonlySet<RpcStatus> = new Set([
   RpcStatus.UNKNOWN,
   RpcStatus.DEADLINE_EXCEEDED,
@@ -92,7 +92,7 @@ class Tracing {
       });
       const { controller } = call;
       controller.metadata = [
-        // An attempt before this one may have left its own context.
+        // Drop any trace context left by a previous attempt.
         ...controller.metadata.filter(({ key }) => !fields.has(key)),
         ...Array.from(fields, ([key, value]) => ({ key, value: Buffer.from(value) })),
       ];
@@ -143,7 +143,7 @@ class CallSpan {
     this.#isError = isError;
   }
 
-  /** Passes the call on inside the span, which ends with the reply or with the stream. */
+  /** Runs the call inside the span, which ends when the reply arrives or the stream ends. */
   async follow(next: CallNext, call: InterceptedCall): Promise<InterceptedReply> {
     try {
       const reply = await this.#within(() => next(call));
@@ -162,7 +162,7 @@ class CallSpan {
       return {
         next: async () => {
           try {
-            // A handler that is a generator runs in here.
+            // A generator handler's body runs during `next`, so it needs the span's context.
             const result = await this.#within(() => iterator.next());
             if (result.done === true) this.#end(RpcStatus.OK);
             return result;
@@ -195,7 +195,7 @@ class CallSpan {
   }
 
   #end(status: RpcStatus): void {
-    // False when the span has ended already.
+    // The span has already ended.
     if (!this.#span.isRecording()) return;
     this.#span.setAttribute("rpc.response.status_code", statusName(status));
     this.#span.end();

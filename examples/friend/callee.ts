@@ -1,4 +1,4 @@
-/** The server: offers the FriendService until SIGINT or SIGTERM. Arguments: [PORT [HOST]] */
+/** Example server: serves FriendService until SIGINT or SIGTERM. Arguments: [PORT [HOST]] */
 import { RpcProvider } from "mprpc-raft/rpc";
 import type { GetFriendsListRequest, GetFriendsListResponse } from "./gen/messages.js";
 import { FiendServiceRpc } from "./gen/services.js";
@@ -26,7 +26,7 @@ const stop = (): void => void provider.close();
 process.once("SIGINT", stop);
 process.once("SIGTERM", stop);
 
-// The defaults are the address that is compiled into the client of the C++ example.
+// The defaults match the address hard-coded in the C++ example client.
 const [port = "7788", host = "127.0.1.1"] = process.argv.slice(2);
 const address = await provider.run(host, Number(port));
 console.log(`FriendService on ${address.host}:${address.port}`);

@@ -1,4 +1,4 @@
-"""Prints the friends of a user, from the server examples/friend/callee.ts: python3 friends.py [USER [PORT [HOST]]]"""
+"""Prints a user's friends, fetched from examples/friend/callee.ts: python3 friends.py [USER [PORT [HOST]]]"""
 
 import sys
 
@@ -13,6 +13,6 @@ with Client(host, port) as client:
 response = fields(reply.message)
 result = fields(first(response, 1, b""))
 if first(result, 1) != 0:
-    sys.exit(f"refused: {first(result, 2, b'').decode()}")
+    sys.exit(f"error: {first(result, 2, b'').decode()}")
 for number, name in enumerate(response.get(2, []), 1):
     print(f"{number}. {name.decode()}")

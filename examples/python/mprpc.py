@@ -1,6 +1,6 @@
-"""A client for mprpc (revision 2), written from docs/reference/wire.md with the standard library alone.
+"""An mprpc protocol v2 client, written from docs/reference/wire.md using only the standard library.
 
-It uses one connection and one thread. Messages are bytes: `field` and `fields` write and read small
+It uses one connection and one thread. Messages are bytes: `field` and `fields` encode and decode simple
 ones. If you have a protobuf library, use its SerializeToString and FromString instead.
 
     with Client("127.0.1.1", 7788) as client:
@@ -24,18 +24,18 @@ STATUS_NAMES = (
 
 
 class RpcError(Exception):
-    """A call that did not end with OK."""
+    """A call that completed with a non-OK status."""
 
     def __init__(self, status, text, details=(), not_run=False):
         self.code = STATUS_NAMES[status] if status < len(STATUS_NAMES) else "UNKNOWN"
         super().__init__(f"{self.code}: {text}")
         self.text = text
-        self.details = details  # pairs of a message's full name and its bytes
-        self.not_run = not_run  # the server refused the call, so it can be repeated
+        self.details = details  # (fully qualified type name, serialized message) pairs
+        self.not_run = not_run  # the server did not execute the call, so it is safe to retry
 
 
 class Reply:
-    """A reply, or one message of a stream, with the metadata that came with it."""
+    """A reply, or one message of a stream, with its metadata."""
 
     def __init__(self, message, metadata):
         self.message = message
@@ -52,7 +52,7 @@ def varint(value):
 
 
 def field(number, value):
-    """One field: a varint for an int, length-delimited for bytes; nothing for 0 and b""."""
+    """Encodes one field: ints as varints, bytes as length-delimited. Omits 0 and b""."""
     if not value:
         return b""
     if isinstance(value, int):
@@ -61,7 +61,7 @@ def field(number, value):
 
 
 def fields(data):
-    """A message as {number: [values]}: ints for varints, bytes for the rest."""
+    """Decodes a message to {number: [values]}: ints for varints, bytes for the rest."""
     found, at = {}, 0
 
     def read_varint():
@@ -69,7 +69,7 @@ def fields(data):
         value = shift = 0
         while True:
             if at >= len(data):
-                raise ValueError("a varint goes on beyond its message")
+                raise ValueError("truncated varint")
             byte = data[at]
             at += 1
             value |= (byte & 0x7F) << shift
@@ -77,7 +77,7 @@ def fields(data):
             if byte < 0x80:
                 return value
             if shift >= 70:
-                raise ValueError("a varint of more than ten bytes")
+                raise ValueError("varint longer than ten bytes")
 
     while at < len(data):
         tag = read_varint()
@@ -88,10 +88,10 @@ def fields(data):
             size = 8 if kind == 1 else 4 if kind == 5 else read_varint()
             value = data[at : at + size]
             if len(value) < size:
-                raise ValueError("a field goes on beyond its message")
+                raise ValueError("truncated field")
             at += size
         else:
-            raise ValueError(f"wire type {kind}")
+            raise ValueError(f"unsupported wire type {kind}")
         found.setdefault(tag >> 3, []).append(value)
     return found
 
@@ -101,20 +101,20 @@ def first(found, number, default=0):
 
 
 def pairs(entries):
-    """MetadataEntry and ErrorDetail alike: a string and bytes."""
+    """Decodes MetadataEntry or ErrorDetail messages to (string, bytes) pairs."""
     read = [fields(entry) for entry in entries]
     return [(first(entry, 1, b"").decode(), first(entry, 2, b"")) for entry in read]
 
 
 class Client:
     def __init__(self, host, port, timeout_s=30):
-        """`timeout_s`: how long a read may wait. After a TimeoutError, open a new client."""
+        """`timeout_s` is the socket read timeout. After a TimeoutError, open a new client."""
         self._socket = socket.create_connection((host, port), timeout_s)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._input = self._socket.makefile("rb")
         self._last_id = 0
-        self._calls = {}  # call_id -> frames that were received and not read yet
-        self.draining = False  # the server said GOAWAY: make the next call on a new connection
+        self._calls = {}  # call_id -> received frames not yet consumed
+        self.draining = False  # GOAWAY received: use a new connection for the next call
         self.pings_answered = 0
 
     def __enter__(self):
@@ -128,11 +128,11 @@ class Client:
         self._socket.close()
 
     def call(self, service, method, message=b"", **options):
-        """A unary call; options: timeout_ms, metadata."""
+        """Performs a unary call. Options: timeout_ms, metadata."""
         return self.result(self.start(service, method, message, **options))
 
     def start(self, service, method, message=b"", timeout_ms=0, metadata=(), credit=0):
-        """Sends a request and returns its id, for `result`, or `cancel`."""
+        """Sends a request and returns its call id, for `result` or `cancel`."""
         call_id = self._register()
         self._send(service, method, message, call_id, timeout_ms, metadata, credit=credit)
         return call_id
@@ -142,7 +142,7 @@ class Client:
         del self._calls[call_id]
         if flags & MORE:
             self._send_control(call_id, CANCEL)
-            raise RpcError(13, "a unary call was answered with a stream")
+            raise RpcError(13, "received a stream in response to a unary call")
         if error:
             raise error
         return reply
@@ -161,9 +161,9 @@ class Client:
         del self._calls[call_id]
 
     def stream(self, service, method, message=b"", window=65536, **options):
-        """The messages of a stream as Replies; the last one has trailing metadata and no message.
+        """Yields a Reply per stream message; the last Reply has trailing metadata and no message.
 
-        A generator: leaving it early, or closing it, cancels the call.
+        Closing the generator early cancels the call.
         """
         call_id = self.start(service, method, message, credit=window, **options)
         allowed, taken = window, 0
@@ -175,12 +175,12 @@ class Client:
                     if error:
                         raise error
                     if reply.message:
-                        raise RpcError(13, "a stream was answered with one message")
+                        raise RpcError(13, "received a single message in response to a streaming call")
                     reply.message = None
                     yield reply
                     return
                 if allowed <= 0:
-                    raise RpcError(13, "the server sent more than its credit allows")
+                    raise RpcError(13, "the server exceeded its flow-control credit")
                 cost = len(reply.message) + MESSAGE_OVERHEAD
                 allowed -= cost
                 yield reply
@@ -221,7 +221,7 @@ class Client:
     def _read_frame(self):
         mark = self._read(1)
         if mark != b"\0":
-            raise RpcError(12, "the server speaks revision 1")
+            raise RpcError(12, "the server uses protocol v1")
         size = shift = 0
         while True:
             (byte,) = self._read(1)
@@ -230,11 +230,11 @@ class Client:
             if byte < 0x80:
                 break
         if size > MAX_HEADER_BYTES:
-            raise RpcError(14, f"a header of {size} bytes")
+            raise RpcError(14, f"reply header too large: {size} bytes")
         header = fields(self._read(size))
         message_size = first(header, 4)
         if message_size > MAX_MESSAGE_BYTES:
-            raise RpcError(8, f"a message of {message_size} bytes")
+            raise RpcError(8, f"reply too large: {message_size} bytes")
         self._on_frame(header, self._read(message_size))
 
     def _on_frame(self, header, message):

@@ -3,13 +3,13 @@ import type { NamedCodec } from "./service.js";
 import { RpcError, type ErrorDetail } from "./status.js";
 
 /**
- * Encodes a message as a detail of an error:
+ * Encodes a message as an error detail:
  *
  *     throw new RpcError(RpcStatus.FAILED_PRECONDITION, "sold out", {
  *       details: [detail(OutOfStockCodec, { item })],
  *     });
  *
- * @throws RpcError with INVALID_ARGUMENT for a message that can't be encoded.
+ * @throws RpcError with INVALID_ARGUMENT if the message can't be encoded.
  */
 export function detail<T, Init>(codec: NamedCodec<T, Init>, message: Init): ErrorDetail {
   const writer = new ByteWriter();
@@ -18,7 +18,7 @@ export function detail<T, Init>(codec: NamedCodec<T, Init>, message: Init): Erro
 }
 
 /**
- * Returns the first detail of this type in an error that a call has thrown; null if there is none.
+ * Returns the first detail of the given type in a call's error, or null if there is none.
  * @throws RpcError with INVALID_ARGUMENT if the detail can't be decoded.
  */
 export function findDetail<T, Init>(error: unknown, codec: NamedCodec<T, Init>): T | null {

@@ -1,7 +1,4 @@
-/**
- * Helpers for codecs that are written by hand, for the messages of the hot path. Property tests
- * compare each such codec with the generated one.
- */
+/** Helpers for handwritten codecs of hot-path messages. Property tests compare each one with the generated codec. */
 import { noBytes } from "../../lib/bytes.js";
 import { messageOf } from "../../lib/errors.js";
 import { rpcLimits } from "../options.js";
@@ -34,14 +31,14 @@ export const tag = {
 interface HandCodecOptions {
   /** Decoded messages own their bytes: the whole message is copied once. */
   readonly keepsBytes?: boolean;
-  /** As in `Codec`. Not needed for messages whose bytes never change. */
+  /** See `Codec.borrowsFields`. Not needed if the message's bytes are immutable. */
   readonly borrowsFields?: boolean;
 }
 
 /** Shared by all codecs, because decoding is synchronous and never nested. */
 const reader = new MessageReader(noBytes);
 
-/** `read` must read up to the end of the reader. `name` appears in errors. */
+/** `read` must consume the entire input. `name` is used in error messages. */
 export function handCodec<T, Init = T>(
   name: string,
   write: (message: Init, writer: ByteWriter) => void,
@@ -60,7 +57,7 @@ export function handCodec<T, Init = T>(
     } catch (cause) {
       throw invalid(cause);
     } finally {
-      // Otherwise the reader would keep the last received chunk in memory.
+      // Release the buffer, or the reader would retain the last received chunk.
       reader.open(noBytes);
     }
   };
@@ -78,10 +75,10 @@ export function handCodec<T, Init = T>(
   };
 }
 
-/** Writes nothing for 0. `field` is a value of `tag`, here and below. */
+/** Omits the field if the value is 0. Here and below, `field` is a `tag` constant. */
 export function writeNumber(writer: ByteWriter, field: number, value: number | undefined): void {
   if (value === undefined || value === 0) return;
-  // `writer.field` is faster, but only for these.
+  // Fast path for one-byte tags and positive values.
   if (value > 0 && field < 0x80 && Number.isSafeInteger(value)) writer.field(field, value);
   else writer.uint32(field).int64(value);
 }
@@ -91,17 +88,16 @@ export function writeBytes(writer: ByteWriter, field: number, value: Uint8Array 
 }
 
 /**
- * As `writeBytes`, but large values may be sent from their own memory. They must never change
- * again, unless the codec has `borrowsFields`.
+ * Like `writeBytes`, but large values may be sent zero-copy. They must never be modified afterwards, unless the codec
+ * sets `borrowsFields`.
  */
 export function lendBytes(writer: ByteWriter, field: number, value: Uint8Array | undefined): void {
   if (value !== undefined && value.length > 0) writer.uint32(field).lend(value);
 }
 
 /**
- * Received bytes, for keeping. Large ones that fill at least half of their memory are returned as
- * they are, because nothing writes to received chunks. Others are copied: a few bytes would keep a
- * whole chunk in memory.
+ * Returns received bytes in a form that is safe to retain. Large values that fill at least half of their buffer are not
+ * copied, since received chunks are immutable. Others are copied, so that a few bytes do not pin a whole chunk.
  */
 export function keepBytes(bytes: Uint8Array): Uint8Array {
   const { buffer } = bytes;

@@ -1,22 +1,22 @@
 import type { X509Certificate } from "node:crypto";
 import type { TLSSocket } from "node:tls";
 
-/** What a client has proven by its credentials. Each kind of credentials has its own class. */
+/** The authenticated identity of a client. Each authentication scheme has its own class. */
 export interface Principal {
   /**
-   * True for a client that the server depends on, such as another node of its cluster. Its requests may
-   * have `maxPeerRequestBytes`, and it is exempt from `maxConnections` and `maxTotalCallsInFlight`.
+   * True for a client that the server depends on, such as a cluster peer. It may send requests of up to
+   * `maxPeerRequestBytes` and is exempt from `maxConnections` and `maxTotalCallsInFlight`.
    */
   readonly privileged: boolean;
 }
 
-/** What a client's TLS certificate says. */
+/** The identity in a client's TLS certificate. */
 export interface PeerIdentity {
-  /** The provider's `ca` has signed the certificate. Always true unless `rejectUnauthorized` is false. */
+  /** The certificate is signed by the provider's `ca`. Always true unless `rejectUnauthorized` is false. */
   readonly authorized: boolean;
-  /** Why `authorized` is false, as an OpenSSL code such as `CERT_HAS_EXPIRED`. */
+  /** The OpenSSL verification error, such as `CERT_HAS_EXPIRED`, if `authorized` is false. */
   readonly authorizationError?: string;
-  /** One line for each part, such as `CN=alice`. Empty when the certificate has no subject. */
+  /** One attribute per line, such as `CN=alice`. Empty if the certificate has no subject. */
   readonly subject: string;
   /** `DNS:alice.example`, `URI:spiffe://example/alice`, `IP Address:192.0.2.1` ... */
   readonly subjectAltNames: readonly string[];
@@ -25,11 +25,11 @@ export interface PeerIdentity {
   readonly certificate: X509Certificate;
 }
 
-/** The identity of the client of `socket`; undefined when it has sent no certificate. */
+/** Returns the client's identity, or undefined if it presented no certificate. */
 export function peerIdentity(socket: TLSSocket): PeerIdentity | undefined {
   const certificate = socket.getPeerX509Certificate();
   if (certificate === undefined) return undefined;
-  // Node's types are wrong: a certificate that has only alternative names has no subject.
+  // Contrary to Node's typings, `subject` is undefined for a SAN-only certificate.
   const subject: string | undefined = certificate.subject;
   return {
     authorized: socket.authorized,
@@ -41,12 +41,12 @@ export function peerIdentity(socket: TLSSocket): PeerIdentity | undefined {
   };
 }
 
-/** A name up to the next comma; commas between quotes belong to the name. */
+/** Matches one comma-separated name; quoted commas are part of the name. */
 const altName = /(?:[^,"]|"(?:[^"\\]|\\.)*")+/g;
 
 /**
- * Splits the string in which Node gives all alternative names. There a name with a comma or a quote
- * stands in quotes, as a JSON string, so that no name can pass for two (CVE-2021-44532).
+ * Splits Node's `subjectAltName` string. Names that contain commas or quotes are JSON-quoted there, which prevents
+ * injection of additional names (CVE-2021-44532).
  */
 export function splitAltNames(names: string): string[] {
   return (names.match(altName) ?? []).map((name) => unquote(name.trim()));

@@ -1,33 +1,32 @@
 /**
- * What generated code, `RpcProvider` and `MprpcChannel` have in common, like protobuf's generic
- * services (`Service`, `RpcChannel`, `MethodDescriptor`) in the C++ original.
+ * Interfaces shared by generated code, `RpcProvider` and `MprpcChannel`. They correspond to protobuf's generic services
+ * (`Service`, `RpcChannel`, `MethodDescriptor`) in the C++ original.
  */
 import type { ByteWriter } from "../protobuf/byteWriter.js";
 import type { CallOptions, MprpcController } from "../mprpcController.js";
 
 /**
- * Encodes and decodes one message type. `Init` is what may be encoded: in generated code, a message
- * whose fields are all optional.
+ * Encodes and decodes one message type. `Init` is the input type of `encode`: in generated code, the message with all
+ * fields optional.
  */
 export interface Codec<T, Init = T> {
   /**
-   * Appends the message to `writer`, which may hold a part of it after an error.
-   * @throws RpcError with INVALID_ARGUMENT that names the field, for a value that the field's type
-   * can't hold, such as an unsafe integer.
+   * Appends the message to `writer`. On error, `writer` may hold a partial message.
+   * @throws RpcError with INVALID_ARGUMENT, naming the field, if a value does not fit the field's type (an unsafe
+   *   integer, for example).
    */
   encode(message: Init, writer: ByteWriter): void;
   /**
-   * True: the `bytes` fields of a request are not copied but sent from the application's memory,
-   * which the application may change as soon as the call has ended.
+   * If true, a request's `bytes` fields are sent zero-copy from the application's buffers, which the application may
+   * reuse as soon as the call completes.
    */
   readonly borrowsFields?: boolean;
   /**
-   * The `bytes` fields of the result may be views of `bytes`: copy those that you keep longer than
-   * the call.
-   * @throws Error when `bytes` is not such a message.
+   * The result's `bytes` fields may be views of `bytes`: copy any that must outlive the call.
+   * @throws Error if `bytes` is not a valid message of this type.
    */
   decode(bytes: Uint8Array): T;
-  /** Decodes `bytes[start..end)`. Optional; saves making a view of each message. */
+  /** Decodes `bytes[start..end)`. Optional; avoids allocating a view per message. */
   decodePart?(bytes: Uint8Array, start: number, end: number): T;
 }
 
@@ -38,7 +37,7 @@ export function decodePart<T>(codec: Codec<T>, bytes: Uint8Array, start: number,
 
 /** A generated codec. */
 export interface NamedCodec<T, Init = T> extends Codec<T, Init> {
-  /** The name of the message, with its package: `shop.v1.OutOfStock`. */
+  /** Fully qualified message name, such as `shop.v1.OutOfStock`. */
   readonly fullName: string;
 }
 
@@ -46,45 +45,45 @@ export interface NamedCodec<T, Init = T> extends Codec<T, Init> {
 export type MethodKind = "unary" | "server_stream" | "client_stream" | "bidi_stream";
 
 export interface MethodDescriptor<Req = unknown, Res = unknown> {
-  /** As requests name it: `kvServerRpc`, or with the package if the service was generated with `--full-names`. */
+  /** The service name on the wire: `kvServerRpc`, or fully qualified if generated with `--full-names`. */
   readonly serviceName: string;
   readonly name: string;
   /** Position of the method in its service. */
   readonly index: number;
   readonly request: Codec<Req>;
   readonly response: Codec<Res>;
-  /** Absent: unary. */
+  /** Default: unary. */
   readonly kind?: MethodKind;
   /**
-   * True: a call may last long because it waits for other clients, as for a lock. A server does not count it for
-   * `maxCallsInFlight`.
+   * True for a method that may block on other clients, for example to acquire a lock. Its calls do not count toward the
+   * server's `maxCallsInFlight`.
    */
   readonly waits?: boolean;
 }
 
-/** Whether a client sends a stream of requests: the method is `rpc M(stream Req)`. */
+/** Returns true for a client-streaming or bidirectional method: `rpc M(stream Req)`. */
 export function streamsRequests({ kind }: MethodDescriptor): boolean {
   return kind === "client_stream" || kind === "bidi_stream";
 }
 
-/** Whether the server answers with a stream of replies: the method `returns (stream Res)`. */
+/** Returns true for a server-streaming or bidirectional method: `returns (stream Res)`. */
 export function streamsReplies({ kind }: MethodDescriptor): boolean {
   return kind === "server_stream" || kind === "bidi_stream";
 }
 
 export interface ServiceDescriptor {
   readonly name: string;
-  /** With the package: `raftKVRpcProctoc.kvServerRpc`. */
+  /** Fully qualified name, such as `raftKVRpcProctoc.kvServerRpc`. */
   readonly fullName: string;
   readonly methods: readonly MethodDescriptor[];
   /**
-   * A serialized google.protobuf.FileDescriptorSet with the service and all that it refers to. Only
-   * generated services have one.
+   * A serialized google.protobuf.FileDescriptorSet with the service and its dependencies. Present only for generated
+   * services.
    */
   readonly schema?: Uint8Array;
 }
 
-/** `service` with some of its methods replaced, such as by methods with faster codecs. */
+/** Returns a copy of `service` with some methods replaced, for example to use faster codecs. */
 export function withMethods(
   service: ServiceDescriptor,
   replacements: readonly MethodDescriptor[],
@@ -96,36 +95,33 @@ export function withMethods(
 }
 
 /**
- * A service that an `RpcProvider` can offer. Generated abstract services implement `callMethod` and
- * call one method for each method of the .proto. A service on a hot path may implement `callMethod`
- * itself, which saves a promise for each call.
+ * A service that can be registered with an `RpcProvider`. Generated abstract services implement `callMethod` by
+ * dispatching to one handler per RPC. A hot-path service may implement `callMethod` directly to avoid a promise per
+ * call.
  */
 export interface RpcService {
   readonly descriptor: ServiceDescriptor;
   /**
-   * True: a response may hold views of memory that changes after `done` has returned. The response
-   * is encoded before that; interceptors, which run later, get a copy.
+   * If true, a response may reference memory that is reused after `done` returns. It is encoded before then;
+   * interceptors run later and receive a copy.
    */
   readonly borrowsBytes?: boolean;
   /**
-   * True: clients authenticate by calls of this service, see `authentication.ts`. Its calls are
-   * accepted even when `maxConnections` or `maxTotalCallsInFlight` is reached, so its handlers must
-   * be quick.
+   * Marks an authentication service (see `authentication.ts`). Its calls are exempt from `maxConnections` and
+   * `maxTotalCallsInFlight`, so its handlers must be fast.
    */
   readonly authenticates?: boolean;
   /**
-   * How many bytes of requests to this service one connection may have in flight, so that one
-   * client can't fill a queue that all clients share. When a request goes beyond that, the provider
-   * reads nothing more from its connection until there is room. A single request that is larger
-   * runs alone. Default: no limit.
+   * Per-connection limit on in-flight request bytes for this service, so that one client cannot fill a shared queue. At
+   * the limit, the provider stops reading from the connection until requests complete. A single larger request runs
+   * alone. Default: no limit.
    */
   readonly maxRequestBytesInFlight?: number;
   /**
-   * Runs one call that has one reply. `request` is the message of the client, or an AsyncIterable of
-   * messages if the method `streamsRequests`. Must call `done` exactly once, now or later. If
-   * `controller.failed()` is true then, the client gets that failure instead of `response`. When
-   * `callMethod` throws an RpcError, the client gets that error; when it throws anything else,
-   * INTERNAL.
+   * Handles a call with a single reply. `request` is the request message, or an AsyncIterable of messages if the client
+   * streams. Must call `done` exactly once, synchronously or later. If `controller.failed()` is true at that point, the
+   * client receives the failure instead of `response`. A thrown RpcError is sent to the client; any other exception
+   * becomes INTERNAL.
    */
   callMethod(
     method: MethodDescriptor,
@@ -134,13 +130,12 @@ export interface RpcService {
     done: (response: unknown) => void,
   ): void;
   /**
-   * Runs one call that has a stream of replies; only for services with such methods. `request` is as
-   * in `callMethod`. The provider asks for the next message when that can be sent, and encodes it at
-   * once. When the client cancels or disconnects, the provider calls the iterator's `return`, and the
-   * call is in flight until that has settled.
+   * Handles a call with streamed replies; required only for services with such methods. `request` is as in
+   * `callMethod`. The provider pulls the next message once it can be sent, and encodes it immediately. If the client
+   * cancels or disconnects, the provider calls the iterator's `return`, and the call stays in flight until that
+   * settles.
    *
-   * A service that has messages for many streams at once returns a `StreamSource` instead, which
-   * costs no promise for each message.
+   * A service that fans out to many streams can return a `StreamSource` instead, which avoids a promise per message.
    */
   callStream?(
     method: MethodDescriptor,
@@ -152,44 +147,47 @@ export interface RpcService {
 /** The sending end of a streaming call. */
 export interface StreamOutput {
   /**
-   * Whether a message may be sent now: the client has granted credit, and the output has room. After
-   * a false, `StreamSource.onReady` is called when there may be both again.
+   * True if a message may be sent now: the client has granted credit and the output buffer is not full. After this
+   * returns false, `StreamSource.onReady` is called when it may be true again.
    */
   readonly ready: boolean;
-  /** Encodes and sends one message. To be called only once `ready` was true after the last message. */
+  /** Encodes and sends one message. Check `ready` before each call. */
   send(message: unknown): void;
-  /** Ends the stream with the status in the call's controller. Only the first time counts. */
+  /** Ends the stream with the status in the call's controller. Idempotent. */
   end(): void;
 }
 
-/** Sends the messages of one stream itself, whenever it has some. */
+/** Push-based producer of a stream's messages. */
 export interface StreamSource {
-  /** Called once, before all others. */
+  /** Called once, before any other method. */
   start(output: StreamOutput): void;
-  /** There may be credit and room again after `ready` was false. */
+  /** Called when `ready` may have become true again. */
   onReady(): void;
-  /** Nothing can be sent any more, because the client has canceled the call or is gone. Must call `end`, now or later. */
+  /**
+   * Called when the client cancels or disconnects; no more messages can be sent. Must call `end`, synchronously or
+   * later.
+   */
   onStopped(): void;
 }
 
 /** Receives the messages of a stream. */
 export interface StreamSink<Res> {
-  /** When the application has taken the message, pass `cost` to `StreamFlow.grant`. */
+  /** Pass `cost` to `StreamFlow.grant` once the application has consumed the message. */
   onMessage(message: Res, cost: number): void;
-  /** Called once, after the last message; `controller` says how the stream ended. */
+  /** Called once, after the last message. The controller holds the final status. */
   onEnd(): void;
 }
 
 export interface StreamFlow {
-  /** Allows the server to send `bytes` more. */
+  /** Grants the server `bytes` of additional flow-control credit. */
   grant(bytes: number): void;
 }
 
 export interface UnaryChannel {
   /**
-   * Starts one call that has one reply. `request` is an AsyncIterable of messages if the method
-   * `streamsRequests`. Calls `done` exactly once, after it has returned: with the reply, or with
-   * `null` when the call failed as `controller` says. Never throws.
+   * Starts a call with a single reply. `request` is an AsyncIterable of messages if the client streams. Calls `done`
+   * exactly once, asynchronously: with the reply, or with `null` on failure, in which case `controller` holds the
+   * error. Never throws.
    */
   callMethod<Req, Res>(
     method: MethodDescriptor<Req, Res>,
@@ -199,12 +197,11 @@ export interface UnaryChannel {
   ): void;
 }
 
-/** What a generated stub makes its calls on. */
+/** The transport interface that generated stubs use. */
 export interface RpcChannel extends UnaryChannel {
   /**
-   * Starts one call that has a stream of replies. `request` is as in `callMethod`. Calls
-   * `sink` only after it has returned. Never throws. On a revision-1 connection the call fails with
-   * UNIMPLEMENTED.
+   * Starts a call with streamed replies. `request` is as in `callMethod`. Never calls `sink` synchronously and never
+   * throws. On a protocol v1 connection the call fails with UNIMPLEMENTED.
    */
   callStream<Req, Res>(
     method: MethodDescriptor<Req, Res>,
@@ -213,8 +210,8 @@ export interface RpcChannel extends UnaryChannel {
     sink: StreamSink<Res>,
   ): StreamFlow;
   /**
-   * Sends a request that the server runs and does not answer. Never throws; if the request could
-   * not be sent, the controller, if one was given, says why.
+   * Sends a one-way request: the server executes it but does not reply. Never throws; a send failure is reported
+   * through the controller, if one was passed.
    */
   notify<Req, Res>(
     method: MethodDescriptor<Req, Res>,

@@ -1,18 +1,18 @@
-/** The outcome of a call, with gRPC's numbers and names. */
+/** Call status codes. Names and numbers match gRPC's. */
 export const RpcStatus = {
   OK: 0,
   /** The client canceled the call. */
   CANCELLED: 1,
-  /** An error without a better name. */
+  /** An error that fits no other status. */
   UNKNOWN: 2,
-  /** The request can't be encoded or decoded, or would be wrong whatever the server's state. */
+  /** The request can't be encoded or decoded, or is invalid regardless of the server's state. */
   INVALID_ARGUMENT: 3,
-  /** No reply came before the deadline. The server may have run the call. */
+  /** The deadline expired before a reply arrived. The server may have executed the call. */
   DEADLINE_EXCEEDED: 4,
   NOT_FOUND: 5,
   ALREADY_EXISTS: 6,
   PERMISSION_DENIED: 7,
-  /** A limit was reached, such as the size of a frame or the number of calls in flight. */
+  /** A limit was exceeded, such as the frame size or the number of calls in flight. */
   RESOURCE_EXHAUSTED: 8,
   FAILED_PRECONDITION: 9,
   ABORTED: 10,
@@ -21,7 +21,7 @@ export const RpcStatus = {
   UNIMPLEMENTED: 12,
   /** The handler failed, or the reply can't be encoded or decoded. */
   INTERNAL: 13,
-  /** The connection failed. `MprpcController.notSent` says whether the call is safe to repeat. */
+  /** The connection failed. The call is safe to retry if `MprpcController.notSent` is true. */
   UNAVAILABLE: 14,
   DATA_LOSS: 15,
   UNAUTHENTICATED: 16,
@@ -37,7 +37,7 @@ function isStatusName(text: string): text is RpcStatusName {
   return Object.hasOwn(RpcStatus, text);
 }
 
-/** Returns UNKNOWN for a number that is not a status. */
+/** Returns UNKNOWN for an unrecognized status code. */
 export function statusFromNumber(number: number): RpcStatus {
   return statuses[number] ?? RpcStatus.UNKNOWN;
 }
@@ -46,11 +46,11 @@ export function statusName(status: RpcStatus): RpcStatusName {
   return names[status] ?? "UNKNOWN";
 }
 
-/** A message of any type that is sent with an error: see `detail` and `findDetail`. */
+/** An arbitrary message attached to an error; see `detail` and `findDetail`. */
 export interface ErrorDetail {
-  /** With the package: `shop.v1.OutOfStock`. */
+  /** Fully qualified message name, such as `shop.v1.OutOfStock`. */
   readonly type: string;
-  /** The message, encoded. */
+  /** The serialized message. */
   readonly value: Uint8Array;
 }
 
@@ -60,12 +60,12 @@ export interface RpcErrorOptions extends ErrorOptions {
   readonly details?: readonly ErrorDetail[];
 }
 
-/** A call that did not end with OK. */
+/** The error of a call that completed with a non-OK status. */
 export class RpcError extends Error {
   readonly status: RpcStatus;
   /** The name of `status`. */
   readonly code: RpcStatusName;
-  /** Messages that the handler added. They are sent only as far as they fit into a header. */
+  /** Messages attached by the handler. Those that do not fit in the reply header are dropped. */
   readonly details: readonly ErrorDetail[];
 
   constructor(status: RpcStatus, message: string, options: RpcErrorOptions = {}) {
@@ -78,8 +78,8 @@ export class RpcError extends Error {
 }
 
 /**
- * Makes an error without a stack trace. The trace of a failed call would name only functions of
- * this library, and making it would take longer than the rest of the call.
+ * Creates an error without a stack trace. A failed call's trace would show only library internals, and capturing it
+ * costs more than the rest of the call.
  */
 export function withoutStack<E extends Error>(make: () => E): E {
   const { stackTraceLimit } = Error;

@@ -1,9 +1,9 @@
-/** What generated stubs and services call. */
+/** Runtime helpers for generated stubs and services. */
 import { MprpcController, type CallOptions } from "../mprpcController.js";
 import type { MethodDescriptor, UnaryChannel } from "./service.js";
 import { RpcError, RpcStatus } from "./status.js";
 
-/** Makes one call. The promise rejects with an RpcError. */
+/** Performs a unary call. Rejects with an RpcError on failure. */
 export function callUnary<Req, Res>(
   channel: UnaryChannel,
   method: MethodDescriptor<Req, Res>,
@@ -19,7 +19,7 @@ export function callUnary<Req, Res>(
   });
 }
 
-/** Calls `done` with what a handler returned, or what its promise resolves with. */
+/** Passes a handler's result to `done`, awaiting it first if it is a promise. */
 export function settle(
   result: unknown,
   controller: MprpcController,
@@ -29,7 +29,7 @@ export function settle(
   else done(result);
 }
 
-/** Not `instanceof Promise`, because the query builders of several database libraries only have `then`. */
+/** Accepts any thenable, because several database libraries' query builders are not real promises. */
 function isThenable(result: unknown): result is PromiseLike<unknown> {
   return typeof (result as Partial<PromiseLike<unknown>> | null | undefined)?.then === "function";
 }

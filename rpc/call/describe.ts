@@ -2,7 +2,7 @@ import protobuf from "protobufjs";
 import { fullNameOf } from "../gen/schema.js";
 import { findService } from "./dynamicMethod.js";
 
-/** What `mprpc call ... describe` can show. */
+/** A declaration that `mprpc call ... describe` can print. */
 export type Declared = protobuf.Service | protobuf.Type | protobuf.Enum;
 
 /** Finds a service by its short or full name, or a message or an enum by its full name. */
@@ -17,13 +17,13 @@ export function findDeclared(root: protobuf.Root, name: string): Declared | null
   }
 }
 
-/** A line for each method: `demo.Echo.Say(demo.Text) returns (demo.Text)`. */
+/** Returns one line per method: `demo.Echo.Say(demo.Text) returns (demo.Text)`. */
 export function signaturesOf(service: protobuf.Service): readonly string[] {
   const name = fullNameOf(service);
   return service.methodsArray.map((method) => `${name}.${signatureOf(method)}`);
 }
 
-/** The declaration as in a .proto file, with the full names of types and without comments. */
+/** Formats a declaration in .proto syntax, with fully qualified type names and no comments. */
 export function declarationOf(object: Declared): string {
   return [`// ${fullNameOf(object)}`, ...linesOf(object)].join("\n");
 }
@@ -50,7 +50,7 @@ function enumLines({ name, values }: protobuf.Enum): readonly string[] {
   return block("enum", name, body);
 }
 
-/** The fields of a oneof are together, in the place of the first. */
+/** A oneof's fields are grouped at the position of its first field. */
 function fieldLines(type: protobuf.Type): readonly string[] {
   const shown = new Set<protobuf.OneOf>();
   return type.fieldsArray.flatMap((field) => {

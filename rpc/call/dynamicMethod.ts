@@ -6,14 +6,14 @@ import { RpcError, RpcStatus, type Codec, type MethodDescriptor } from "../index
 
 export interface ServiceSchema {
   readonly root: protobuf.Root;
-  /** As requests name the service. Undefined: by its name in the schema, without the package. */
+  /** The service name on the wire. Default: its unqualified name in the schema. */
   readonly serviceName?: string | undefined;
 }
 
 /**
- * Makes a method from its service's schema. Its messages are JSON values.
- * @param path `Service.Method` or `Service/Method`, the service with or without its package.
- * @throws SchemaError when the schema has no such method.
+ * Builds a method descriptor from a schema. Its messages are JSON values.
+ * @param path `Service.Method` or `Service/Method`; the service name may be fully qualified.
+ * @throws SchemaError if the schema has no such method.
  */
 export function findMethod({ root, serviceName }: ServiceSchema, path: string): MethodDescriptor {
   const { service: name, method: methodName } = splitPath(path);
@@ -39,8 +39,8 @@ export function splitPath(path: string): { readonly service: string; readonly me
 }
 
 /**
- * @param name the full or the short name.
- * @throws SchemaError when there is no such service.
+ * @param name fully qualified or unqualified service name.
+ * @throws SchemaError if there is no such service.
  */
 export function findService(root: protobuf.Root, name: string): protobuf.Service {
   const all = servicesOf(root);
@@ -63,7 +63,7 @@ export function findType(root: protobuf.Root, fullName: string): protobuf.Type |
   return found instanceof protobuf.Type ? found : null;
 }
 
-/** protobuf's JSON mapping; bytes are base64, 64-bit integers strings. */
+/** Uses protobuf's JSON mapping: bytes are base64 and 64-bit integers are strings. */
 function jsonCodec(type: protobuf.Type): Codec<unknown> {
   return {
     encode(value, writer) {

@@ -6,17 +6,17 @@ import { RpcError, RpcStatus, type MprpcChannel } from "../index.js";
 import { Reflection_Stub } from "../services/index.js";
 import { findService, type ServiceSchema } from "./dynamicMethod.js";
 
-/** Knows the services of a server. */
+/** Provides the schemas of a server's services. */
 export interface SchemaSource {
-  /** The full names of the services. */
+  /** Returns the fully qualified service names. */
   list(): Promise<readonly string[]>;
-  /** A schema that declares the service, if this source knows it. */
+  /** Returns the schema that declares the service, if available. */
   schemaOf(service: string): Promise<ServiceSchema>;
 }
 
 /**
- * @param fullNames requests name a service with its package.
- * @throws SchemaError when a .proto file is wrong.
+ * @param fullNames use fully qualified service names in requests.
+ * @throws SchemaError if a .proto file is invalid.
  */
 export function fromFiles(
   files: readonly string[],
@@ -32,7 +32,7 @@ export function fromFiles(
   };
 }
 
-/** Asks the server's Reflection service. Rejects with RpcError or SchemaError. */
+/** Queries the server's Reflection service. Rejects with RpcError or SchemaError. */
 export function fromReflection(channel: MprpcChannel, timeoutMs: number | undefined): SchemaSource {
   const stub = new Reflection_Stub(channel);
   return {
@@ -49,7 +49,7 @@ export function fromReflection(channel: MprpcChannel, timeoutMs: number | undefi
   };
 }
 
-/** Turns the errors of the Reflection service into errors that say what to do. */
+/** Translates Reflection service errors into actionable ones. */
 async function askReflection<T>(reply: Promise<T>): Promise<T> {
   try {
     return await reply;
@@ -57,7 +57,7 @@ async function askReflection<T>(reply: Promise<T>): Promise<T> {
     if (!(error instanceof RpcError)) throw error;
     if (error.status === RpcStatus.NOT_FOUND) throw new SchemaError(error.message);
     if (error.status !== RpcStatus.UNIMPLEMENTED) throw error;
-    const text = "the server has no Reflection service; give its .proto file with --proto";
+    const text = "the server has no Reflection service; pass its .proto file with --proto";
     throw new RpcError(error.status, text, { cause: error });
   }
 }
@@ -76,8 +76,8 @@ function parse(fileDescriptorSet: Uint8Array): protobuf.Root {
 }
 
 /**
- * The JSON mapping of protobufjs reads and writes the fields of google.protobuf.Value as `stringValue` and so on,
- * not as `string_value`. With other names, each value in a google.protobuf.Struct would become null.
+ * The protobufjs JSON mapping expects camelCase field names in google.protobuf.Value (`stringValue`, not
+ * `string_value`). Otherwise every value in a google.protobuf.Struct would become null.
  */
 function renameValueFields(messages: readonly descriptor.IDescriptorProto[]): void {
   const value = messages.find(({ name }) => name === "Value");

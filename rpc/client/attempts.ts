@@ -18,7 +18,7 @@ const maxRetryMs = 1_000;
 const minReadyCheckMs = 10;
 const maxReadyCheckMs = 250;
 
-/** Starts one of several attempts at a call, with what is left of the time until `deadline`. */
+/** Starts one attempt of a call, using the time remaining until `deadline` as its timeout. */
 export function startAttempt(
   controller: MprpcController,
   deadline: number,
@@ -31,14 +31,14 @@ export function startAttempt(
   controller.timeoutMs = timeoutMs;
 }
 
-/** What the attempts at a call need of the channel that makes them. */
+/** The subset of a channel that the retry logic uses. */
 export interface AttemptingChannel extends Pick<RpcChannel, "callMethod" | "callStream"> {
   readonly isClosed: boolean;
-  /** The timeout of a call that has no deadline of its own. */
+  /** Default timeout for calls that do not set one. */
   readonly callTimeoutMs: number;
 }
 
-/** How long all attempts at a call with one reply may take. A client may stream its requests for any time. */
+/** Returns the default total timeout for a single-reply call. Client-streaming calls have none. */
 export function replyTimeoutMs(
   method: MethodDescriptor,
   { callTimeoutMs }: Pick<AttemptingChannel, "callTimeoutMs">,
@@ -46,7 +46,7 @@ export function replyTimeoutMs(
   return streamsRequests(method) ? Infinity : callTimeoutMs;
 }
 
-/** As `channel.callMethod`, for a call whose options ask for several attempts. */
+/** Like `channel.callMethod`, for a call with `retry` or `waitForReady`. */
 export function callRepeatedly<Req, Res>(
   channel: AttemptingChannel,
   method: MethodDescriptor<Req, Res>,
@@ -64,7 +64,7 @@ export function callRepeatedly<Req, Res>(
   attempts.run(() => channel.callMethod(method, controller, attempts.request, ended));
 }
 
-/** As `channel.callStream`, for a call whose options ask for several attempts. */
+/** Like `channel.callStream`, for a call with `retry` or `waitForReady`. */
 export function streamRepeatedly<Req, Res>(
   channel: AttemptingChannel,
   method: MethodDescriptor<Req, Res>,
@@ -90,7 +90,7 @@ export function streamRepeatedly<Req, Res>(
   return { grant: (bytes) => flow?.grant(bytes) };
 }
 
-/** Decides after each failure of one call whether there is another attempt, and when. */
+/** Retry state of one call: decides after each failure whether and when to retry. */
 class Attempts<Req> {
   readonly request: Req;
   readonly #channel: AttemptingChannel;
@@ -98,10 +98,10 @@ class Attempts<Req> {
   readonly #options: RetryOptions;
   readonly #deadline: number;
   #attempt: () => void = () => {};
-  /** Attempts that have failed, without those that only waited for a connection. */
+  /** Number of failed attempts, excluding those that only waited for a connection. */
   #failed = 0;
   #waits = 0;
-  /** Why there was no connection. */
+  /** The most recent connection error. */
   #unready: RpcError | null = null;
 
   constructor(
@@ -115,7 +115,7 @@ class Attempts<Req> {
     this.#controller = controller;
     this.request = holdRequests(method, request);
     this.#options = controller.repeat ?? {};
-    // The channel reads the options from the controller, and must make a single attempt each time.
+    // Clear the retry options, so that the channel makes a single attempt each time.
     controller.repeat = undefined;
     this.#deadline = performance.now() + (controller.timeoutMs ?? timeoutMsDefault);
   }
@@ -130,7 +130,7 @@ class Attempts<Req> {
     releaseRequests(this.request);
   }
 
-  /** An attempt has failed. Returns whether there will be another one. */
+  /** Handles a failed attempt. Returns true if a retry was scheduled. */
   goesOn(): boolean {
     const { status, notSent, signal } = this.#controller;
     const { waitForReady = false, retry } = this.#options;
@@ -143,7 +143,7 @@ class Attempts<Req> {
     if (++this.#failed >= maxAttempts || !retryableStatusCodes.includes(status)) return false;
     const { initialBackoffMs = minRetryMs, maxBackoffMs = maxRetryMs } = retry;
     const ms = backoffMs(this.#failed - 1, initialBackoffMs, maxBackoffMs, Math.random());
-    // Without time for another attempt, this failure says more than a passed deadline.
+    // With no time left to retry, this error is more informative than DEADLINE_EXCEEDED.
     if (performance.now() + ms >= this.#deadline) return false;
     pause(this.#controller, ms, this.#attempt);
     return true;
@@ -157,17 +157,17 @@ class Attempts<Req> {
     return true;
   }
 
-  /** Adds to a passed deadline why there was no connection until then. */
+  /** Adds the last connection error to a DEADLINE_EXCEEDED failure. */
   #explain(): void {
     if (this.#unready === null) return;
-    const text = `there was no connection before the deadline: ${this.#unready.message}`;
+    const text = `deadline exceeded while waiting for a connection: ${this.#unready.message}`;
     this.#controller.setFailed(text, RpcStatus.DEADLINE_EXCEEDED, this.#unready);
   }
 }
 
 /**
- * Calls `next` after `ms`, or at once when the call is canceled. The next attempt then fails, because
- * a canceled call is never sent.
+ * Calls `next` after `ms`, or immediately if the call is canceled. In that case the next attempt fails, because a
+ * canceled call is never sent.
  */
 function pause(controller: MprpcController, ms: number, next: () => void): void {
   const { signal } = controller;

@@ -1,9 +1,8 @@
 import type { ClientCall } from "./clientCall.js";
 
 /**
- * The calls of a connection that wait for their replies, by id. An id consists of a place in the
- * window and of how often that place was used before. So finding a call is one array access, and a
- * late reply to a call that has ended finds nothing.
+ * A connection's in-flight calls, indexed by id. An id encodes a slot and that slot's generation, so a lookup is one
+ * array access and a late reply to a completed call matches nothing.
  */
 export class CallWindow {
   readonly #calls: (ClientCall | null)[];
@@ -14,9 +13,9 @@ export class CallWindow {
 
   constructor(size: number) {
     this.#calls = Array.from({ length: size }, () => null);
-    // In reverse, because `add` takes the last.
+    // Reversed, because `add` pops from the end.
     this.#free = Array.from({ length: size }, (_, index) => size - 1 - index);
-    // From 1, because 0 means that a frame belongs to no call.
+    // Generations start at 1, because call id 0 is reserved for connection-level frames.
     this.#rounds = Array.from({ length: size }, () => 1);
   }
 
@@ -28,7 +27,7 @@ export class CallWindow {
     return this.#streams;
   }
 
-  /** How many calls were ever added. */
+  /** Total number of calls added. */
   get begun(): number {
     return this.#begun;
   }
@@ -37,7 +36,7 @@ export class CallWindow {
     return this.#free.length === 0;
   }
 
-  /** Gives `call` a place and an id. Only when the window is not `full`. */
+  /** Assigns `call` a slot and an id. The window must not be `full`. */
   add(call: ClientCall): void {
     const place = this.#free.pop()!;
     this.#begun++;
@@ -46,7 +45,7 @@ export class CallWindow {
     call.id = this.#rounds[place]!++ * this.#calls.length + place;
   }
 
-  /** The call with this id; null if it has ended. */
+  /** Returns the call with this id, or null if it has completed. */
   find(id: number): ClientCall | null {
     const call = this.#calls[id % this.#calls.length];
     return call?.id === id ? call : null;
@@ -59,7 +58,7 @@ export class CallWindow {
     this.#free.push(place);
   }
 
-  /** `visit` may remove the call that it is given. */
+  /** `visit` may remove the current call. */
   forEach(visit: (call: ClientCall) => void): void {
     for (const call of this.#calls) if (call !== null) visit(call);
   }

@@ -20,26 +20,26 @@ import { ReceiveWindow } from "../streams/receiveWindow.js";
 import type { StreamSender } from "../streams/streamSender.js";
 import type { RequestSource } from "./requestSource.js";
 
-/** What a call needs of its channel. */
+/** Callbacks from a call to its channel. */
 export interface ClientCallOwner {
-  /** The application canceled the call. It has ended, but its request may have been sent. */
+  /** Called when the application cancels the call. Its request may already have been sent. */
   onCanceled(call: ClientCall): void;
 }
 
-/** What a call and its stream need of the connection that the request was sent on. */
+/** The connection that carries a call, as seen by the call and its stream. */
 export interface CallCarrier {
-  /** The call ended before its reply came. `cancel`: tell the server. */
+  /** Drops a call that completed before its reply arrived. If `cancel` is set, notifies the server. */
   abandon(call: ClientCall, cancel: boolean): void;
-  /** Whether a reply to any call is arriving and makes progress. */
+  /** Returns true if a reply to any call is partially received and still making progress. */
   isReceiving(now: number): boolean;
-  /** Allows the server of a stream to send `bytes` more. */
+  /** Grants the server `bytes` of additional credit for this stream. */
   grant(call: ClientCall, bytes: number): void;
 }
 
 /** Encodes the requests of one method, and decodes its replies. */
 export interface CallKind {
   readonly framer: RequestFramer<unknown>;
-  /** Writes the requests that a client streams; null if there is one request. */
+  /** Frames the messages of a request stream; null for methods with a single request. */
   readonly messages: RequestFramer<unknown> | null;
   readonly response: Codec<unknown>;
 }
@@ -53,30 +53,30 @@ export function callKindOf(method: MethodDescriptor): CallKind {
   };
 }
 
-/** Declared as a method, because TypeScript then accepts the callback of any reply type. */
+/** Declared as a method, so that parameter bivariance permits callbacks of any reply type. */
 interface DoneHolder {
   done(response: unknown): void;
 }
 export type Done = DoneHolder["done"];
 
-/** One call of a channel, from `callMethod` until `done`, which is called exactly once. */
+/** Client-side state of a call, from `callMethod` until `done`, which is called exactly once. */
 export class ClientCall implements AbortListener {
   readonly kind: CallKind;
   readonly controller: MprpcController;
   readonly request: unknown;
-  /** On the clock of `performance.now`; Infinity for a stream that has begun and has no deadline. */
+  /** In `performance.now` time; Infinity for an established stream without a deadline. */
   deadline: number;
   /** Null for a unary call. */
   readonly stream: ClientStream | null;
-  /** Set by the connection's `CallWindow`; 0 before that. */
+  /** Assigned by the connection's `CallWindow`; 0 until then. */
   id = 0;
-  /** The connection that the request was sent on; null before that. */
+  /** The connection that the request was sent on; null until it is sent. */
   carrier: CallCarrier | null = null;
-  /** A server refused the call without running it, and the call was sent again. */
+  /** True if the call was resent after a server rejected it without executing it. */
   repeated = false;
-  /** Where the request begins in the output of its connection. */
+  /** Start offset of the request in the connection's output. */
   outputStart = 0;
-  /** Where the request ends; set only if its codec `borrowsFields`. */
+  /** End offset of the request; set only if its codec has `borrowsFields`. */
   outputEnd = 0;
   #ended = false;
   readonly #owner: ClientCallOwner;
@@ -105,8 +105,8 @@ export class ClientCall implements AbortListener {
   }
 
   /**
-   * Takes the call off its connection. Only for a call that the server has certainly not run.
-   * Returns false if the call can't be sent again.
+   * Detaches the call from its connection. The server must be known not to have executed it. Returns false if the call
+   * can't be resent.
    */
   recall(): boolean {
     this.id = 0;
@@ -118,7 +118,7 @@ export class ClientCall implements AbortListener {
     return this.#ended;
   }
 
-  /** Ends the call with the reply message `bytes[start..end)`. */
+  /** Completes the call with the reply message in `bytes[start..end)`. */
   complete(bytes: Buffer, start: number, end: number): void {
     let response: unknown;
     try {
@@ -136,7 +136,7 @@ export class ClientCall implements AbortListener {
     this.#callDone(response);
   }
 
-  /** Calls `done` later, because `fail` may run inside `callMethod`. */
+  /** Calls `done` asynchronously, because `fail` may run inside `callMethod`. */
   fail(
     reason: string,
     status: RpcStatus,
@@ -151,7 +151,7 @@ export class ClientCall implements AbortListener {
     turn.work(() => this.#callDone(null));
   }
 
-  /** `error` is an `RpcError`, or what a codec threw. */
+  /** `error` is an `RpcError` or an exception thrown by a codec. */
   failWith(error: unknown, notSent: boolean): void {
     if (error instanceof RpcError) this.fail(error.message, error.status, notSent, error);
     else this.fail(String(error), RpcStatus.INTERNAL, notSent, error);
@@ -187,7 +187,7 @@ export class ClientCall implements AbortListener {
     if (this.#signal !== null) stopListeningToAbort(this.#signal, this);
   }
 
-  /** A callback that throws must not keep the other calls of this turn from ending. */
+  /** A throwing callback must not prevent the other calls in this tick from completing. */
   #callDone(response: unknown): void {
     try {
       this.#done(response);
@@ -197,18 +197,18 @@ export class ClientCall implements AbortListener {
   }
 }
 
-/** Declared with methods, because TypeScript then accepts the sink of any message type. */
+/** The sink's methods are bivariant, so this type accepts a sink of any message type. */
 type AnySink = StreamSink<never>;
 
-/** The part of a call that only streaming calls have. */
+/** Additional client-side state of a streaming call. */
 export class ClientStream implements StreamFlow {
-  /** For the whole call, on the clock of `performance.now`; Infinity: none. */
+  /** Deadline of the entire call in `performance.now` time, or Infinity. */
   readonly deadline: number;
-  /** Null if the application sends one request. */
+  /** Null unless the client streams its requests. */
   readonly requests: RequestSource | null;
-  /** Sends `requests` on the connection of the call; null before that. */
+  /** Sends `requests` on the call's connection; null until the stream is established. */
   sender: StreamSender<ClientCall> | null = null;
-  /** Receives the replies; null if the server sends one. */
+  /** Receives streamed replies; null for methods with a single reply. */
   readonly #sink: AnySink | null;
   readonly #done: Done;
   readonly #window: ReceiveWindow;
@@ -216,7 +216,7 @@ export class ClientStream implements StreamFlow {
   #call: ClientCall | null = null;
   #begun = false;
 
-  /** Replies go to `sink`; without one, the only reply goes to `done`. */
+  /** Streamed replies go to `sink`. If `sink` is null, the single reply goes to `done`. */
   constructor(
     sink: AnySink | null,
     done: Done,
@@ -232,7 +232,7 @@ export class ClientStream implements StreamFlow {
     requests?.hold();
   }
 
-  /** Bytes that the server may send before the first grant; 0 for a server that sends one reply. */
+  /** Initial flow-control window in bytes; 0 for methods with a single reply. */
   get window(): number {
     return this.#sink === null ? 0 : this.#window.size;
   }
@@ -241,7 +241,7 @@ export class ClientStream implements StreamFlow {
     return this.#sink === null;
   }
 
-  /** The request is sent. */
+  /** Called when the request is sent. */
   begin(call: ClientCall): void {
     this.#call = call;
   }
@@ -252,7 +252,7 @@ export class ClientStream implements StreamFlow {
     if (due > 0 && call !== null && !call.ended) call.carrier?.grant(call, due);
   }
 
-  /** The message `bytes[start..end)` arrived. Returns what is wrong with it, or null. */
+  /** Handles the message in `bytes[start..end)`. Returns an error if it is invalid, otherwise null. */
   receive(
     call: ClientCall,
     header: ReplyHeader,
@@ -263,7 +263,7 @@ export class ClientStream implements StreamFlow {
     if (this.#sink === null) return streamForUnaryCall();
     const cost = this.#window.receive(end - start);
     if (cost < 0) {
-      return new RpcError(RpcStatus.INTERNAL, "the server sent more than it was granted");
+      return new RpcError(RpcStatus.INTERNAL, "the server exceeded its flow-control credit");
     }
     this.requests?.commit();
     this.#keepReplyMetadata(call, header);
@@ -282,26 +282,26 @@ export class ClientStream implements StreamFlow {
     return null;
   }
 
-  /** The server lets the application send `bytes` more of its requests. */
+  /** Handles a grant of `bytes` additional credit for the request stream. */
   onCredit(bytes: number): void {
     this.requests?.commit();
     this.sender?.grant(bytes);
   }
 
-  /** The last frame arrived. */
+  /** Handles the final frame. */
   finish(call: ClientCall, header: ReplyHeader): void {
     this.#keepReplyMetadata(call, header);
     if (this.#sink !== null) call.controller.trailingMetadata = header.metadata.keep();
   }
 
-  /** The server has certainly not run the call. Returns whether it can be sent again. */
+  /** Resets a call that the server did not execute. Returns true if it can be resent. */
   recall(): boolean {
     this.sender?.stop();
     this.sender = null;
     return this.requests?.repeatable !== false;
   }
 
-  /** The call has ended; the controller says how. */
+  /** Called when the call completes; the controller holds its status. */
   readonly end = (response: unknown): void => {
     this.sender?.stop();
     this.requests?.release();
@@ -309,7 +309,7 @@ export class ClientStream implements StreamFlow {
     else this.#sink.onEnd();
   };
 
-  /** Reply metadata comes with the first frame. */
+  /** Reply metadata arrives in the first frame. */
   #keepReplyMetadata(call: ClientCall, header: ReplyHeader): void {
     if (this.#begun) return;
     this.#begun = true;
@@ -318,5 +318,5 @@ export class ClientStream implements StreamFlow {
 }
 
 export function streamForUnaryCall(): RpcError {
-  return new RpcError(RpcStatus.INTERNAL, "the server answered a unary call with a stream");
+  return new RpcError(RpcStatus.INTERNAL, "the server sent a stream in response to a unary call");
 }

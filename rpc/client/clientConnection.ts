@@ -22,39 +22,38 @@ import type { MprpcController } from "../mprpcController.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 import { unavailable } from "../connection/systemError.js";
 
-/** What a connection needs of its channel. */
+/** A connection's view of its channel. */
 export interface ClientConnectionOwner {
   readonly options: RpcOptions;
-  /** `host:port`, for error texts. */
+  /** `host:port`, for error messages. */
   readonly address: string;
-  /** Whether the client authenticates on each new connection. */
+  /** True if the client authenticates on each new connection. */
   readonly hasCredentials: boolean;
-  /** `hasCapacity` has become true. */
+  /** Called when `hasCapacity` becomes true. */
   onDrain(): void;
   /**
-   * The connection takes no more calls, and closes when its calls have ended. `error`: the server's
-   * reason; null: the connection was idle for `idleTimeoutMs`.
+   * The connection is draining: it accepts no new calls and closes once its calls complete. `error` is the server's
+   * reason, or null if the connection was idle for `idleTimeoutMs`.
    */
   onRetired(connection: ClientConnection, error: RpcError | null): void;
-  /** The server refused a call without running it. Returns true if the call is sent elsewhere. */
+  /** The server rejected a call without executing it. Returns true if the call will be resent. */
   onRefused(call: ClientCall): boolean;
-  /** This side closed the connection before it sent the call. True: the call is sent elsewhere. */
+  /** The client closed the connection before sending the call. Returns true if it will be resent. */
   onUnsent(call: ClientCall): boolean;
-  /** The connection has ended and its calls have failed. `everReplied`: the server sent a reply. */
+  /** The connection closed and its calls failed. `everReplied` is true if any reply was received. */
   onLost(connection: ClientConnection, error: RpcError, everReplied: boolean): void;
 }
 
-/** The longest timeout that fits into a header; longer ones are shortened to it. */
+/** Largest timeout that a header can encode; longer ones are clamped. */
 const maxTimeoutMs = 0xffff_ffff;
 /** The `call_id` of every one-way call. It need not be unique, because no later frame refers to it. */
 const notifyId = 1;
-/** The `call_id` of pings. No `CallWindow` gives it out. */
+/** The `call_id` of pings. Never assigned by a `CallWindow`. */
 const pingCallId = Number.MAX_SAFE_INTEGER;
 
 /**
- * One established connection to a server: sends calls, and ends the connection. Until the first
- * reply shows that the server speaks revision 2, only one call is sent at a time, and when that call
- * ends without its reply, the connection is closed.
+ * An established client connection. Until the first reply confirms protocol v2, only one call is in flight at a time,
+ * and abandoning that call closes the connection.
  */
 export class ClientConnection
   implements ConnectionOwner, ClientRepliesOwner, CallCarrier, KeepaliveOwner, IdleTimerOwner
@@ -66,9 +65,9 @@ export class ClientConnection
   readonly #requests: RequestSender;
   readonly #requestLimits: FrameLimits;
   #lost: RpcError | null = null;
-  /** This side closed the connection, because a call ended early and a cancel could not be sent. */
+  /** True if the client closed the connection to abandon a call that it could not cancel. */
   gaveUp = false;
-  /** The connection takes no new calls, and closes when its calls have ended. */
+  /** Draining: accepts no new calls and closes once the in-flight calls complete. */
   #retired = false;
   readonly #keepalive: Keepalive;
   readonly #idle: IdleTimer;
@@ -103,18 +102,18 @@ export class ClientConnection
     return this.#replies.revision;
   }
 
-  /** Why the connection has ended; null while it stands. */
+  /** The error that closed the connection; null while it is open. */
   get lost(): RpcError | null {
     return this.#lost;
   }
 
-  /** Whether a call may be sent now. */
+  /** True if a call can be sent now. */
   get hasCapacity(): boolean {
     if (this.#lost !== null || this.#retired || this.#connection.outputFull) return false;
     return this.revision === 2 ? !this.#window.full : this.#window.count === 0;
   }
 
-  /** Only when `hasCapacity`. If the request can't be encoded, the call fails. */
+  /** Requires `hasCapacity`. Fails the call if the request can't be encoded. */
   send(call: ClientCall, now: number): void {
     const { controller, stream } = call;
     const v1 = this.revision === 1;
@@ -160,24 +159,24 @@ export class ClientConnection
   }
 
   /**
-   * The server is known to speak revision 2. Until then a stream has a deadline for its beginning,
-   * because a revision-1 server never answers it, and would not understand streamed requests.
+   * Called once protocol v2 is confirmed. Until then a stream has a setup deadline and sends no further requests,
+   * because a v1 server would neither reply nor understand them.
    */
   #beginStream(call: ClientCall, stream: ClientStream): void {
     call.deadline = stream.deadline;
     this.#requests.begin(call);
   }
 
-  /** Why no further stream can start, or null. */
+  /** Returns the error that prevents opening another stream, or null. */
   #streamRefusal(): RpcError | null {
     if (this.revision === 1) return noStreams();
     const { maxStreams } = this.#owner.options;
     if (this.#window.streams < maxStreams) return null;
-    const text = `${maxStreams} streams are open to ${this.address} already`;
+    const text = `too many open streams to ${this.address} (maxStreams is ${maxStreams})`;
     return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
   }
 
-  /** Sends a one-way call. Only on a revision-2 connection that `hasCapacity`. */
+  /** Sends a one-way call. Requires protocol v2 and `hasCapacity`. */
   notify(framer: RequestFramer<unknown>, controller: MprpcController, request: unknown): void {
     const writer = this.#connection.open();
     const { position } = this.#connection;
@@ -201,8 +200,8 @@ export class ClientConnection
       this.#onCallsEnded();
       return;
     }
-    // Revision 1 has no call ids, so the late reply would be taken for that of the next call. And
-    // the application may now change memory from which the request is still being sent.
+    // Protocol v1 has no call ids, so a late reply would be matched to the next call. In v2, the application could now
+    // modify a borrowed buffer that is still being written.
     this.gaveUp = true;
     const text = `the connection to ${this.address} was closed because another call ended before its reply came`;
     this.destroy(new RpcError(RpcStatus.UNAVAILABLE, text));
@@ -234,7 +233,7 @@ export class ClientConnection
   }
 
   onDead(silentMs: number): void {
-    const text = `${this.address} sent nothing for ${Math.round(silentMs)} ms and did not answer a ping`;
+    const text = `${this.address} sent nothing for ${Math.round(silentMs)} ms and did not respond to a ping`;
     this.destroy(new RpcError(RpcStatus.UNAVAILABLE, text));
   }
 
@@ -274,19 +273,19 @@ export class ClientConnection
   }
 
   onGoAway(): void {
-    const text = `${this.address} takes no more calls on this connection`;
+    const text = `${this.address} accepts no new calls on this connection`;
     this.#retire(new RpcError(RpcStatus.UNAVAILABLE, text));
   }
 
-  /** A server that is not shutting down would refuse the call on another connection too. */
+  /** Resend only if the server is draining; otherwise it would reject the call on any connection. */
   onRefused(call: ClientCall): boolean {
     return this.#retired && this.#owner.onRefused(call);
   }
 
-  /** The client can authenticate again on another connection. */
+  /** Retires the connection, so that the client reauthenticates on a new one. */
   onUnauthenticated(): void {
     if (!this.#owner.hasCredentials) return;
-    const text = `${this.address} wants the client to authenticate again`;
+    const text = `${this.address} requires the client to reauthenticate`;
     this.#retire(new RpcError(RpcStatus.UNAUTHENTICATED, text));
   }
 
@@ -300,7 +299,7 @@ export class ClientConnection
     this.#owner.onRetired(this, error);
   }
 
-  /** A connection without calls does not keep the process alive; a retired one closes. */
+  /** Unrefs an idle connection, or closes it if it is draining. */
   #onCallsEnded(): void {
     if (this.#window.count > 0) return;
     this.#connection.needed = false;
@@ -312,7 +311,7 @@ export class ClientConnection
     return new RpcError(RpcStatus.UNAVAILABLE, `${this.address} closed the connection${hint}`);
   }
 
-  /** A likely reason for a server to close a connection without a reply. */
+  /** Suggests a likely cause when the server closes the connection without replying. */
   #hint(): string {
     return this.#connection.socket instanceof TLSSocket
       ? " without a reply; it may require another certificate"

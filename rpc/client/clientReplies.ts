@@ -21,29 +21,29 @@ import { V1Replies } from "../v1/v1Replies.js";
 import { RpcError, RpcStatus, statusFromNumber } from "../api/status.js";
 import { isTlsAlert } from "../tls/tlsError.js";
 
-/** What `ClientReplies` needs of its connection. */
+/** Callbacks from `ClientReplies` to its connection. */
 export interface ClientRepliesOwner {
   readonly options: RpcOptions;
-  /** `host:port`, for error texts. */
+  /** `host:port`, for error messages. */
   readonly address: string;
-  /** The first reply has shown that the server speaks revision 2. */
+  /** Called when the first reply confirms protocol v2. */
   onV2(): void;
-  /** The server takes no more calls on this connection. */
+  /** The server accepts no new calls on this connection. */
   onGoAway(): void;
-  /** The server refused a call without running it. Returns true if the call is sent elsewhere. */
+  /** The server rejected a call without executing it. Returns true if the call will be resent. */
   onRefused(call: ClientCall): boolean;
   /** The server does not consider the client authenticated. */
   onUnauthenticated(): void;
-  /** The server broke the protocol: nothing further may be read. */
+  /** The server violated the protocol; no further input may be read. */
   onUntrusted(error: RpcError): void;
 }
 
 /**
- * Reads the replies on one connection and ends their calls. The first byte of the first reply shows
- * which revision the server speaks.
+ * Parses a connection's replies and completes their calls. The first byte of the first reply identifies the server's
+ * protocol version.
  *
- *     unknown ── 0x00 ──► revision 2: frames, each with the id of its call
- *        └── other byte ► revision 1: bare messages; only one call can be waiting
+ *     unknown ── 0x00 ──► v2: frames, each tagged with a call id
+ *        └── other byte ► v1: unframed messages; at most one call in flight
  */
 export class ClientReplies implements FrameSink<ReplyHeader> {
   readonly #connection: Connection;
@@ -51,7 +51,7 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
   readonly #owner: ClientRepliesOwner;
   readonly #frames: FrameReader<ReplyHeader>;
   readonly #watch: FrameWatch;
-  /** Null unless the server speaks revision 1. */
+  /** Null unless the server uses protocol v1. */
   #v1: V1Replies<ClientCall> | null = null;
   #revision: 1 | 2 | undefined = undefined;
   #everReplied = false;
@@ -66,7 +66,7 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
     this.#frames = new FrameReader(new ReplyHeader(), true, { maxHeaderBytes, maxBodyBytes }, this);
     this.#watch = new FrameWatch(this.#frames, frameTimeoutMs, () => {
       this.#distrust(
-        `${owner.address} began a reply, and ${frameTimeoutMs} ms later it was still incomplete`,
+        `${owner.address} sent a partial reply and did not complete it within ${frameTimeoutMs} ms`,
       );
     });
   }
@@ -80,7 +80,7 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
     return this.#everReplied || this.#v1?.everReplied === true;
   }
 
-  /** A part of a revision-2 reply has arrived. */
+  /** True while a v2 reply is partially received. */
   get midReply(): boolean {
     return this.#frames.midFrame;
   }
@@ -106,7 +106,7 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
     const call = this.#window.find(header.callId);
     if (call === null) {
       if (header.callId === 0) this.#onControl(header);
-      // Any other frame is a late reply to a call that has ended.
+      // Any other frame is a late reply to a completed call.
       return;
     }
     if (call.stream !== null || (header.flags & moreFlag) !== 0) {
@@ -132,10 +132,10 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
   }
 
   onGarbage(reason: string): void {
-    this.#distrust(`${this.#owner.address} broke the protocol: ${reason}`);
+    this.#distrust(`${this.#owner.address} violated the protocol: ${reason}`);
   }
 
-  /** Returns false if `chunk`, which begins the first reply, belongs to another protocol. */
+  /** Detects the protocol version from the first chunk. Returns false if the server is not an mprpc server. */
   #learnRevision(chunk: Buffer): boolean {
     if (isTlsAlert(chunk)) {
       this.#distrust(`${this.#owner.address} speaks TLS, but this channel does not`);
@@ -163,7 +163,7 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
     this.#owner.onUntrusted(new RpcError(RpcStatus.UNAVAILABLE, text));
   }
 
-  /** Ends the call with the server's status, or sends it elsewhere if the server did not run it. */
+  /** Fails the call with the server's status, or resends it if the server did not execute it. */
   #onFailure(call: ClientCall, header: ReplyHeader): void {
     const refused = (header.flags & refusedFlag) !== 0;
     if (refused && !call.repeated && this.#owner.onRefused(call)) return;
@@ -173,16 +173,13 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
     if (status === RpcStatus.UNAUTHENTICATED) this.#owner.onUnauthenticated();
   }
 
-  /** Handles a frame that concerns the whole connection. */
+  /** Handles a connection-level frame. */
   #onControl({ flags }: ReplyHeader): void {
     if ((flags & replyPingFlag) !== 0) this.#pong();
     if ((flags & goAwayFlag) !== 0) this.#owner.onGoAway();
   }
 
-  /**
-   * Sends no second pong while one waits in the output: a server that pings and never reads must
-   * not fill the client's memory.
-   */
+  /** Keeps at most one pong buffered, so a server that pings but never reads cannot exhaust the client's memory. */
   #pong(): void {
     const { bytesWritten, position } = this.#connection;
     if (this.#pongedAt >= bytesWritten) return;
@@ -219,7 +216,7 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
     else call.succeed(null);
   }
 
-  /** Ends a call for which the server broke the rules, and tells the server to stop it. */
+  /** Fails a call after a stream-level protocol violation, and cancels it on the server. */
   #giveUp(call: ClientCall, error: RpcError): void {
     if (call.ended) return;
     this.#window.remove(call);
@@ -229,10 +226,13 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
 }
 
 function messageForStream(): RpcError {
-  return new RpcError(RpcStatus.INTERNAL, "the server answered a streaming call with one message");
+  return new RpcError(
+    RpcStatus.INTERNAL,
+    "the server sent a single message in response to a streaming call",
+  );
 }
 
-/** Whether `chunk` begins with SETTINGS, the first frame of HTTP/2. In mprpc the second byte is never 0. */
+/** Returns true if `chunk` starts with an HTTP/2 SETTINGS frame. In mprpc the second byte is never 0. */
 function isHttp2(chunk: Buffer): boolean {
   return (
     chunk.length >= 9 && chunk.readUInt16BE(0) === 0 && chunk.readUIntBE(3, 6) === 0x0400_0000_0000

@@ -11,7 +11,7 @@ import {
 } from "../tls/tlsOptions.js";
 import { connectWithMemory } from "./readMemory.js";
 
-/** Each `dial` calls one of these functions once, after it has returned. */
+/** Each `dial` invokes exactly one of these callbacks, asynchronously. */
 export interface DialOwner {
   onConnected(socket: Socket): void;
   onConnectFailed(error: RpcError): void;
@@ -24,8 +24,8 @@ export interface ServerAddress {
 }
 
 /**
- * Makes connections to one server, with TLS or without. If the server has several addresses, they
- * are tried in rounds, each address once in a round, and the one that worked last comes first.
+ * Opens plaintext or TLS connections to one server. Multiple addresses are tried in rounds, once each per round,
+ * starting with the last one that succeeded.
  */
 export class Dialer {
   readonly #addresses: () => readonly ServerAddress[];
@@ -33,14 +33,14 @@ export class Dialer {
   readonly #tls: ClientTlsOptions | undefined;
   readonly #context: MadeOfCredentials<SecureContext>;
   #current: ServerAddress | undefined;
-  /** The addresses that were tried in this round. */
+  /** Addresses already tried in this round. */
   readonly #tried = new Set<string>();
-  /** Addresses where the last TLS handshake failed; `allowPlain` is set. */
+  /** Addresses to try in plaintext next, after a failed TLS handshake with `allowPlain` set. */
   readonly #plainNext = new Set<string>();
-  /** Added to errors while the old credentials are in use because the new ones are invalid. */
+  /** Appended to errors while stale credentials are in use because the new ones are invalid. */
   #staleHint = "";
 
-  /** @param addresses is called before each attempt. */
+  /** @param addresses called before each attempt. */
   constructor(
     addresses: () => readonly ServerAddress[],
     timeoutMs: number,
@@ -55,24 +55,24 @@ export class Dialer {
     );
   }
 
-  /** The address of the last attempt. Before any attempt, it is the address that will be tried first. */
+  /** The most recently tried address, or the first candidate if there has been no attempt. */
   get address(): ServerAddress {
     return this.#current ?? this.#addresses()[0] ?? nowhere;
   }
 
-  /** Whether this round has an address left. If not, the next attempt begins a new round. */
+  /** Returns true if this round has an untried address; otherwise starts a new round. */
   nextAddress(): boolean {
     if (this.#untried().length > 0) return true;
     this.#tried.clear();
     return false;
   }
 
-  /** The last address has proved to be the server's: the next attempt begins with it. */
+  /** Marks the current address as good, so the next attempt starts with it. */
   keepAddress(): void {
     this.#tried.clear();
   }
 
-  /** Connects, the TLS handshake included. Destroying the socket ends the attempt. */
+  /** Connects and completes the TLS handshake, if any. Destroying the socket aborts the attempt. */
   dial(owner: DialOwner): Socket {
     const left = this.#untried();
     const last = textOf(this.address);
@@ -83,10 +83,10 @@ export class Dialer {
     const socket = this.#open(tls);
     let connected = false;
     const giveUp = (): void => {
-      if (!connected) socket.destroy(new Error(`no answer within ${this.#timeoutMs} ms`));
+      if (!connected) socket.destroy(new Error(`timed out after ${this.#timeoutMs} ms`));
     };
-    // After a pause of this process its timers fire before its sockets report events. With
-    // `setImmediate` a connection that was established during the pause counts.
+    // After a process pause, timers fire before socket events. `setImmediate` lets a connection established during the
+    // pause succeed.
     const timer = setTimeout(() => setImmediate(giveUp), this.#timeoutMs);
     let failure: Error | null = null;
     let reached = false;
@@ -166,6 +166,6 @@ function textOf({ host, port }: ServerAddress): string {
 
 function serverName({ servername }: ClientTlsOptions, host: string): string | undefined {
   if (typeof servername === "function") return servername();
-  // Node does the same by default, but rejects an IP address as `servername`.
+  // Matches Node's default. An IP address is not a valid `servername`.
   return servername ?? (isIP(host) === 0 ? host : undefined);
 }

@@ -19,9 +19,9 @@ import { RpcError, RpcStatus } from "../api/status.js";
 import { throwLater } from "../../lib/tick.js";
 
 /**
- * Returns a channel whose calls pass through `interceptors`, the first one first, before they reach
- * `channel`. The deadline of a call begins when it reaches `channel`, and a cancel has an effect
- * only from then on. `channel` itself does not change, and must be closed by its owner.
+ * Returns a channel that passes calls through `interceptors`, in order, and then to `channel`. A call's deadline and
+ * cancellation take effect only once it reaches `channel`. `channel` is not modified and must still be closed by its
+ * owner.
  */
 export function interceptChannel(channel: RpcChannel, ...interceptors: Interceptor[]): RpcChannel {
   return interceptors.length === 0 ? channel : new InterceptedChannel(channel, interceptors);
@@ -84,7 +84,7 @@ class InterceptedChannel implements RpcChannel {
       message = unaryMessage(await this.#unary(call));
       if (message === null || message === undefined)
         throw new TypeError("an interceptor returned no message");
-      // An interceptor may have repeated a call that failed.
+      // An interceptor may have retried after a failed attempt.
       call.controller.clearFailure();
     } catch (thrown) {
       message = null;
@@ -127,13 +127,13 @@ function notifyOn(
 }
 
 /**
- * Passes the messages that the interceptors return to a sink. Asks for the next message only when
- * the application has taken the previous one, so that backpressure reaches the server.
+ * Forwards the interceptors' messages to a sink. Pulls the next message only after the application has consumed the
+ * previous one, so backpressure propagates to the server.
  */
 class StreamPump implements StreamFlow, AbortListener {
   readonly #controller: MprpcController;
   readonly #sink: StreamSink<unknown>;
-  /** Messages that the application has not taken yet. */
+  /** Number of messages that the application has not consumed yet. */
   #untaken = 0;
   #canceled = false;
   #wake: (() => void) | null = null;

@@ -3,18 +3,16 @@ import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "../ap
 import { MessageQueue } from "../streams/messageQueue.js";
 
 /**
- * What a stub's method returns for `returns (stream Res)`: the messages, in order. They can be
- * iterated over once.
+ * The replies of a `returns (stream Res)` method, in order. Can be iterated only once.
  *
  *     for await (const event of stub.Watch({ prefix })) show(event);
  *
- * The loop ends with the stream. If the stream failed, the loop throws an RpcError after the
- * messages that arrived before. Leaving the loop early cancels the call and its handler. The server
- * sends at most `streamWindowBytes` more than the loop has taken. The `bytes` fields of a message
- * may be views of shared memory: copy those that you keep for long.
+ * If the stream fails, the loop throws an RpcError after yielding the messages already received. Exiting the loop early
+ * cancels the call and its handler. The server sends at most `streamWindowBytes` ahead of the consumer. A message's
+ * `bytes` fields may be views of a shared buffer: copy any that you retain.
  */
 export class MessageStream<Res> implements AsyncIterableIterator<Res, undefined> {
-  /** Has the status and the trailing metadata of the call when the stream has ended. */
+  /** Holds the call's status and trailing metadata once the stream has ended. */
   readonly controller: MprpcController;
   readonly #messages: MessageQueue<Res>;
   #ended = false;
@@ -44,7 +42,7 @@ export class MessageStream<Res> implements AsyncIterableIterator<Res, undefined>
     return this.#messages.next();
   }
 
-  /** Cancels the call; `for await` calls this when its loop is left. */
+  /** Cancels the call. Invoked by `for await` when the loop exits early. */
   return(): Promise<IteratorResult<Res, undefined>> {
     const result = this.#messages.return();
     if (!this.#ended) this.controller.startCancel();

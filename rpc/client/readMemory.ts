@@ -5,15 +5,15 @@ const minReadMemoryBytes = 4 * 1024;
 const maxReadMemoryBytes = 1024 * 1024;
 
 /**
- * The memory that one socket reads into. What arrives lies one piece behind the other and never changes, so that
- * a message in several pieces need not be copied.
+ * A socket's read buffer. Successive reads are contiguous and never overwritten, so a message that spans several reads
+ * need not be copied.
  */
 class ReadMemory {
   #size: number = minReadMemoryBytes;
   #bytes = Buffer.allocUnsafeSlow(this.#size);
   #used = 0;
 
-  /** Where the next read goes. */
+  /** Returns the region for the next read. */
   room(): Buffer {
     if (this.#bytes.length - this.#used < this.#size / 4) {
       this.#bytes = Buffer.allocUnsafeSlow(this.#size);
@@ -26,7 +26,7 @@ class ReadMemory {
   take(length: number): Buffer {
     const start = this.#used;
     this.#used += length;
-    // More has arrived than there was room for.
+    // The read filled the buffer, so grow the next one.
     if (this.#used === this.#bytes.length)
       this.#size = Math.min(this.#size * 2, maxReadMemoryBytes);
     return this.#bytes.subarray(start, this.#used);
@@ -34,8 +34,7 @@ class ReadMemory {
 }
 
 /**
- * As `connect` of `node:net`. That allocates memory for each read, so that the garbage collector runs again and
- * again while much arrives.
+ * Like `net.connect`, but avoids its per-read allocation, which causes frequent garbage collection at high throughput.
  */
 export function connectWithMemory(address: TcpNetConnectOpts): Socket {
   const memory = new ReadMemory();

@@ -15,14 +15,14 @@ import { StreamSender, type StreamSenderOwner } from "../streams/streamSender.js
 import { IteratedMessages } from "../streams/streamSource.js";
 import type { ClientCall } from "./clientCall.js";
 
-/** Sends the requests of the calls on one connection whose clients stream them. */
+/** Sends the request streams of a connection's client-streaming calls. */
 export class RequestSender implements StreamSenderOwner<ClientCall> {
   readonly #connection: Connection;
   readonly #limits: FrameLimits;
   readonly #room: OutputBackpressure;
   readonly #onFailed: (call: ClientCall) => void;
 
-  /** `onFailed` is told of calls that have failed because a request can't be read or sent. */
+  /** `onFailed` is called when a call fails because a request can't be read or sent. */
   constructor(
     connection: Connection,
     options: RpcOptions,
@@ -35,7 +35,7 @@ export class RequestSender implements StreamSenderOwner<ClientCall> {
     this.#onFailed = onFailed;
   }
 
-  /** The first frame of `call` is in the output. Does nothing for a call with one request. */
+  /** Starts streaming once the call's opening frame is queued. No-op for single-request calls. */
   begin(call: ClientCall): void {
     const requests = call.stream?.requests;
     if (call.stream === null || requests === null || requests === undefined) return;
@@ -79,7 +79,7 @@ export class RequestSender implements StreamSenderOwner<ClientCall> {
         this.#limits,
         messageFlag,
       );
-      // The application may change the memory once the next request is asked for.
+      // The application may reuse its buffer once the next request is pulled.
       if (messages.borrowsFields) this.#connection.copyLent(position, this.#connection.position);
       return size;
     } catch (error) {

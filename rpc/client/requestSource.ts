@@ -3,18 +3,17 @@ import { streamsRequests, type MethodDescriptor } from "../api/service.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 import { iterate } from "../streams/streamSource.js";
 
-/** The requests of one call as an application gives them: an array, a generator or a readable stream. */
+/** A request stream supplied by the application: an array, a generator or a readable stream. */
 export type Requests<Req> = Iterable<Req> | AsyncIterable<Req>;
 
 /**
- * The requests of one call whose client streams. Until the server has begun to answer, it keeps
- * those that were taken, so that the call can be repeated on another connection. Credit limits how
- * many these are.
+ * The request stream of a client-streaming call. Buffers consumed requests until the server first responds, so the call
+ * can be replayed on another connection. Flow control bounds the buffer.
  */
 export class RequestSource<Req = unknown> implements AsyncIterable<Req> {
   readonly #requests: Requests<Req>;
   #iterator: AsyncIterator<Req> | Iterator<Req> | null = null;
-  /** What was taken so far, in order; null once the call can't be repeated. */
+  /** Requests consumed so far, in order; null once the call can't be retried. */
   #taken: Promise<IteratorResult<Req>>[] | null = [];
   #begun = false;
   #holders = 0;
@@ -23,36 +22,36 @@ export class RequestSource<Req = unknown> implements AsyncIterable<Req> {
     this.#requests = requests;
   }
 
-  /** Whether another attempt at the call may iterate over the requests again. */
+  /** True if a retry can iterate over the requests from the start. */
   get repeatable(): boolean {
     return this.#taken !== null || !this.#begun;
   }
 
-  /** The server has begun to answer the call, which will not be repeated. */
+  /** Discards the replay buffer. Called once the server responds, which rules out retries. */
   commit(): void {
     this.#taken = null;
   }
 
-  /** To be called before an attempt, and by a channel that makes several. */
+  /** Takes a reference. Called for each attempt, and by a retrying channel for the whole call. */
   hold(): void {
     this.#holders++;
   }
 
-  /** Undoes `hold`. The last time, the application learns that no more requests are wanted. */
+  /** Drops a reference. Dropping the last one closes the application's iterator. */
   release(): void {
     if (--this.#holders > 0) return;
     this.#close().catch(() => {
-      // The call has ended, so there is nobody left to tell.
+      // The call has already completed, so the error cannot be reported.
     });
   }
 
   [Symbol.asyncIterator](): AsyncIterator<Req> {
     if (!this.repeatable) {
-      const text = "the call can't be repeated, because its requests are gone";
+      const text = "the call can't be retried because its request stream was already consumed";
       throw new RpcError(RpcStatus.FAILED_PRECONDITION, text);
     }
     this.#begun = true;
-    // A list of its own, because the server may begin to answer before all of them are sent again.
+    // Copy the buffer, because `commit` may discard it before the replay finishes.
     const repeated = new Fifo<Promise<IteratorResult<Req>>>();
     for (const request of this.#taken ?? []) repeated.push(request);
     return {
@@ -64,7 +63,7 @@ export class RequestSource<Req = unknown> implements AsyncIterable<Req> {
         return next;
       },
       return: async () => {
-        // A channel may make another attempt, and calls `release` after the last one.
+        // A retrying channel still needs the requests; it calls `release` after the last attempt.
         if (this.#holders === 0) await this.#close();
         return { value: undefined, done: true };
       },
@@ -84,7 +83,7 @@ export class RequestSource<Req = unknown> implements AsyncIterable<Req> {
   }
 }
 
-/** For a channel that makes several attempts: what to pass to each attempt instead of `request`. */
+/** Returns a replayable form of `request` for a retrying channel to pass to each attempt. */
 export function holdRequests<Req>(method: MethodDescriptor, request: Req): Req {
   if (!streamsRequests(method)) return request;
   const requests = requestsOf(request as Requests<unknown>);
@@ -92,17 +91,17 @@ export function holdRequests<Req>(method: MethodDescriptor, request: Req): Req {
   return requests as Req;
 }
 
-/** Whether the request of a failed attempt can be sent again. */
+/** Returns true if a failed attempt's request can be resent. */
 export function isRepeatable(request: unknown): boolean {
   return !(request instanceof RequestSource) || request.repeatable;
 }
 
-/** Must be called after the last attempt with what `holdRequests` has returned. */
+/** Must be called with the result of `holdRequests` after the last attempt. */
 export function releaseRequests(request: unknown): void {
   if (request instanceof RequestSource) request.release();
 }
 
-/** What a stub passes on as the request of a method that `streamsRequests`. */
+/** Wraps the application's request stream for passing to a channel. */
 export function requestsOf<Req>(requests: Requests<Req>): RequestSource<Req> {
   return requests instanceof RequestSource ? requests : new RequestSource(requests);
 }

@@ -20,24 +20,23 @@ export interface ConnectionOwner {
   onData(chunk: Buffer): void;
   /** The peer has sent a FIN. */
   onEnd(): void;
-  /** The socket is closed; called once. `error` is null when it was closed in an orderly way. */
+  /** Called once when the socket closes. `error` is null for a clean close. */
   onClosed(error: Error | null): void;
-  /** True: too much output waits, so add no more. False: go on. */
+  /** Backpressure signal: stop adding output while `full` is true. */
   onOutputFull(full: boolean): void;
-  /** An estimate of the output that the running calls will add. */
+  /** Estimated size of the output that in-flight calls will produce. */
   readonly expectedBytes?: number;
 }
 
-/** The parts of one write. */
+/** The buffers of one write. */
 type Slice = Uint8Array[];
 
 /**
- * A socket that gathers its output: everything appended during a turn of the event loop goes out in
- * one write at the end of the turn. Large output goes out in several writes, so that the peer can
- * begin to read. Output that the kernel does not take waits here, and the owner is told when
- * it is too much. The connection is reset when the peer reads nothing for too long.
+ * A socket with write coalescing: all output appended during a tick is sent in one write at its end. Large output is
+ * split into several writes, so the peer can start reading early. Output that the kernel does not accept is buffered
+ * here, with backpressure to the owner. The connection is reset if the peer stops reading for too long.
  *
- *     open() ─ writer ─► end of turn, or much ─► socket.write ─ taken at once ─► writer is reused
+ *     open() ─ writer ─► tick end, threshold ─► socket.write ─ fully accepted ─► writer is reused
  *                            ▲                      └─ kernel is full: busy ─┐
  *                            └───────────────── written ◄────────────────────┘
  */
@@ -49,18 +48,18 @@ export class Connection {
 
   #writer: ByteWriter | null = null;
   #flushPlanned = false;
-  /** Large output, cut into writes that wait for each other; the last one comes first. */
+  /** Large output split into sequential writes, stored in reverse order. */
   #slices: Slice[] = [];
   #slicesBytes = 0;
-  /** When the large output so far will have reached the peer, even over the slowest link. */
+  /** Time by which all large output so far reaches the peer over the slowest supported link. */
   #arrivesBy = 0;
-  /** The kernel has not taken all of the last write. */
+  /** True while the kernel has accepted only part of the last write. */
   #busy = false;
-  /** The memory that the socket still reads from, and of which `#slices` are parts. */
+  /** The buffer that the socket is still writing from; `#slices` are views of it. */
   #written: ByteWriter | null = null;
   #slowTimer: NodeJS.Timeout | null = null;
   #full = false;
-  /** To be called once no more than `#roomBytes` of output wait. */
+  /** Called once buffered output falls to `#drainThresholdBytes`. */
   #onDrain: (() => void) | null = null;
   #roomBytes = 0;
   /** See `needed`. */
@@ -94,29 +93,29 @@ export class Connection {
     return this.#closed;
   }
 
-  /** More output waits than `maxOutputBytes`, or will soon, counting `expectedBytes`. */
+  /** True if buffered output, plus `expectedBytes`, exceeds `maxOutputBytes`. */
   get outputFull(): boolean {
     return this.#full;
   }
 
-  /** More output waits than `maxOutputBytes`, without counting `expectedBytes`. */
+  /** True if buffered output alone exceeds `maxOutputBytes`. */
   get outputOverLimit(): boolean {
     return this.#full && this.outputBytes > this.#maxOutputBytes;
   }
 
-  /** Bytes that were given to the socket. The peer can't have received more. */
+  /** Bytes passed to the socket: an upper bound on what the peer has received. */
   get bytesWritten(): number {
     return this.#bytesWritten;
   }
 
-  /** Position of the next byte of output, counted from the first one of the connection. */
+  /** Offset of the next output byte since the start of the connection. */
   get position(): number {
     return this.#bytesWritten + this.#slicesBytes + (this.#writer?.length ?? 0);
   }
 
   /**
-   * Copies the memory that was lent to the output between two positions, before it changes. Returns
-   * false when the socket is still reading a part of it, so that it is too late for a copy.
+   * Copies the borrowed buffers in an output range, so their owner may modify them. Returns false if it is too late
+   * because the socket is already writing part of the range.
    */
   copyLent(start: number, end: number): boolean {
     const taken = this.#bytesWritten - this.socket.writableLength;
@@ -133,17 +132,17 @@ export class Connection {
     return true;
   }
 
-  /** Bytes that the kernel has not taken yet. */
+  /** Buffered bytes that the kernel has not accepted yet. */
   get outputBytes(): number {
     return this.socket.writableLength + this.#slicesBytes + (this.#writer?.length ?? 0);
   }
 
-  /** Whether output may still be on its way: for a slow link the kernel holds megabytes. */
+  /** True if output may still be in transit. On a slow link the kernel buffers megabytes. */
   get isSending(): boolean {
     return this.outputBytes > 0 || performance.now() < this.#arrivesBy;
   }
 
-  /** Whether this connection keeps the process alive, also while no output waits. */
+  /** Sets whether this connection keeps the process alive even with no buffered output. */
   set needed(needed: boolean) {
     this.#needed = needed;
     this.#updateReference();
@@ -157,16 +156,15 @@ export class Connection {
     else this.socket.unref();
   }
 
-  /** Calls `onDrain` once no more than `bytes` of output wait. A second call replaces the first. */
+  /** Calls `onDrain` once buffered output falls to `bytes`. Replaces any previous callback. */
   whenDrained(bytes: number, onDrain: () => void): void {
     this.#roomBytes = bytes;
     this.#onDrain = onDrain;
   }
 
   /**
-   * Returns the writer to append output to; it is valid only until the current function returns.
-   * `alone`: no other output is expected in this turn, so the flush waits only for the current
-   * callback and its promises, not for the end of the turn.
+   * Returns the output writer, which is valid only until the calling function returns. Set `alone` if no other output
+   * is expected in this tick: the flush then runs right after the current callback and its microtasks.
    */
   open(alone = false): ByteWriter {
     if (!this.#flushPlanned) {
@@ -176,19 +174,19 @@ export class Connection {
     }
     if (this.#gatheredEnough) this.#writeGathered();
     const writer = (this.#writer ??= borrowWriter());
-    // Don't leave this to the flush: much more output may follow in this turn.
+    // Apply backpressure now, not at the flush: much more output may follow in this tick.
     const waiting = this.#busy ? this.outputBytes : writer.length;
     if (!this.#full && waiting > this.#maxOutputBytes) this.updateFull();
     return writer;
   }
 
-  /** Whether to write before the turn ends, so that the peer can begin with the first part. */
+  /** True if enough output is buffered to flush before the tick ends. */
   get #gatheredEnough(): boolean {
     if (this.#busy || this.#closed || this.#writer === null) return false;
     return this.#writer.length >= flushBytes;
   }
 
-  /** Writes `bytes` at once, in a write of their own; calls `written` when the kernel has them. */
+  /** Writes `bytes` immediately, without coalescing. Calls `written` once the kernel has accepted them. */
   writeAlone(bytes: Uint8Array, written: () => void): void {
     this.#bytesWritten += bytes.length;
     this.socket.write(bytes, () => {
@@ -202,7 +200,7 @@ export class Connection {
     this.updateFull();
   }
 
-  /** Sends the output that waits, then a FIN. */
+  /** Flushes buffered output, then sends a FIN. */
   closeAfterOutput(): void {
     if (this.#closing || this.#closed) return;
     this.#closing = true;
@@ -211,18 +209,18 @@ export class Connection {
   }
 
   /**
-   * Closes with an RST, the only failure that revision-1 clients handle. Unsent output is lost.
-   * `error` is passed to `onClosed`. TLS sockets can't send an RST; revision-1 clients use none.
+   * Closes with an RST, the only failure that v1 clients handle, and discards unsent output. `error` is passed to
+   * `onClosed`. TLS sockets can't send an RST, but v1 clients don't use TLS.
    */
   reset(error: Error | null = null): void {
     if (this.#closed || this.socket.destroyed) return;
     this.#error ??= error;
-    // After a FIN the system refuses the reset, and Node would then never close the socket.
+    // Resetting after a FIN fails, and Node would then never close the socket.
     if (this.socket.writableEnded || this.socket instanceof TLSSocket) this.socket.destroy();
     else this.socket.resetAndDestroy();
   }
 
-  /** Closes at once; `error` is passed to `onClosed`. */
+  /** Closes immediately; `error` is passed to `onClosed`. */
   destroy(error: Error | null): void {
     this.#error ??= error;
     this.socket.destroy();
@@ -248,20 +246,20 @@ export class Connection {
     }
     this.#bytesWritten += writer.length;
     this.socket.write(writer.view(), this.#onWritten);
-    // When nothing waits in the socket, the kernel has copied the output and the memory is free.
-    // Otherwise, and always with TLS, the socket needs the memory until `#onWritten`.
+    // If the socket buffered nothing, the kernel has copied the output and the writer can be reused. Otherwise, and
+    // always with TLS, the socket references it until `#onWritten`.
     if (this.socket.writableLength === 0) returnWriter(writer);
     else this.#becomeBusy(writer);
   }
 
-  /** Assumes that all large output goes over the slowest supported link. */
+  /** Updates the arrival estimate, assuming the slowest supported link. */
   #expectArrival(bytes: number): void {
     const now = performance.now();
     const latest = now + maxTransferMs(maxKernelOutputBytes);
     this.#arrivesBy = Math.min(latest, Math.max(now, this.#arrivesBy) + maxTransferMs(bytes));
   }
 
-  /** Waits for the kernel after each write, to tell a slow peer from one that reads nothing. */
+  /** Writes one slice at a time, to distinguish a slow peer from a stalled one. */
   #writeSlices(writer: ByteWriter | null): void {
     for (let slice = this.#slices.pop(); slice !== undefined; slice = this.#slices.pop()) {
       this.#writeSlice(slice);
@@ -291,8 +289,7 @@ export class Connection {
   }
 
   readonly #onWritten = (error?: Error | null): void => {
-    // A destroyed socket reports success also for what it has not written. The memory of a socket
-    // that has failed is left to the garbage collector.
+    // A destroyed socket reports success even for unwritten data. A failed socket's writer is not returned to the pool.
     if (error || this.socket.destroyed) return;
     if (!this.#busy || this.socket.writableLength > 0 || this.#closed) return;
     this.#busy = false;
@@ -310,13 +307,13 @@ export class Connection {
     if (!this.#busy && !this.#closed) this.socket.destroySoon();
   }
 
-  /** Tells the owner if there is now too much output, or no longer. */
+  /** Recomputes the backpressure state and notifies the owner of a change. */
   updateFull(): void {
     const waiting = this.outputBytes;
-    // Expected output counts only for a peer that reads more slowly than output is made.
+    // Count expected output only if the peer is not keeping up.
     const slow = this.socket.writableLength > 0;
     const bytes = slow ? waiting + (this.#owner.expectedBytes ?? 0) : waiting;
-    // Full until half of the output is gone, so that the owner does not stop and go at every write.
+    // Hysteresis: stay full until half of the output has drained, to avoid flapping on every write.
     const full = this.#full ? bytes > this.#maxOutputBytes / 2 : bytes > this.#maxOutputBytes;
     if (full !== this.#full) {
       this.#full = full;
@@ -357,7 +354,7 @@ export class Connection {
   }
 }
 
-/** Cuts output into writes of at most `maxSocketWriteBytes`; the last one comes first. */
+/** Splits output into writes of at most `maxSocketWriteBytes`, returned in reverse order. */
 function slicesOf(parts: readonly Uint8Array[]): Slice[] {
   let slice: Slice = [];
   let room: number = maxSocketWriteBytes;
@@ -380,7 +377,7 @@ function slicesOf(parts: readonly Uint8Array[]): Slice[] {
 const pool: ByteWriter[] = [];
 let poolBytes = 0;
 
-/** Takes a writer from the pool, so that only connections with output hold a buffer. */
+/** Takes a writer from the pool, so that idle connections hold no buffer. */
 function borrowWriter(): ByteWriter {
   const writer = pool.pop();
   if (writer === undefined) return new ByteWriter(outputBufferBytes, true);
@@ -388,7 +385,7 @@ function borrowWriter(): ByteWriter {
   return writer;
 }
 
-/** Gives back a writer whose bytes nobody reads any more. */
+/** Returns a writer to the pool. Its contents must no longer be referenced. */
 function returnWriter(writer: ByteWriter): void {
   if (poolBytes + writer.capacity > maxOutputPoolBytes) return;
   poolBytes += writer.capacity;

@@ -4,22 +4,22 @@ import { maxTimerMs } from "../../lib/environment.js";
 const deadlineScanMs = 1;
 
 /**
- * Watches the deadlines of many calls with one timer, because a timer for each call would cost more
- * than the call itself. A new call costs one comparison: with similar timeouts the timer is already
- * set for an earlier deadline. When it fires, `scan` goes over all running calls.
+ * Tracks the deadlines of many calls with a single timer, because a timer per call would cost more than the call
+ * itself. With similar timeouts, a new call costs one comparison, since the timer is already armed for an earlier
+ * deadline. When it fires, `scan` visits all in-flight calls.
  */
 export class DeadlineTimer {
   readonly #scan: (now: number) => number;
   #timer: NodeJS.Timeout | null = null;
-  /** When the timer fires, by the clock of `performance.now`. */
+  /** Time at which the timer fires, in `performance.now` time. */
   #at = Infinity;
 
-  /** `scan` ends the calls overdue at `now` and returns the earliest deadline left, or Infinity. */
+  /** `scan` expires the calls overdue at `now` and returns the earliest remaining deadline, or Infinity. */
   constructor(scan: (now: number) => number) {
     this.#scan = scan;
   }
 
-  /** Makes sure that `scan` runs at `deadline`. */
+  /** Ensures that `scan` runs at `deadline`. */
   watch(deadline: number, now: number): void {
     if (deadline < this.#at) this.#arm(deadline, now);
   }
@@ -33,10 +33,10 @@ export class DeadlineTimer {
   #arm(deadline: number, now: number): void {
     this.clear();
     this.#at = deadline;
-    // Rounded up: a timer that fires early would find nothing and fire again.
+    // Round up, or the timer could fire early and need rearming.
     const delay = Math.max(Math.ceil(deadline - now), deadlineScanMs);
     this.#timer = setTimeout(this.#fire, Math.min(delay, maxTimerMs));
-    // A running call keeps the process alive by its socket; the timer must not.
+    // An in-flight call's socket keeps the process alive; the timer must not.
     this.#timer.unref();
   }
 

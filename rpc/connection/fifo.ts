@@ -1,4 +1,4 @@
-/** A queue on an array. `shift` moves no items, unlike that of an array. */
+/** An array-backed queue with amortized O(1) `shift`. */
 export class Fifo<T> {
   #items: T[] = [];
   #first = 0;
@@ -14,7 +14,7 @@ export class Fifo<T> {
   shift(): T | undefined {
     if (this.length === 0) return undefined;
     const item = this.#items[this.#first++];
-    // Half of the array is used up: drop that half. So each item is moved once on average.
+    // Compact once half of the array is consumed, so each item moves once on average.
     if (this.#first * 2 >= this.#items.length) {
       this.#items = this.#items.slice(this.#first);
       this.#first = 0;
@@ -22,12 +22,12 @@ export class Fifo<T> {
     return item;
   }
 
-  /** Takes the item that was added last. */
+  /** Removes and returns the newest item. */
   pop(): T | undefined {
     return this.length === 0 ? undefined : this.#items.pop();
   }
 
-  /** Takes out the item for which `worth` returns the most; the first of equals. */
+  /** Removes and returns the item with the highest `score`; ties go to the oldest. */
   takeMost(worth: (item: T) => number): T | undefined {
     let best = this.#first;
     for (let at = best + 1; at < this.#items.length; at++)

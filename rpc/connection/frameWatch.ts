@@ -1,25 +1,24 @@
 import { maxTransferMs } from "../options.js";
 
-/** What a `FrameWatch` asks a `FrameReader`. */
+/** The reader state that a `FrameWatch` polls. */
 export interface FrameProgress {
   readonly framesRead: number;
   readonly midFrame: boolean;
-  /** The size of the frame's body, but at most the limit; 0 until the header has arrived. */
+  /** Body size of the current frame, capped at the limit; 0 until its header has arrived. */
   readonly frameBytes: number;
   readonly paused: boolean;
 }
 
 /**
- * The timer fires this many times within the timeout. After a long pause of this process it fires
- * only once, so the rest of the frame, which waits in the socket, is read in time.
+ * Timer checks per timeout. A long process pause counts as only one check, which leaves time to read the rest of the
+ * frame from the socket.
  */
 const checksPerTimeout = 4;
 
 /**
- * Tells when a frame stays incomplete for too long: a peer that sends one byte a minute would
- * otherwise hold memory for ever. A frame may take `timeoutMs`, and in addition the time that its
- * bytes need on the slowest supported link. There is one timer, and only while a frame is
- * incomplete.
+ * Detects frames that stay incomplete for too long; otherwise a peer sending one byte a minute could hold memory
+ * indefinitely. A frame is allowed `timeoutMs` plus its transfer time on the slowest supported link. The timer runs
+ * only while a frame is incomplete.
  */
 export class FrameWatch {
   readonly #reader: FrameProgress;
@@ -35,7 +34,7 @@ export class FrameWatch {
     this.#onStuck = onStuck;
   }
 
-  /** To be called after each chunk. */
+  /** Call after each received chunk. */
   onChunk(): void {
     if (this.#timer !== null || !this.#reader.midFrame) return;
     this.#stuckChecks = 0;

@@ -1,19 +1,16 @@
 export interface IdleTimerOwner {
-  /** Calls that run now; on a server, a request that is still arriving counts too. */
+  /** Number of calls in flight. On a server, this includes a partially received request. */
   readonly callsRunning: number;
-  /** Calls that have ever begun. */
+  /** Total number of calls started. */
   readonly callsBegun: number;
-  /** No call has run for the whole time. */
+  /** Called when there have been no calls for the entire idle timeout. */
   onIdle(): void;
 }
 
-/** How often the timer fires within the idle time; `onIdle` comes up to a quarter late. */
+/** Timer checks per idle timeout, so `onIdle` may fire up to 25% late. */
 const checksPerTimeout = 4;
 
-/**
- * Tells when no call has used a connection for some time. Calls do no work for this: the timer only
- * compares two counts now and then.
- */
+/** Detects idle connections. It adds no per-call cost, because it only samples two counters periodically. */
 export class IdleTimer {
   readonly #owner: IdleTimerOwner;
   #timer: NodeJS.Timeout | null = null;
@@ -25,7 +22,7 @@ export class IdleTimer {
     this.#owner = owner;
   }
 
-  /** Starts, or starts over, with this idle time; 0 means never. */
+  /** Starts or restarts the timer; 0 disables it. */
   start(idleMs: number): void {
     this.stop();
     this.#idleMs = idleMs;

@@ -4,25 +4,25 @@ import { PacedTasks } from "./pacedTasks.js";
 export const pacedTasksPerTick = 64;
 
 export interface KeepaliveOwner {
-  /** Whether the peer is known to answer pings. */
+  /** True if the peer is known to support pings. */
   readonly canPing: boolean;
   /**
-   * Whether silence means that the peer is gone. False while this side does not read, and while
-   * output in front of the ping is still on its way.
+   * True if silence implies a dead peer. False while reading is paused, or while output queued ahead of the ping is
+   * still in transit.
    */
   readonly canJudge: boolean;
   ping(): void;
-  /** The peer did not answer a ping in time. */
+  /** Called when a ping times out. */
   onDead(silentMs: number): void;
 }
 
 /**
- * Finds a peer that vanished without a FIN: its machine lost power, a cable was cut, or a firewall
- * forgot the connection. The cost is one timer, and one time stamp for each chunk that arrives.
+ * Detects a peer that disappeared without a FIN, for example after a power loss, a link failure or an expired firewall
+ * entry. Costs one timer, and one timestamp per received chunk.
  *
  *     silent for `idleMs` ── ping ──► silent for `timeoutMs` more ──► dead
  *            ▲                                   │
- *            └────────── anything at all ────────┘
+ *            └───────────── any data ────────────┘
  */
 export class Keepalive {
   readonly #owner: KeepaliveOwner;
@@ -31,10 +31,10 @@ export class Keepalive {
   #timer: NodeJS.Timeout | null = null;
   #stopped = false;
   #heardAt = performance.now();
-  /** 0 while no ping is unanswered. */
+  /** 0 if no ping is outstanding. */
   #pingedAt = 0;
 
-  /** `idleMs` 0: never ping. */
+  /** An `idleMs` of 0 disables pings. */
   constructor(owner: KeepaliveOwner, idleMs: number, timeoutMs: number) {
     this.#owner = owner;
     this.#idleMs = idleMs;
@@ -50,7 +50,7 @@ export class Keepalive {
     if (this.#timer !== null) clearTimeout(this.#timer);
   }
 
-  /** To be called whenever data arrives. */
+  /** Call whenever data arrives. */
   heard(): void {
     this.#heardAt = performance.now();
   }
@@ -61,15 +61,15 @@ export class Keepalive {
 
   #wait(ms: number): void {
     if (this.#stopped) return;
-    // Rounded up: a timer that fires early would find nothing and fire again.
+    // Round up, or the timer could fire early and need rearming.
     this.#timer = setTimeout(this.#look, Math.max(1, Math.ceil(ms)));
-    // A running call keeps the process alive by its socket; the timer must not.
+    // An in-flight call's socket keeps the process alive; the timer must not.
     this.#timer.unref();
   }
 
   readonly #look = (): void => {
-    // After this process was stopped for a while, its timers fire before its sockets are read. The
-    // queue runs after the sockets, so that data which arrived meanwhile counts.
+    // After a process pause, timers fire before sockets are read. Defer the check until after I/O, so that data
+    // received during the pause counts.
     checks.run(this.#checkUnlessStopped);
   };
 
@@ -84,7 +84,7 @@ export class Keepalive {
         this.#owner.onDead(now - this.#heardAt);
         return;
       }
-      // Start over, as if the peer had just sent something.
+      // Restart the idle period, as if data had just arrived.
       this.#heardAt = now;
     }
     this.#pingedAt = 0;
@@ -101,5 +101,5 @@ export class Keepalive {
   }
 }
 
-/** The checks of all connections of this process. */
+/** Keepalive checks of all connections in the process. */
 const checks = new PacedTasks(pacedTasksPerTick, "oldest first");

@@ -3,8 +3,8 @@ import { Fifo } from "./fifo.js";
 type Task = () => void;
 
 /**
- * Runs a few tasks in each turn of the event loop, after the sockets were read. Thousands of
- * connections that were opened together also ping together, and would otherwise block the loop.
+ * Runs a limited number of tasks per event-loop iteration, after I/O. Thousands of connections opened together also
+ * ping together, which would otherwise block the event loop.
  */
 export class PacedTasks {
   readonly #tasks = new Fifo<Task>();

@@ -1,14 +1,14 @@
 import { isError, messageOf } from "../../lib/errors.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 
-/** Whether the operating system reported this error, rather than our own code. */
+/** Returns true if the error comes from a system call. */
 export function isSystemError(error: unknown): boolean {
   return isError(error) && "syscall" in error;
 }
 
 /**
- * Makes an RpcError with UNAVAILABLE from a system error; `doing` says what failed. This is the
- * only place where such errors are translated.
+ * Converts a system error to an RpcError with UNAVAILABLE, prefixed with the failed `operation`. All system errors are
+ * translated here.
  */
 export function unavailable(doing: string, error: unknown): RpcError {
   if (error instanceof RpcError) return error;
@@ -17,7 +17,7 @@ export function unavailable(doing: string, error: unknown): RpcError {
 }
 
 function describe(error: unknown): string {
-  // Node tried several addresses of one host name. The AggregateError itself has no text.
+  // Node tried several addresses for the host name. The AggregateError itself has no message.
   if (isError(error) && error.name === "AggregateError")
     return (error as AggregateError).errors.map(describe).join("; ");
   return messageOf(error);

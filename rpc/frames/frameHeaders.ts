@@ -1,4 +1,4 @@
-/** Reads the headers of `rpcheader.proto`, by hand for speed. `framing.ts` writes them. */
+/** Handwritten parsers for the headers in `rpcheader.proto`, for speed. `framing.ts` has the writers. */
 import { emptyBuffer } from "../../lib/bytes.js";
 import { rpcLimits } from "../options.js";
 import { skipField } from "../protobuf/fieldScan.js";
@@ -6,44 +6,44 @@ import { ArrivedMetadata, noMetadata, type Metadata } from "../mprpcController.j
 import { noDetails, type ErrorDetail } from "../api/status.js";
 import { readVarint, type VarintResult } from "../../lib/varint.js";
 
-/** First byte of a revision-2 reply. No message begins with it, since no field has number 0. */
+/** First byte of a v2 reply. No protobuf message starts with it, since field number 0 is invalid. */
 export const replyMark = 0x00;
 
 // Bits of `RpcHeader.flags`. Unknown bits are ignored.
 
 /** Cancels the call `call_id`; nothing follows the header. */
 export const cancelFlag = 1;
-/** A one-way call: the server runs the request and never answers it. */
+/** One-way call: the server executes the request but does not reply. */
 export const notifyFlag = 2;
-/** Asks for a reply header with the same `call_id` and nothing else. */
+/** Requests an empty reply with the same `call_id`. */
 export const pingFlag = 4;
 /** Grants `credit` more bytes to the stream `call_id`; nothing follows the header. */
 export const creditFlag = 8;
-/** Answers a server's ping; `call_id` is 0. */
+/** Response to a server's ping; `call_id` is 0. */
 export const pongFlag = 16;
-/** One more request of the stream `call_id`; no names. */
+/** Carries the next request of the stream `call_id`; service and method names are omitted. */
 export const messageFlag = 32;
-/** The stream of requests `call_id` ends, after the message if there is one. */
+/** Ends the request stream `call_id`, after this frame's message if it has one. */
 export const endFlag = 64;
 
 // Bits of `RpcReplyHeader.flags`.
 
 /** One message of a stream; more frames with this `call_id` follow. */
 export const moreFlag = 1;
-/** The server will close the connection: it takes no new calls on it. `call_id` is 0. */
+/** The server is draining the connection and accepts no new calls on it. `call_id` is 0. */
 export const goAwayFlag = 2;
 /** A server's ping; `call_id` is 0. */
 export const replyPingFlag = 4;
-/** With a status: the server has certainly not run the call. */
+/** Accompanies an error status: the server guarantees that it did not execute the call. */
 export const refusedFlag = 8;
-/** Grants `credit` more bytes to the requests of the stream `call_id`; no message. */
+/** Grants `credit` more bytes to the request stream `call_id`; carries no message. */
 export const replyCreditFlag = 16;
 
-/** A stream's window in bytes when its request names none. */
+/** Flow-control window of a stream whose request does not specify one. */
 export const streamWindowBytesDefault = 65_536;
-/** The most credit that a stream may have, in bytes. */
+/** Maximum credit of a stream, in bytes. */
 export const maxStreamCredit = 2 ** 31 - 1;
-/** Credit that each message costs in addition to its size, so that empty messages are not free. */
+/** Credit charged per message on top of its size, so that empty messages are flow-controlled too. */
 export const streamMessageOverhead = 16;
 
 const maxUint32 = 0xffff_ffff;
@@ -54,15 +54,15 @@ export interface FrameLimits {
   readonly maxBodyBytes: number;
 }
 
-/** The header of a frame. One object is filled again for each frame. */
+/** A frame header. One instance is reused for every frame. */
 export interface FrameHeader {
   /** Bytes that follow the header. */
   bodySize: number;
-  /** Reads `bytes[start..end)`; returns false when that is no valid header. */
+  /** Parses `bytes[start..end)`. Returns false if the header is invalid. */
   decode(bytes: Buffer, start: number, end: number): boolean;
 }
 
-/** An RpcHeader. The names are positions in `bytes`, because most calls need no strings of them. */
+/** A parsed RpcHeader. Names are stored as offsets into `bytes`, because most calls never need the strings. */
 export class RequestHeader implements FrameHeader {
   bytes: Buffer = emptyBuffer;
   serviceStart = 0;
@@ -70,13 +70,13 @@ export class RequestHeader implements FrameHeader {
   methodStart = 0;
   methodEnd = 0;
   bodySize = 0;
-  /** 0 in a revision-1 request. */
+  /** 0 in a protocol v1 request. */
   callId = 0;
   /** 0: no deadline. */
   timeoutMs = 0;
   readonly metadata = new EntryFields(0x32);
   flags = 0;
-  /** Bytes that the stream may send, or in a credit frame, how many more than before. */
+  /** The stream's initial window or, in a credit frame, the increment, in bytes. */
   credit = 0;
 
   get serviceName(): string {
@@ -92,7 +92,7 @@ export class RequestHeader implements FrameHeader {
     let position = start;
     while (position < end) {
       const tag = bytes[position]!;
-      // The fields 1, 2, 6 are length-delimited, 3, 4, 5, 7, 8 are varints; all others are skipped.
+      // Fields 1, 2 and 6 are length-delimited; 3, 4, 5, 7 and 8 are varints; others are skipped.
       const next =
         tag === 0x0a || tag === 0x12 || tag === 0x32
           ? this.#readBytes(tag, position, end)
@@ -117,7 +117,7 @@ export class RequestHeader implements FrameHeader {
     this.credit = 0;
   }
 
-  /** Returns where the next field begins, or a negative number for an invalid field. */
+  /** Returns the offset of the next field, or a negative number if this one is invalid. */
   #readBytes(tag: number, position: number, end: number): number {
     readVarint(this.bytes, position + 1, end, found);
     const start = found.next;
@@ -153,14 +153,14 @@ export class ReplyHeader implements FrameHeader {
   errorText = "";
   readonly metadata = new EntryFields(0x2a);
   flags = 0;
-  /** How many bytes the client may send more than before. */
+  /** Additional credit granted to the client, in bytes. */
   credit = 0;
   readonly #details = new EntryFields(0x3a);
 
   get details(): readonly ErrorDetail[] {
     const entries = this.#details.decode();
     if (entries.length === 0) return noDetails;
-    // `ErrorDetail` has the same layout as `MetadataEntry`, with other names.
+    // `ErrorDetail` has the same wire layout as `MetadataEntry`.
     return entries.map(({ key, value }) => ({ type: key, value }));
   }
 
@@ -214,17 +214,14 @@ export class ReplyHeader implements FrameHeader {
   }
 }
 
-/** The positions that `findEntry` has found. */
+/** Output of `findEntry`. */
 const entry = { keyStart: 0, keyEnd: 0, valueStart: 0, valueEnd: 0 };
 
-/**
- * The metadata, or the error details, of one header. On arrival they are only checked, and decoded
- * when the application asks for them.
- */
+/** The metadata or error details of a header. Validated on arrival, but decoded lazily. */
 class EntryFields {
   readonly #tag: number;
   #bytes: Buffer = emptyBuffer;
-  /** From the first entry to the end of the last one. Other fields may lie between them. */
+  /** The range from the first entry to the end of the last. Other fields may be interleaved. */
   #start = 0;
   #end = 0;
   #count = 0;
@@ -240,8 +237,8 @@ class EntryFields {
   }
 
   /**
-   * Adds the field that begins at `position` and has the content `bytes[start..end)`. Returns false
-   * for an invalid entry, and beyond `maxHeaderEntries` entries.
+   * Adds the field at `position`, whose payload is `bytes[start..end)`. Returns false if the entry is invalid or
+   * exceeds `maxHeaderEntries`.
    */
   add(bytes: Buffer, position: number, start: number, end: number): boolean {
     if (this.#count === 0) {
@@ -258,7 +255,7 @@ class EntryFields {
       : decodeEntries(this.#tag, this.#bytes, this.#start, this.#end);
   }
 
-  /** Returns a copy for use after this frame. It is decoded when the application asks for it. */
+  /** Returns a lazily decoded copy that stays valid after this frame. */
   keep(): Metadata | ArrivedMetadata {
     if (this.#count === 0) return noMetadata;
     const tag = this.#tag;
@@ -267,7 +264,7 @@ class EntryFields {
   }
 }
 
-/** Decodes and copies the entries among the valid fields `bytes[start..end)`. */
+/** Decodes and copies the entries in `bytes[start..end)`, which must already be validated. */
 function decodeEntries(tag: number, bytes: Buffer, start: number, end: number): Metadata {
   const entries = [];
   for (let position = start; position < end;) {
@@ -284,7 +281,7 @@ function decodeEntries(tag: number, bytes: Buffer, start: number, end: number): 
   return entries;
 }
 
-/** Fills `entry`; returns false when `bytes[start..end)` is no message of a string and bytes. */
+/** Fills `entry`. Returns false if `bytes[start..end)` is not a valid key-value entry. */
 function findEntry(bytes: Buffer, start: number, end: number): boolean {
   entry.keyStart = entry.keyEnd = 0;
   entry.valueStart = entry.valueEnd = 0;

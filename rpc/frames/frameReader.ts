@@ -5,30 +5,30 @@ import { readVarint, varintIncomplete, type VarintResult } from "../../lib/varin
 
 export interface FrameSink<Header extends FrameHeader> {
   /**
-   * A whole frame has arrived; its body is `bytes[start..end)`. `header` is valid during this call
-   * only, but `bytes` never changes.
+   * Called for each complete frame, whose body is `bytes[start..end)`. `header` is valid only during the call; `bytes`
+   * is immutable.
    */
   onFrame(header: Header, bytes: Buffer, start: number, end: number): void;
-  /** The body of a frame is over the limit. The reader skips it without keeping it in memory. */
+  /** Called when a frame's body exceeds the limit. The reader skips it without buffering. */
   onOversized(header: Header): void;
-  /** The data is no valid frame. The reader stops: it can't tell where the next one begins. */
+  /** Called on malformed input. The reader stops, because it cannot resynchronize. */
   onGarbage(reason: string): void;
 }
 
 const found: VarintResult = { value: 0, next: 0 };
 
 /**
- * Splits the data of a connection into frames, however it is divided into chunks. A frame that lies
- * in one chunk, as most do, is not copied. "Head" is the header with its length in front.
+ * Splits a byte stream into frames, regardless of chunk boundaries. A frame contained in one chunk, the common case, is
+ * not copied. "Head" means the header plus its length prefix.
  *
  *     head ──── header complete ───► body ──── body complete ───► head
- *       └── body over the limit ────► skip ── body has passed ──► head
+ *       └── body over the limit ────► skip ─── body skipped ────► head
  */
 export class FrameReader<Header extends FrameHeader> {
   readonly #header: Header;
   readonly #limits: FrameLimits;
   readonly #sink: FrameSink<Header>;
-  /** Bytes before the header's length: 1 for replies, which begin with `replyMark`. */
+  /** Bytes before the length prefix: 1 for replies, which start with `replyMark`. */
   readonly #markBytes: 0 | 1;
 
   #stage: "head" | "body" | "skip" = "head";
@@ -39,7 +39,7 @@ export class FrameReader<Header extends FrameHeader> {
   #skipBytes = 0;
   #paused = false;
   #stopped = false;
-  /** Data that arrived during a pause. */
+  /** Data received while paused. */
   #held: Buffer | null = null;
   #framesRead = 0;
 
@@ -50,17 +50,17 @@ export class FrameReader<Header extends FrameHeader> {
     this.#sink = sink;
   }
 
-  /** Frames that were passed on or skipped so far. */
+  /** Number of frames delivered or skipped so far. */
   get framesRead(): number {
     return this.#framesRead;
   }
 
-  /** Whether a frame has arrived in part. */
+  /** True while a frame is partially received. */
   get midFrame(): boolean {
     return this.#stage !== "head" || this.#head.length > 0;
   }
 
-  /** The size of the body that is arriving, but at most the limit; 0 between bodies. */
+  /** Size of the body being received, capped at the limit; 0 between bodies. */
   get frameBytes(): number {
     return this.#stage === "head" ? 0 : Math.min(this.#header.bodySize, this.#limits.maxBodyBytes);
   }
@@ -69,7 +69,7 @@ export class FrameReader<Header extends FrameHeader> {
     return this.#paused;
   }
 
-  /** Passes on no more frames until `resume`. */
+  /** Stops delivering frames until `resume`. */
   pause(): void {
     this.#paused = true;
   }
@@ -82,7 +82,7 @@ export class FrameReader<Header extends FrameHeader> {
     this.push(held);
   }
 
-  /** Drops all data from now on. */
+  /** Discards all further input. */
   stop(): void {
     this.#stopped = true;
     this.#held = null;
@@ -105,7 +105,7 @@ export class FrameReader<Header extends FrameHeader> {
     this.#held = this.#held === null ? rest : Buffer.concat([this.#held, rest]);
   }
 
-  /** Reads as much of one head or body as has arrived; returns where to read on. */
+  /** Consumes the available part of one head or body. Returns the next read offset. */
   #read(chunk: Buffer, position: number): number {
     if (this.#stage === "body") return this.#readBody(chunk, position);
     if (this.#stage === "skip") return this.#skip(chunk, position);
@@ -113,7 +113,7 @@ export class FrameReader<Header extends FrameHeader> {
     return this.#readHead(chunk, position);
   }
 
-  /** The usual case: the head lies in this chunk as a whole. */
+  /** Fast path: the entire head is in this chunk. */
   #readHead(chunk: Buffer, position: number): number {
     const headEnd = this.#findHeadEnd(chunk, position);
     if (this.#stopped) return chunk.length;
@@ -125,7 +125,7 @@ export class FrameReader<Header extends FrameHeader> {
     return this.#enterBody(chunk, found.next, headEnd, chunk, headEnd);
   }
 
-  /** Returns where the head at `position` ends, or -1 while its length is incomplete. */
+  /** Returns the end offset of the head at `position`, or -1 if its length prefix is incomplete. */
   #findHeadEnd(bytes: Buffer, position: number): number {
     if (this.#markBytes === 1 && bytes[position] !== replyMark) {
       this.#fail("a reply does not begin with a zero byte");
@@ -141,9 +141,9 @@ export class FrameReader<Header extends FrameHeader> {
     return -1;
   }
 
-  /** The head began in an earlier chunk. */
+  /** Continues a head that started in an earlier chunk. */
   #gatherHead(chunk: Buffer, position: number): number {
-    // Byte by byte until the length is known, so that no byte of the body is taken.
+    // Read byte by byte until the length is known, to avoid consuming part of the body.
     const missing = this.#headBytes === 0 ? 1 : this.#headBytes - this.#head.length;
     const end = Math.min(position + missing, chunk.length);
     this.#head.append(chunk, position, end, this.#headBytes);
@@ -155,7 +155,7 @@ export class FrameReader<Header extends FrameHeader> {
     return this.#enterBody(this.#head.take(), found.next, headEnd, chunk, end);
   }
 
-  /** The header is `bytes[start..end)`; the body begins at `position` of `chunk`. */
+  /** The header is `bytes[start..end)`; the body starts at `position` in `chunk`. */
   #enterBody(bytes: Buffer, start: number, end: number, chunk: Buffer, position: number): number {
     if (!this.#header.decode(bytes, start, end)) {
       this.#fail(`a header can't be decoded, or has over ${rpcLimits.maxHeaderEntries} entries`);

@@ -1,6 +1,6 @@
 /**
- * Writes the frames of the wire format, see docs/reference/wire.md. The headers are messages of
- * `rpcheader.proto`. They are written here by hand, for speed, and read in `frameHeaders.ts`.
+ * Frame writers for the wire format in docs/reference/wire.md. The headers are defined in `rpcheader.proto`; they are
+ * encoded by hand for speed, and parsed in `frameHeaders.ts`.
  *
  *     request = varint32(header size) | RpcHeader | arguments
  *     reply   = 0x00 | varint32(header size) | RpcReplyHeader | message
@@ -17,14 +17,14 @@ import { varintBytes } from "../../lib/varint.js";
 export * from "./frameHeaders.js";
 
 /**
- * Encodes metadata as header fields with the tag `tag`.
- * @throws RpcError for more entries than a header may hold.
+ * Encodes metadata as repeated header fields with the given tag.
+ * @throws RpcError if there are more than `maxHeaderEntries` entries.
  */
 function encodeEntries(tag: number, metadata: Metadata): Buffer {
   if (metadata.length === 0) return emptyBuffer;
   const { maxHeaderEntries } = rpcLimits;
   if (metadata.length > maxHeaderEntries) {
-    const text = `a header holds ${maxHeaderEntries} entries of metadata; ${metadata.length} were given`;
+    const text = `too many metadata entries: ${metadata.length} (the limit is ${maxHeaderEntries})`;
     throw new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
   }
   const writer = new ByteWriter();
@@ -32,7 +32,7 @@ function encodeEntries(tag: number, metadata: Metadata): Buffer {
   return writer.view();
 }
 
-/** Encodes an error's details as header fields; encodes none of them if there are too many. */
+/** Encodes error details as header fields. Drops all of them if there are too many. */
 function encodeDetails(details: readonly ErrorDetail[]): Buffer {
   if (details.length === 0 || details.length > rpcLimits.maxHeaderEntries) return emptyBuffer;
   const writer = new ByteWriter();
@@ -48,7 +48,7 @@ function writeEntry(writer: ByteWriter, tag: number, name: string, value: Uint8A
   writer.ldelim();
 }
 
-/** Size of a varint field with a one-byte tag: 0 for the value 0, which is left out. */
+/** Returns the size of a varint field with a one-byte tag. A zero value is omitted and has size 0. */
 function fieldSize(value: number): number {
   return value === 0 ? 0 : 1 + varintBytes(value);
 }
@@ -59,14 +59,14 @@ type FramedMethod<Req> = Pick<MethodDescriptor<Req>, "request"> &
 const noMessage: Codec<unknown> = {
   encode: () => {},
   decode: ({ length }) => {
-    if (length > 0) throw new Error("the frame that begins a stream of requests holds a request");
+    if (length > 0)
+      throw new Error("the opening frame of a request stream must not contain a message");
   },
 };
 
 /**
- * The method as the first frame of a call names it. A stream of requests begins with a frame without
- * a request. `(stream)` stands behind the method's name there, so that no server takes the frame for
- * an empty request.
+ * Returns the method descriptor for a call's opening frame. A request stream opens with a frame that has no message,
+ * and `(stream)` is appended to the method name so that no server mistakes it for an empty request.
  */
 export function openingOf(method: MethodDescriptor): MethodDescriptor {
   if (!streamsRequests(method)) return method;
@@ -74,20 +74,20 @@ export function openingOf(method: MethodDescriptor): MethodDescriptor {
 }
 
 /**
- * Writes the requests of one method without a buffer in between: first the arguments, behind a gap
- * for the header, then the header, which holds their size. The gap is guessed from the previous
- * request; if the guess was wrong, the arguments are moved.
+ * Writes one method's requests without an intermediate buffer. The arguments are encoded first, after a gap reserved
+ * for the header, because the header contains their size. The gap is estimated from the previous request; if it is
+ * wrong, the arguments are moved.
  */
 export class RequestFramer<Req> {
   readonly #codec: Codec<Req>;
   /** The encoded fields `service_name` and `method_name`. */
   readonly #names: Buffer;
-  /** As in `Codec`. */
+  /** See `Codec.borrowsFields`. */
   readonly borrowsFields: boolean;
-  /** Size of the previous arguments. */
+  /** Encoded size of the previous request's arguments. */
   #argsSize = 0;
 
-  /** Without names: for the messages of a stream, which its first frame has named. */
+  /** Omit the names for stream messages; only the opening frame carries them. */
   constructor({ request, serviceName, name }: FramedMethod<Req>) {
     this.#codec = request;
     this.borrowsFields = request.borrowsFields === true;
@@ -98,10 +98,9 @@ export class RequestFramer<Req> {
   }
 
   /**
-   * Appends one request, and returns the size of its arguments. `callId` 0 makes a revision-1
-   * request. `credit` is the window of a stream in bytes, or 0 for the default.
-   * @throws RpcError for a request that can't be encoded or is over a limit; nothing is then
-   * appended.
+   * Appends one request and returns the size of its arguments. A `callId` of 0 produces a v1 request. `credit` is the
+   * stream's window in bytes, or 0 for the default.
+   * @throws RpcError, without appending anything, if the request can't be encoded or exceeds a limit.
    */
   write(
     writer: ByteWriter,
@@ -146,16 +145,16 @@ function withLength(size: number): number {
 function checkSizes(what: Framed, header: number, body: number, limits: FrameLimits): void {
   if (body > limits.maxBodyBytes) throw tooLarge(what, body, limits.maxBodyBytes);
   if (header <= limits.maxHeaderBytes) return;
-  const text = `the header of the ${what} takes ${header} bytes; maxHeaderBytes is ${limits.maxHeaderBytes}`;
+  const text = `the ${what} header is ${header} bytes; maxHeaderBytes is ${limits.maxHeaderBytes}`;
   throw new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }
 
 type Framed = "request" | "reply";
 
-/** The error of a message that is over its limit. */
+/** Creates the error for a message that exceeds its size limit. */
 export function tooLarge(what: Framed, bytes: number, maxBytes: number): RpcError {
   const limit = what === "request" ? "maxRequestBytes" : "maxReplyBytes";
-  const text = `the ${what} takes ${bytes} bytes; ${limit} is ${maxBytes}`;
+  const text = `the ${what} is ${bytes} bytes; ${limit} is ${maxBytes}`;
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }
 
@@ -169,7 +168,7 @@ export function writeCredit(writer: ByteWriter, callId: number, credit: number):
   writeControl(writer, callId, creditFlag, credit);
 }
 
-/** Appends an RpcHeader without names and arguments: a cancel, credit, a ping or a pong. */
+/** Appends a client control frame: cancel, credit, ping or pong. */
 export function writeControl(writer: ByteWriter, callId: number, flags: number, credit = 0): void {
   writer.uint32(fieldSize(callId) + fieldSize(flags) + fieldSize(credit));
   writer.field(0x20, callId);
@@ -177,7 +176,7 @@ export function writeControl(writer: ByteWriter, callId: number, flags: number, 
   writer.field(0x40, credit);
 }
 
-/** Appends an RpcReplyHeader without a message: credit, the answer to a ping, a ping or a goaway. */
+/** Appends a server control frame: credit, ping, ping response or GOAWAY. */
 export function writeReplyControl(
   writer: ByteWriter,
   callId: number,
@@ -200,10 +199,8 @@ export class ReplyFramer {
   }
 
   /**
-   * Appends one reply with the status OK, or with `moreFlag` one message of a stream. Returns the
-   * size of the message.
-   * @throws RpcError for a reply that can't be encoded or is over a limit; nothing is then
-   * appended.
+   * Appends a successful reply or, with `moreFlag`, a stream message. Returns the message size.
+   * @throws RpcError, without appending anything, if the reply can't be encoded or exceeds a limit.
    */
   write(
     writer: ByteWriter,
@@ -238,10 +235,10 @@ export class ReplyFramer {
   }
 }
 
-/** Characters of an error's text that are sent; the rest is cut off. */
+/** Error messages are truncated to this many characters. */
 const maxErrorTextLength = 1024;
 
-/** How a call ended, as the client is told. */
+/** The final status of a call, as sent to the client. */
 export interface Outcome {
   readonly status: RpcStatus;
   readonly errorText: string;
@@ -251,9 +248,9 @@ export interface Outcome {
 }
 
 /**
- * Appends a reply without a message: how a call failed, or how a stream ended. When the header
- * would be over its limit, a failure is sent without its details or metadata.
- * @throws RpcError when the metadata of a success is over the limit; nothing is then appended.
+ * Appends a status-only reply: an error, or the end of a stream. If the header would exceed its limit, an error is sent
+ * without its details or metadata.
+ * @throws RpcError, without appending anything, if the metadata of an OK status exceeds the limit.
  */
 export function writeStatus(
   writer: ByteWriter,

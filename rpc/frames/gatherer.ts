@@ -6,9 +6,9 @@ const minGatherBytes = 256;
 const maxGatherAhead = 4;
 
 /**
- * Puts a message together that arrives in pieces. Memory is reserved for what has really arrived,
- * not for the announced size, and each byte is copied about twice at most, however small the pieces
- * are. Nothing is copied while the pieces lie one behind the other.
+ * Reassembles a message from chunks. Allocates according to the bytes actually received, not the declared size, and
+ * copies each byte at most about twice, however small the chunks are. Chunks that are contiguous in memory are not
+ * copied.
  */
 export class Gatherer {
   #bytes: Buffer = emptyBuffer;
@@ -18,7 +18,7 @@ export class Gatherer {
     return this.#length;
   }
 
-  /** The bytes so far, as a view that is valid until the next call. */
+  /** Returns a view of the accumulated bytes, valid until the next call. */
   view(): Buffer {
     return this.#bytes.subarray(0, this.#length);
   }
@@ -35,14 +35,14 @@ export class Gatherer {
     this.#length = length;
   }
 
-  /** Whether a piece lies right behind the earlier ones, or is the first, and the next one may lie behind it. */
+  /** Returns true if the chunk is contiguous with the earlier ones, or is the first and may be extended in place. */
   #isInPlace({ buffer, byteOffset }: Uint8Array, start: number, end: number): boolean {
     if (this.#length === 0) return byteOffset + end < buffer.byteLength;
     const { buffer: earlier, byteOffset: offset } = this.#bytes;
     return buffer === earlier && byteOffset + start === offset + this.#length;
   }
 
-  /** Returns the bytes so far, and begins a new message. */
+  /** Returns the accumulated bytes and resets for the next message. */
   take(): Buffer {
     const taken = this.view();
     this.#bytes = emptyBuffer;

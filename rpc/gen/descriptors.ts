@@ -8,13 +8,13 @@ type FileParts = Pick<
   "messageType" | "enumType" | "service" | "extension"
 >;
 
-/** The schema as a serialized google.protobuf.FileDescriptorSet, imported files first. */
+/** Serializes the schema as a google.protobuf.FileDescriptorSet, dependencies first. */
 export function schemaBytes(schema: Schema): Uint8Array {
   const file = [...schema.files].map(([path, loaded]) => fileDescriptor(schema.root, path, loaded));
   return descriptor.FileDescriptorSet.encode({ file }).finish();
 }
 
-/** The numbers of google.protobuf.Edition. */
+/** Values of the google.protobuf.Edition enum. */
 const editions = new Map([
   ["2023", 1000],
   ["2024", 1001],
@@ -46,9 +46,8 @@ function addTo(parts: FileParts, object: protobuf.ReflectionObject, syntax: stri
 }
 
 /**
- * The descriptor of a message as protoc would make it. What protobufjs makes is refused by stricter readers such as
- * grpcurl: they want other names for the types of maps, fields in a oneof before optional ones, and no copies
- * of extensions.
+ * Builds a message descriptor as protoc would. Strict consumers such as grpcurl reject protobufjs's output: they
+ * require protoc's map entry names, real oneofs before synthetic ones, and no duplicated extensions.
  */
 function messageDescriptor(type: protobuf.Type, syntax: string): descriptor.IDescriptorProto {
   const made = type.toDescriptor(syntax);
@@ -64,7 +63,7 @@ function messageDescriptor(type: protobuf.Type, syntax: string): descriptor.IDes
     field: fields.map((field) => fieldDescriptor(field, oneofs, syntax)),
     extension: extensions.map((field) => field.toDescriptor(syntax)),
     nestedType: [
-      // protobufjs puts the types of maps first.
+      // protobufjs lists map entry types first.
       ...maps.map((map, index) => entryDescriptor(map, made.nestedType![index]!)),
       ...messages.map((message) => messageDescriptor(message, syntax)),
     ],
@@ -85,7 +84,7 @@ function fieldDescriptor(
   return made;
 }
 
-/** The message with the key and the value of a map. */
+/** Builds the descriptor of a map's entry message. */
 function entryDescriptor(
   map: protobuf.MapField,
   made: descriptor.IDescriptorProto,
@@ -96,7 +95,7 @@ function entryDescriptor(
   return { ...made, name: entryNameOf(map), field: [key!, typed] };
 }
 
-/** `left_by_item` becomes `LeftByItemEntry`, as protoc demands. */
+/** `left_by_item` becomes `LeftByItemEntry`, as protoc requires. */
 function entryNameOf({ name }: protobuf.MapField): string {
   const words = name.split("_").map((word) => word.charAt(0).toUpperCase() + word.slice(1));
   return `${words.join("")}Entry`;

@@ -1,6 +1,6 @@
 import protobuf from "protobufjs";
 
-/** How 64-bit integers appear in the generated code. */
+/** Representation of 64-bit integers in generated code. */
 export type Int64 = "number" | "bigint";
 
 /** The range of each integer type, as JavaScript source. */
@@ -31,8 +31,8 @@ function rangeOf(type: string, int64: Int64): string | undefined {
 }
 
 /**
- * The `CheckedField` of a field, as JavaScript source; null for a field that can't hold an integer.
- * `fieldsOf` returns the name of the variable with another message's fields.
+ * Returns a field's `CheckedField` as JavaScript source, or null if it can't contain an integer. `getFieldsVariable`
+ * returns the name of the variable that holds another message's fields.
  */
 export function checkedField(
   field: protobuf.Field,

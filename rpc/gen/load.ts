@@ -7,13 +7,13 @@ import { SchemaError, Source } from "./locate.js";
 
 /** A parsed .proto file. */
 export interface LoadedFile {
-  /** The name by which other files import this one; descriptors have the same name. */
+  /** The file's import name, which is also its name in descriptors. */
   readonly name: string;
   readonly source: Source;
   readonly packageName: string;
-  /** The names of these files, which may differ from how this file writes them. */
+  /** Canonical names of the imported files; may differ from the import statements. */
   readonly imports: readonly string[];
-  /** The places in `imports` of those whose declarations the importers of this file can use, too. */
+  /** Indexes into `imports` of the `import public` files. */
   readonly publicImports: readonly number[];
   /** `proto2`, `proto3`, or an edition: `2023`. */
   readonly syntax: string;
@@ -21,18 +21,18 @@ export interface LoadedFile {
 
 export interface Loaded {
   readonly root: protobuf.Root;
-  /** By path, which is also the `filename` of the objects. A file comes after those that it imports. */
+  /** Keyed by path, which is also the `filename` of the declared objects. Dependencies come first. */
   readonly files: ReadonlyMap<string, LoadedFile>;
 }
 
 const publicImport = /\bimport\s+public\s+["']([^"']+)["']/g;
 
-/** protobufjs has some of Google's own files here; the others are in `protobuf.common`. */
+/** protobufjs ships some of Google's .proto files here; the rest are in `protobuf.common`. */
 const protobufjsFolder = dirname(createRequire(import.meta.url).resolve("protobufjs/package.json"));
 
 /**
- * Parses the files and their imports. An import is looked for in `importPaths`, then beside the
- * importing file, in the working directory, and (`google/protobuf/...`) in protobufjs.
+ * Parses the files and their imports. Imports are resolved against `importPaths`, then the importing file's directory,
+ * the working directory, and (for `google/protobuf/...`) protobufjs.
  * @throws SchemaError
  */
 export function loadFiles(files: readonly string[], importPaths: readonly string[]): Loaded {
@@ -45,7 +45,7 @@ class Loader {
   readonly root = new protobuf.Root();
   readonly files = new Map<string, LoadedFile>();
   readonly #importPaths: readonly string[];
-  /** The names of the files that need not be loaded again, by their real paths or names in protobufjs. */
+  /** Import names of the loaded files, keyed by real path or by bundled name. */
   readonly #names = new Map<string, string>();
 
   constructor(importPaths: readonly string[]) {
@@ -58,7 +58,7 @@ class Loader {
     this.#load(found, this.#importName(found));
   }
 
-  /** Returns the name of the file, which is `name` unless the file was loaded before. */
+  /** Returns the file's import name: `name`, unless it was already loaded under another. */
   #load(path: string, name: string): string {
     const real = realpathSync(path);
     const known = this.#names.get(real);
@@ -82,7 +82,7 @@ class Loader {
 
   #parse(source: Source): protobuf.IParserResult {
     try {
-      // Parsed objects and errors get this name. The types of protobufjs don't declare it.
+      // Sets the file name of parsed objects and errors. Missing from the protobufjs typings.
       Object.assign(protobuf.parse, { filename: source.file });
       const options = { keepCase: true, alternateCommentMode: true };
       return protobuf.parse(source.text, this.root, options);
@@ -103,7 +103,7 @@ class Loader {
     return target;
   }
 
-  /** Adds a file that protobufjs has in parsed form. */
+  /** Adds a file that protobufjs bundles in pre-parsed form. */
   #addBundled(name: string, bundled: protobuf.INamespace): void {
     this.#names.set(name, name);
     this.root.addJSON(bundled.nested ?? {});
@@ -138,7 +138,7 @@ class Loader {
     return candidates.find((candidate) => existsSync(candidate)) ?? null;
   }
 
-  /** The name by which a file would be imported: relative to its import path, if it has one. */
+  /** Returns a file's import name, relative to the import path that contains it, if any. */
   #importName(path: string): string {
     const real = realpathSync(path);
     for (const folder of this.#importPaths) {

@@ -1,16 +1,16 @@
 import protobuf from "protobufjs";
 import { messageOf } from "../../lib/errors.js";
 
-/** A mistake in a .proto file: `file:line: what is wrong`. */
+/** An error in a .proto file, formatted as `file:line: message`. */
 export class SchemaError extends Error {
   override readonly name = "SchemaError";
 }
 
-/** The text of a .proto file. Finds the line of an error, which protobufjs often does not say. */
+/** The source text of a .proto file. Locates errors, for which protobufjs often reports no line. */
 export class Source {
   readonly file: string;
   readonly text: string;
-  /** The text with blanks in the place of comments, so that only declarations are found. */
+  /** The text with comments blanked out, so that searches match only declarations. */
   readonly code: string;
 
   constructor(file: string, text: string) {
@@ -21,7 +21,7 @@ export class Source {
     );
   }
 
-  /** A negative `position` means that it is unknown: the error then names no line. */
+  /** A negative `position` means unknown; the error then has no line number. */
   errorAt(position: number, text: string, cause?: unknown): SchemaError {
     const line = position < 0 ? "" : `:${this.code.slice(0, position).split("\n").length}`;
     return new SchemaError(`${this.file}${line}: ${text}`, { cause });
@@ -31,7 +31,7 @@ export class Source {
     return this.#search(new RegExp(`"${escapeRegExp(target)}"`), 0);
   }
 
-  /** Where the declaration of `object` begins. The search starts at its parent's declaration. */
+  /** Returns the offset of the declaration of `object`, searching from its parent's declaration. */
   positionOf(object: protobuf.ReflectionObject): number {
     const { parent } = object;
     const inside = parent instanceof protobuf.Type || parent instanceof protobuf.Service;
@@ -39,7 +39,7 @@ export class Source {
     return start < 0 ? start : this.#search(declarationOf(object), start);
   }
 
-  /** Takes the line from the parser's message, or else looks for the name or number in the message. */
+  /** Uses the line number in the parser's message, or else searches for the name or id that it mentions. */
   parseError(error: unknown): SchemaError {
     const text = messageOf(error);
     const located = /^(.*) \((?:.*, )?line (\d+)\)$/s.exec(text);
@@ -49,7 +49,7 @@ export class Source {
     return this.errorAt(this.#positionOfFault(text), text, error);
   }
 
-  /** `duplicate name 'x' in Type M` means the second x after M; other messages mean the first. */
+  /** `duplicate name 'x' in Type M` refers to the second x after M; other messages refer to the first. */
   #positionOfFault(text: string): number {
     const fault = /(?:name '([^']+)'|id (\d+)) .*in \w+ (\w+)$/.exec(text);
     if (fault === null) return -1;

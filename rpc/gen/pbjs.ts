@@ -1,6 +1,6 @@
 /**
- * Runs pbjs and edits the code that it generates. If another version of pbjs generates code that the
- * edits don't know, the generator fails.
+ * Runs pbjs and patches its output. Generation fails if a different pbjs version emits code that the patches do not
+ * recognize.
  */
 import type protobuf from "protobufjs";
 import { optionalImport } from "../../lib/errors.js";
@@ -11,7 +11,7 @@ export interface Module {
   readonly dts: string;
 }
 
-/** The function behind `pbjs --target static-module`, which the types of pbjs do not declare. */
+/** The function behind `pbjs --target static-module`; missing from the pbjs typings. */
 type Generate = (
   root: protobuf.Root,
   options: Readonly<Record<string, unknown>>,
@@ -32,7 +32,7 @@ const options = {
 /** Generates the message classes. */
 export async function runPbjs(root: protobuf.Root, int64: Int64): Promise<Module> {
   const generate = await loadGenerate();
-  // JSON has no bigints, so the conversions toObject and toJSON would only fail.
+  // JSON has no bigints, so the generated toObject and toJSON would fail.
   const integers =
     int64 === "bigint" ? { "force-long": true, convert: false } : { "force-number": true };
   const made = await new Promise<Module>((resolve, reject) => {
@@ -47,14 +47,14 @@ export async function runPbjs(root: protobuf.Root, int64: Int64): Promise<Module
     : { js, dts: withoutLong(made.dts) };
 }
 
-/** Loaded only here, because a server or a client is installed without this package. */
+/** Loaded lazily, because servers and clients are installed without this package. */
 async function loadGenerate(): Promise<Generate> {
   const loading = import("protobufjs-cli/pbjs.js");
   const pbjs = await optionalImport(loading, "the generator", ["protobufjs-cli"]);
   return Reflect.get(pbjs.default, "generate") as Generate;
 }
 
-/** Removes the comments, which people read in the .d.ts. */
+/** Strips the comments; the .d.ts keeps them. */
 function withoutComments(js: string): string {
   return js
     .replaceAll(/^ *\/\*\*\n(?: *\*[^\n]*\n)*? *\*\/\n/gm, "")
@@ -62,7 +62,7 @@ function withoutComments(js: string): string {
     .replaceAll(/\n{2,}/g, "\n");
 }
 
-/** In JavaScript the keys of a map are strings, which must become numbers before they are written. */
+/** JavaScript map keys are strings, so they must be converted to their declared type before encoding. */
 function withStrictKeys(js: string, int64: Int64): string {
   const key64 = int64 === "bigint" ? "$bigintKey" : "$integerKey";
   return js
@@ -73,7 +73,7 @@ function withStrictKeys(js: string, int64: Int64): string {
 
 const type64 = /\.(u?int64|sint64|s?fixed64)(s?)\(/g;
 
-/** Makes the code read, write and compare bigints. */
+/** Rewrites the code to read, write and compare bigints. */
 function withBigints(js: string): string {
   const changed = js
     .replaceAll(type64, (_all, type: string, many: string) => `.big${capital(type)}${many}(`)
@@ -93,7 +93,7 @@ function withBigints(js: string): string {
     );
   if (/\bLong\b|\.low\b/.test(changed.replaceAll("$util.longToHash", ""))) {
     throw new Error(
-      "this version of pbjs generates unknown code for 64-bit integers; use another one",
+      "unsupported pbjs version: its output handles 64-bit integers in an unknown way",
     );
   }
   return changed;
@@ -110,12 +110,12 @@ function capital(text: string): string {
 
 const longImport = 'import Long = require("long");\n';
 
-/** pbjs imports `long` even when it does not use it, which would be one more dependency. */
+/** pbjs imports `long` even when unused, which would add a dependency. */
 function withoutLong(dts: string): string {
   return dts.replace(longImport, "");
 }
 
-/** Replaces the type `Long`, but not in comments, and not in names that contain it. */
+/** Replaces the type `Long` with `bigint`, except in comments and longer identifiers. */
 function bigintTypes(dts: string): string {
   return withoutLong(dts)
     .split("\n")

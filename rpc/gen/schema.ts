@@ -9,15 +9,15 @@ export { SchemaError } from "./locate.js";
 /** All declarations of a set of .proto files. */
 export interface Schema {
   readonly root: protobuf.Root;
-  /** By path, which is also the `filename` of the declared objects. */
+  /** Keyed by path, which is also the `filename` of the declared objects. */
   readonly files: ReadonlyMap<string, LoadedFile>;
-  /** In the order of the files. */
+  /** In file order. */
   readonly messages: readonly protobuf.Type[];
   readonly enums: readonly protobuf.Enum[];
   readonly services: readonly protobuf.Service[];
 }
 
-/** Members of every generated service or stub; a method can't have these names. */
+/** Members of every generated service or stub; reserved as method names. */
 const reservedMethods = new Set([
   "constructor",
   "callMethod",
@@ -25,10 +25,10 @@ const reservedMethods = new Set([
   "descriptor",
   "channel",
 ]);
-/** Members of every generated message; a field can't have these names. */
+/** Members of every generated message; reserved as field names. */
 const reservedFields = new Set(["constructor", "toJSON", "__proto__", "hasOwnProperty"]);
 
-/** Names that the generated code uses, of the language and of the runtime. */
+/** Language and runtime names that the generated code uses. */
 const taken = new Set(
   (
     "Array Buffer Error Map Math Number Object Promise Set String Symbol Uint8Array bigint boolean number " +
@@ -40,8 +40,8 @@ const taken = new Set(
 );
 
 /**
- * Parses the files and their imports, and checks that services can be generated.
- * @throws SchemaError that begins with `file:line`.
+ * Parses the files and their imports, and validates them for code generation.
+ * @throws SchemaError prefixed with `file:line`.
  */
 export function loadSchema(files: readonly string[], importPaths: readonly string[]): Schema {
   const { root, files: loaded } = loadFiles(files, importPaths);
@@ -69,7 +69,7 @@ function collect(namespace: protobuf.NamespaceBase, found: Collected): void {
   }
 }
 
-/** Finds mistakes that the checks above do not know; these errors have no line. */
+/** Catches errors that the earlier checks miss; these have no line number. */
 function resolve(root: protobuf.Root): void {
   try {
     root.resolveAll();
@@ -81,7 +81,7 @@ function resolve(root: protobuf.Root): void {
 function checkMessage(schema: Schema, message: protobuf.Type): void {
   for (const field of message.fieldsArray) {
     if (reservedFields.has(field.name)) {
-      throw errorAt(schema, field, `${fullNameOf(field)}: the name is taken`);
+      throw errorAt(schema, field, `${fullNameOf(field)}: the name is reserved`);
     }
     if (Object.hasOwn(protobuf.types.basic, field.type)) continue;
     const type = message.lookup(field.type, [protobuf.Type, protobuf.Enum]);
@@ -92,7 +92,7 @@ function checkMessage(schema: Schema, message: protobuf.Type): void {
 function checkService(schema: Schema, service: protobuf.Service): void {
   for (const method of service.methodsArray) {
     if (reservedMethods.has(method.name)) {
-      throw errorAt(schema, method, `${fullNameOf(method)}: the name is taken`);
+      throw errorAt(schema, method, `${fullNameOf(method)}: the name is reserved`);
     }
     for (const type of [method.requestType, method.responseType]) {
       if (service.lookup(type, [protobuf.Type]) !== null) continue;
@@ -106,7 +106,7 @@ function errorAt(schema: Schema, object: protobuf.ReflectionObject, text: string
   return source?.errorAt(source.positionOf(object), text) ?? new SchemaError(text);
 }
 
-/** The file that declares the object. A nested object may have to ask its parents. */
+/** Returns the file that declares the object or its nearest ancestor. */
 export function fileOf(object: protobuf.ReflectionObject): string {
   for (let at: protobuf.ReflectionObject | null = object; at !== null; at = at.parent) {
     if (at.filename !== null) return at.filename;
@@ -114,18 +114,17 @@ export function fileOf(object: protobuf.ReflectionObject): string {
   return "";
 }
 
-/** `package.Message`, without the dot with which protobufjs begins it. */
+/** Returns `package.Message`, without protobufjs's leading dot. */
 export function fullNameOf(object: protobuf.ReflectionObject): string {
   return object.fullName.replace(/^\./, "");
 }
 
-/** The kind of a method, as in `MethodDescriptor`. */
 export function kindOf({ requestStream, responseStream }: protobuf.Method): MethodKind {
   if (requestStream === true) return responseStream === true ? "bidi_stream" : "client_stream";
   return responseStream === true ? "server_stream" : "unary";
 }
 
-/** Where pbjs puts the class: the full name, with a `_` after each reserved word of JavaScript. */
+/** Returns the class's path in the pbjs output: the full name, with `_` appended to JavaScript reserved words. */
 export function classPathOf(object: protobuf.ReflectionObject): string {
   return fullNameOf(object)
     .split(".")
@@ -133,15 +132,12 @@ export function classPathOf(object: protobuf.ReflectionObject): string {
     .join(".");
 }
 
-/** The name, with a `_` after it if JavaScript or the generated code already uses the name. */
+/** Appends `_` to a name that JavaScript or the generated code already uses. */
 function identifier(name: string): string {
   return protobuf.util.isReserved(name) || taken.has(name) ? `${name}_` : name;
 }
 
-/**
- * A unique identifier for each object: the last part of its full name, or the whole full name if two
- * objects have the same last part.
- */
+/** Assigns each object a unique identifier: its unqualified name, or its full name on a collision. */
 export function identifiersFor<T extends protobuf.ReflectionObject>(
   objects: readonly T[],
 ): ReadonlyMap<T, string> {

@@ -20,42 +20,42 @@ import type { HeaderList, Http2Stream, Http2StreamOwner } from "./transport.js";
 
 export interface GrpcCallOwner extends ServerCallOwner {
   readonly options: RpcOptions;
-  /** The client has sent the one request of this call: `bytes[start..end)`. */
+  /** Called when a call's single request, `bytes[start..end)`, has been received. */
   onRequested(call: GrpcCall, bytes: Buffer, start: number, end: number): void;
-  /** The client no longer waits. */
+  /** Called when the client cancels the call. */
   onCanceled(call: GrpcCall): void;
-  /** Ends a call, whose handler may be running, because of a mistake of the client or of the handler. */
+  /** Fails a call because of a client or handler error. The handler may still be running. */
   onBroken(call: GrpcCall, error: RpcError): void;
   /**
-   * `bytes` more of requests that no handler has taken are in memory, or less if it is negative.
-   * Returns false when they are too many.
+   * Adjusts the count of buffered request bytes by `bytes`, which may be negative. Returns false if the limit is
+   * exceeded.
    */
   hold(bytes: number): boolean;
   report(call: GrpcCall, error: unknown): void;
 }
 
-/** The wire format's side of one gRPC call: puts the requests together, and sends the replies. */
+/** Transport state of one gRPC call: reassembles its requests and sends its replies. */
 export class GrpcCall
   extends ServerCall
   implements Http2StreamOwner, MessageFramesOwner, RequestWindow, StreamSenderOwner<ServerCall>
 {
   /** `Infinity`: no deadline. */
   readonly timeoutMs: number;
-  /** The handler was called, or will be. */
+  /** True once the call has been dispatched to its handler. */
   begun = false;
   readonly #owner: GrpcCallOwner;
   readonly #http2: Http2Stream;
-  /** Null as long as the request has arrived in one piece. */
+  /** Null as long as each chunk has contained exactly one message. */
   #frames: MessageFrames | null = null;
-  /** The request of a client that sends only one, until the client has ended its side. */
+  /** The single request of a non-streaming client, held until the client half-closes. */
   #request: Buffer | null = null;
   #start = 0;
   #end = 0;
-  /** What the requests of a stream cost that wait for the handler. */
+  /** Flow-control cost of the streamed requests queued for the handler. */
   #queued = 0;
-  /** What the owner was told to `hold`. */
+  /** Bytes currently reported to the owner through `hold`. */
   #held = 0;
-  /** Bytes that have arrived and were not given back to the client's window. */
+  /** Bytes received but not yet returned to the client's flow-control window. */
   #untaken = 0;
 
   constructor(
@@ -73,7 +73,7 @@ export class GrpcCall
     const { method } = offered;
     this.stream = {
       requests: streamsRequests(method) ? new IncomingRequests(method.request, this) : null,
-      // HTTP/2 counts the credit.
+      // HTTP/2 handles flow control, so the credit is unlimited.
       replies: streamsReplies(method) ? new StreamSender(this, this, Infinity) : null,
     };
   }
@@ -102,7 +102,7 @@ export class GrpcCall
       this.#start = start;
       this.#end = end;
     } else {
-      const text = "the method takes one request, and the client has sent several";
+      const text = "the method accepts one request, but the client sent several";
       this.onBadFrame(new RpcError(RpcStatus.UNIMPLEMENTED, text));
     }
   }
@@ -124,7 +124,7 @@ export class GrpcCall
     this.#openWindow();
   }
 
-  /** Tells the owner how much memory the requests need. */
+  /** Reports the current size of the buffered requests to the owner. */
   #hold(): void {
     const complete = this.#request === null ? 0 : this.#end - this.#start;
     const bytes = this.#queued + complete + (this.#frames?.incompleteBytes ?? 0);
@@ -133,7 +133,7 @@ export class GrpcCall
     if (more !== 0 && !this.#owner.hold(more)) this.onBadFrame(tooMuchMemory());
   }
 
-  /** Lets the client send more, unless many requests wait for the handler. */
+  /** Replenishes the client's window, unless the handler has a backlog of requests. */
   #openWindow(): void {
     if (this.#queued * 2 > this.#owner.options.streamWindowBytes) return;
     this.#http2.taken(this.#untaken);
@@ -161,7 +161,7 @@ export class GrpcCall
     this.#owner.onCanceled(this);
   }
 
-  /** The call needs no more memory for its requests. */
+  /** Releases the call's buffered requests. */
   letGo(): void {
     if (this.#held > 0) this.#owner.hold(-this.#held);
     this.#held = 0;
@@ -211,7 +211,7 @@ export class GrpcCall
     this.done(null);
   }
 
-  /** Sends how the call has ended, without a message. */
+  /** Sends the call's final status, without a message. */
   writeStatus(): void {
     const { replyMetadata, trailingMetadata } = this.controller;
     const begun = this.stream?.replies?.begun === true;
@@ -229,7 +229,7 @@ export class GrpcCall
     this.#owner.report(this, error);
   }
 
-  /** The headers that end the reply. They are also the first if there was no message. */
+  /** Builds the trailers, or a Trailers-Only response if no message was sent. */
   #lastHeaders(metadata: Metadata): HeaderList {
     const trailers = statusTrailers(this.controller, this.#owner.options.maxHeaderBytes);
     const begun = this.stream?.replies?.begun === true;

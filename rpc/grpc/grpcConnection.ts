@@ -37,7 +37,7 @@ export interface GrpcConnectionOwner extends ProviderContext {
   onConnectionClosed(connection: GrpcConnection): void;
 }
 
-/** A complete request for which there is no room yet. */
+/** A complete request that is waiting for a free call slot. */
 interface WaitingRequest {
   readonly call: GrpcCall;
   readonly bytes: Buffer;
@@ -47,7 +47,7 @@ interface WaitingRequest {
 
 const noHeaders: HeaderList = [];
 
-/** Receives the rest of a request that was refused. */
+/** Discards the rest of a rejected request. */
 const ignored: Http2StreamOwner = {
   onData() {},
   onEnd() {},
@@ -55,7 +55,7 @@ const ignored: Http2StreamOwner = {
   onReset() {},
 };
 
-/** Reads a request that is not gRPC to its end, as web servers do, and then tells the client what this port is for. */
+/** Drains a non-gRPC request, as web servers do, then responds with an explanatory HTTP error. */
 function refusedAtEnd(stream: Http2Stream, { status, text }: HttpRejection): Http2StreamOwner {
   return {
     ...ignored,
@@ -68,7 +68,7 @@ function refusedAtEnd(stream: Http2Stream, { status, text }: HttpRejection): Htt
   };
 }
 
-/** The server's end of one HTTP/2 connection. Its `CallRunner` runs the calls, as for mprpc. */
+/** The server side of one gRPC connection. As with mprpc, a `CallRunner` executes the calls. */
 export class GrpcConnection
   implements
     AcceptedConnection,
@@ -78,8 +78,8 @@ export class GrpcConnection
     IdleTimerOwner
 {
   /**
-   * gRPC clients authenticate each call, by its metadata. A connection is never privileged, because
-   * a proxy may send the calls of many clients over it.
+   * gRPC clients authenticate per call, through metadata. A connection is never privileged, because a proxy may
+   * multiplex many clients over it.
    */
   readonly privileged = false;
   readonly options: RpcOptions;
@@ -90,10 +90,10 @@ export class GrpcConnection
   readonly #http2: Http2Connection;
   readonly #runner: CallRunner;
   readonly #idle: IdleTimer;
-  /** The headers of the last request, which many clients repeat, and what they say. */
+  /** The last request's headers and their parsed form, cached because many clients resend the same ones. */
   #headers: HeaderList = noHeaders;
   #head: RequestHead = readHead(noHeaders);
-  /** Bytes of requests that are incomplete or wait. */
+  /** Bytes of incomplete or queued requests. */
   #heldBytes = 0;
   #callsFull = false;
   readonly #waiting = new Fifo<WaitingRequest>();
@@ -121,8 +121,8 @@ export class GrpcConnection
   }
 
   /**
-   * Ends the running calls with a status, and then the connection. If the connection just closed, some clients would
-   * fail the calls with INTERNAL.
+   * Fails the in-flight calls with a status, then closes. If the connection simply closed, some clients would report
+   * INTERNAL.
    */
   reset(): void {
     if (!this.#runner.endAll(shuttingDown())) {
@@ -174,7 +174,7 @@ export class GrpcConnection
 
   #find(path: string): OfferedMethod | null {
     const { methods } = this.#owner;
-    // Older clients use the first name of gRPC's reflection service, which is the same otherwise.
+    // Older clients use the v1alpha name of the reflection service, which is otherwise identical.
     return (
       methods.findPath(path) ??
       methods.findPath(path.replace(".reflection.v1alpha.", ".reflection.v1."))
@@ -201,7 +201,7 @@ export class GrpcConnection
     this.#begin(call, request, end - start);
   }
 
-  /** Runs the handler of a call, if the limits allow that. */
+  /** Starts the call's handler, unless a limit rejects it. */
   #begin(call: GrpcCall, request: unknown, requestBytes: number): void {
     const { offered } = call;
     const refusal =
@@ -290,7 +290,7 @@ export class GrpcConnection
 
   onClosed(error: Error | null): void {
     this.#idle.stop();
-    // Lost connections are normal; only a client's mistakes are worth reporting.
+    // Dropped connections are normal; report only client errors.
     if (error !== null && !isSystemError(error)) {
       this.#owner.onError(error, { peer: this.#peer, method: "" });
     }

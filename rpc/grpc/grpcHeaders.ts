@@ -1,4 +1,4 @@
-/** What gRPC says in the headers and trailers of HTTP/2. */
+/** gRPC's use of HTTP/2 headers and trailers. */
 import { latin1Of } from "../../lib/bytes.js";
 import {
   ArrivedMetadata,
@@ -23,16 +23,16 @@ export interface HttpRejection {
 const notGrpcText = "This port speaks gRPC: send POST with the content-type application/grpc.\n";
 const unsupportedMediaType: HttpRejection = { status: "415", text: notGrpcText };
 const methodNotAllowed: HttpRejection = { status: "405", text: notGrpcText };
-/** A response to HEAD must have no content. */
+/** A response to HEAD must not have a body. */
 const headNotAllowed: HttpRejection = { status: "405", text: "" };
 
-/** What the headers of a request say. */
+/** The parsed headers of a request. */
 export interface RequestHead {
   readonly path: string;
   /** `Infinity`: no deadline. */
   readonly timeoutMs: number;
   readonly metadata: Metadata | ArrivedMetadata;
-  /** Null for a request of gRPC. */
+  /** Null for a valid gRPC request. */
   readonly refusal: HttpRejection | null;
 }
 
@@ -79,14 +79,14 @@ const millisecondsOf: Readonly<Record<string, number>> = {
   n: 1e-6,
 };
 
-/** A timeout that can't be read counts as none. */
+/** A malformed timeout is treated as no timeout. */
 function readTimeout(value: string): number {
   const unit = millisecondsOf[value.at(-1) ?? ""];
   const count = Number(value.slice(0, -1));
   return unit === undefined || !(count >= 0) ? Infinity : count * unit;
 }
 
-/** Headers with a meaning in HTTP. Clients reject a reply that has one of HTTP/1's (RFC 9113, 8.2.2). */
+/** Headers reserved by HTTP. Clients reject responses with connection-specific ones (RFC 9113, 8.2.2). */
 const httpHeaders: ReadonlySet<string> = new Set([
   "te",
   "content-type",
@@ -98,7 +98,7 @@ const httpHeaders: ReadonlySet<string> = new Set([
   "upgrade",
 ]);
 
-/** Whether a header belongs neither to HTTP nor to gRPC itself. */
+/** Returns true if the header is reserved by neither HTTP nor gRPC. */
 function isMetadata(name: string): boolean {
   return !name.startsWith(":") && !name.startsWith("grpc-") && !httpHeaders.has(name);
 }
@@ -125,12 +125,14 @@ function readMetadata(headers: HeaderList): Metadata {
 export function withMetadata(headers: HeaderList, metadata: Metadata): HeaderList {
   if (metadata.length === 0) return headers;
   if (metadata.length > rpcLimits.maxHeaderEntries) {
-    throw badMetadata(`${metadata.length} entries are more than ${rpcLimits.maxHeaderEntries}`);
+    throw badMetadata(
+      `${metadata.length} entries exceed the limit of ${rpcLimits.maxHeaderEntries}`,
+    );
   }
   const all = [...headers];
   for (const { key, value } of metadata) {
     if (!/^[0-9a-z_.-]+$/.test(key) || !isMetadata(key))
-      throw badMetadata(`${key} is no valid key`);
+      throw badMetadata(`${key} is not a valid key`);
     all.push(key, key.endsWith("-bin") ? base64(value) : asciiOf(key, value));
   }
   return all;
@@ -139,28 +141,28 @@ export function withMetadata(headers: HeaderList, metadata: Metadata): HeaderLis
 function asciiOf(key: string, value: Uint8Array): string {
   const text = latin1Of(value);
   if (/^[ -~]*$/.test(text)) return text;
-  throw badMetadata(`the value of ${key} is not ASCII; keys of other values end with -bin`);
+  throw badMetadata(`the value of ${key} is not ASCII; use a key ending in -bin for binary values`);
 }
 
 function badMetadata(text: string): RpcError {
   return new RpcError(RpcStatus.INTERNAL, `metadata: ${text}`);
 }
 
-/** gRPC leaves out the padding. */
+/** gRPC uses unpadded base64. */
 function base64(value: Uint8Array): string {
   return Buffer.from(value).toString("base64").replace(/=+$/, "");
 }
 
-/** Characters of an error's text that are sent; the rest is cut off. */
+/** Error messages are truncated to this many characters. */
 const maxTextLength = 1024;
 
-/** Says how a call ended. An error's details are left out when they don't fit into `maxBytes`. */
+/** Builds a call's status trailers. Error details are omitted if they don't fit within `maxBytes`. */
 export function statusTrailers(controller: MprpcController, maxBytes: number): HeaderList {
   const { status, details } = controller;
   if (status === RpcStatus.OK) return okTrailers;
   const shown = controller.errorText().slice(0, maxTextLength);
   const trailers = ["grpc-status", String(status), "grpc-message", percentEncoded(shown)];
-  // Tells a client that compresses its requests why they are refused.
+  // Lets a client that sent a compressed request see why it was rejected.
   if (status === RpcStatus.UNIMPLEMENTED) trailers.push("grpc-accept-encoding", "identity");
   if (details.length === 0 || details.length > rpcLimits.maxHeaderEntries) return trailers;
   const encoded = base64(encodeStatus(status, shown, details));
@@ -168,7 +170,7 @@ export function statusTrailers(controller: MprpcController, maxBytes: number): H
   return trailers;
 }
 
-/** Keeps printable ASCII but `%`, and writes each other byte of UTF-8 as `%E2`. */
+/** Percent-encodes the UTF-8 bytes of `text`, except printable ASCII other than `%`. */
 function percentEncoded(text: string): string {
   if (/^[ -$&-~]*$/.test(text)) return text;
   const bytes = Array.from(Buffer.from(text), (byte) =>
@@ -179,7 +181,7 @@ function percentEncoded(text: string): string {
   return bytes.join("");
 }
 
-/** A `google.rpc.Status`, whose details are `google.protobuf.Any`. */
+/** Encodes a `google.rpc.Status`, with each detail as a `google.protobuf.Any`. */
 function encodeStatus(status: RpcStatus, text: string, details: readonly ErrorDetail[]): Buffer {
   const writer = new ByteWriter();
   writer.field(0x08, status).byte(0x12).string(text);

@@ -6,11 +6,11 @@ import { serverTlsOptionNames, type ServerTlsOptions } from "../tls/tlsOptions.j
 import { GrpcConnection, type GrpcConnectionOwner } from "./grpcConnection.js";
 
 export interface GrpcServerOptions {
-  /** Default: as the provider. `null`: plain TCP, which clients must use without asking (h2c). */
+  /** Default: the provider's TLS options. `null` selects cleartext HTTP/2 with prior knowledge (h2c). */
   readonly tls?: ServerTlsOptions | null;
   /**
-   * The provider for whose `maxConnections` the clients count, together with its own. Default: the one whose
-   * services are offered.
+   * The provider whose `maxConnections` limit this server's clients share. Default: the provider whose services are
+   * served.
    */
   readonly countsWith?: RpcProvider;
 }
@@ -18,8 +18,8 @@ export interface GrpcServerOptions {
 const optionNames: OptionNames<GrpcServerOptions> = { tls: true, countsWith: true };
 
 /**
- * Offers the services of an `RpcProvider` to gRPC clients, on a port of its own. The provider's
- * interceptors, limits and `onError` apply; it need not listen itself.
+ * Serves an `RpcProvider`'s services to gRPC clients on a separate port. The provider's interceptors, limits and
+ * `onError` apply; the provider itself need not be listening.
  */
 export class GrpcServer {
   readonly #listener: Listener<GrpcConnection>;
@@ -48,27 +48,27 @@ export class GrpcServer {
     shared.listeners.push(this.#listener);
   }
 
-  /** How many clients are connected. */
+  /** Number of connected clients. */
   get connections(): number {
     return this.#listener.connections.size;
   }
 
   /**
-   * Listens, and resolves with the address; for port 0 it contains the port that the system chose.
-   * @throws RpcError with UNAVAILABLE when the address is in use or not this machine's.
+   * Starts listening and resolves with the bound address. Port 0 selects a free port.
+   * @throws RpcError with UNAVAILABLE if the address is in use or not local.
    */
   listen(host: string, port: number): Promise<Address> {
     return this.#listener.listen(host, port);
   }
 
-  /** As `RpcProvider.reloadTls`. */
+  /** See `RpcProvider.reloadTls`. */
   reloadTls(): void {
     this.#listener.reloadTls();
   }
 
   /**
-   * Accepts no more connections and calls, waits up to `graceMs` until the running calls are
-   * answered, and closes. The provider stays open.
+   * Stops accepting connections and calls, waits up to `graceMs` for in-flight calls to complete, then closes. The
+   * provider stays open.
    */
   close(graceMs: number = rpcLimits.closeGraceMs): Promise<void> {
     return this.#listener.close(graceMs);

@@ -1,3 +1,3 @@
-/** Offers the services of an `RpcProvider` to gRPC clients. */
+/** Serves an `RpcProvider`'s services to gRPC clients. */
 export { GrpcServer, type GrpcServerOptions } from "./grpcServer.js";
 export { GrpcReflection } from "./reflection.js";

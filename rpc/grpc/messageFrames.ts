@@ -1,21 +1,21 @@
-/** gRPC's frames: a byte that says whether the message is compressed, its length, the message. */
+/** gRPC message framing: a compressed flag (1 byte), the length (4 bytes), then the message. */
 import { ByteWriter } from "../protobuf/byteWriter.js";
 import { Gatherer } from "../frames/gatherer.js";
 import { tooLarge } from "../frames/framing.js";
 import type { Codec } from "../api/service.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 
-/** Before each message. */
+/** Size of the flag and length that precede each message. */
 export const prefixBytes = 5;
 
 export interface MessageFramesOwner {
-  /** A message has arrived. `bytes` never changes again. */
+  /** Called for each complete message. `bytes` is immutable. */
   onMessage(bytes: Buffer, start: number, end: number): void;
-  /** The data can't be read. */
+  /** Called for a malformed or unacceptable frame. */
   onBadFrame(error: RpcError): void;
 }
 
-/** Whether `bytes[start..end)` is exactly one message that can be accepted, as in most requests. */
+/** Returns true if `bytes[start..end)` is exactly one acceptable message, the common case. */
 export function isOneMessage(bytes: Buffer, start: number, end: number, maxBytes: number): boolean {
   const size = end - start - prefixBytes;
   return (
@@ -23,13 +23,13 @@ export function isOneMessage(bytes: Buffer, start: number, end: number, maxBytes
   );
 }
 
-/** Finds the messages in the data of one request. */
+/** Splits the body of one request into messages. */
 export class MessageFrames {
   readonly #owner: MessageFramesOwner;
   readonly #maxBytes: number;
-  /** What has arrived of a message, with its prefix. */
+  /** The partially received message, including its prefix. */
   readonly #part = new Gatherer();
-  /** The size of that message and its prefix; of the prefix alone until that is complete. */
+  /** Expected size of `#part`; only the prefix size until the prefix is complete. */
   #expected = prefixBytes;
   #broken = false;
 
@@ -38,7 +38,7 @@ export class MessageFrames {
     this.#maxBytes = maxBytes;
   }
 
-  /** Bytes of a message that is incomplete. */
+  /** Bytes received of the current incomplete message. */
   get incompleteBytes(): number {
     return this.#part.length;
   }
@@ -75,7 +75,7 @@ export class MessageFrames {
     this.#owner.onMessage(message, prefixBytes, message.length);
   }
 
-  /** The size of the message with its prefix, or -1 if it can't be accepted. */
+  /** Returns the message size including the prefix, or -1 if the message is rejected. */
   #sizeAt(bytes: Buffer, start: number): number {
     const size = bytes.readUInt32BE(start + 1);
     if (bytes[start] !== 0) return this.#break(compressed());
@@ -95,15 +95,15 @@ function compressed(): RpcError {
   return new RpcError(RpcStatus.UNIMPLEMENTED, text);
 }
 
-/** Larger buffers are not kept for the next message. */
+/** Buffers larger than this are not reused. */
 const maxKeptBytes = 256 * 1024;
 
-/** Used by all connections, because each message is sent before the next one is encoded. */
+/** Shared by all connections, because each message is sent before the next is encoded. */
 let writer = new ByteWriter(1024, true);
 
 /**
  * Encodes a message with its prefix. The result is valid until the next call.
- * @throws RpcError for a message that can't be encoded or is over the limit.
+ * @throws RpcError if the message can't be encoded or exceeds the limit.
  */
 export function encodeMessage(
   codec: Codec<unknown>,

@@ -10,20 +10,20 @@ import type { Reflected } from "../services/reflection.js";
 type Response = ServerReflectionResponse.$Properties;
 type FileDescriptor = descriptor.IFileDescriptorProto;
 
-/** The schemas of some services. */
+/** An index of the registered services' schemas. */
 interface Files {
-  /** How many services have been read. */
+  /** Number of services indexed so far. */
   services: number;
-  /** Encoded, by the path of the .proto file. */
+  /** Serialized file descriptors, keyed by .proto path. */
   readonly encoded: Map<string, Uint8Array>;
   readonly imports: Map<string, readonly string[]>;
-  /** The path of the file that declares a name. */
+  /** Maps each symbol to the path of the file that declares it. */
   readonly declaredIn: Map<string, string>;
 }
 
 /**
- * gRPC's reflection service: tells clients such as grpcurl which services a provider offers, and how
- * their messages look. Generated services have a schema; others are only listed.
+ * The gRPC reflection service, which lets clients such as grpcurl discover a provider's services and message types.
+ * Only generated services have a schema; others are just listed.
  */
 export class GrpcReflection extends ServerReflection {
   readonly #provider: Reflected;
@@ -54,16 +54,16 @@ export class GrpcReflection extends ServerReflection {
       const error_message = `the server has no schema for ${symbol || first || "extensions"}`;
       return { error_response: { error_code: RpcStatus.NOT_FOUND, error_message } };
     }
-    // The loop also visits the files that it adds.
+    // Set iteration also visits the paths added during the loop, which yields the transitive imports.
     const paths = new Set([first]);
     for (const path of paths) for (const imported of imports.get(path) ?? []) paths.add(imported);
     const file_descriptor_proto = [...paths].flatMap((path) => encoded.get(path) ?? []);
     return { file_descriptor_response: { file_descriptor_proto } };
   }
 
-  /** Reads the schemas of the services that were added since the last request. */
+  /** Indexes the schemas of services registered since the last request. */
   async #read(): Promise<Files> {
-    // Most servers are never asked, so this is loaded when it is needed.
+    // Loaded lazily, because most servers never receive a reflection request.
     const { default: protobuf } = await import("protobufjs/ext/descriptor.js");
     const files = this.#files;
     const { services } = this.#provider;
@@ -91,7 +91,7 @@ interface Message extends Named {
   readonly enumType?: readonly Named[] | null;
 }
 
-/** The full names of all that a file declares. */
+/** Returns the fully qualified names of everything declared in a file. */
 function namesIn(file: FileDescriptor): string[] {
   const scope = file.package ? `${file.package}.` : "";
   const services = (file.service ?? []).flatMap(({ name, method }) => [

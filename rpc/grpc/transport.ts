@@ -1,21 +1,21 @@
 /**
- * What the gRPC server needs of HTTP/2. `rpc/http2/` implements it.
+ * The HTTP/2 interface that the gRPC server uses; implemented in `rpc/http2/`.
  *
  *     socket ──► acceptHttp2 ──► Http2Connection          GrpcServer owns the connection
  *                                     │ onRequest
  *                                     ▼
  *                                Http2Stream ◄──────────► Http2StreamOwner: one call
  *
- * The server accepts the sockets and makes the TLS handshakes itself, so that limits and certificates
- * are the same as those of an `RpcProvider`. A client's TLS identity is therefore read from the socket.
+ * The server accepts sockets and performs TLS handshakes itself, so it shares the limits and certificates of an
+ * `RpcProvider`. A client's TLS identity is therefore read from the socket.
  */
 import type { RpcOptions } from "../options.js";
 import type { ByteWriter } from "../protobuf/byteWriter.js";
 
 /**
- * Names and values in turn: `[":status", "200", "content-type", "application/grpc"]`. Names are
- * lower-case, values are Latin-1. A list never changes, and both sides may use one list many times:
- * the transport can then keep its encoded form, and the server what it has read from it.
+ * Alternating names and values: `[":status", "200", "content-type", "application/grpc"]`. Names are lowercase, values
+ * are Latin-1. Lists are immutable and may be reused, so the transport can cache their encoding and the server can
+ * cache their parsed form.
  */
 export type HeaderList = readonly string[];
 
@@ -24,7 +24,7 @@ export const Http2Error = {
   NO_ERROR: 0,
   PROTOCOL_ERROR: 1,
   INTERNAL_ERROR: 2,
-  /** The server has not begun to work on the request, so that the client may repeat it. */
+  /** The request was not processed, so the client may safely retry it. */
   REFUSED_STREAM: 7,
   CANCEL: 8,
   ENHANCE_YOUR_CALM: 11,
@@ -40,76 +40,76 @@ export interface Http2Limits extends Pick<
   | "maxOutputBytes"
   | "slowReaderTimeoutMs"
 > {
-  /** Streams that a client may have open; the client is told so in the first SETTINGS frame. */
+  /** Maximum concurrent streams per client, advertised in the first SETTINGS frame. */
   readonly maxStreams: number;
-  /** Bytes that a client may send on one stream before `Http2Stream.taken` gives them back. */
+  /** Per-stream receive window in bytes; replenished by `Http2Stream.consume`. */
   readonly windowBytes: number;
 }
 
 /**
- * One client. The transport answers pings, sends its own after `keepaliveMs`, and closes the
- * connection of a client that violates the protocol, floods it, or reads nothing for too long.
+ * One client connection. The transport acknowledges pings, sends its own after `keepaliveMs`, and disconnects clients
+ * that violate the protocol, flood it, or stop reading for too long.
  */
 export interface Http2Connection {
   /**
-   * Whether more than `maxOutputBytes` waits, because the kernel or the client takes no more.
-   * The server then holds back its replies until `Http2ConnectionOwner.onDrain`.
+   * True if more than `maxOutputBytes` is buffered because of TCP or HTTP/2 flow control. The server then defers its
+   * replies until `Http2ConnectionOwner.onDrain`.
    */
   readonly outputFull: boolean;
-  /** Sends GOAWAY, takes no more requests, and closes once all streams have ended. */
+  /** Sends GOAWAY, rejects new requests, and closes once all streams have completed. */
   end(): void;
-  /** Closes at once. `error` is passed to `onClosed`. */
+  /** Closes immediately. `error` is passed to `onClosed`. */
   destroy(error?: Error): void;
 }
 
 export interface Http2ConnectionOwner {
-  /** A request has begun. The stream tells the returned object everything that follows. */
+  /** Called for each new request. The returned object receives the stream's subsequent events. */
   onRequest(stream: Http2Stream, headers: HeaderList): Http2StreamOwner;
-  /** `outputFull` was true and no longer is. */
+  /** Called when `outputFull` becomes false. */
   onDrain(): void;
-  /** Called once, after `onReset` of each open stream. `error` is null for an orderly end. */
+  /** Called once, after `onReset` for each open stream. `error` is null for a clean close. */
   onClosed(error: Error | null): void;
 }
 
 /**
- * The server's side of one request. What is written goes out at the end of the turn, together with
- * the output of the other streams. After the end of the response, or a reset, all methods do nothing.
+ * The server side of one request. Writes are coalesced with those of other streams and flushed at the end of the tick.
+ * All methods are no-ops once the response has ended or the stream is reset.
  */
 export interface Http2Stream {
   /**
-   * Whether a message can be sent now: the windows of the stream and of the connection are open, and
-   * little output waits. After a false, `onReady` is called once there may be room. A message that is
-   * sent nevertheless, or is larger than the window, waits in the transport.
+   * True if a message can be sent now: the stream and connection windows are open and little output is buffered. After
+   * this returns false, `onReady` is called when it may be true again. A message that is sent regardless, or exceeds
+   * the window, is buffered by the transport.
    */
   readonly ready: boolean;
-  /** Sends the headers of the response; to be called once, before `send`. */
+  /** Sends the response headers. Call once, before `send`. */
   respond(headers: HeaderList): void;
   /**
-   * Sends all that `body` holds as data. It may be reused at once, but what was lent to it must never
-   * change.
+   * Sends the contents of `body` as DATA. The writer may be reused immediately, but buffers that it borrowed must never
+   * be modified.
    */
   send(body: ByteWriter): void;
   /**
-   * Ends the response. Without `respond` before it, `trailers` are the only headers, and contain
-   * `:status`. If the client has not ended its request, it is told to send no more (RFC 9113, 8.1).
+   * Ends the response. If `respond` was not called, `trailers` are the only headers and must contain `:status`. If the
+   * request is still open, the stream is reset to stop the client (RFC 9113, 8.1).
    */
   end(trailers: HeaderList): void;
-  /** The whole response at once, as `respond`, `send` and `end`. This is what unary calls use. */
+  /** Equivalent to `respond`, `send` and `end`. Used by unary calls. */
   reply(headers: HeaderList, body: ByteWriter, trailers: HeaderList): void;
-  /** Lets the client send `bytes` more, because the server has processed that much of its data. */
+  /** Marks `bytes` of request data as consumed, replenishing the client's window. */
   taken(bytes: number): void;
-  /** Ends the stream without a response. */
+  /** Aborts the stream with RST_STREAM. */
   reset(code: Http2Error): void;
 }
 
-/** Receives one request. */
+/** Receives the events of one request. */
 export interface Http2StreamOwner {
-  /** `bytes[start..end)` has arrived. Nothing writes to this memory again, so it may be kept. */
+  /** Called with received data in `bytes[start..end)`. The buffer is immutable and may be retained. */
   onData(bytes: Buffer, start: number, end: number): void;
-  /** The client has ended its request, maybe with trailers, which gRPC clients don't send. */
+  /** Called when the client ends its request. Trailers, which gRPC clients don't send, are ignored. */
   onEnd(): void;
-  /** There may be room again after `ready` was false. */
+  /** Called when `ready` may have become true again. */
   onReady(): void;
-  /** The client has reset the stream, or the connection is closed, before the response had ended. */
+  /** Called if the client resets the stream or the connection closes before the response ends. */
   onReset(): void;
 }

@@ -1,23 +1,23 @@
-/** What HTTP/2 says of the fields of a request (RFC 9113, section 8), as bits. */
+/** Bit flags that classify request header fields for validation (RFC 9113, section 8). */
 export const FieldRule = {
-  /** These four may occur once, and only before all other fields. */
+  /** Pseudo-headers: each may occur once, and only before the regular fields. */
   METHOD: 0x1,
   SCHEME: 0x2,
   PATH: 0x4,
   AUTHORITY: 0x8,
-  /** No request may contain this field, or two fields contradict each other. */
+  /** The field is forbidden in requests or conflicts with another field. */
   INVALID: 0x10,
   CONTENT_LENGTH: 0x20,
 } as const;
-/** The fields of `FieldRule` whose names begin with a colon. */
+/** Mask of the pseudo-header bits in `FieldRule`. */
 export const pseudoFields = 0xf;
-/** Those of them that every request has. */
+/** Mask of the pseudo-headers that every request must have. */
 export const requiredFields = 0x7;
 
 export interface Field {
   readonly name: string;
   readonly value: string;
-  /** Bytes that the field counts for in a table and in a list. */
+  /** The field's size for HPACK table and header list accounting. */
   readonly size: number;
   /** Bits of `FieldRule`; 0 for most fields. */
   readonly rule: number;
@@ -46,7 +46,7 @@ function ruleOf(name: string, value: string): number {
   return validName.test(name) ? 0 : FieldRule.INVALID;
 }
 
-/** Each field counts for 32 bytes more than its text (RFC 7541, section 4.1). */
+/** Per-field overhead in HPACK size accounting (RFC 7541, section 4.1). */
 const fieldOverheadBytes = 32;
 
 export function fieldOf(name: string, value: string): Field {
@@ -54,7 +54,7 @@ export function fieldOf(name: string, value: string): Field {
   return { name, value, size, rule: ruleOf(name, value) };
 }
 
-/** RFC 7541, appendix A: a name, and after a space the value if the field has one. */
+/** The HPACK static table (RFC 7541, appendix A). Each entry is a name, optionally followed by a space and a value. */
 const staticTable = `
 :authority|:method GET|:method POST|:path /|:path /index.html|:scheme http|:scheme https|:status 200
 :status 204|:status 206|:status 304|:status 400|:status 404|:status 500|accept-charset
@@ -65,7 +65,7 @@ if-modified-since|if-none-match|if-range|if-unmodified-since|last-modified|link|
 proxy-authenticate|proxy-authorization|range|referer|refresh|retry-after|server|set-cookie
 strict-transport-security|transfer-encoding|user-agent|vary|via|www-authenticate`;
 
-/** The fields that every connection knows, by their index; the first index is 1. */
+/** The parsed static table. HPACK indexes start at 1. */
 export const staticFields: readonly Field[] = staticTable
   .trim()
   .split(/[\n|]/)

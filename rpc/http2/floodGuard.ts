@@ -10,20 +10,20 @@ const maxControlFramesPerSecond = 10_000;
 const periodMs = 1_000;
 
 /**
- * Counts the frames that bring neither a request nor data: pings, settings, resets, empty frames. Honest clients
- * send few of them, and each costs the server more than the client.
+ * Rate-limits frames that carry neither a request nor data: pings, settings, resets and empty frames. Legitimate
+ * clients send few of them, and each costs the server more than the client.
  */
 export class FloodGuard {
   #left: number = maxControlFramesPerSecond;
   #since = performance.now();
 
-  /** @throws Http2Violation when there are too many. */
+  /** @throws Http2Violation if the rate limit is exceeded. */
   count(): void {
     if (--this.#left > 0) return;
-    // The clock is read only here, so that counting costs next to nothing.
+    // Read the clock only when the budget runs out, to keep counting cheap.
     const now = performance.now();
     if (now - this.#since < periodMs)
-      throw new Http2Violation(Http2Error.ENHANCE_YOUR_CALM, "it floods the server with frames");
+      throw new Http2Violation(Http2Error.ENHANCE_YOUR_CALM, "too many control frames");
     this.#since = now;
     this.#left = maxControlFramesPerSecond;
   }

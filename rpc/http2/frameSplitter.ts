@@ -1,11 +1,11 @@
 import { Gatherer } from "../frames/gatherer.js";
 import { ErrorCode, maxFrameBytes, frameHeaderBytes, Http2Violation } from "./frames.js";
 
-/** What each client sends first (RFC 9113, section 3.4). */
+/** The client connection preface (RFC 9113, section 3.4). */
 const preface = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "latin1");
 
 export interface Http2FrameSink {
-  /** `bytes[start..end)` is the content of the frame. Nothing writes to this memory again. */
+  /** `bytes[start..end)` is the frame payload. The buffer is immutable. */
   onFrame(
     type: number,
     flags: number,
@@ -16,7 +16,7 @@ export interface Http2FrameSink {
   ): void;
 }
 
-/** Cuts the input of a connection into frames. Only frames that arrive in pieces are copied. */
+/** Splits a connection's input into frames. Only frames that span chunks are copied. */
 export class FrameSplitter {
   readonly #sink: Http2FrameSink;
   readonly #partial = new Gatherer();
@@ -30,7 +30,7 @@ export class FrameSplitter {
     return this.#partial.length > 0;
   }
 
-  /** @throws Http2Violation, and whatever the sink throws. The splitter is then of no more use. */
+  /** @throws Http2Violation, or whatever the sink throws. The splitter is unusable afterwards. */
   push(chunk: Buffer): void {
     let at = this.#prefaceSeen ? 0 : this.#readPreface(chunk);
     while (at < chunk.length && this.#partial.length > 0) at = this.#complete(chunk, at);
@@ -43,7 +43,7 @@ export class FrameSplitter {
     if (at < chunk.length) this.#partial.append(chunk, at, chunk.length, 0);
   }
 
-  /** Adds to the partial frame what `chunk` has of it from `at` on; returns where it ends. */
+  /** Appends to the partial frame from `chunk`, starting at `at`. Returns the next read offset. */
   #complete(chunk: Buffer, at: number): number {
     const { length } = this.#partial;
     const missing = this.#endOfFrame(this.#partial.view(), 0) - length;
@@ -51,19 +51,19 @@ export class FrameSplitter {
     const taken = Math.min(chunk.length, at + missing);
     this.#partial.append(chunk, at, taken, isHeader ? 0 : length + missing);
     if (taken < at + missing) return taken;
-    // With its header complete, the frame may turn out to have no content.
+    // A complete header may also complete the frame, if its payload is empty.
     if (this.#endOfFrame(this.#partial.view(), 0) > this.#partial.length) return taken;
     const frame = this.#partial.take();
     this.#read(frame, 0, frame.length);
     return taken;
   }
 
-  /** Where the frame that begins at `at` ends, or its header if that is not complete. */
+  /** Returns the end offset of the frame at `at`, or of its header if the header is incomplete. */
   #endOfFrame(bytes: Buffer, at: number): number {
     if (bytes.length - at < frameHeaderBytes) return at + frameHeaderBytes;
     const length = (bytes[at]! << 16) | (bytes[at + 1]! << 8) | bytes[at + 2]!;
     if (length > maxFrameBytes)
-      throw new Http2Violation(ErrorCode.FRAME_SIZE_ERROR, `a frame has ${length} bytes`);
+      throw new Http2Violation(ErrorCode.FRAME_SIZE_ERROR, `oversized frame of ${length} bytes`);
     return at + frameHeaderBytes + length;
   }
 
@@ -78,7 +78,7 @@ export class FrameSplitter {
     const { length } = this.#partial;
     const taken = Math.min(chunk.length, preface.length - length);
     if (preface.compare(chunk, 0, taken, length, length + taken) !== 0)
-      throw new Http2Violation(ErrorCode.PROTOCOL_ERROR, "it does not begin with HTTP/2's preface");
+      throw new Http2Violation(ErrorCode.PROTOCOL_ERROR, "invalid connection preface");
     this.#partial.append(chunk, 0, taken, 0);
     if (this.#partial.length === preface.length) {
       this.#partial.take();

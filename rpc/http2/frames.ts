@@ -1,7 +1,7 @@
 import type { ByteWriter } from "../protobuf/byteWriter.js";
 import { Http2Error } from "../grpc/transport.js";
 
-/** The types of frames (RFC 9113, section 6). */
+/** Frame types (RFC 9113, section 6). */
 export const FrameType = {
   DATA: 0,
   HEADERS: 1,
@@ -23,7 +23,7 @@ export const Flag = {
   PRIORITY: 0x20,
 } as const;
 
-/** The settings that this server sends or obeys (RFC 9113, section 6.5.2). */
+/** The settings that this server sends or honors (RFC 9113, section 6.5.2). */
 export const Setting = {
   ENABLE_PUSH: 2,
   MAX_CONCURRENT_STREAMS: 3,
@@ -32,7 +32,7 @@ export const Setting = {
   MAX_HEADER_LIST_SIZE: 6,
 } as const;
 
-/** Error codes that only this folder uses, beside those of `Http2Error`. */
+/** `Http2Error` plus the error codes used only inside the HTTP/2 transport. */
 export const ErrorCode = {
   ...Http2Error,
   FLOW_CONTROL_ERROR: 3,
@@ -42,30 +42,30 @@ export const ErrorCode = {
 } as const;
 
 export const frameHeaderBytes = 9;
-/** Both sides may send frames of this size without asking, and this server never asks for more. */
+/** The default SETTINGS_MAX_FRAME_SIZE, which this server never raises. */
 export const maxFrameBytes = 16_384;
-/** Each window has this size until a setting or an update changes it. */
+/** Initial flow-control window, until SETTINGS or WINDOW_UPDATE changes it. */
 export const windowBytesDefault = 65_535;
 export const maxWindowBytes = 2 ** 31 - 1;
 
-/** For each setting that can be invalid: its smallest and largest value, and the error code for other values. */
+/** Valid range of each constrained setting, and the error code for values outside it. */
 const settingRanges = new Map<number, readonly [min: number, max: number, code: number]>([
   [Setting.ENABLE_PUSH, [0, 1, Http2Error.PROTOCOL_ERROR]],
   [Setting.INITIAL_WINDOW_SIZE, [0, maxWindowBytes, ErrorCode.FLOW_CONTROL_ERROR]],
   [Setting.MAX_FRAME_SIZE, [maxFrameBytes, 2 ** 24 - 1, Http2Error.PROTOCOL_ERROR]],
 ]);
 
-/** The client has violated HTTP/2 or a limit, so that the connection must end. */
+/** A connection error: the client violated the HTTP/2 protocol or a limit. */
 export class Http2Violation extends Error {
   readonly code: number;
 
   constructor(code: number, message: string) {
-    super(`a client violates HTTP/2: ${message}`);
+    super(`HTTP/2 protocol violation by client: ${message}`);
     this.code = code;
   }
 }
 
-/** What HTTP/2 says of the frames of each type: whether they belong to a stream, and their exact size. */
+/** Constraints per frame type: whether it requires a stream id, and its exact payload size. */
 const frameRules: Readonly<Record<number, { onStream?: boolean; bytes?: number }>> = {
   [FrameType.DATA]: { onStream: true },
   [FrameType.HEADERS]: { onStream: true },
@@ -86,12 +86,12 @@ export function checkFrame(type: number, streamId: number, length: number): void
   if (rule.onStream !== undefined && rule.onStream !== streamId > 0)
     throw new Http2Violation(
       Http2Error.PROTOCOL_ERROR,
-      `a frame of type ${type} is on stream ${streamId}`,
+      `frame type ${type} is not allowed on stream ${streamId}`,
     );
   if (rule.bytes !== undefined && rule.bytes !== length)
     throw new Http2Violation(
       ErrorCode.FRAME_SIZE_ERROR,
-      `a frame of type ${type} has ${length} bytes`,
+      `invalid length ${length} for frame type ${type}`,
     );
 }
 
@@ -102,43 +102,43 @@ export function checkDependency(id: number, bytes: Buffer, at: number): void {
 }
 
 /**
- * Where the content of a padded frame ends; it begins after the first byte, which is the length of the
- * padding.
+ * Returns the end offset of a padded frame's content, which starts after the one-byte pad length.
  * @throws Http2Violation
  */
 export function endOfPadded(bytes: Uint8Array, start: number, end: number): number {
   const contentEnd = end - (bytes[start] ?? 0);
   if (contentEnd > start) return contentEnd;
-  throw new Http2Violation(Http2Error.PROTOCOL_ERROR, "a frame has more padding than bytes");
+  throw new Http2Violation(Http2Error.PROTOCOL_ERROR, "padding exceeds the frame length");
 }
 
 /**
- * Checks the settings of a client. Returns the size at which the window of a new stream begins, or
- * null if that has not changed. The other settings don't matter to this server.
+ * Validates a client's SETTINGS. Returns the new initial stream window, or null if unchanged. This server ignores the
+ * other settings.
  * @throws Http2Violation
  */
 export function readSettings(bytes: Buffer, start: number, end: number): number | null {
   if ((end - start) % 6 !== 0)
-    throw new Http2Violation(ErrorCode.FRAME_SIZE_ERROR, `${end - start} bytes of settings`);
+    throw new Http2Violation(ErrorCode.FRAME_SIZE_ERROR, `invalid SETTINGS length ${end - start}`);
   let window: number | null = null;
   for (let at = start; at < end; at += 6) {
     const setting = bytes.readUInt16BE(at);
     const value = bytes.readUInt32BE(at + 2);
     const [min, max, code] = settingRanges.get(setting) ?? [0, Infinity, 0];
-    if (value < min || value > max) throw new Http2Violation(code, `setting ${setting} = ${value}`);
+    if (value < min || value > max)
+      throw new Http2Violation(code, `invalid value ${value} for setting ${setting}`);
     if (setting === Setting.INITIAL_WINDOW_SIZE) window = value;
   }
   return window;
 }
 
-/** Writes an integer of 32 bits with its highest byte first. */
+/** Writes a big-endian 32-bit integer. */
 function uint32(writer: ByteWriter, value: number): ByteWriter {
   const swapped =
     (value << 24) | ((value & 0xff00) << 8) | ((value >>> 8) & 0xff00) | (value >>> 24);
   return writer.fixed32(swapped >>> 0);
 }
 
-/** Writes what stands before the content of each frame. */
+/** Writes the 9-byte frame header. */
 export function frameHeader(
   writer: ByteWriter,
   type: number,
@@ -161,7 +161,7 @@ export function writeSettingsAck(writer: ByteWriter): void {
   frameHeader(writer, FrameType.SETTINGS, Flag.ACK, 0, 0);
 }
 
-/** `content`: 8 bytes, which the other side sends back. */
+/** `content` is 8 opaque bytes, which the peer echoes. */
 export function writePing(writer: ByteWriter, flags: number, content: Uint8Array): void {
   frameHeader(writer, FrameType.PING, flags, 0, content.length).raw(content);
 }
@@ -174,12 +174,12 @@ export function writeReset(writer: ByteWriter, streamId: number, code: number): 
   uint32(frameHeader(writer, FrameType.RST_STREAM, 0, streamId, 4), code);
 }
 
-/** `lastStreamId`: the client may repeat its requests on later streams elsewhere. */
+/** The client may safely retry requests on streams above `lastStreamId`. */
 export function writeGoAway(writer: ByteWriter, lastStreamId: number, code: number): void {
   uint32(uint32(frameHeader(writer, FrameType.GOAWAY, 0, 0, 8), lastStreamId), code);
 }
 
-/** Writes an encoded header list in as many frames as it needs. */
+/** Writes a header block as a HEADERS frame plus any CONTINUATION frames needed. */
 export function writeHeaders(
   writer: ByteWriter,
   streamId: number,

@@ -7,19 +7,16 @@ import { HpackDecoder } from "./hpackDecoder.js";
 const maxHeaderBlockFactor = 4;
 
 export interface HeaderReaderOwner {
-  /** `headers` is null for a list that is too large. `rules` has the bits of `FieldRule`. */
+  /** `headers` is null if the list is too large. `rules` is a mask of `FieldRule` bits. */
   onList(streamId: number, endStream: boolean, headers: HeaderList | null, rules: number): void;
 }
 
-/** Puts header lists together that arrive in several frames, and decodes them. */
+/** Reassembles and decodes header blocks, which may span several frames. */
 export class HeaderReader {
   readonly #owner: HeaderReaderOwner;
   readonly #decoder: HpackDecoder;
   readonly #maxBytes: number;
-  /**
-   * The next three fields describe the header list that is still incomplete: its stream, whether the request ends
-   * with the list, and the bytes that have arrived so far.
-   */
+  /** State of the incomplete header block: its stream, its END_STREAM flag, and the bytes received so far. */
   #streamId = 0;
   #endStream = false;
   readonly #bytes = new Gatherer();
@@ -30,7 +27,7 @@ export class HeaderReader {
     this.#maxBytes = maxHeaderBytes * maxHeaderBlockFactor;
   }
 
-  /** The stream whose list is incomplete, or 0. No other frames may come until it is complete. */
+  /** The stream with an incomplete header block, or 0. No other frames are allowed until it completes. */
   get streamId(): number {
     return this.#streamId;
   }
@@ -44,7 +41,8 @@ export class HeaderReader {
       from++;
     }
     if ((flags & Flag.PRIORITY) !== 0) {
-      if (to - from < 5) throw new Http2Violation(ErrorCode.FRAME_SIZE_ERROR, "no priority");
+      if (to - from < 5)
+        throw new Http2Violation(ErrorCode.FRAME_SIZE_ERROR, "truncated priority in HEADERS frame");
       checkDependency(streamId, bytes, from);
       from += 5;
     }
@@ -62,10 +60,10 @@ export class HeaderReader {
   goOn(flags: number, bytes: Buffer, start: number, end: number): void {
     const streamId = this.#streamId;
     if (streamId === 0)
-      throw new Http2Violation(Http2Error.PROTOCOL_ERROR, "there is no header list to go on with");
+      throw new Http2Violation(Http2Error.PROTOCOL_ERROR, "unexpected CONTINUATION frame");
     this.#bytes.append(bytes, start, end, 0);
     if (this.#bytes.length > this.#maxBytes)
-      throw new Http2Violation(Http2Error.ENHANCE_YOUR_CALM, "a header list is far too large");
+      throw new Http2Violation(Http2Error.ENHANCE_YOUR_CALM, "header block too large");
     if ((flags & Flag.END_HEADERS) === 0) return;
     this.#streamId = 0;
     const all = this.#bytes.take();

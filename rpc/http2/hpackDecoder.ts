@@ -4,26 +4,26 @@ import { FieldRule, fieldOf, pseudoFields, staticFields, type Field } from "./fi
 import { ErrorCode, Http2Violation } from "./frames.js";
 import { decodeHuffman } from "./huffman.js";
 
-/** The size of the table of each connection; a client may ask for a smaller one. */
+/** Maximum dynamic table size per connection; a client may choose a smaller one. */
 const maxTableBytes = 4096;
-/** As many fields as such a table can hold, because each counts for 32 bytes at least. */
+/** Maximum number of table entries, since each one counts as at least 32 bytes. */
 const maxTableFields = maxTableBytes / 32;
-/** The last header list is kept if its encoded form has at most this size. */
+/** The last header list is cached if its encoded size is at most this. */
 const maxRepeatedBytes = 256;
 /** Far larger than any length or index of a valid header list. */
 const maxInteger = 2 ** 28;
 
-/** The fields that a client has sent last, to which it refers by their index. */
+/** The HPACK dynamic table. */
 class FieldTable {
   readonly #fields: (Field | undefined)[] = [];
-  /** Counts all fields that were ever added; field n lies at n % maxTableFields. */
+  /** Total number of fields added; field n is stored at n % maxTableFields. */
   #added = 0;
   #count = 0;
   #bytes = 0;
   #maxBytes = maxTableBytes;
   #changes = 0;
 
-  /** Grows whenever an index may get another meaning. */
+  /** Incremented whenever existing indexes may be invalidated. */
   get changes(): number {
     return this.#changes;
   }
@@ -37,7 +37,7 @@ class FieldTable {
     this.#bytes += field.size;
   }
 
-  /** `age` 0 is the field that was added last. */
+  /** `age` 0 is the most recently added field. */
   get(age: number): Field | undefined {
     return age < this.#count ? this.#fields[(this.#added - 1 - age) % maxTableFields] : undefined;
   }
@@ -57,7 +57,7 @@ class FieldTable {
   }
 }
 
-/** Decodes the header lists of one client (RFC 7541), in the order in which they arrive. */
+/** Decodes one connection's header blocks (RFC 7541), which must be passed in order. */
 export class HpackDecoder {
   readonly #maxListBytes: number;
   readonly #table = new FieldTable();
@@ -65,24 +65,23 @@ export class HpackDecoder {
   #at = 0;
   #end = 0;
   #rules = 0;
-  /** The last list and its encoded form, which many clients repeat. */
+  /** The last list and its encoding, cached because many clients resend identical headers. */
   #last: HeaderList | null = null;
   readonly #lastBytes = Buffer.alloc(maxRepeatedBytes);
-  /** -1 if the same bytes may mean something else the next time. */
+  /** -1 if the last block is not cached, for example because it modified the table. */
   #lastLength = -1;
 
   constructor(maxListBytes: number) {
     this.#maxListBytes = maxListBytes;
   }
 
-  /** Bits of `FieldRule` for the last list: those of all its fields. */
+  /** The union of the `FieldRule` bits of the last list's fields. */
   get rules(): number {
     return this.#rules;
   }
 
   /**
-   * Returns null for a list of more than `maxListBytes`. It is read to its end nevertheless, because
-   * later lists may refer to its fields.
+   * Returns null if the list exceeds `maxListBytes`. It is still decoded in full, to keep the dynamic table in sync.
    * @throws Http2Violation
    */
   decode(bytes: Buffer, start: number, end: number): HeaderList | null {
@@ -90,7 +89,7 @@ export class HpackDecoder {
     if (length === this.#lastLength && this.#isLast(bytes, start)) return this.#last;
     const { changes } = this.#table;
     this.#last = this.#decode(bytes, start, end);
-    // An idle connection must not hold the memory of its last request.
+    // Release the buffer, so that an idle connection does not retain its last request.
     this.#bytes = emptyBuffer;
     const repeats = length <= maxRepeatedBytes && this.#table.changes === changes;
     this.#lastLength = repeats ? bytes.copy(this.#lastBytes, 0, start, end) : -1;
@@ -125,7 +124,7 @@ export class HpackDecoder {
     return listBytes <= this.#maxListBytes ? list : null;
   }
 
-  /** The first bits of each entry tell its kind (RFC 7541, section 6). Returns null if it is no field. */
+  /** Decodes one entry, identified by its leading bits (RFC 7541, section 6). Returns null for a table size update. */
   #next(isFirst: boolean): Field | null {
     const kind = this.#bytes[this.#at]!;
     if (kind >= 0x80) return this.#field(this.#integer(7));
@@ -136,7 +135,7 @@ export class HpackDecoder {
     }
     if (kind < 0x20) return this.#literal(4);
     const maxBytes = this.#integer(5);
-    if (!isFirst || maxBytes > maxTableBytes) throw broken("the size of its table is misplaced");
+    if (!isFirst || maxBytes > maxTableBytes) throw broken("invalid dynamic table size update");
     this.#table.resize(maxBytes);
     return null;
   }
@@ -144,7 +143,7 @@ export class HpackDecoder {
   #field(index: number): Field {
     const known = staticFields.length;
     const field = index <= known ? staticFields[index - 1] : this.#table.get(index - known - 1);
-    if (field === undefined) throw broken(`it has no field ${index}`);
+    if (field === undefined) throw broken(`invalid table index ${index}`);
     return field;
   }
 
@@ -162,7 +161,7 @@ export class HpackDecoder {
     for (let factor = 1; ; factor *= 128) {
       const byte = this.#byte();
       value += (byte & 0x7f) * factor;
-      if (value > maxInteger || factor > maxInteger) throw broken("an integer is too large");
+      if (value > maxInteger || factor > maxInteger) throw broken("integer overflow");
       if (byte < 0x80) return value;
     }
   }
@@ -173,20 +172,20 @@ export class HpackDecoder {
     const length = this.#integer(7);
     const start = this.#at;
     const end = start + length;
-    if (end > this.#end) throw broken("a text goes beyond its end");
+    if (end > this.#end) throw broken("truncated string");
     this.#at = end;
     if (!isHuffman) return this.#bytes.toString("latin1", start, end);
     const text = decodeHuffman(this.#bytes, start, end);
-    if (text === null) throw broken("a text in Huffman code is invalid");
+    if (text === null) throw broken("invalid Huffman encoding");
     return text;
   }
 
   #byte(): number {
-    if (this.#at >= this.#end) throw broken("it ends within a field");
+    if (this.#at >= this.#end) throw broken("truncated field");
     return this.#bytes[this.#at++]!;
   }
 }
 
 function broken(reason: string): Http2Violation {
-  return new Http2Violation(ErrorCode.COMPRESSION_ERROR, `in a header list, ${reason}`);
+  return new Http2Violation(ErrorCode.COMPRESSION_ERROR, `malformed header block: ${reason}`);
 }

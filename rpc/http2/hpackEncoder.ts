@@ -11,8 +11,8 @@ for (const [at, { name, value }] of staticFields.entries()) {
 const encoded = new WeakMap<HeaderList, Uint8Array>();
 
 /**
- * The encoded form of a list, which is the same for all clients, because it uses neither the table of a
- * connection nor Huffman code. So a list that is sent often is encoded once.
+ * Returns a list's cached encoding. It uses neither the dynamic table nor Huffman coding, so it is valid on every
+ * connection.
  */
 export function encodedHeaders(list: HeaderList): Uint8Array {
   let block = encoded.get(list);
@@ -46,10 +46,10 @@ function writeText(text: string): void {
   writer.raw(Buffer.from(text, "latin1"));
 }
 
-/** RFC 7541, section 5.1. `kind` is what the bits before the integer say. */
+/** RFC 7541, section 5.1. `kind` holds the bits that precede the integer's prefix. */
 function writeInteger(kind: number, prefixBits: number, value: number): void {
   const maxPrefix = (1 << prefixBits) - 1;
   if (value < maxPrefix) writer.byte(kind | value);
-  // The rest has the form of a varint.
+  // The remainder is encoded like a protobuf varint.
   else writer.byte(kind | maxPrefix).uint32(value - maxPrefix);
 }

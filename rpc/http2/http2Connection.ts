@@ -26,7 +26,7 @@ import { FrameSplitter } from "./frameSplitter.js";
 import { Sender, type SenderOwner } from "./sender.js";
 import { ServerStreams } from "./serverStreams.js";
 
-/** Begins to serve HTTP/2 on a socket that is connected, after the TLS handshake if there is one. */
+/** Starts serving HTTP/2 on a connected socket, after the TLS handshake if any. */
 export function acceptHttp2(
   socket: Socket,
   owner: Http2ConnectionOwner,
@@ -36,12 +36,12 @@ export function acceptHttp2(
   return new ServerSession(socket, owner, limits, budget);
 }
 
-/** What a ping contains is of no interest, because any frame shows that the client is alive. */
+/** The ping payload is irrelevant, because any frame proves that the client is alive. */
 const pingContent = new Uint8Array(8);
 
 /**
- * The server's end of one connection: decides when to read and when to close. `ServerStreams` handles the
- * frames, and `Sender` the responses.
+ * The server side of an HTTP/2 connection. Controls reading and shutdown; `ServerStreams` handles incoming frames and
+ * `Sender` writes responses.
  *
  *     open ── end() ──► GOAWAY ── the last stream has ended ──► lingers ──► closed
  *       ├── violation ──► GOAWAY ──────────────────────────────────────────►│
@@ -60,12 +60,12 @@ class ServerSession
   readonly #frameWatch: FrameWatch;
   readonly #keepalive: Keepalive;
   #anyData = false;
-  /** Nothing that arrives matters any more. */
+  /** True once the connection is closing; further input is ignored. */
   #over = false;
   #error: Error | null = null;
   #lingerTimer: NodeJS.Timeout | null = null;
   #outputStops = false;
-  /** A chunk has arrived for which this turn of the event loop has no time left. */
+  /** True while a received chunk is deferred because this tick's budget is exhausted. */
   #waitsForTurn = false;
 
   constructor(
@@ -94,7 +94,7 @@ class ServerSession
       [Setting.INITIAL_WINDOW_SIZE, limits.windowBytes],
       [Setting.MAX_HEADER_LIST_SIZE, limits.maxHeaderBytes],
     ]);
-    // The windows of the streams bound what arrives, so the one of the connection is as wide as it can be.
+    // The stream windows already bound the input, so maximize the connection window.
     writeWindowUpdate(writer, 0, maxWindowBytes - windowBytesDefault);
   }
 
@@ -124,7 +124,7 @@ class ServerSession
 
   onStuck(): void {
     const ms = this.#limits.slowReaderTimeoutMs;
-    this.destroy(new Error(`the client has opened no window for ${ms} ms`));
+    this.destroy(new Error(`the client's flow-control window stayed closed for ${ms} ms`));
   }
 
   get framesRead(): number {
@@ -200,7 +200,7 @@ class ServerSession
     else if (socket.isPaused()) socket.resume();
   }
 
-  /** A client that closes its half has gone, as in revision 2 of mprpc. */
+  /** As in mprpc protocol v2, a half-close is treated as a disconnect. */
   onEnd(): void {
     this.destroy();
   }
@@ -214,7 +214,7 @@ class ServerSession
     this.#budget.run(() => {
       const { streams } = this;
       this.#streams.resetAll();
-      // Cancelling a call takes about as long as beginning it.
+      // Canceling a call costs about as much as starting one.
       this.#budget.spend(streams);
       this.#owner.onClosed(this.#error ?? error);
     });
@@ -229,8 +229,8 @@ class ServerSession
   }
 
   /**
-   * Leaves it to the client to close the connection: if the server closed first, and a request arrived meanwhile,
-   * the reset could destroy what the client has not read yet.
+   * Lingers so that the client closes first. Otherwise a request arriving after the close would trigger a TCP reset,
+   * which could discard responses that the client has not read yet.
    */
   #closeIfDone(): void {
     if (this.#over || this.#streams.count > 0 || this.#lingerTimer !== null) return;

@@ -1,7 +1,6 @@
 /**
- * How many bits the code of each symbol has (RFC 7541, appendix B), as digits of base 36. The last symbol, 256,
- * is the end of a string and must never occur. Codes of one length are consecutive numbers in the
- * order of their symbols, and the next length goes on from there: so the lengths tell all codes.
+ * Code length in bits of each symbol (RFC 7541, appendix B), as base-36 digits. The last symbol, 256, is EOS and must
+ * never occur. The code is canonical, so the lengths fully determine the codes.
  */
 const codeBits =
   "dnsssssssoussussssssssusssssssss6aacd68baa8b8666555666666678f6ca" +
@@ -14,11 +13,11 @@ const maxBits = 30;
 const endOfString = 256;
 /** Symbols in the order of their codes. */
 const symbols: number[] = [];
-/** For each length: the first number that is no code of this length, but the begin of a longer one. */
+/** Per code length: the smallest value that is a prefix of a longer code rather than a code itself. */
 const limits = new Uint32Array(maxBits + 1);
-/** For each length: what to add to a code to get its place in `symbols`. */
+/** Per code length: the offset from a code to its index in `symbols`. */
 const places = new Int32Array(maxBits + 1);
-/** For each value of the next eight bits: length and symbol of their first code; 0 for a longer code. */
+/** Lookup table on the next eight bits: code length and symbol, or 0 for a longer code. */
 const shortCodes = new Uint16Array(256);
 
 let code = 0;
@@ -35,18 +34,18 @@ for (let bits = 1; bits <= maxBits; bits++) {
   limits[bits] = code;
 }
 
-/** Decodes `bytes[start..end)`; returns null if that is no valid string. */
+/** Decodes `bytes[start..end)`. Returns null if the encoding is invalid. */
 export function decodeHuffman(bytes: Uint8Array, start: number, end: number): string | null {
   const text = Buffer.allocUnsafe(Math.ceil(((end - start) * 8) / 5));
   let length = 0;
-  // Both count bits.
+  // `at` and `last` are bit offsets.
   let at = start * 8;
   const last = end * 8;
   while (at < last) {
     const byte = at >> 3;
     const following = byte + 1 < end ? bytes[byte + 1]! : 0xff;
     const next = (((bytes[byte]! << 8) | following) >> (8 - (at & 7))) & 0xff;
-    // The last byte is filled up with ones.
+    // The last byte is padded with ones.
     if (next === 0xff && last - at < 8) break;
     const short = shortCodes[next]!;
     if (short !== 0) {

@@ -13,36 +13,36 @@ import {
 } from "./frames.js";
 import { encodedHeaders } from "./hpackEncoder.js";
 
-/** One response, as far as the `Sender` knows it. */
+/** The send state of one response. */
 export interface Response {
   readonly id: number;
-  /** Bytes that the client lets this stream send; negative after the client has lowered a setting. */
+  /** The stream's send window in bytes; negative after the client lowers INITIAL_WINDOW_SIZE. */
   window: number;
-  /** Data that the client's windows or the kernel did not take yet. */
+  /** Data buffered because of flow control or a full socket. */
   waiting: Buffer[];
-  /** They end the response once no data waits. */
+  /** Trailers to send once the buffered data is flushed. */
   trailers: HeaderList | null;
-  /** To be told when a message can be sent again. */
+  /** True if `onDrain` should be called when a message can be sent again. */
   wantsRoom: boolean;
-  /** Whether it is in the queue of the sender, and will be served there. */
+  /** True while the response is in the sender's queue. */
   queued: boolean;
   onDrain(): void;
-  /** The trailers are written. */
+  /** Called once the trailers are written. */
   onSent(): void;
 }
 
 export interface SenderOwner {
-  /** How many responses may be on their way. */
+  /** Number of open streams. */
   readonly streams: number;
-  /** `outputFull` was true and no longer is. */
+  /** Called when `outputFull` becomes false. */
   onDrain(): void;
-  /** The client has let nothing be sent for `slowReaderTimeoutMs`, although complete responses wait. */
+  /** Called when flow control has blocked completed responses for `slowReaderTimeoutMs`. */
   onStuck(): void;
 }
 
 /**
- * Sends the responses of one connection within the client's windows. What does not fit waits here;
- * then the streams send in turn, one frame each.
+ * Sends a connection's responses, subject to the client's flow-control windows. Excess data is buffered here and then
+ * sent round-robin, one frame per stream.
  *
  *     send ── the windows are open ──────────────► Connection
  *       └──► waiting ──► queue ── run: one frame ──────┘
@@ -54,16 +54,16 @@ export class Sender {
   readonly #owner: SenderOwner;
   readonly #limits: Pick<Http2Limits, "maxOutputBytes" | "slowReaderTimeoutMs">;
   readonly #queue = new Fifo<Response>();
-  /** Responses that want to send a message, once less output waits for windows. */
+  /** Responses blocked until the total of buffered data falls below the limit. */
   readonly #waitForLess = new Set<Response>();
   #window = windowBytesDefault;
   #waitingBytes = 0;
   #sentBytes = 0;
-  /** Responses whose trailers wait for their data. */
+  /** Number of responses whose trailers are queued behind buffered data. */
   #ending = 0;
   #running = false;
   #firstBlock = true;
-  /** The owner has been told that too much output waits. */
+  /** True if the owner last saw `outputFull` as true. */
   #toldFull = false;
   #stuckTimer: NodeJS.Timeout | null = null;
 
@@ -85,17 +85,17 @@ export class Sender {
 
   get #isFull(): boolean {
     const { maxOutputBytes } = this.#limits;
-    // As in `Connection`, it stays full until half of the output is gone.
+    // Hysteresis, as in `Connection`: stay full until half of the output has drained.
     const maxWaitingBytes = this.#toldFull ? maxOutputBytes / 2 : maxOutputBytes;
     return this.#connection.outputFull || this.#waitingBytes > maxWaitingBytes;
   }
 
-  /** With small windows, a client could make the server hold a large message for each of its streams. */
+  /** Without this limit, a client with small windows could make the server buffer a large message per stream. */
   get #holdsTooMuch(): boolean {
     return this.#waitingBytes > this.#limits.maxOutputBytes;
   }
 
-  /** Returns false if a message would have to wait; `response.onDrain` is then called once it need not. */
+  /** Returns false if a message would be buffered; `response.onDrain` is then called when sending can resume. */
   isReady(response: Response): boolean {
     const { outputBytes } = this.#connection;
     const isFull = outputBytes > rpcLimits.maxStreamOutputBytes || this.#holdsTooMuch;
@@ -110,8 +110,8 @@ export class Sender {
     const block = encodedHeaders(list);
     const writer = this.#connection.open(this.#owner.streams === 1);
     if (this.#firstBlock) {
-      // The client may have asked for a smaller table, and then expects to hear that it is used.
-      // This server uses none, so saying it once is enough for all later changes.
+      // A client that lowered its header table size expects a size update. This server never uses the dynamic table, so
+      // a single update to 0 covers all later changes.
       this.#firstBlock = false;
       writeHeaders(writer, response.id, Buffer.concat([noTable, block]), endStream);
     } else writeHeaders(writer, response.id, block, endStream);
@@ -131,7 +131,7 @@ export class Sender {
     this.run();
   }
 
-  /** Sends the trailers after the data that waits. */
+  /** Sends the trailers after any buffered data. */
   end(response: Response, trailers: HeaderList): void {
     if (response.waiting.length === 0) {
       this.headers(response, trailers, true);
@@ -142,7 +142,7 @@ export class Sender {
     this.#watchStuck();
   }
 
-  /** Forgets the data of a response that has been reset. */
+  /** Discards the buffered data of a response that was reset. */
   drop(response: Response): void {
     let bytes = 0;
     for (const { length } of response.waiting) bytes += length;
@@ -160,7 +160,7 @@ export class Sender {
     return this.#window <= maxWindowBytes;
   }
 
-  /** To be called when the window of a response has grown. */
+  /** Call when a response's window has grown. */
   enqueue(response: Response): void {
     const hasWork = response.waiting.length > 0 || response.wantsRoom;
     if (!hasWork || response.queued || response.window <= 0) return;
@@ -169,7 +169,7 @@ export class Sender {
     this.#waitForKernel();
   }
 
-  /** Sends what the windows and the kernel have room for. */
+  /** Sends as much as the flow-control windows and the socket allow. */
   readonly run = (): void => {
     if (this.#running) return;
     this.#running = true;
@@ -190,7 +190,7 @@ export class Sender {
     if (this.#stuckTimer !== null) clearTimeout(this.#stuckTimer);
   }
 
-  /** A response that is not complete may wait as long as the client likes, and holds little memory. */
+  /** Only completed responses time out. An open stream buffers little, so it may stay blocked indefinitely. */
   #watchStuck(): void {
     if (this.#stuckTimer !== null) return;
     const before = this.#sentBytes;
@@ -242,7 +242,7 @@ export class Sender {
     this.#waitForLess.clear();
   }
 
-  /** Begins a DATA frame; the data must follow. */
+  /** Writes a DATA frame header; the caller appends the payload. */
   #frame(response: Response, length: number): ByteWriter {
     response.window -= length;
     this.#window -= length;
@@ -252,5 +252,5 @@ export class Sender {
   }
 }
 
-/** Sets the size of the table that the server may use to 0 (RFC 7541, section 6.3). */
+/** A dynamic table size update to 0 (RFC 7541, section 6.3). */
 const noTable = Uint8Array.of(0x20);

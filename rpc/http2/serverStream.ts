@@ -5,9 +5,9 @@ import type { Response, Sender } from "./sender.js";
 export interface ServerStreamHost {
   readonly sender: Sender;
   readonly windowBytes: number;
-  /** Lets the client send more on this stream. */
+  /** Increases the client's window for this stream. */
   grant(stream: ServerStream, bytes: number): void;
-  /** The whole response is written. */
+  /** Called once the entire response is written. */
   onSent(stream: ServerStream): void;
   reset(stream: ServerStream, code: Http2Error): void;
 }
@@ -16,16 +16,16 @@ export interface ServerStreamHost {
 export class ServerStream implements Http2Stream, Response {
   readonly id: number;
   readonly #host: ServerStreamHost;
-  /** Null until the server has seen the request. */
+  /** Null until the request is dispatched to the server. */
   owner: Http2StreamOwner | null = null;
-  /** Bytes that the client may still send. */
+  /** Remaining receive window, in bytes. */
   credit: number;
-  /** Bytes that the server has taken and the client has not been told of. */
+  /** Bytes consumed but not yet acknowledged with WINDOW_UPDATE. */
   #taken = 0;
-  /** What is left of the announced content, or Infinity if nothing was announced. */
+  /** Remaining bytes of the declared content-length, or Infinity if there is none. */
   contentLeft = Infinity;
   requestEnded = false;
-  /** The server sends nothing more. */
+  /** True once the response has been ended or reset. */
   ended = false;
 
   window: number;
@@ -67,7 +67,7 @@ export class ServerStream implements Http2Stream, Response {
 
   taken(bytes: number): void {
     this.#taken += bytes;
-    // Half a window at a time; most requests end before that and cost no update.
+    // Update after half a window; most requests end sooner and need no WINDOW_UPDATE.
     if (this.requestEnded || this.ended || this.#taken * 2 < this.#host.windowBytes) return;
     this.#host.grant(this, this.#taken);
     this.#taken = 0;

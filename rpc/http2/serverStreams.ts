@@ -29,7 +29,7 @@ import type { Sender } from "./sender.js";
 import { ServerStream, type ServerStreamHost } from "./serverStream.js";
 import { StreamTable } from "./streamTable.js";
 
-/** Obeys the frames of one client, and keeps its streams. */
+/** Handles a client's incoming frames and tracks its streams. */
 export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerStreamHost {
   readonly #connection: Connection;
   readonly sender: Sender;
@@ -39,16 +39,16 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
   readonly #headers: HeaderReader;
   readonly #flood = new FloodGuard();
   readonly #streams = new StreamTable<ServerStream>();
-  /** The last stream that the client has opened. */
+  /** Highest stream id that the client has opened. */
   #lastId = 0;
-  /** The last stream that ended before its request did, so that frames for it may still come. */
+  /** Highest id of a stream reset by the server; frames for it may still be in flight. */
   #cutOffId = 0;
-  /** What the client's settings let a new stream send. */
+  /** The client's INITIAL_WINDOW_SIZE: the send window of a new stream. */
   #window = windowBytesDefault;
-  /** Bytes that have arrived and that the client does not know to have left its connection window. */
+  /** Bytes received since the last connection-level WINDOW_UPDATE. */
   #arrivedBytes = 0;
   #framesRead = 0;
-  /** Requests are refused, because the connection is about to end. */
+  /** True once GOAWAY has been sent; new requests are rejected. */
   refusing = false;
 
   constructor(
@@ -78,7 +78,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
     return this.#lastId;
   }
 
-  /** A header list counts as one frame. */
+  /** A header block counts as one frame. */
   get framesRead(): number {
     return this.#framesRead;
   }
@@ -97,7 +97,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
   ): void {
     const { streamId } = this.#headers;
     if (streamId !== 0 && (type !== FrameType.CONTINUATION || id !== streamId))
-      throw violation("another frame interrupts a header list");
+      throw violation("expected a CONTINUATION frame");
     checkFrame(type, id, end - start);
     if (type === FrameType.DATA) this.#onData(flags, id, bytes, start, end);
     else if (type === FrameType.HEADERS) this.#headers.begin(flags, id, bytes, start, end);
@@ -106,7 +106,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
     if (!this.midHeaders) this.#framesRead++;
   }
 
-  /** The connection is closed. */
+  /** Drops all streams after the connection has closed. */
   resetAll(): void {
     for (const stream of this.#streams.all()) this.#drop(stream);
   }
@@ -122,7 +122,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
     this.#flood.count();
     if (type === FrameType.CONTINUATION) this.#headers.goOn(flags, bytes, start, end);
     else if (type === FrameType.RST_STREAM) this.#onReset(id);
-    else if (type === FrameType.PUSH_PROMISE) throw violation("it pushes a stream");
+    else if (type === FrameType.PUSH_PROMISE) throw violation("unexpected PUSH_PROMISE frame");
     else if (type === FrameType.PRIORITY) checkDependency(id, bytes, start);
     else if ((flags & Flag.ACK) !== 0) checkAck(type, end - start);
     else if (type === FrameType.SETTINGS) this.#onSettings(bytes, start, end);
@@ -152,7 +152,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
     if (endStream) this.#endRequest(stream);
   }
 
-  /** Data leaves the connection's window at once: the windows of the streams bound the memory. */
+  /** Replenishes the connection window regardless of consumption, since the stream windows bound memory. */
   #countArrived(length: number): void {
     this.#arrivedBytes += length;
     if (this.#arrivedBytes <= maxWindowBytes / 2) return;
@@ -160,27 +160,27 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
     this.#arrivedBytes = 0;
   }
 
-  /** The stream that may receive more of its request; null if what comes must be ignored. */
+  /** Returns the stream if its request is still open, or null if the frame must be ignored. */
   #receiver(id: number): ServerStream | null {
     const stream = this.#streams.get(id);
     if (stream !== undefined && !stream.requestEnded) return stream;
     this.#checkOpened(id);
     if (id <= this.#cutOffId) return null;
-    throw new Http2Violation(ErrorCode.STREAM_CLOSED, `stream ${id} has ended`);
+    throw new Http2Violation(ErrorCode.STREAM_CLOSED, `stream ${id} is closed`);
   }
 
   #checkOpened(id: number): void {
-    if (id > this.#lastId) throw violation(`stream ${id} has not begun`);
+    if (id > this.#lastId) throw violation(`stream ${id} has not been opened`);
   }
 
-  /** A request, or trailers. */
+  /** Handles request headers or trailers. */
   onList(id: number, endStream: boolean, headers: HeaderList | null, rules: number): void {
     if (id <= this.#lastId) {
       const stream = this.#receiver(id);
       if (stream !== null) this.#onTrailers(stream, endStream, rules);
       return;
     }
-    if (id % 2 === 0) throw violation(`a client must not open stream ${id}`);
+    if (id % 2 === 0) throw violation(`invalid client stream id ${id}`);
     this.#lastId = id;
     const refusal = this.#refusal(rules);
     if (headers === null || refusal !== null) {
@@ -188,7 +188,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
       this.#writeReset(id, refusal ?? Http2Error.ENHANCE_YOUR_CALM);
       return;
     }
-    // Until the client has read the settings, its streams begin with the default window.
+    // Until the client has processed our SETTINGS, its streams start with the default window.
     const credit = Math.max(this.windowBytes, windowBytesDefault);
     const stream = new ServerStream(this, id, this.#window, credit);
     this.#streams.add(stream);
@@ -238,7 +238,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
 
   #onWindowUpdate(id: number, increment: number): void {
     const bytes = increment & maxWindowBytes;
-    if (bytes === 0) throw violation("a window grows by nothing");
+    if (bytes === 0) throw violation("WINDOW_UPDATE with an increment of 0");
     const stream = this.#streams.get(id);
     if (stream !== undefined) {
       if (!this.#widen(stream, bytes)) this.#abort(stream, ErrorCode.FLOW_CONTROL_ERROR);
@@ -258,7 +258,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
     writeWindowUpdate(this.#connection.open(), stream.id, bytes);
   }
 
-  /** Ends a stream whose request is invalid. */
+  /** Resets a stream whose request is invalid. */
   #abort(stream: ServerStream, code: number): void {
     this.#flood.count();
     this.#writeReset(stream.id, code);
@@ -275,7 +275,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
     writeReset(this.#connection.open(), id, code);
   }
 
-  /** Ends a stream that the client has reset, or can no longer use. */
+  /** Closes a stream after a client reset, a stream error or a disconnect. */
   #drop(stream: ServerStream): void {
     const wasEnded = stream.ended;
     stream.ended = true;
@@ -301,11 +301,11 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
 
 function checkAck(type: number, length: number): void {
   if (type === FrameType.SETTINGS && length > 0)
-    throw new Http2Violation(ErrorCode.FRAME_SIZE_ERROR, "it acknowledges settings with settings");
+    throw new Http2Violation(ErrorCode.FRAME_SIZE_ERROR, "SETTINGS acknowledgment with a payload");
 }
 
 function tooWide(): Http2Violation {
-  return new Http2Violation(ErrorCode.FLOW_CONTROL_ERROR, "a window grows beyond 2 GiB");
+  return new Http2Violation(ErrorCode.FLOW_CONTROL_ERROR, "flow-control window exceeds 2 GiB");
 }
 
 function violation(reason: string): Http2Violation {

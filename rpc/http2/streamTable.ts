@@ -1,12 +1,12 @@
-/** More places than clients have calls in flight on one connection. */
+/** Exceeds the typical number of in-flight calls per connection. */
 const maxSlots = 1024;
 
 /**
- * The open streams of one connection, by id.
+ * The open streams of one connection, indexed by id.
  *
- * A Map alone would do, but with thousands of short streams a second V8 keeps replacing its table, and the old
- * tables keep ended streams and their requests alive until the next full garbage collection. So a new stream gets
- * a place in a ring, and moves to the Map only if it is still open when a later stream needs that place.
+ * With thousands of short streams per second, V8 keeps rehashing a Map, and the old tables retain closed streams and
+ * their requests until the next full garbage collection. New streams therefore go into a ring buffer, and move to the
+ * Map only if they are still open when a later stream needs their slot.
  */
 export class StreamTable<Stream extends { readonly id: number }> {
   /** Its length is a power of two. */
@@ -32,7 +32,7 @@ export class StreamTable<Stream extends { readonly id: number }> {
     this.#ring[place] = stream;
   }
 
-  /** Does nothing for a stream that was deleted before. */
+  /** No-op if the stream was already deleted. */
   delete(stream: Stream): void {
     const place = this.#placeOf(stream.id);
     if (this.#ring[place] !== stream) return void this.#older.delete(stream.id);
@@ -40,12 +40,12 @@ export class StreamTable<Stream extends { readonly id: number }> {
     this.#inRing--;
   }
 
-  /** A copy, so that streams may end while it is read. */
+  /** Returns a copy, so streams may be deleted during iteration. */
   all(): Stream[] {
     return [...this.#older.values(), ...this.#ring.filter((stream) => stream !== null)];
   }
 
-  /** The ids of a client's streams are odd. */
+  /** Client stream ids are odd, so the lowest bit is dropped. */
   #placeOf(id: number): number {
     return (id >>> 1) & (this.#ring.length - 1);
   }

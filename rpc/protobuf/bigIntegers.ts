@@ -16,16 +16,16 @@ function bigintOnly(value: unknown): bigint {
 }
 
 function checked(value: bigint, held: bigint): bigint {
-  if (value !== held) throw new RangeError(`${value} takes more than 64 bits`);
+  if (value !== held) throw new RangeError(`${value} does not fit in 64 bits`);
   return value;
 }
 
-/** The lower half of the two's complement, unsigned. */
+/** Returns the low 32 bits of the two's complement, unsigned. */
 export function bigLow32(value: bigint): number {
   return Number(value & low32Mask);
 }
 
-/** The upper half of the two's complement, unsigned. */
+/** Returns the high 32 bits of the two's complement, unsigned. */
 export function bigHigh32(value: bigint): number {
   return Number((value >> 32n) & low32Mask);
 }

@@ -12,41 +12,41 @@ function copyShort(from: Uint8Array, to: Uint8Array, position: number): void {
   for (let i = 0; i < from.length; i++) to[position + i] = from[i]!;
 }
 
-/** A value that was not copied into the writer's buffer, see `ByteWriter.lend`. */
+/** A value referenced zero-copy instead of being stored in the buffer; see `ByteWriter.borrow`. */
 interface LentPart {
-  /** Position in the writer's buffer at which the value belongs. */
+  /** Buffer offset at which the value is logically inserted. */
   at: number;
   bytes: Uint8Array;
 }
 
 /**
- * A growing buffer into which protobuf messages are written. It has the methods of protobufjs's
- * writer, so that generated `encode` functions can write directly into a frame. For an integer that
- * the field's type can't hold, it throws RangeError, where protobufjs silently rounds.
+ * A growable buffer for encoding protobuf messages. It implements the protobufjs writer interface, so generated
+ * `encode` functions can write directly into a frame. Unlike protobufjs, which silently rounds, it throws RangeError
+ * for out-of-range integers.
  *
- * When writing a message fails half-way, remove the written part with `truncate`.
+ * If encoding fails partway, discard the partial message with `truncate`.
  */
 export class ByteWriter {
   #bytes: Buffer;
   #length = 0;
-  /** Two numbers for each open `fork`: where its content begins, and how many bytes are left for its length. */
+  /** Two entries per open `fork`: the start of its content, and the bytes reserved for its length prefix. */
   #forks: number[] = [];
   readonly #borrows: boolean;
   readonly #lent: LentPart[] = [];
   #lentBytes = 0;
 
-  /** @param borrows Whether `lend` may avoid copying. The owner must then read the content with `parts`. */
+  /** @param borrows Enables zero-copy `borrow`. The content must then be read with `parts`. */
   constructor(capacity: number = capacityDefault, borrows = false) {
     this.#bytes = Buffer.allocUnsafeSlow(capacity);
     this.#borrows = borrows;
   }
 
-  /** Bytes written so far, lent ones included. */
+  /** Bytes written so far, including borrowed values. */
   get length(): number {
     return this.#length + this.#lentBytes;
   }
 
-  /** Whether there are lent values, which only `parts` and `finish` return. */
+  /** True if there are borrowed values, which only `parts` and `finish` include. */
   get hasLent(): boolean {
     return this.#lentBytes > 0;
   }
@@ -56,7 +56,7 @@ export class ByteWriter {
     return this.#bytes.length;
   }
 
-  /** A view of the buffer. The next write may change it or move to a new buffer. */
+  /** Returns a view of the buffer, which the next write may invalidate. */
   view(start = 0, end: number = this.#length): Buffer {
     return this.#bytes.subarray(start, end);
   }
@@ -66,7 +66,7 @@ export class ByteWriter {
     return this.hasLent ? Buffer.concat(this.parts()) : Buffer.from(this.view());
   }
 
-  /** Replaces lent values between two positions with copies. */
+  /** Replaces the borrowed values in the given range with copies. */
   copyLent(start: number, end: number): void {
     let before = 0;
     for (const part of this.#lent) {
@@ -76,7 +76,7 @@ export class ByteWriter {
     }
   }
 
-  /** Everything that was written, in order: views of the buffer, and lent values. */
+  /** Returns the content in order, as buffer views interleaved with borrowed values. */
   parts(): Uint8Array[] {
     const parts: Uint8Array[] = [];
     let start = 0;
@@ -89,7 +89,7 @@ export class ByteWriter {
     return parts;
   }
 
-  /** Returns what was written without copying. The writer is then empty and uses other memory. */
+  /** Returns the content without copying, and resets the writer to unused memory. */
   take(): Buffer {
     const taken = this.view();
     this.#bytes = this.#bytes.subarray(this.#length);
@@ -101,7 +101,7 @@ export class ByteWriter {
     return this.truncate(0);
   }
 
-  /** Removes everything from position `length` on. */
+  /** Discards everything from position `length` onward. */
   truncate(length: number): this {
     const place = this.#placeOf(length);
     for (let last = this.#lent.at(-1); last !== undefined; last = this.#lent.at(-1)) {
@@ -116,20 +116,20 @@ export class ByteWriter {
     return this;
   }
 
-  /** Moves to `position`, to overwrite what is there or to return to the end. */
+  /** Moves the write position, to overwrite earlier content or to return to the end. */
   seek(position: number): this {
     this.#length = this.#placeOf(position);
     return this;
   }
 
-  /** Leaves room for `count` bytes, to be written later after a `seek`. */
+  /** Reserves `count` bytes, to be filled in later after a `seek`. */
   skip(count: number): this {
     this.#reserve(count);
     this.#length += count;
     return this;
   }
 
-  /** Moves everything from `position` on by `distance` bytes, which may be negative. */
+  /** Moves the content at and after `position` by `distance` bytes, which may be negative. */
   shift(position: number, distance: number): this {
     this.#shift(this.#placeOf(position), distance);
     let before = 0;
@@ -140,7 +140,7 @@ export class ByteWriter {
     return this;
   }
 
-  /** Converts `position`, which counts lent values, to a position in the buffer. */
+  /** Converts a logical position, which includes borrowed values, to a buffer offset. */
   #placeOf(position: number): number {
     let before = this.#lentBytes;
     for (let i = this.#lent.length - 1; i >= 0; i--) {
@@ -164,7 +164,7 @@ export class ByteWriter {
   #grow(count: number): void {
     const capacity = Math.max(this.#bytes.length * 2, this.#length + count, capacityDefault);
     const grown = Buffer.allocUnsafeSlow(capacity);
-    // Not only up to `#length`, because after a `seek` there is more behind it.
+    // Copy the whole buffer: after a `seek`, there is content beyond `#length`.
     this.#bytes.copy(grown);
     this.#bytes = grown;
   }
@@ -175,12 +175,12 @@ export class ByteWriter {
     return this;
   }
 
-  /** A field's tag. `wireType` is 0 varint, 1 fixed64, 2 length-delimited, 5 fixed32. */
+  /** Writes a field tag. `wireType` is 0 (varint), 1 (fixed64), 2 (length-delimited) or 5 (fixed32). */
   tag(field: number, wireType: number): this {
     return this.uint32((field << 3) | wireType);
   }
 
-  /** Writes bytes without their length. */
+  /** Writes bytes without a length prefix. */
   raw(value: Uint8Array): this {
     const { length } = value;
     this.#reserve(length);
@@ -190,7 +190,7 @@ export class ByteWriter {
     return this;
   }
 
-  /** Writes a varint field with a tag of one byte; nothing for 0. `value` is a safe integer >= 0. */
+  /** Writes a varint field with a one-byte tag, omitting it if 0. `value` must be a safe integer >= 0. */
   field(tag: number, value: number): this {
     if (value === 0) return this;
     this.#reserve(1 + maxVarintBytes);
@@ -200,20 +200,20 @@ export class ByteWriter {
     return this;
   }
 
-  /** Writes bytes with their length before them. */
+  /** Writes length-prefixed bytes. */
   bytes(value: Uint8Array): this {
     // protobufjs would decode a string as base64.
     if (!isUint8Array(value)) throw new TypeError("not a Uint8Array");
     return this.uint32(value.length).raw(value);
   }
 
-  /** As `bytes`, for a value that never changes again. If the writer borrows, a large value is not copied. */
+  /** Like `bytes`, but large values are not copied if borrowing is enabled. `value` must not be modified afterwards. */
   lend(value: Uint8Array): this {
     if (!this.#borrows || value.length < rpcLimits.minZeroCopyBytes) return this.bytes(value);
     return this.uint32(value.length).lendRaw(value);
   }
 
-  /** As `lend`, without the length. */
+  /** Like `borrow`, without the length prefix. */
   lendRaw(value: Uint8Array): this {
     if (!this.#borrows || value.length < rpcLimits.minZeroCopyBytes) return this.raw(value);
     this.#lent.push({ at: this.#length, bytes: value });
@@ -221,7 +221,7 @@ export class ByteWriter {
     return this;
   }
 
-  /** Writes everything that `other` holds. What was lent to `other` is lent to this writer. */
+  /** Appends the content of `other`. Its borrowed values stay zero-copy if this writer allows borrowing. */
   append(other: ByteWriter): this {
     let start = 0;
     for (const { at, bytes } of other.#lent) {
@@ -238,7 +238,7 @@ export class ByteWriter {
     this.#lentBytes += bytes.length;
   }
 
-  /** Writes UTF-8 with its length before it. */
+  /** Writes a length-prefixed UTF-8 string. */
   string(value: string): this {
     if (typeof value !== "string") throw new TypeError("not a string");
     const length = Buffer.byteLength(value);
@@ -250,14 +250,14 @@ export class ByteWriter {
   }
 
   uint32(value: number): this {
-    if (value >>> 0 !== value) throw new RangeError(`${value} is no unsigned 32-bit integer`);
+    if (value >>> 0 !== value) throw new RangeError(`${value} is not an unsigned 32-bit integer`);
     this.#reserve(maxVarintBytes);
     this.#varint32(value);
     return this;
   }
 
   int32(value: number): this {
-    if ((value | 0) !== value) throw new RangeError(`${value} is no 32-bit integer`);
+    if ((value | 0) !== value) throw new RangeError(`${value} is not a 32-bit integer`);
     this.#reserve(maxVarintBytes);
     if (value >= 0) this.#varint32(value);
     else this.#varint64(low32(value), high32(value));
@@ -265,13 +265,13 @@ export class ByteWriter {
   }
 
   sint32(value: number): this {
-    if ((value | 0) !== value) throw new RangeError(`${value} is no 32-bit integer`);
+    if ((value | 0) !== value) throw new RangeError(`${value} is not a 32-bit integer`);
     return this.uint32(((value << 1) ^ (value >> 31)) >>> 0);
   }
 
   /** Writes a safe integer as a varint; a negative one takes ten bytes. */
   int64(value: number): this {
-    if (!Number.isSafeInteger(value)) throw new RangeError(`${value} is no safe integer`);
+    if (!Number.isSafeInteger(value)) throw new RangeError(`${value} is not a safe integer`);
     this.#reserve(maxVarintBytes);
     if (value >>> 0 === value) this.#varint32(value);
     else this.#varint64(low32(value), high32(value));
@@ -284,7 +284,7 @@ export class ByteWriter {
   }
 
   sint64(value: number): this {
-    if (!Number.isSafeInteger(value)) throw new RangeError(`${value} is no safe integer`);
+    if (!Number.isSafeInteger(value)) throw new RangeError(`${value} is not a safe integer`);
     this.#reserve(maxVarintBytes);
     const sign = value < 0 ? 0xffff_ffff : 0;
     const low = low32(value);
@@ -298,14 +298,14 @@ export class ByteWriter {
   }
 
   fixed32(value: number): this {
-    if (value >>> 0 !== value) throw new RangeError(`${value} is no unsigned 32-bit integer`);
+    if (value >>> 0 !== value) throw new RangeError(`${value} is not an unsigned 32-bit integer`);
     this.#reserve(4);
     this.#length = this.#bytes.writeUInt32LE(value, this.#length);
     return this;
   }
 
   sfixed32(value: number): this {
-    if ((value | 0) !== value) throw new RangeError(`${value} is no 32-bit integer`);
+    if ((value | 0) !== value) throw new RangeError(`${value} is not a 32-bit integer`);
     return this.fixed32(value >>> 0);
   }
 
@@ -315,11 +315,11 @@ export class ByteWriter {
   }
 
   sfixed64(value: number): this {
-    if (!Number.isSafeInteger(value)) throw new RangeError(`${value} is no safe integer`);
+    if (!Number.isSafeInteger(value)) throw new RangeError(`${value} is not a safe integer`);
     return this.fixed32(low32(value)).fixed32(high32(value));
   }
 
-  /** This and the other methods that take bigints are for code generated with `--int64 bigint`. */
+  /** The bigint methods are used by code generated with `--int64 bigint`. */
   bigInt64(value: bigint): this {
     return this.#bigVarint(signed64(value));
   }
@@ -360,8 +360,8 @@ export class ByteWriter {
   }
 
   /**
-   * Begins a length-delimited part; `ldelim` ends it and writes its length before it. The part has to
-   * be moved if its length takes another number of bytes than `bytesExpected` does.
+   * Starts a length-delimited field; `ldelim` ends it and fills in the length prefix. The content must be moved if its
+   * length and `bytesExpected` have different varint sizes.
    */
   fork(bytesExpected = 0): this {
     const room = varintBytes(bytesExpected);
@@ -446,7 +446,7 @@ export class ByteWriter {
     return this.ldelim();
   }
 
-  /** Ten bytes are reserved. */
+  /** The caller must have reserved ten bytes. */
   #varint32(value: number): void {
     const bytes = this.#bytes;
     let position = this.#length;
@@ -459,7 +459,7 @@ export class ByteWriter {
     this.#length = position;
   }
 
-  /** Ten bytes are reserved. */
+  /** The caller must have reserved ten bytes. */
   #varint64(low: number, high: number): void {
     const bytes = this.#bytes;
     let position = this.#length;

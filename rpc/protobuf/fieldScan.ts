@@ -5,14 +5,14 @@ import {
   type VarintResult,
 } from "../../lib/varint.js";
 
-/** How deep groups may be nested. Protobuf has the same limit. */
+/** Maximum group nesting depth; the same as protobuf's limit. */
 export const maxGroupDepth = 100;
 
 const found: VarintResult = { value: 0, next: 0 };
 
 /**
- * Returns the position after the field that begins at `start`; `varintIncomplete` when the field
- * continues beyond `end`, `varintInvalid` when there is no valid field at `start`.
+ * Returns the offset after the field at `start`, `varintIncomplete` if the field extends past `end`, or `varintInvalid`
+ * if it is malformed.
  */
 export function skipField(bytes: Uint8Array, start: number, end: number, depth = 0): number {
   readVarint(bytes, start, end, found);
@@ -32,7 +32,7 @@ function skipValue(
   switch (tag & 7) {
     case 0:
       readVarint(bytes, start, end, found);
-      // The value is not needed, so it may be one that `readVarint` can't return.
+      // A skipped value may exceed the range of `readVarint` and still be valid.
       return found.value === varintInvalid ? skipLongVarint(bytes, start) : endOf(found);
     case 1:
       return within(start + 8, end);
@@ -56,7 +56,7 @@ function within(position: number, end: number): number {
   return position <= end ? position : varintIncomplete;
 }
 
-/** For a negative or unsafe integer. All ten bytes are there, or the varint ends before. */
+/** Skips a varint outside the safe integer range. It must be complete or have ten bytes available. */
 function skipLongVarint(bytes: Uint8Array, start: number): number {
   for (let position = start; position < start + 10; position++) {
     if (bytes[position]! < 0x80) return position + 1;

@@ -6,14 +6,14 @@ import { fromHalves } from "./bigIntegers.js";
 export { protobuf };
 
 /**
- * protobufjs's helpers for generated code, which then uses plain numbers for 64-bit fields and not the package `long`.
- * protobufjs itself stays as it is, because the application may use it, too.
+ * `protobuf.util` without `long`, so generated code uses plain numbers for 64-bit fields. protobufjs itself is not
+ * modified, because the application may also use it.
  */
 export const utilWithoutLong: unknown = Object.create(protobuf.util, {
   Long: { value: undefined },
 });
 
-/** The part of protobufjs's reader that is used here. Its own types say that 64-bit integers are objects. */
+/** The subset of the protobufjs reader used here. The official typings declare 64-bit integers as objects. */
 interface PlainReader {
   buf: Uint8Array;
   pos: number;
@@ -37,25 +37,25 @@ const className: string = "Reader";
 const PlainReader: new (bytes: Uint8Array) => PlainReader = Reflect.get(protobuf, className);
 
 /**
- * protobufjs's reader, but with 64-bit integers as plain numbers. Throws RangeError for an integer
- * that a number can't hold exactly, where protobufjs rounds.
+ * A protobufjs reader that returns 64-bit integers as plain numbers. Unlike protobufjs, which rounds, it throws
+ * RangeError for values outside the safe integer range.
  */
 export class MessageReader extends PlainReader {
   /** The last tag that was read, for error messages. */
   lastTag = 0;
   #low = 0;
   #high = 0;
-  /** `buf.buffer` and `buf.byteOffset`, which are slow to read. Null until they are needed. */
+  /** Cached `buf.buffer` and `buf.byteOffset`, whose getters are slow. Initialized lazily. */
   #memory: ArrayBufferLike | null = null;
   #offset = 0;
 
-  /** The `decode` of a generated class calls this when it is given bytes. */
+  /** Called by a generated class's `decode` when it is passed raw bytes. */
   static create(bytes: Uint8Array): MessageReader {
     if (!isUint8Array(bytes)) throw new TypeError("not a Uint8Array");
     return new MessageReader(bytes);
   }
 
-  /** Begins to read the message `bytes[start..end)`. */
+  /** Resets the reader to the message in `bytes[start..end)`. */
   open(bytes: Uint8Array, start = 0, end: number = bytes.length): this {
     this.buf = bytes;
     this.pos = start;
@@ -65,11 +65,11 @@ export class MessageReader extends PlainReader {
     return this;
   }
 
-  /** As `bytes`, but returns a plain Uint8Array, which takes half the time to make. */
+  /** Like `bytes`, but returns a plain Uint8Array, which is twice as fast to create. */
   plainBytes(): Uint8Array {
     const length = this.uint32();
     const start = this.pos;
-    if (length > this.len - start) throw new RangeError("a field continues beyond the end");
+    if (length > this.len - start) throw new RangeError("truncated field");
     this.pos = start + length;
     if (this.#memory === null) {
       this.#memory = this.buf.buffer;
@@ -166,9 +166,9 @@ export class MessageReader extends PlainReader {
   #packed(array: bigint[], read: () => bigint): bigint[] {
     const size = this.uint32();
     const end = this.pos + size;
-    if (end > this.len) throw new RangeError("a packed field continues beyond the end");
+    if (end > this.len) throw new RangeError("truncated packed field");
     while (this.pos < end) array.push(read());
-    if (this.pos !== end) throw new RangeError("a packed field ends within a value");
+    if (this.pos !== end) throw new RangeError("truncated value in a packed field");
     return array;
   }
 
@@ -185,7 +185,7 @@ export class MessageReader extends PlainReader {
     let low = 0;
     let high = 0;
     for (let shift = 0; shift < 70; shift += 7) {
-      if (this.pos >= this.len) throw new RangeError("a varint continues beyond the end");
+      if (this.pos >= this.len) throw new RangeError("truncated varint");
       const byte = this.buf[this.pos++]!;
       const bits = byte & 0x7f;
       if (shift < 28) low |= bits << shift;
@@ -204,6 +204,6 @@ export class MessageReader extends PlainReader {
 }
 
 function safe(value: number): number {
-  if (!Number.isSafeInteger(value)) throw new RangeError("an integer is beyond 2^53");
+  if (!Number.isSafeInteger(value)) throw new RangeError("an integer exceeds 2^53");
   return value;
 }

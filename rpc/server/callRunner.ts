@@ -34,7 +34,7 @@ import type { TickBudget } from "./tickBudget.js";
 /** Maximum time that reading from a client stays paused while none of its calls completes. */
 export const parkedTimeoutMs = 5_000;
 
-/** What all connections of a provider share. */
+/** State shared by all connections of a provider. */
 export interface ProviderContext {
   readonly options: RpcOptions;
   readonly methods: MethodTable;
@@ -43,58 +43,57 @@ export interface ProviderContext {
   readonly onError: (error: Error, context: ServerErrorContext) => void;
 }
 
-/** The side of a connection that knows its wire format. */
+/** The protocol-specific side of a connection. */
 export interface CallRunnerOwner {
-  /** While this is true, finished calls wait with their replies; see `CallRunner.sendReplies`. */
+  /** While true, the replies of finished calls are deferred; see `CallRunner.sendReplies`. */
   readonly outputOverLimit: boolean;
-  /** Sends what the handler answered, or how the call failed. */
+  /** Sends the handler's response or the call's error status. */
   answer(call: ServerCall, response: unknown): void;
-  /** Sends how a call failed although its handler still runs. */
+  /** Sends a call's error status while its handler is still running. */
   writeStatus(call: ServerCall): void;
-  /** Refuses a call that has not begun, and releases it. */
+  /** Rejects and releases a call that was added but whose handler has not run. */
   refuseBegun(call: ServerCall, error: RpcError): void;
-  /** True: pass on no more requests until a call has ended. False: go on. */
+  /** Backpressure signal: stop dispatching requests while `full` is true. */
   onCallsFull(full: boolean): void;
-  /** A call has ended; its reply, if there is one, is in the output. */
+  /** Called when a call completes, after its reply, if any, has been queued. */
   onCallEnded(call: ServerCall): void;
 }
 
 /**
- * Runs the calls of one connection within their limits, until the handler, the deadline or the
- * client ends them. mprpc and gRPC share it.
+ * Executes one connection's calls, enforcing limits, deadlines and cancellation. Shared by mprpc and gRPC.
  *
- *     request ── limits, decode ──► running ── handler is done ──► answer ─► released
- *        │           └─ no room: parked ──────┘     │          └─ output is full: waits ─┘
- *        └──────────── refused ◄─ for too long ┘    └─ deadline, cancel: answered at once,
- *                                                      and released when the handler is done
+ *     request ── limits, decode ──► running ── handler is done ──► reply ──► released
+ *        │           └─ at limit: parked ─────┘     │          └─ output is full: waits ─┘
+ *        └──────────── rejected ◄─── timeout ──┘    └─ deadline, cancel: fails immediately,
+ *                                                      and is released when the handler is done
  */
 export class CallRunner implements ServerCallOwner {
   readonly #context: ProviderContext;
   readonly #owner: CallRunnerOwner;
   readonly #peer: string;
-  /** Shared with all connections, except those of privileged clients. */
+  /** Shared by all connections, except those of privileged clients. */
   #load: CallLoad;
   readonly #calls = new ServerCalls();
-  /** How many of `#calls` are streams. */
+  /** Number of streaming calls in `#calls`. */
   #streams = 0;
-  /** How many unary calls may wait for other clients, as for a lock. */
+  /** Number of blocking unary calls, such as lock requests. */
   #waiting = 0;
-  /** Bytes of the requests that have begun a stream, and of those in streams that no handler has read yet. */
+  /** Bytes of the streams' opening requests, plus streamed requests that no handler has read yet. */
   #streamBytes = 0;
   readonly #deadlines = new DeadlineTimer((now) => this.#expireCalls(now));
-  /** Calls whose client has stopped waiting, but whose handlers still run. */
+  /** Number of canceled or expired calls whose handlers are still running. */
   #abandoned = 0;
-  /** The one call for which there is no room yet. It begins when enough others have ended. */
+  /** The one call held back by the limits. It starts once enough others complete. */
   #parked: { readonly call: ServerCall; readonly request: unknown } | null = null;
   #parkedTimer: NodeJS.Timeout | null = null;
-  /** A call was parked for too long. Until a call ends, others without room are refused. */
+  /** Set when a parked call times out. Until a call completes, calls over the limit are rejected without parking. */
   #stuck = false;
-  /** Responses that are encoded only when the client has read more of the output. */
+  /** Responses whose encoding is deferred until the output drains. */
   readonly #unsent = new Fifo<{ readonly call: ServerCall; readonly response: unknown }>();
-  /** When the current chunk arrived, or 0 until a deadline needs it. */
+  /** Arrival time of the current chunk; 0 until a deadline needs it. */
   #now = 0;
 
-  /** `peer`: address and port of the client. */
+  /** `peer` is the client's address and port. */
   constructor(peer: string, context: ProviderContext, owner: CallRunnerOwner) {
     this.#peer = peer;
     this.#context = context;
@@ -106,25 +105,25 @@ export class CallRunner implements ServerCallOwner {
     return this.#calls.count;
   }
 
-  /** How many calls have ever begun. */
+  /** Total number of calls started. */
   get begun(): number {
     return this.#calls.begun;
   }
 
   /**
-   * The calls that count for `maxCallsInFlight`: all but abandoned ones and those that last long. Streams wait
-   * for credit from the client, and a lock for its holder, so they must not keep the server from reading.
+   * Number of calls counted toward `maxCallsInFlight`, which excludes abandoned and long-lived ones. Streams wait for
+   * the client's credit and lock requests for the holder, so they must not stop the server from reading.
    */
   get inFlight(): number {
     return this.#calls.count - this.#streams - this.#waiting - this.#abandoned;
   }
 
-  /** To be called before the requests of a chunk. */
+  /** Call before dispatching the requests in a new chunk. */
   chunkArrived(): void {
     this.#now = 0;
   }
 
-  /** Why no further call of this method may begin, or null. */
+  /** Returns the error that prevents another call of this method, or null. */
   refusal(offered: OfferedMethod): RpcError | null {
     const { options } = this.#context;
     if (this.#load.isFull(offered.lasts) && offered.service.authenticates !== true) {
@@ -135,7 +134,7 @@ export class CallRunner implements ServerCallOwner {
     return this.#abandoned < options.maxCallsInFlight ? null : tooManyAbandoned(this.#abandoned);
   }
 
-  /** Why no stream of this method may begin with a request of so many bytes, or null. */
+  /** Returns the error that prevents opening a stream with a request of this size, or null. */
   streamRefusal({ method, service }: OfferedMethod, requestBytes: number): RpcError | null {
     if (streamsReplies(method) && service.callStream === undefined) {
       return notImplemented(`${method.serviceName}.${method.name}`);
@@ -147,8 +146,8 @@ export class CallRunner implements ServerCallOwner {
   }
 
   /**
-   * The requests of a stream take `bytes` more memory, or less if it is negative. Returns why that is too much, or
-   * null.
+   * Adjusts a stream's buffered request bytes by `bytes`, which may be negative. Returns an error if the limit is
+   * exceeded, otherwise null.
    */
   hold(call: ServerCall, bytes: number): RpcError | null {
     this.#calls.hold(call, bytes);
@@ -157,13 +156,13 @@ export class CallRunner implements ServerCallOwner {
     return isFull ? tooMuchMemory() : null;
   }
 
-  /** Counts a call that can't begin. */
+  /** Records a rejected call in the statistics. */
   countRefused({ ended }: OfferedMethod, { status }: RpcError): void {
     ended[status]!++;
     if (status === RpcStatus.RESOURCE_EXHAUSTED) this.#context.load.refused++;
   }
 
-  /** A call has begun. Its owner must `release` it. */
+  /** Registers a new call. The owner must eventually `release` it. */
   add(call: ServerCall): void {
     this.#calls.add(call);
     if (call.offered.streams) {
@@ -179,7 +178,7 @@ export class CallRunner implements ServerCallOwner {
     this.#deadlines.watch(controller.deadline, this.#now);
   }
 
-  /** Runs the handler of a call that was added; that of a unary call waits for room. */
+  /** Runs the handler of an added call. A unary call may be parked until there is capacity. */
   run(call: ServerCall, request: unknown): void {
     if (call.stream !== null) this.#startStream(call, call.stream, request);
     else if (!this.#mustWait(call)) this.#start(call, request);
@@ -213,24 +212,24 @@ export class CallRunner implements ServerCallOwner {
     }
   }
 
-  /** Whether the other calls leave no room for `call`, which is counted already. */
+  /** Returns true if the limits require `call`, which is already counted, to wait. */
   #mustWait({ offered }: ServerCall): boolean {
     if (offered.lasts) return false;
     if (this.inFlight > this.#context.options.maxCallsInFlight) return true;
-    // Abandoned calls count here, because their requests may still wait in the service's queue.
+    // Abandoned calls count here, because their requests may still be in the service's queue.
     const isAlone = this.#calls.count - this.#streams - this.#waiting === 1;
     return this.#calls.requestBytes > offered.maxRequestBytesInFlight && !isAlone;
   }
 
   /**
-   * Keeps a call until there is room for it; meanwhile no requests are read. Clients that respect
-   * `maxCallsInFlight` get here only because of a service's `maxRequestBytesInFlight`.
+   * Holds a call until there is capacity, and pauses reading in the meantime. Clients that respect `maxCallsInFlight`
+   * get here only through a service's `maxRequestBytesInFlight`.
    */
   #park(call: ServerCall, request: unknown): void {
     this.#parked = { call, request };
     this.#owner.onCallsFull(true);
     this.#parkedTimer = setTimeout(() => {
-      // The wait has a limit, because meanwhile cancels and pings are not read either.
+      // The wait is bounded, because cancels and pings are not read during it either.
       this.#unpark();
       this.#refuseStuck(call);
       this.#owner.onCallsFull(false);
@@ -243,7 +242,7 @@ export class CallRunner implements ServerCallOwner {
     if (this.#parkedTimer !== null) clearTimeout(this.#parkedTimer);
   }
 
-  /** Starts the parked call if there is room. To be called after a call ended or was abandoned. */
+  /** Starts the parked call if there is capacity. Call after a call completes or is abandoned. */
   #startParked(): void {
     this.#stuck = false;
     const parked = this.#parked;
@@ -254,7 +253,7 @@ export class CallRunner implements ServerCallOwner {
     if (this.#parked === null) this.#owner.onCallsFull(false);
   }
 
-  /** Refuses a call that has not begun, because none of the calls before it ends. */
+  /** Rejects a parked or excess call because no earlier call is completing. */
   #refuseStuck(call: ServerCall): void {
     call.answered = true;
     this.#context.load.refused++;
@@ -262,14 +261,14 @@ export class CallRunner implements ServerCallOwner {
     this.#stuck = true;
   }
 
-  /** The handler has finished. Until then a call is in flight, even if its client has given up. */
+  /** Called when the handler finishes. Until then the call is in flight, even if the client has abandoned it. */
   onDone(call: ServerCall, response: unknown): void {
     this.reportFault(call);
     if (this.#owner.outputOverLimit && mayWait(call)) this.#unsent.push({ call, response });
     else this.#answer(call, response);
   }
 
-  /** Sends the replies that have waited for room in the output. */
+  /** Sends the replies deferred by output backpressure. */
   sendReplies(): void {
     while (!this.#owner.outputOverLimit) {
       const next = this.#unsent.shift();
@@ -296,13 +295,13 @@ export class CallRunner implements ServerCallOwner {
     } else if (lasts) this.#waiting--;
     if (call.abandoned) this.#abandoned--;
     this.#load.add(lasts, -1);
-    // The handler may have ended without reading all requests.
+    // The handler may have returned without reading all requests.
     void call.stream?.requests?.messages.return();
     if (!streams) this.#startParked();
     this.#owner.onCallEnded(call);
   }
 
-  /** The client has canceled a call, which may have ended meanwhile. */
+  /** Handles a client's cancellation. The call may already have completed. */
   cancel(call: ServerCall): void {
     if (call.answered) return;
     call.answered = true;
@@ -310,12 +309,12 @@ export class CallRunner implements ServerCallOwner {
     this.#startParked();
   }
 
-  /** The running call `callId`, or null. */
+  /** Returns the in-flight call with this id, or null. */
   find(callId: number): ServerCall | null {
     return this.#calls.find(callId);
   }
 
-  /** Sends the client the status in the call's controller at once, and cancels the handler. */
+  /** Sends the status in the call's controller immediately, and cancels the handler. */
   endEarly(call: ServerCall): void {
     const { answered } = call;
     call.answered = true;
@@ -323,7 +322,7 @@ export class CallRunner implements ServerCallOwner {
     this.#cancel(call);
   }
 
-  /** Ends all calls that were not answered yet. Returns whether there were any. */
+  /** Fails all calls that have no reply yet. Returns true if there were any. */
   endAll(error: RpcError): boolean {
     let any = false;
     this.#calls.forEach((call) => {
@@ -340,7 +339,7 @@ export class CallRunner implements ServerCallOwner {
       call.abandoned = true;
       this.#abandoned++;
     }
-    // A finished handler can't be stopped: only its reply was waiting, for room in the output.
+    // A finished handler needs no cancellation; only its reply was deferred by backpressure.
     if (call.finished) return;
     try {
       call.controller.startCancel();
@@ -355,7 +354,7 @@ export class CallRunner implements ServerCallOwner {
     call.stream?.replies?.stop();
   }
 
-  /** Ends the calls whose deadline has passed; returns the earliest deadline left. */
+  /** Fails the calls whose deadlines have expired. Returns the earliest remaining deadline. */
   #expireCalls(now: number): number {
     let earliest = Infinity;
     this.#calls.forEach((call) => {
@@ -373,14 +372,14 @@ export class CallRunner implements ServerCallOwner {
     this.endEarly(call);
   }
 
-  /** The connection is closed: cancels all calls. */
+  /** Cancels all calls after the connection has closed. */
   onClosed(): void {
     this.#deadlines.clear();
     for (let next = this.#unsent.shift(); next !== undefined; next = this.#unsent.shift()) {
       this.release(next.call);
     }
     this.#calls.forEach((call) => {
-      // One-way calls go on, and others that were answered early are canceled already.
+      // One-way calls keep running; calls that failed early are already canceled.
       if (call.answered) return;
       call.answered = true;
       this.#cancel(call);
@@ -388,7 +387,7 @@ export class CallRunner implements ServerCallOwner {
     if (this.#parked !== null) this.#startParked();
   }
 
-  /** Takes the calls of this connection out of the count that all connections share. */
+  /** Stops counting this connection's calls toward the provider-wide limit. */
   countApart(): void {
     const shared = this.#load;
     this.#load = new CallLoad(Infinity);
@@ -416,12 +415,12 @@ export class CallRunner implements ServerCallOwner {
   }
 }
 
-/** A response that may change after `done` has returned must be encoded at once. */
+/** Returns true if the reply can be deferred. A response with borrowed memory must be encoded immediately. */
 function mayWait(call: ServerCall): boolean {
   return !call.answered && !call.streamsReplies && call.offered.service.borrowsBytes !== true;
 }
 
-/** What is known of a client before its first request. */
+/** Builds a client's `CallOrigin` from its socket, before any request. */
 export function originOf(socket: Socket, peer: string): CallOrigin {
   const encrypted = socket instanceof TLSSocket;
   return {

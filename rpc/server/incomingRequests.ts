@@ -3,19 +3,19 @@ import { RpcError } from "../api/status.js";
 import { MessageQueue } from "../streams/messageQueue.js";
 import { undecodable } from "./serverErrors.js";
 
-/** Decides how much a client may send. */
+/** Flow control for a client's request stream. */
 export interface RequestWindow {
-  /** Returns the cost of a message that has arrived, or why the client was not allowed to send it. */
+  /** Returns the cost of a received message, or an error if it exceeds the client's allowance. */
   receive(bytes: number): number | RpcError;
-  /** The handler has taken messages that cost `cost`, so that the client may send more. */
+  /** Releases `cost` of credit after the handler has consumed messages. */
   take(cost: number): void;
 }
 
-/** Receives the requests that a client streams. */
+/** The receiving side of a client's request stream. */
 export class IncomingRequests {
   /**
-   * What the handler reads. Its loop ends after the client's last request, and throws an RpcError when
-   * the client cancels or disconnects, or when the deadline passes.
+   * The requests, as passed to the handler. Iteration ends after the client's last request, and throws an RpcError if
+   * the client cancels or disconnects or the deadline expires.
    */
   readonly messages: MessageQueue;
   readonly #codec: Codec<unknown>;
@@ -27,7 +27,7 @@ export class IncomingRequests {
     this.messages = new MessageQueue((cost) => window.take(cost));
   }
 
-  /** The message `bytes[start..end)` arrived. Returns what is wrong with it, or null. */
+  /** Handles the message in `bytes[start..end)`. Returns an error if it is invalid, otherwise null. */
   receive(bytes: Buffer, start: number, end: number): RpcError | null {
     const cost = this.#window.receive(end - start);
     if (cost instanceof RpcError) return cost;
@@ -40,8 +40,8 @@ export class IncomingRequests {
   }
 
   /**
-   * A decoded message may hold views of `bytes`, which can be far larger than the message. So a
-   * message that has to wait for the handler gets memory of its own.
+   * A decoded message may reference `bytes`, which can be far larger than the message. Queued messages are therefore
+   * copied, to avoid pinning the whole chunk.
    */
   #decode(bytes: Buffer, start: number, end: number): unknown {
     const isMostOfIt = (end - start) * 2 > bytes.length;

@@ -13,7 +13,7 @@ import type { MethodDescriptor, RpcService, ServiceDescriptor } from "../api/ser
 import { RpcStatus } from "../api/status.js";
 import { messagesReturned } from "../streams/streamSource.js";
 
-/** Puts `interceptors` in front of a service. The first one sees each call first. */
+/** Wraps a service in `interceptors`, outermost first. */
 export function interceptService(
   service: RpcService,
   interceptors: readonly Interceptor[],
@@ -25,7 +25,7 @@ class InterceptedService implements RpcService {
   readonly descriptor: ServiceDescriptor;
   readonly authenticates: boolean;
   readonly maxRequestBytesInFlight: number;
-  /** Absent when the service has no streams, so that the provider still answers UNIMPLEMENTED. */
+  /** Absent if the service has no streaming methods, so the provider still returns UNIMPLEMENTED. */
   readonly callStream?: NonNullable<RpcService["callStream"]>;
   readonly #unary: CallNext;
 
@@ -53,7 +53,7 @@ class InterceptedService implements RpcService {
     let message: unknown = null;
     try {
       message = unaryMessage(await this.#unary(call));
-      // An interceptor may have answered although the handler failed.
+      // An interceptor may have recovered from a handler failure.
       call.controller.clearFailure();
     } catch (thrown) {
       call.controller.setThrown(thrown);

@@ -20,70 +20,70 @@ export interface Address {
   readonly port: number;
 }
 
-/** What one client has done since it connected. */
+/** Cumulative statistics of one client connection. */
 export interface ClientLoad {
-  /** The same object for the whole life of the connection. */
+  /** The same object for the lifetime of the connection. */
   readonly origin: CallOrigin;
   readonly calls: number;
   readonly receivedBytes: number;
   readonly sentBytes: number;
 }
 
-/** The server's end of one connection, whatever its wire format. */
+/** A server-side connection of any protocol. */
 export interface AcceptedConnection {
   readonly load: ClientLoad;
   /** See `Principal.privileged`. */
   readonly privileged: boolean;
-  /** Takes no more calls, and closes once the running calls are answered. */
+  /** Stops accepting calls, and closes once the in-flight calls complete. */
   end(): void;
-  /** Closes at once. */
+  /** Closes immediately. */
   reset(): void;
 }
 
 export interface ListenerTraffic {
-  /** The load of each open connection. */
+  /** Statistics of each open connection. */
   readonly clients: readonly ClientLoad[];
   readonly receivedBytes: number;
   readonly sentBytes: number;
 }
 
-/** The connections of one port, without privileged ones. */
+/** Connection counts of one port, excluding privileged connections. */
 export interface Counted {
   readonly clients: number;
-  /** Connections whose TLS handshake has not ended yet. */
+  /** Connections whose TLS handshake is still pending. */
   readonly handshakes: number;
 }
 
 export interface ListenerOwner<C extends AcceptedConnection> {
   readonly options: RpcOptions;
-  /** All listeners whose clients count together for `maxConnections`. A new listener adds itself. */
+  /** The listeners that share one `maxConnections` limit. A new listener adds itself. */
   readonly group: Counted[];
-  /** Whether clients can authenticate as privileged ones. */
+  /** True if clients can become privileged by authenticating. */
   readonly authenticates: boolean;
-  /** Serves a client; the owner calls `forget` when its connection is closed. */
+  /** Creates the connection for a socket. The owner calls `Listener.remove` when it closes. */
   serve(socket: Socket, surplus: boolean): C;
   readonly onError: (error: Error, context: ServerErrorContext) => void;
 }
 
-/** Accepts connections on one port, within `maxConnections`, with or without TLS. */
+/** Accepts plaintext or TLS connections on one port, up to `maxConnections`. */
 export class Listener<C extends AcceptedConnection> {
   readonly #owner: ListenerOwner<C>;
   readonly #connections = new Set<C>();
-  /** The traffic of all connections that have been closed. */
+  /** Accumulated traffic of closed connections. */
   readonly #closed = { receivedBytes: 0, sentBytes: 0 };
-  /** Connections over the limit that have not authenticated yet, oldest first, and their timers. */
+  /** Unauthenticated connections over the limit, oldest first, with their timers. */
   readonly #surplus = new Map<C, NodeJS.Timeout>();
-  /** How many of `#connections` are privileged, and so don't count for `maxConnections`. */
+  /** Number of privileged connections, which are exempt from `maxConnections`. */
   #privileged = 0;
   readonly #tls: TlsAcceptor | null;
   #server: Server | null = null;
-  /** Resolves when the attempt to listen has ended, also after an error. */
+  /** Resolves once `listen` has succeeded or failed. */
   #listenEnded: Promise<unknown> = Promise.resolve();
   #closing: Promise<void> | null = null;
   #onEmpty: () => void = () => {};
 
   /**
-   * `tls` null: plain TCP only. `protocols`: those that TLS clients may ask for (ALPN).
+   * A null `tls` means plaintext only. `protocols` lists the accepted ALPN protocols.
    * @throws Error for invalid TLS credentials.
    */
   constructor(
@@ -100,7 +100,7 @@ export class Listener<C extends AcceptedConnection> {
     return this.#connections;
   }
 
-  /** Clients that count for `maxConnections`. */
+  /** Number of clients counted toward `maxConnections`. */
   get clients(): number {
     return this.#connections.size - this.#privileged;
   }
@@ -109,7 +109,7 @@ export class Listener<C extends AcceptedConnection> {
     return this.#tls?.pending ?? 0;
   }
 
-  /** What all clients have sent and received, also those that have gone. */
+  /** Total traffic of all clients, including disconnected ones. */
   get traffic(): ListenerTraffic {
     const clients = Array.from(this.#connections, ({ load }) => load);
     const { receivedBytes, sentBytes } = this.#closed;
@@ -121,13 +121,12 @@ export class Listener<C extends AcceptedConnection> {
   }
 
   /**
-   * Listens, and resolves with the address; for port 0 it contains the port that the system chose.
-   * @throws RpcError with UNAVAILABLE when the address is in use or not this machine's, or when
-   * `close` was called meanwhile.
+   * Starts listening and resolves with the bound address. Port 0 selects a free port.
+   * @throws RpcError with UNAVAILABLE if the address is in use or not local, or if `close` is called first.
    */
   async listen(host: string, port: number): Promise<Address> {
     if (this.#closing !== null) throw new Error("the server was closed");
-    if (this.#server !== null) throw new Error("the server listens already");
+    if (this.#server !== null) throw new Error("the server is already listening");
     const server = createServer({ allowHalfOpen: true });
     this.#server = server;
     server.on("connection", (socket) => this.#accept(socket));
@@ -146,14 +145,14 @@ export class Listener<C extends AcceptedConnection> {
     return { host: address.address, port: address.port };
   }
 
-  /** @throws Error when the new TLS credentials are invalid; the old ones then stay in use. */
+  /** @throws Error if the new TLS credentials are invalid; the old ones stay in use. */
   reloadTls(): void {
     this.#tls?.reload();
   }
 
   /**
-   * Accepts no more connections and calls, waits up to `graceMs` until the running calls are
-   * answered, and closes. Further calls of `close` return the same promise.
+   * Stops accepting connections and calls, waits up to `graceMs` for in-flight calls to complete, then closes. Repeated
+   * calls return the same promise.
    */
   close(graceMs: number): Promise<void> {
     this.#closing ??= this.#close(graceMs);
@@ -176,7 +175,7 @@ export class Listener<C extends AcceptedConnection> {
     await closed;
   }
 
-  /** Waits for `listen` first: a server that still looks up its host can't be closed. */
+  /** Awaits `listen` first, because a server can't be closed while it is resolving its host name. */
   async #stopListening(server: Server): Promise<void> {
     await this.#listenEnded;
     if (server.listening) await closing(server);
@@ -185,7 +184,7 @@ export class Listener<C extends AcceptedConnection> {
   #accept(socket: Socket): void {
     while (this.#isFull && this.#tls?.destroyOldest(tlsHandshakeMsWhenFull) === true) continue;
     if (this.#closing !== null || (this.#isFull && !this.#makeRoomForSurplus())) {
-      // Without a listener an error of this socket would end the process.
+      // An unhandled socket error would crash the process.
       socket.on("error", () => {});
       socket.resetAndDestroy();
     } else if (this.#tls === null) {
@@ -195,7 +194,7 @@ export class Listener<C extends AcceptedConnection> {
     }
   }
 
-  /** The connections that count for `maxConnections`, also before the end of their TLS handshake. */
+  /** Connections counted toward `maxConnections`, including pending TLS handshakes. */
   get #counted(): number {
     return this.#owner.group.reduce(
       (sum, { clients, handshakes }) => sum + clients + handshakes,
@@ -208,9 +207,9 @@ export class Listener<C extends AcceptedConnection> {
   }
 
   /**
-   * The other nodes of a cluster must be able to connect however many clients there are. So if
-   * clients can authenticate, a few connections over the limit may try to. When there are too many
-   * of these, the oldest is closed. Returns false when there is no room.
+   * Cluster peers must be able to connect regardless of the number of clients. If authentication is enabled, a few
+   * connections over the limit are therefore admitted to authenticate, evicting the oldest when needed. Returns false
+   * if the connection can't be admitted.
    */
   #makeRoomForSurplus(): boolean {
     if (!this.#owner.authenticates) return false;
@@ -232,7 +231,7 @@ export class Listener<C extends AcceptedConnection> {
     this.#surplus.set(connection, timer.unref());
   }
 
-  /** The client has authenticated as a privileged one. */
+  /** Called when a client authenticates as privileged. */
   onPrivileged(connection: C): void {
     this.#privileged++;
     this.#forgetSurplus(connection);
@@ -243,7 +242,7 @@ export class Listener<C extends AcceptedConnection> {
     this.#surplus.delete(connection);
   }
 
-  /** The connection is closed. Safe to repeat. */
+  /** Unregisters a closed connection. Idempotent. */
   forget(connection: C): void {
     if (!this.#connections.delete(connection)) return;
     const { receivedBytes, sentBytes } = connection.load;

@@ -15,37 +15,38 @@ export interface OfferedMethod {
   /** Decodes the first frame of a call. */
   readonly request: Codec<unknown>;
   readonly framer: ReplyFramer;
-  /** Whether the client or the server sends a stream. */
+  /** True if either side of the call streams. */
   readonly streams: boolean;
-  /** Whether a call lasts long: a stream, or one that waits for other clients. */
+  /** True for long-lived calls: streams, and calls that block on other clients. */
   readonly lasts: boolean;
   /** See `RpcService`. */
   readonly maxRequestBytesInFlight: number;
   readonly serviceName: Buffer;
   readonly methodName: Buffer;
-  /** How many calls have ended with each `RpcStatus`. */
+  /** Number of completed calls, indexed by `RpcStatus`. */
   readonly ended: Float64Array;
 }
 
 const bucketsCount = 256;
 
 /**
- * Finds a method by the bytes of its names in a request header, without making strings. The buckets
- * go by the names' lengths, which tell most methods apart.
+ * Looks up methods by the raw name bytes in a request header, without allocating strings. Buckets are keyed by name
+ * length, which distinguishes most methods.
  */
 export class MethodTable {
-  /** Whether any of the services authenticates clients. */
+  /** True if any registered service authenticates clients. */
   authenticates = false;
   readonly #services = new Map<string, ServiceDescriptor>();
-  /** By their path in HTTP/2: `/shop.Shop/Buy`. */
+  /** Keyed by HTTP/2 path, such as `/shop.Shop/Buy`. */
   readonly #paths = new Map<string, OfferedMethod>();
   readonly #buckets: OfferedMethod[][] = Array.from({ length: bucketsCount }, () => []);
 
-  /** @throws Error when requests would name this service as one that was added before. */
+  /** @throws Error if a service with the same wire name is already registered. */
   add(service: RpcService): void {
     const { name, fullName, methods } = service.descriptor;
     const other = this.#services.get(name);
-    if (other?.fullName === fullName) throw new Error(`the service ${fullName} is offered already`);
+    if (other?.fullName === fullName)
+      throw new Error(`the service ${fullName} is already registered`);
     if (other !== undefined) throw new Error(clashOf(name, fullName, other.fullName));
     this.#services.set(name, service.descriptor);
     if (service.authenticates === true) this.authenticates = true;
@@ -106,7 +107,7 @@ export class MethodTable {
 }
 
 function clashOf(name: string, one: string, other: string): string {
-  return `calls of ${one} and of ${other} both name ${name}: generate one of them with "mprpc gen --full-names"`;
+  return `${one} and ${other} both use the wire name ${name}: generate one of them with "mprpc gen --full-names"`;
 }
 
 function equals(bytes: Buffer, start: number, end: number, name: Buffer): boolean {

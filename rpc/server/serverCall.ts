@@ -8,7 +8,7 @@ export interface ServerCallOwner {
   onDone(call: ServerCall, response: unknown): void;
 }
 
-/** The part of a call that only streaming calls have. */
+/** Additional server-side state of a streaming call. */
 export interface CallStream {
   /** Null if the client sends one request. */
   readonly requests: IncomingRequests | null;
@@ -16,23 +16,23 @@ export interface CallStream {
   readonly replies: StreamSender<ServerCall> | null;
 }
 
-// The `callId` of calls that have no id from the client. The client can't cancel them.
+// Sentinel `callId` values for calls without a client-assigned id, which can't be canceled.
 export const oneWayId = -1;
 export const v1Id = -2;
 
-/** One call in a provider, from the arrival of its request until its reply was sent. */
+/** Server-side state of a call, from the arrival of its request until its reply is sent. */
 export class ServerCall {
   readonly offered: OfferedMethod;
   /** The client's id for the call, `oneWayId` or `v1Id`. */
   readonly callId: number;
   readonly controller: MprpcController;
   requestBytes: number;
-  /** The neighbours in `ServerCalls`. */
+  /** Links of the `ServerCalls` list. */
   previous: ServerCall | null = null;
   next: ServerCall | null = null;
-  /** The client was sent a reply, or waits for none. */
+  /** True once a reply has been sent, or if the client expects none. */
   answered = false;
-  /** The client has stopped waiting, but the handler still runs. */
+  /** True if the call was canceled or expired while its handler is still running. */
   abandoned = false;
   /** Null for a unary call. */
   stream: CallStream | null = null;
@@ -52,17 +52,17 @@ export class ServerCall {
     this.requestBytes = requestBytes;
   }
 
-  /** The handler has called `done`. */
+  /** True once the handler has called `done`. */
   get finished(): boolean {
     return this.#owner === null;
   }
 
-  /** Whether the client gets a stream of replies. */
+  /** True if the server streams its replies. */
   get streamsReplies(): boolean {
     return this.stream !== null && this.stream.replies !== null;
   }
 
-  /** For the handler to call when it has finished. Only the first time counts. */
+  /** The handler's completion callback. Calls after the first are ignored. */
   readonly done = (response: unknown): void => {
     const owner = this.#owner;
     this.#owner = null;
@@ -71,12 +71,12 @@ export class ServerCall {
 }
 
 /**
- * Counts the calls in flight of many connections. Streams, and calls that wait for other clients, have a count of
- * their own, because they last long: they must not keep out others.
+ * Counts in-flight calls across connections. Long-lived calls (streams, and calls that block on other clients) are
+ * counted separately, so they cannot starve short ones.
  */
 export class CallLoad {
   readonly maxCalls: number;
-  /** Calls that a limit of the provider has refused. Those that a service refuses do not count. */
+  /** Number of calls rejected by the provider's limits; excludes rejections by services. */
   refused = 0;
   #quick = 0;
   #lasting = 0;
@@ -95,7 +95,7 @@ export class CallLoad {
   }
 }
 
-/** The running calls of one connection, in the order of their arrival. */
+/** A connection's in-flight calls, in arrival order. */
 export class ServerCalls {
   #first: ServerCall | null = null;
   #last: ServerCall | null = null;
@@ -107,12 +107,12 @@ export class ServerCalls {
     return this.#count;
   }
 
-  /** Bytes of the requests of all these calls. */
+  /** Total request bytes of the in-flight calls. */
   get requestBytes(): number {
     return this.#requestBytes;
   }
 
-  /** How many calls were ever added. */
+  /** Total number of calls added. */
   get begun(): number {
     return this.#begun;
   }
@@ -127,7 +127,7 @@ export class ServerCalls {
     this.#begun++;
   }
 
-  /** The requests of `call` take `bytes` more memory, or less if it is negative. */
+  /** Adjusts the call's request bytes by `bytes`, which may be negative. */
   hold(call: ServerCall, bytes: number): void {
     call.requestBytes += bytes;
     this.#requestBytes += bytes;
@@ -138,14 +138,14 @@ export class ServerCalls {
     else call.previous.next = call.next;
     if (call.next === null) this.#last = call.previous;
     else call.next.previous = call.previous;
-    // An ended call in V8's old generation would keep all later calls alive until a full garbage collection.
+    // Unlink it, or a dead call in V8's old generation would retain all later calls until a full GC.
     call.previous = null;
     call.next = null;
     this.#count--;
     this.#requestBytes -= call.requestBytes;
   }
 
-  /** The running call `callId`, or null. A linear search is enough, since only cancels need it. */
+  /** Returns the call with this id, or null. A linear search suffices, since only cancels use it. */
   find(callId: number): ServerCall | null {
     let call = this.#first;
     while (call !== null && call.callId !== callId) call = call.next;

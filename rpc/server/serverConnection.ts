@@ -33,23 +33,22 @@ import { turn } from "../../lib/tick.js";
 export const maxRequestsPerTick = 1024;
 
 export interface ServerConnectionOwner extends ProviderContext {
-  /** The client has authenticated as one that the server depends on: see `Principal.privileged`. */
+  /** Called when the client authenticates as privileged; see `Principal.privileged`. */
   onPrivileged(connection: ServerConnection): void;
   onConnectionClosed(connection: ServerConnection): void;
 }
 
-// Reasons to read no requests for now, as bits.
+// Bit flags: reasons for which reading is paused.
 const pausedByCalls = 1;
 const pausedByOutput = 2;
 const pausedUntilNextTurn = 4;
 
 /**
- * The server's end of one connection: decides when to read from it and when to close it. Its
- * `ServerDispatch` runs the calls.
+ * The server side of an mprpc connection. Controls reading and shutdown; its `ServerDispatch` executes the calls.
  *
- *     open ── end() ──► ending ── the last call has ended ──► lingers (revision 2) ──► closed
- *       │                                      └──────────── is reset (revision 1) ─────►│
- *       └── garbage, silence, a slow reader, FIN of revision 2 ─────────────────────────►│
+ *     open ── end() ──► ending ── the last call completes ──► lingers (protocol v2) ──► closed
+ *       │                                      └─────────── is reset (protocol v1) ─────►│
+ *       └── protocol error, timeout, slow reader, FIN in v2 ────────────────────────────►│
  */
 export class ServerConnection
   implements
@@ -67,19 +66,19 @@ export class ServerConnection
   readonly #keepalive: Keepalive;
   readonly #idle: IdleTimer;
   readonly #peer: string;
-  /** Shared with the reader, which checks each request against them. */
+  /** Shared with the frame reader, which enforces them. */
   readonly #limits: { readonly maxHeaderBytes: number; maxBodyBytes: number };
   #privileged = false;
-  /** The revision that the client speaks; 0 until its first request. */
+  /** The client's protocol version; 0 until its first request. */
   #revision: 0 | 1 | 2 = 0;
   #anyData = false;
   #pauses = 0;
-  /** The turn of the event loop in which the last request came, and how many more it may bring. */
+  /** The tick of the last request, and the number of requests still allowed in that tick. */
   #turn = 0;
   #requestsLeft: number = maxRequestsPerTick;
   #ending = false;
   #lingerTimer: NodeJS.Timeout | null = null;
-  /** True for a connection over the limit, which is reset unless it turns out privileged. */
+  /** True for a connection over the limit, which is reset unless it authenticates as privileged. */
   #surplus: boolean;
 
   constructor(socket: Socket, owner: ServerConnectionOwner, surplus = false) {
@@ -98,7 +97,7 @@ export class ServerConnection
     this.#idle.start(options.firstRequestTimeoutMs);
   }
 
-  /** Takes no more calls, tells the client so, and closes once the running calls are answered. */
+  /** Stops accepting calls, notifies the client, and closes once the in-flight calls complete. */
   end(): void {
     if (this.#ending) return;
     this.#ending = true;
@@ -106,7 +105,7 @@ export class ServerConnection
     this.#closeIfDone();
   }
 
-  /** Closes at once, even if calls are running. */
+  /** Closes immediately, even with calls in flight. */
   reset(): void {
     this.#connection.reset();
   }
@@ -154,7 +153,7 @@ export class ServerConnection
     return this.#dispatch.callsBegun;
   }
 
-  /** What the client has done on this connection. */
+  /** Cumulative statistics of this connection. */
   get load(): ClientLoad {
     const { bytesRead, bytesWritten } = this.#connection.socket;
     const { origin, callsBegun: calls } = this.#dispatch;
@@ -180,7 +179,7 @@ export class ServerConnection
   }
 
   onEnd(): void {
-    // A revision-2 client never half-closes, so a FIN means that it has gone.
+    // A v2 client never half-closes, so a FIN means it has disconnected.
     if (this.#revision === 2) {
       this.#connection.destroy(null);
       return;
@@ -195,7 +194,7 @@ export class ServerConnection
     this.#keepalive.stop();
     this.#idle.stop();
     if (this.#lingerTimer !== null) clearTimeout(this.#lingerTimer);
-    // Lost connections are normal; only a client's mistakes are worth reporting.
+    // Dropped connections are normal; report only client errors.
     if (error !== null && !isSystemError(error)) {
       this.#owner.onError(error, { peer: this.#peer, method: "" });
     }
@@ -203,7 +202,7 @@ export class ServerConnection
     const endCalls = (): void => {
       const { callsRunning } = this.#dispatch;
       this.#dispatch.onClosed(error === null);
-      // Cancelling a call takes about as long as beginning it.
+      // Canceling a call costs about as much as starting one.
       budget.spend(callsRunning);
       this.#owner.onConnectionClosed(this);
     };
@@ -243,7 +242,7 @@ export class ServerConnection
       this.#dispatch.receiveOversized(header.callId, error);
       return;
     }
-    // A revision-1 client can't be told, and would take the next reply for the answer to this request.
+    // Protocol v1 has no error replies, and the client would match the next reply to this request.
     if (header.callId === 0) this.#fail(error);
     else this.#dispatch.refuse(header, error);
   }
@@ -262,8 +261,8 @@ export class ServerConnection
   }
 
   /**
-   * Pauses a client when it, or all clients together, have sent too many requests in this turn of the event
-   * loop. So the other clients and the timers get their share.
+   * Pauses the client once its own or the shared request budget for this tick is exhausted, so that other clients and
+   * timers are not starved.
    */
   #countRequest(): void {
     if (this.#turn !== turn.count) this.#beginTurn();
@@ -283,10 +282,10 @@ export class ServerConnection
 
   #beginTurn(): void {
     this.#turn = turn.count;
-    // With large replies the limit is lower, because the client may not read them.
+    // Large replies lower the limit, because the client may not be reading them.
     const replyShare = this.#dispatch.replyBytes / this.#owner.options.maxOutputBytes;
     this.#requestsLeft = Math.ceil(1 / (1 / maxRequestsPerTick + replyShare));
-    // The replies of running calls may be larger than a slow client leaves room for.
+    // The expected replies of in-flight calls may already exceed a slow client's output limit.
     this.#connection.updateFull();
   }
 
@@ -294,7 +293,7 @@ export class ServerConnection
     return this.#owner.methods.find(header)?.service.authenticates === true;
   }
 
-  /** Handles a frame that begins no call; returns false for one that does. */
+  /** Handles a control or stream frame. Returns false if the frame starts a new call. */
   #onControl(header: RequestHeader, bytes: Buffer, start: number, end: number): boolean {
     const { flags, callId, credit } = header;
     if ((flags & (messageFlag | endFlag)) !== 0) {
@@ -320,15 +319,15 @@ export class ServerConnection
   }
 
   /**
-   * Until the client has received a frame it does not know which revision the server speaks, and
-   * sends one call at a time. So it gets a ping now, unless its first reply is already on the way.
+   * A client sends one call at a time until a frame reveals the server's protocol version. Send it a ping now, unless
+   * its first reply is already queued.
    */
   #greet(): void {
     const { closed, position } = this.#connection;
     if (!closed && position === 0) this.ping();
   }
 
-  /** Holds back frames at once. The socket is paused only by `onData`, if more data arrives. */
+  /** Pauses frame delivery immediately. The socket itself is paused by `onData`, if more data arrives. */
   #setPaused(reason: number, paused: boolean): void {
     this.#pauses = paused ? this.#pauses | reason : this.#pauses & ~reason;
     if (this.#pauses !== 0) {
@@ -336,12 +335,12 @@ export class ServerConnection
       return;
     }
     this.#reader.resume();
-    // The frames held back may have caused another pause; reading on would then pile up data.
+    // Delivering the held frames may have paused us again; resuming the socket would then buffer without bound.
     const { socket } = this.#connection;
     if (this.#pauses === 0 && socket.isPaused()) socket.resume();
   }
 
-  /** Closes the connection because of `error`, which is reported. */
+  /** Resets the connection and reports `error`. */
   #fail(error: RpcError): void {
     this.#reader.stop();
     this.#connection.reset(error);
@@ -349,7 +348,7 @@ export class ServerConnection
 
   #closeIfDone(): void {
     if (this.#connection.closed || !this.#dispatch.idle) return;
-    // C++ clerks take a FIN for an empty reply, and crash at their next request.
+    // C++ clerks treat a FIN as an empty reply, and crash on their next request.
     if (this.#revision === 2) this.#linger();
     else this.#connection.reset();
   }
@@ -359,8 +358,8 @@ export class ServerConnection
   }
 
   /**
-   * Leaves it to the client to close the connection. A request that the client sent before it
-   * received the goaway is then refused; if the server closed first, nobody would know whether it ran.
+   * Lingers so that the client closes first. Requests sent before it saw the GOAWAY are then rejected explicitly; if
+   * the server closed first, their outcome would be unknown.
    */
   #linger(): void {
     if (this.#lingerTimer !== null) return;

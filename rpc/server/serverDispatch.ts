@@ -19,20 +19,17 @@ import { decodePart } from "../api/service.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 
 export interface ServerDispatchOwner {
-  /** True: pass on no more requests until a call has ended. False: go on. */
+  /** Backpressure signal: stop dispatching requests while `full` is true. */
   onCallsFull(full: boolean): void;
-  /** Pass on no more requests: the connection is reset when the earlier ones are answered. */
+  /** Stop dispatching requests: the connection is reset once the earlier ones have been replied to. */
   onUnanswerable(): void;
-  /** A call has ended; its reply, if there is one, is in the output. */
+  /** Called when a call completes, after its reply, if any, has been queued. */
   onCallEnded(): void;
-  /** The client has proven who it is. */
+  /** Called when the client has authenticated. */
   onAuthenticated(principal: Principal): void;
 }
 
-/**
- * Turns the requests of one mprpc connection into calls, which its `CallRunner` runs, and their
- * outcomes into replies.
- */
+/** Dispatches an mprpc connection's requests to its `CallRunner`, and encodes the results as replies. */
 export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
   readonly #context: ProviderContext;
   readonly #owner: ServerDispatchOwner;
@@ -42,10 +39,10 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
   readonly #runner: CallRunner;
   readonly #streams: ServerStreams;
   readonly #replies: ServerReplies;
-  /** Null until a revision-1 request has arrived. */
+  /** Null until a protocol v1 request arrives. */
   #v1: V1Connection<ServerCall> | null = null;
 
-  /** `peer`: address and port of the client. */
+  /** `peer` is the client's address and port. */
   constructor(
     connection: Connection,
     peer: string,
@@ -97,12 +94,12 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     return this.#replies.replyBytes;
   }
 
-  /** An estimate of the size of all replies to the calls in flight. */
+  /** Estimated total size of the replies to in-flight calls. */
   get expectedBytes(): number {
     return this.#runner.inFlight * this.#replies.replyBytesSeen;
   }
 
-  /** True when no call runs and no request is unanswered. */
+  /** True if no call is in flight and no reply is pending. */
   get idle(): boolean {
     return this.#runner.count === 0 && this.#v1?.idle !== false;
   }
@@ -111,12 +108,12 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     return this.#connection.outputOverLimit;
   }
 
-  /** To be called before the requests of a chunk. */
+  /** Call before dispatching the requests in a new chunk. */
   chunkArrived(): void {
     this.#runner.chunkArrived();
   }
 
-  /** Runs a request. The arguments are valid during this call only, as with `FrameSink.onFrame`. */
+  /** Dispatches a request. As with `FrameSink.onFrame`, the arguments are valid only during the call. */
   request(header: RequestHeader, bytes: Buffer, start: number, end: number): void {
     const callId = callIdOf(header);
     const offered = this.#context.methods.find(header);
@@ -124,34 +121,34 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     else this.#start(offered, callId, header, bytes, start, end);
   }
 
-  /** Answers a request that no handler will see. */
+  /** Rejects a request without invoking a handler. */
   refuse(header: RequestHeader, error: RpcError, flags = 0): void {
     this.#refuse(callIdOf(header), error, flags);
   }
 
-  /** The client has canceled a call, which may have ended meanwhile. */
+  /** Handles a client's cancellation. The call may already have completed. */
   cancel(callId: number): void {
     const call = this.#runner.find(callId);
     if (call !== null) this.#runner.cancel(call);
   }
 
-  /** Sends the replies that have waited for room in the output. */
+  /** Sends the replies deferred by output backpressure. */
   sendReplies(): void {
     this.#runner.sendReplies();
   }
 
-  /** The client lets the server send `credit` more bytes of a stream. */
+  /** Handles a grant of `credit` more bytes for a reply stream. */
   grant(callId: number, credit: number): void {
     const replies = this.#streams.find(callId)?.stream?.replies;
     if (replies?.grant(credit) === false) this.#breakStream(callId, creditOverflow());
   }
 
-  /** One more request of a stream has arrived, or its end, or both. */
+  /** Handles a request-stream frame: a message, the end of the stream, or both. */
   receive(header: RequestHeader, bytes: Buffer, start: number, end: number): void {
     const { callId, flags } = header;
     const call = this.#streams.find(callId);
     const requests = call?.stream?.requests;
-    // The client may send for a while after the call has ended.
+    // Frames may still be in flight after the call has completed.
     if (!requests || call?.answered) return;
     if ((flags & messageFlag) !== 0) {
       const error = requests.receive(bytes, start, end);
@@ -160,13 +157,13 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     if ((flags & endFlag) !== 0) requests.messages.end();
   }
 
-  /** A request of a stream is over the limit. */
+  /** Fails a stream whose request exceeds the size limit. */
   receiveOversized(callId: number, error: RpcError): void {
     const requests = this.#streams.find(callId)?.stream?.requests ?? null;
     if (requests !== null) this.#breakStream(callId, error);
   }
 
-  /** Ends a stream because of a mistake of its client. */
+  /** Fails a stream because of a client error. */
   #breakStream(callId: number, error: RpcError): void {
     const call = this.#streams.find(callId);
     if (call === null || call.answered) return;
@@ -179,7 +176,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     this.#v1?.onHalfClosed();
   }
 
-  /** The connection is closed, `orderly` when without an error: cancels all calls. */
+  /** Cancels all calls after the connection has closed. `orderly` is true for a clean close. */
   onClosed(orderly: boolean): void {
     this.#v1?.onClosed(orderly);
     this.#runner.onClosed();
@@ -305,7 +302,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     else this.#replies.refuse(callId, error, flags);
   }
 
-  /** Answers a call that can't begin. */
+  /** Rejects a call and records it in the statistics. */
   #refuseCall(offered: OfferedMethod, callId: number, error: RpcError, flags = 0): void {
     this.#runner.countRefused(offered, error);
     this.#refuse(callId, error, flags);

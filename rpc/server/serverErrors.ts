@@ -1,13 +1,13 @@
-/** Errors that come from the provider itself, not from a handler. */
+/** Errors raised by the provider itself rather than by a handler. */
 import { isError, messageOf } from "../../lib/errors.js";
 import type { MprpcController } from "../mprpcController.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 
-/** Where an error in a provider happened; for logs. */
+/** Context of a server-side error, for logging. */
 export interface ServerErrorContext {
   /** Address and port of the client. */
   readonly peer: string;
-  /** `service.method`; empty for an error of the connection. */
+  /** `service.method`; empty for connection-level errors. */
   readonly method: string;
 }
 
@@ -16,7 +16,7 @@ export function shuttingDown(): RpcError {
 }
 
 export function overloaded(maxCalls: number): RpcError {
-  const text = `the server has ${maxCalls} calls in flight; maxTotalCallsInFlight allows no more`;
+  const text = `the server is overloaded: it has ${maxCalls} calls in flight (maxTotalCallsInFlight)`;
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }
 
@@ -25,27 +25,27 @@ export function notImplemented(method: string): RpcError {
 }
 
 export function tooManyStreams(maxStreams: number): RpcError {
-  const text = `${maxStreams} streams are open on this connection`;
+  const text = `too many streams on this connection (maxStreams is ${maxStreams})`;
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }
 
 export function tooManyWaiting(calls: number): RpcError {
-  const text = `${calls} calls of this connection already wait for other clients`;
+  const text = `too many blocking calls on this connection: ${calls} are already waiting`;
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }
 
 export function tooMuchMemory(): RpcError {
-  const text = "the requests of this connection that wait or are incomplete take too much memory";
+  const text = "queued and incomplete requests on this connection exceed the memory limit";
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }
 
 export function tooManyAbandoned(calls: number): RpcError {
-  const text = `${calls} calls of this connection still run although the client has stopped waiting`;
+  const text = `too many abandoned calls on this connection: ${calls} handlers are still running`;
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }
 
 export function noCallEnds(maxCalls: number): RpcError {
-  const text = `the calls of this connection fill maxCallsInFlight (${maxCalls}) or their service's maxRequestBytesInFlight, and none ends`;
+  const text = `this connection is at maxCallsInFlight (${maxCalls}) or the service's maxRequestBytesInFlight, and no call is completing`;
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }
 
@@ -54,13 +54,13 @@ export function undecodable(cause: unknown): RpcError {
   return new RpcError(RpcStatus.INVALID_ARGUMENT, `the request can't be decoded: ${text}`);
 }
 
-/** What a client is told of a reply that can't be sent: that it is too large, but not why it can't be encoded. */
+/** Returns the client-facing error for an unsendable reply. Size errors pass through; encoding errors are masked. */
 export function unsendable(cause: unknown): RpcError {
   if (cause instanceof RpcError && cause.status === RpcStatus.RESOURCE_EXHAUSTED) return cause;
   return new RpcError(RpcStatus.INTERNAL, "the reply can't be encoded", { cause });
 }
 
-/** Whether a call failed by a bug in its handler, rather than by an RpcError or a cancel. */
+/** Returns true if the call failed with an unexpected exception rather than an RpcError or a cancellation. */
 export function isFault(controller: MprpcController): boolean {
   const { cause } = controller;
   if (cause === undefined || cause instanceof RpcError) return false;

@@ -8,7 +8,7 @@ import type { RpcError } from "../api/status.js";
 /** Reply size estimate until the connection has sent its first reply. */
 const replyBytesGuess = 1024 * 1024;
 
-/** Writes the last reply of each call on one connection. */
+/** Writes the final reply of each call on a connection. */
 export class ServerReplies {
   readonly #connection: Connection;
   readonly #limits: FrameLimits;
@@ -16,7 +16,7 @@ export class ServerReplies {
   /** -1 before the first reply. */
   #replyBytes = -1;
 
-  /** `onBroken` is told of replies that can't be sent. */
+  /** `onBroken` is called when a reply can't be sent. */
   constructor(
     connection: Connection,
     limits: FrameLimits,
@@ -27,12 +27,12 @@ export class ServerReplies {
     this.#onBroken = onBroken;
   }
 
-  /** An estimate of the next reply's size: the largest one so far, slowly decreasing. */
+  /** Estimated size of the next reply: a slowly decaying maximum of past sizes. */
   get replyBytes(): number {
     return this.#replyBytes < 0 ? replyBytesGuess : this.#replyBytes;
   }
 
-  /** As `replyBytes`, but 0 before the first reply, so that slow calls don't look large. */
+  /** Like `replyBytes`, but 0 before the first reply, so slow calls are not assumed to be large. */
   get replyBytesSeen(): number {
     return Math.max(0, this.#replyBytes);
   }
@@ -41,7 +41,7 @@ export class ServerReplies {
     this.#replyBytes = Math.max(bytes, this.#replyBytes - (this.#replyBytes >> 3));
   }
 
-  /** Sends what the handler answered. `alone`: no other call is running on this connection. */
+  /** Sends the handler's response. `alone` is true if no other call is in flight on this connection. */
   answer(call: ServerCall, response: unknown, alone: boolean): void {
     const { controller, callId } = call;
     if (controller.failed() || call.streamsReplies) {
@@ -64,7 +64,7 @@ export class ServerReplies {
     this.#onBroken(call, error);
   }
 
-  /** Sends how a call failed, or how a stream ended. */
+  /** Sends a call's error status, or a stream's final status. */
   writeStatus(call: ServerCall): void {
     try {
       this.#append(call, lastMetadataOf(call));
@@ -81,14 +81,14 @@ export class ServerReplies {
     writeStatus(this.#connection.open(), call.callId, outcome, this.#limits);
   }
 
-  /** Answers a request that no handler will see. */
+  /** Rejects a request without invoking a handler. */
   refuse(callId: number, error: RpcError, flags: number): void {
     const outcome = { status: error.status, errorText: error.message, flags };
     writeStatus(this.#connection.open(), callId, outcome, this.#limits);
   }
 }
 
-/** The metadata of a call's last frame, which is also the first if a stream has no messages. */
+/** Returns the metadata for a call's final frame, which is also its first if the stream had no messages. */
 function lastMetadataOf({ controller, stream }: ServerCall): Metadata {
   const { replyMetadata, trailingMetadata } = controller;
   const replies = stream === null ? null : stream.replies;

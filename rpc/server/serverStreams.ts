@@ -21,9 +21,9 @@ import { StreamSender, type StreamSenderOwner } from "../streams/streamSender.js
 export interface ServerStreamsOwner {
   readonly options: RpcOptions;
   readonly replyLimits: FrameLimits;
-  /** As `CallRunner.hold`. */
+  /** See `CallRunner.hold`. */
   hold(call: ServerCall, bytes: number): RpcError | null;
-  /** A message can't be sent: its stream ends with `error`. */
+  /** Called when a message can't be sent; fails its stream with `error`. */
   onBrokenMessage(call: ServerCall, error: unknown): void;
 }
 
@@ -40,16 +40,20 @@ export class ServerStreams implements StreamSenderOwner<ServerCall> {
     this.#room = new OutputBackpressure(connection, owner.options);
   }
 
-  /** Why a stream can't be started, or null. `credit` is what its request grants. */
+  /** Returns the error that prevents opening a stream, or null. `credit` is the request's initial window. */
   refusal(offered: OfferedMethod, callId: number, credit: number): RpcError | null {
     const { serviceName, name } = offered.method;
     const method = `${serviceName}.${name}`;
-    if (callId === v1Id) return streamError("UNIMPLEMENTED", `${method} needs revision 2`);
-    if (callId === oneWayId) return streamError("INVALID_ARGUMENT", `${method} is never one-way`);
+    if (callId === v1Id) return streamError("UNIMPLEMENTED", `${method} requires protocol v2`);
+    if (callId === oneWayId)
+      return streamError(
+        "INVALID_ARGUMENT",
+        `${method} is a streaming method and cannot be called one-way`,
+      );
     return credit > maxStreamCredit ? creditOverflow() : null;
   }
 
-  /** Gives `call` its stream. `credit` is what its request grants for the replies. */
+  /** Sets up the stream of `call`. `credit` is the initial window for its replies. */
   add(call: ServerCall, credit: number): void {
     const { callId, offered } = call;
     const { method } = offered;
@@ -67,7 +71,7 @@ export class ServerStreams implements StreamSenderOwner<ServerCall> {
 
   #requests(call: ServerCall, grant: (bytes: number) => void): IncomingRequests {
     const { streamWindowBytes } = this.#owner.options;
-    // Every client begins with the default window, without asking.
+    // Clients start with the default window, so grant any excess explicitly.
     const window = new ReceiveWindow(Math.max(streamWindowBytes, streamWindowBytesDefault));
     const more = window.size - streamWindowBytesDefault;
     if (more > 0) grant(more);
@@ -75,7 +79,7 @@ export class ServerStreams implements StreamSenderOwner<ServerCall> {
       receive: (bytes) => {
         const cost = window.receive(bytes);
         if (cost < 0)
-          return streamError("INVALID_ARGUMENT", "the client sent more than it was granted");
+          return streamError("INVALID_ARGUMENT", "the client exceeded its flow-control credit");
         return this.#owner.hold(call, cost) ?? cost;
       },
       take: (cost) => {
@@ -87,13 +91,13 @@ export class ServerStreams implements StreamSenderOwner<ServerCall> {
   }
 
   remove(call: ServerCall): void {
-    // A faulty client may have given another stream the same id.
+    // A misbehaving client may have reused the id for another stream.
     if (this.#calls.get(call.callId) === call) this.#calls.delete(call.callId);
     const replies = call.stream?.replies;
     if (replies) this.#room.forget(replies);
   }
 
-  /** The running stream `callId`, or null. */
+  /** Returns the open stream with this id, or null. */
   find(callId: number): ServerCall | null {
     return this.#calls.get(callId) ?? null;
   }
@@ -120,9 +124,9 @@ export class ServerStreams implements StreamSenderOwner<ServerCall> {
   }
 }
 
-/** The error of a stream whose client grants more credit than can be counted. */
+/** Creates the error for a client that grants more than `maxStreamCredit`. */
 export function creditOverflow(): RpcError {
-  return streamError("INVALID_ARGUMENT", `a stream's credit is beyond ${maxStreamCredit} bytes`);
+  return streamError("INVALID_ARGUMENT", `a stream's credit exceeds ${maxStreamCredit} bytes`);
 }
 
 function streamError(status: keyof typeof RpcStatus, text: string): RpcError {

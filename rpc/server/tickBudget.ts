@@ -8,35 +8,35 @@ const maxRequestMsPerTick = 10;
 const requestsPerLookAtClock = 64;
 
 /**
- * Limits the time that the requests of all clients together take in one turn of the event loop. Otherwise a hundred
- * connections that open streams would hold up timers and heartbeats for longer than an election timeout.
+ * Limits the total time spent on client requests per event-loop iteration. Otherwise a hundred connections opening
+ * streams could delay timers and heartbeats beyond the election timeout.
  */
 export class TickBudget {
-  /** Connections that go on in a later turn, in this order. */
+  /** Connections to resume in a later tick, in FIFO order. */
   readonly #waiting = new Fifo<() => void>();
   #isScheduled = false;
   #turn = 0;
   #requestsUntilLook = requestsPerLookAtClock;
-  /** Set by the first look at the clock in a turn, so that turns with few requests need no clock. */
+  /** Set at the tick's first clock check, so that ticks with few requests never read the clock. */
   #untilMs = 0;
   #isSpent = false;
 
-  /** Counts requests, or work that takes as long. Returns whether there is time for more in this turn. */
+  /** Charges for `requests` requests or equivalent work. Returns true if this tick has budget left. */
   spend(requests: number): boolean {
-    // While connections wait, the time of the next turn belongs to them.
+    // While connections are waiting, the next tick's budget is reserved for them.
     if (this.#turn !== turn.count && this.#waiting.length === 0) this.#refill();
     this.#requestsUntilLook -= requests;
     if (this.#requestsUntilLook <= 0) this.#lookAtClock();
     return !this.#isSpent;
   }
 
-  /** Runs `task` now if this turn has time left, and otherwise as `wait` does. */
+  /** Runs `task` now if this tick has budget left; otherwise defers it like `wait`. */
   run(task: () => void): void {
     if (this.spend(0)) task();
     else this.wait(task);
   }
 
-  /** Calls `goOn` in a later turn that has time left, after all connections that wait already. */
+  /** Calls `resume` in a later tick with budget left, after the connections already waiting. */
   wait(goOn: () => void): void {
     this.#waiting.push(goOn);
     this.#schedule();

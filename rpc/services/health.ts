@@ -5,15 +5,15 @@ import { RpcError, RpcStatus, type MprpcController } from "../index.js";
 export const ServingStatus = HealthCheckResponse.ServingStatus;
 export type ServingStatus = HealthCheckResponse.ServingStatus;
 
-/** gRPC's health service: says whether a server and its services accept calls. */
+/** The gRPC health service: reports whether a server and its services are accepting calls. */
 export class HealthService extends Health {
-  /** By name of the service; empty for the server as a whole. */
+  /** Keyed by service name; the empty name stands for the whole server. */
   readonly #statuses = new Map<string, ServingStatus>([["", ServingStatus.SERVING]]);
-  /** Each wakes one `Watch`, which then checks for a change. */
+  /** One wake-up callback per waiting `Watch` call. */
   readonly #watchers = new Set<() => void>();
   #shutDown = false;
 
-  /** Sets the status of `service`, or with "" of the whole server. Does nothing after `shutdown`. */
+  /** Sets the status of `service`, or of the whole server if it is "". No-op after `shutdown`. */
   setStatus(service: string, status: ServingStatus): void {
     if (this.#shutDown) return;
     this.#statuses.set(service, status);
@@ -21,8 +21,8 @@ export class HealthService extends Health {
   }
 
   /**
-   * Sets all statuses to NOT_SERVING, so that load balancers choose other servers. Call it some time
-   * before `RpcProvider.close`. Also ends all `Watch` streams, because `close` would wait for them.
+   * Sets all statuses to NOT_SERVING, so that load balancers route elsewhere. Call it shortly before
+   * `RpcProvider.close`. Also ends all `Watch` streams, which would otherwise delay `close`.
    */
   shutdown(): void {
     for (const service of this.#statuses.keys()) this.setStatus(service, ServingStatus.NOT_SERVING);
@@ -33,7 +33,7 @@ export class HealthService extends Health {
   override Check({ service }: HealthCheckRequest): HealthCheckResponse.$Properties {
     const status = this.#statuses.get(service);
     if (status === undefined) {
-      throw new RpcError(RpcStatus.NOT_FOUND, `the server does not know a service ${service}`);
+      throw new RpcError(RpcStatus.NOT_FOUND, `unknown service ${service}`);
     }
     return { status };
   }

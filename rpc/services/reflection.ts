@@ -13,12 +13,12 @@ import {
   type ServiceDescriptor,
 } from "../index.js";
 
-/** The part of `RpcProvider` that is used here. */
+/** The subset of `RpcProvider` that reflection needs. */
 export interface Reflected {
   readonly services: readonly ServiceDescriptor[];
 }
 
-/** Tells clients which services a provider offers, with their methods and schemas. */
+/** Lets clients discover a provider's services, methods and schemas. */
 export class ReflectionService extends Reflection {
   readonly #provider: Reflected;
 
@@ -37,7 +37,7 @@ export class ReflectionService extends Reflection {
       services.find(({ name, fullName }) => name === service || fullName === service) ??
       services.find(({ fullName }) => fullName.endsWith(`.${service}`));
     if (found?.schema === undefined) {
-      throw new RpcError(RpcStatus.NOT_FOUND, `there is no schema for a service ${service}`);
+      throw new RpcError(RpcStatus.NOT_FOUND, `no schema for service ${service}`);
     }
     return { file_descriptor_set: found.schema, name: found.name };
   }

@@ -1,6 +1,6 @@
 import { Fifo } from "../connection/fifo.js";
 
-/** A message that the reader has not taken yet. */
+/** A received message that has not been consumed yet. */
 interface Arrived<T> {
   readonly message: T;
   readonly cost: number;
@@ -12,9 +12,9 @@ interface Waiter<T> {
 }
 
 /**
- * The messages of a stream between the connection, which pushes what arrives, and the handler or the
- * application, which iterates over them once. The queue has no limit of its own: the connection lets
- * the other side send more only when `onTaken` says that messages were taken.
+ * Buffers a stream's messages between the connection and the consumer (a handler or the application), which iterates
+ * over them once. The queue itself is unbounded; flow control bounds it, because credit is granted only through
+ * `onTaken`.
  */
 export class MessageQueue<T = unknown> implements AsyncIterableIterator<T, undefined> {
   readonly #onTaken: (cost: number) => void;
@@ -23,17 +23,17 @@ export class MessageQueue<T = unknown> implements AsyncIterableIterator<T, undef
   #ended = false;
   #error: unknown = undefined;
 
-  /** `onTaken` gets the `cost` that was pushed with a message, once the reader has taken it. */
+  /** `onTaken` receives each message's `cost` once the message is consumed. */
   constructor(onTaken: (cost: number) => void) {
     this.#onTaken = onTaken;
   }
 
-  /** Whether the reader waits for the next message. */
+  /** True if the consumer is waiting for the next message. */
   get isWaiting(): boolean {
     return this.#waiting.length > 0;
   }
 
-  /** Adds a message that has arrived. After the end it is dropped. */
+  /** Enqueues a received message. Dropped if the stream has ended. */
   push(message: T, cost: number): void {
     if (this.#ended) return;
     const waiter = this.#waiting.shift();
@@ -45,12 +45,12 @@ export class MessageQueue<T = unknown> implements AsyncIterableIterator<T, undef
     waiter.resolve({ value: message, done: false });
   }
 
-  /** No message follows. The reader still gets those that have arrived, and then `error` if there is one. */
+  /** Ends the stream. The consumer still receives the buffered messages, then `error` if given. */
   end(error?: unknown): void {
     if (!this.#ended) this.#end(error);
   }
 
-  /** The stream was canceled. The reader gets `error` instead of the messages that have arrived. */
+  /** Cancels the stream. Buffered messages are discarded, and the consumer receives `error`. */
   cancel(error: unknown): void {
     if (!this.#ended || this.#arrived.length > 0) this.#drop(error);
   }
@@ -72,7 +72,7 @@ export class MessageQueue<T = unknown> implements AsyncIterableIterator<T, undef
     });
   }
 
-  /** The reader wants no more messages; `for await` calls this when its loop is left. */
+  /** Stops consuming. Invoked by `for await` when the loop exits early. */
   return(): Promise<IteratorResult<T, undefined>> {
     this.#drop(undefined);
     return Promise.resolve({ value: undefined, done: true });
@@ -89,7 +89,7 @@ export class MessageQueue<T = unknown> implements AsyncIterableIterator<T, undef
     this.#settle();
   }
 
-  /** The first of several waiting calls of `next` gets the error, and the others see the end. */
+  /** The first pending `next` call rejects with the error; the others resolve as done. */
   #settle(): void {
     for (let w = this.#waiting.shift(); w !== undefined; w = this.#waiting.shift()) {
       const error = this.#error;

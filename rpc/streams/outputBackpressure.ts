@@ -2,19 +2,19 @@ import type { Connection } from "../connection/connection.js";
 import { rpcLimits, type RpcOptions } from "../options.js";
 
 export interface DrainWaiter {
-  /** There is room in the output again. */
+  /** Called when the output buffer has drained. */
   onDrain(): void;
 }
 
 /**
- * Lets the streams of one connection send in turn, and only while little output waits, so that
- * other messages need not wait long.
+ * Schedules a connection's streams round-robin and keeps their buffered output small, so that they do not delay other
+ * messages.
  */
 export class OutputBackpressure {
   readonly #connection: Connection;
-  /** Streams send nothing while more output than this waits. */
+  /** Streams are paused while buffered output exceeds this. */
   readonly #maxOutputBytes: number;
-  /** Streams that wait for room, in the order in which they may send. */
+  /** Blocked streams, in the order in which they will resume. */
   readonly #waiting = new Set<DrainWaiter>();
 
   constructor(connection: Connection, { maxOutputBytes }: RpcOptions) {
@@ -22,7 +22,7 @@ export class OutputBackpressure {
     this.#maxOutputBytes = Math.min(rpcLimits.maxStreamOutputBytes, maxOutputBytes / 2);
   }
 
-  /** Whether `stream` may send now. If not, its `onDrain` is called once it may. */
+  /** Returns true if `stream` may send now; otherwise its `onDrain` is called when it may. */
   has(stream: DrainWaiter): boolean {
     if (this.#connection.outputBytes <= this.#maxOutputBytes) return true;
     if (this.#waiting.size === 0) this.#connection.whenDrained(this.#maxOutputBytes, this.#onDrain);
@@ -37,7 +37,7 @@ export class OutputBackpressure {
   readonly #onDrain = (): void => {
     const streams = [...this.#waiting];
     this.#waiting.clear();
-    // A stream that finds no room again comes after those that have not sent anything yet.
+    // A stream that blocks again is queued behind those that have not sent yet.
     for (const stream of streams) if (this.has(stream)) stream.onDrain();
   };
 }

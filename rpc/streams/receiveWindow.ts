@@ -1,15 +1,15 @@
 import { streamMessageOverhead } from "../frames/framing.js";
 
 /**
- * The receiving end's account of a stream. The sender may send `size` bytes at first, and after that
- * what it is granted. Each message costs its size and an overhead. New credit is due when the
- * application has taken half a window, so that a steady stream never waits for it.
+ * Receiver-side flow control for a stream. The sender starts with `size` bytes of credit, and each message costs its
+ * size plus a fixed overhead. Credit is replenished once the application has consumed half a window, so a steady stream
+ * never stalls.
  */
 export class ReceiveWindow {
   readonly size: number;
-  /** Bytes that the sender may still send; the last message may make it negative. */
+  /** The sender's remaining credit in bytes; the last message may overdraw it. */
   #credit: number;
-  /** Bytes that the application has taken since the last grant. */
+  /** Bytes consumed by the application since the last grant. */
   #taken = 0;
 
   constructor(size: number) {
@@ -17,7 +17,7 @@ export class ReceiveWindow {
     this.#credit = size;
   }
 
-  /** Returns the cost of a message that has arrived, or -1 if the sender had no credit left. */
+  /** Returns the cost of a received message, or -1 if the sender had no credit left. */
   receive(bytes: number): number {
     if (this.#credit <= 0) return -1;
     const cost = bytes + streamMessageOverhead;
@@ -25,7 +25,7 @@ export class ReceiveWindow {
     return cost;
   }
 
-  /** The application has taken messages that cost `cost`. Returns what to grant now, or 0. */
+  /** Records consumed messages worth `cost`. Returns the credit to grant now, or 0. */
   take(cost: number): number {
     this.#taken += cost;
     const due = this.#taken;

@@ -3,29 +3,28 @@ import type { StreamOutput, StreamSource } from "../api/service.js";
 import type { DrainWaiter } from "./outputBackpressure.js";
 
 export interface StreamSenderOwner<Call> {
-  /** Whether output may be added now. If not, the owner calls `onDrain` once there is room. */
+  /** Returns true if output can be added now; otherwise the owner calls `onDrain` later. */
   hasCapacity(sender: DrainWaiter): boolean;
-  /** Writes one message and returns its size; after an error it ends the call and returns -1. */
+  /** Writes one message and returns its size. On error, fails the call and returns -1. */
   sendMessage(call: Call, message: unknown): number;
-  /** The source has ended, by itself or because it was stopped. */
+  /** Called when the source has finished or was stopped. */
   onSourceEnded(call: Call): void;
 }
 
 /**
- * The sending end of a stream, in a server that streams replies or in a client that streams
- * requests. The source of its messages sends them while the receiver has granted credit and the
- * output has room.
+ * The sending side of a reply stream (server) or request stream (client). Its source may send while there is
+ * flow-control credit and the output buffer is not full.
  */
 export class StreamSender<Call> implements StreamOutput, DrainWaiter {
   readonly #owner: StreamSenderOwner<Call>;
   readonly #call: Call;
-  /** Bytes that may be sent. The last message may go beyond it: the credit is then negative. */
+  /** Remaining credit in bytes; the last message may overdraw it. */
   #credit: number;
   #source: StreamSource | null = null;
   #begun = false;
   #ended = false;
   #stopped = false;
-  /** The source waits for credit. */
+  /** True while the source is blocked on credit. */
   #waits = false;
 
   constructor(owner: StreamSenderOwner<Call>, call: Call, credit: number) {
@@ -53,7 +52,8 @@ export class StreamSender<Call> implements StreamOutput, DrainWaiter {
 
   send(message: unknown): void {
     if (this.#stopped || this.#ended) return;
-    if (this.#credit <= 0) throw new Error("a stream was sent more than its receiver has granted");
+    if (this.#credit <= 0)
+      throw new Error("send() was called on a stream with no flow-control credit");
     const size = this.#owner.sendMessage(this.#call, message);
     if (size < 0) return;
     this.#begun = true;
@@ -66,7 +66,7 @@ export class StreamSender<Call> implements StreamOutput, DrainWaiter {
     this.#owner.onSourceEnded(this.#call);
   }
 
-  /** The receiver allows `bytes` more. Returns false when the total is more than can be counted. */
+  /** Adds `bytes` of credit. Returns false if the total exceeds `maxStreamCredit`. */
   grant(bytes: number): boolean {
     this.#credit += bytes;
     if (this.#credit > maxStreamCredit) return false;
@@ -81,7 +81,7 @@ export class StreamSender<Call> implements StreamOutput, DrainWaiter {
     if (!this.#stopped && !this.#ended) this.#source?.onReady();
   }
 
-  /** Nothing can be sent any more: tells the source, which then ends. */
+  /** Stops sending and notifies the source, which must then end the stream. */
   stop(): void {
     if (this.#stopped) return;
     this.#stopped = true;

@@ -6,7 +6,7 @@ import type { MprpcController } from "../mprpcController.js";
 /** Messages that one stream may send before it yields to the event loop. */
 const streamMessagesPerTick = 64;
 
-/** The source of the messages that a streaming handler has returned. */
+/** Converts a streaming handler's return value to a `StreamSource`. */
 export function sourceOf(returned: unknown, controller: MprpcController): StreamSource {
   if (isStreamSource(returned)) return returned;
   return new IteratedMessages(
@@ -21,8 +21,7 @@ function isStreamSource(returned: unknown): returned is StreamSource {
 }
 
 /**
- * Sends the messages of an AsyncIterable. Its iterator is asked for the next message only when that
- * can be sent.
+ * Adapts an AsyncIterable to a `StreamSource`, pulling the next message only when it can be sent.
  *
  *     waiting ── ready ──► next() ──► message ──► output ─┐
  *        ▲                   └─ done, thrown ─► end       │
@@ -37,7 +36,7 @@ export class IteratedMessages implements StreamSource {
   #stopped = false;
   #wake: (() => void) | null = null;
 
-  /** `onThrown` gets what `messages` or the iteration has thrown, before the source ends. */
+  /** `onThrown` receives any exception from `messages` or the iteration, before the source ends. */
   constructor(
     messages: () => AsyncIterable<unknown> | Promise<AsyncIterable<unknown>>,
     onThrown: (thrown: unknown) => void,
@@ -57,7 +56,7 @@ export class IteratedMessages implements StreamSource {
       if (this.#stopped) await this.#close();
       else if (!(await this.#sendAll(this.#iterator, output))) return;
     } catch (thrown) {
-      // After `onStopped`, only an error of the iterator's `return` matters, and `#close` reports that.
+      // After `onStopped`, only errors from the iterator's `return` matter, and `#close` reports those.
       if (this.#stopped && this.#iterator !== null) return;
       this.#onThrown(thrown);
     }
@@ -85,7 +84,7 @@ export class IteratedMessages implements StreamSource {
     this.#output?.end();
   }
 
-  /** Returns true when the iterator has ended, false when the stream was stopped. */
+  /** Returns true if the iterator was exhausted, false if the stream was stopped. */
   async #sendAll(iterator: AsyncIterator<unknown>, output: StreamOutput): Promise<boolean> {
     let inTurn = 0;
     for (;;) {
@@ -107,9 +106,9 @@ export class IteratedMessages implements StreamSource {
 }
 
 /**
- * The messages of a streaming handler, which returned an AsyncIterable, a promise of one, or a
- * `StreamSource`. A database query can be both an AsyncIterable of rows and a thenable that resolves to an
- * array: it counts as the AsyncIterable. The wrapper keeps `await` from resolving such a thenable.
+ * Normalizes a streaming handler's return value: an AsyncIterable, a promise of one, or a `StreamSource`. A value that
+ * is both an AsyncIterable and a thenable, such as a database query, is treated as the AsyncIterable. The wrapper
+ * prevents `await` from resolving it.
  */
 export async function messagesReturned(
   returned: unknown,
@@ -118,14 +117,14 @@ export async function messagesReturned(
   if (isStreamSource(returned)) return messagesOf(returned, controller);
   const messages = isAsyncIterable(returned) ? returned : await returned;
   if (!isAsyncIterable(messages)) {
-    throw new TypeError("the handler of a stream returned no AsyncIterable");
+    throw new TypeError("a streaming handler must return an AsyncIterable");
   }
   return { [Symbol.asyncIterator]: () => iterate(messages) };
 }
 
 /**
- * As `messages[Symbol.asyncIterator]()`. But Node's iterator of a readable stream closes the stream only after the
- * next message, which may never come.
+ * Like `messages[Symbol.asyncIterator]()`, but `return` destroys a Readable immediately. Node's own iterator waits for
+ * the next message first, which may never arrive.
  */
 export function iterate<T>(messages: AsyncIterable<T>): AsyncIterator<T> {
   const iterator = messages[Symbol.asyncIterator]();
@@ -144,7 +143,7 @@ function isAsyncIterable(value: unknown): value is AsyncIterable<unknown> {
   return typeof iterable?.[Symbol.asyncIterator] === "function";
 }
 
-/** What a source sends, one message after the other, for interceptors. */
+/** Adapts a `StreamSource` to an async generator, for interceptors. */
 async function* messagesOf(
   source: StreamSource,
   controller: MprpcController,
@@ -170,7 +169,7 @@ async function* messagesOf(
       wake?.();
     },
   });
-  // While the generator waits for a message, its `return` would wait, too.
+  // The generator's `return` would block while it awaits a message, so also stop on abort.
   const { abortSignal } = controller;
   if (abortSignal.aborted) stop();
   else abortSignal.addEventListener("abort", stop);
@@ -183,7 +182,7 @@ async function* messagesOf(
       else await new Promise<void>((resolve) => (wake = resolve));
     }
   } finally {
-    // The call may go on, and read many other sources.
+    // The call may continue and read many more sources, so don't leak the listener.
     abortSignal.removeEventListener("abort", stop);
     stop();
   }

@@ -1,13 +1,12 @@
 import type { Socket } from "node:net";
 import { emptyBuffer } from "../../lib/bytes.js";
 
-/** More than a ClientHello has. A client that sends this much is no longer watched. */
+/** Larger than any ClientHello. Buffering stops beyond this size. */
 const maxWatchedBytes = 16_384;
 
 /**
- * Waits for the first bytes of a connection, at least two, and keeps them until it is known who reads the
- * connection. Until then it resets the connection when the peer closes it. It does so also when the peer
- * sends nothing for `timeoutMs` (0: no limit).
+ * Peeks at the first bytes of a connection (at least two) and buffers them until the socket is handed off. Until then,
+ * it resets the connection if the peer closes it or stays silent for `timeoutMs` (0: no limit).
  */
 export class FirstBytes {
   readonly #socket: Socket;
@@ -22,7 +21,7 @@ export class FirstBytes {
     socket.setTimeout(timeoutMs, this.#reset);
   }
 
-  /** Gives the bytes back to the socket, for its next reader. */
+  /** Pushes the buffered bytes back onto the socket for its next reader. */
   giveBack(): void {
     this.#socket.off("readable", this.#onReadable);
     this.#socket.off("end", this.#reset);

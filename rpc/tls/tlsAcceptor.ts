@@ -13,7 +13,7 @@ import { MadeOfCredentials, tlsMinVersionDefault, type ServerTlsOptions } from "
 export const tlsHandshakesPerTick = 4;
 
 export interface TlsAcceptorOwner {
-  /** `socket` speaks TLS after its handshake, or plain text if the options allow that. */
+  /** `socket` has completed its TLS handshake, or is plaintext if `allowPlain` is set. */
   onAccepted(socket: Socket): void;
   /** A handshake with `peer` failed, or new credentials are invalid (`peer` is then empty). */
   onError(error: Error, peer: string): void;
@@ -21,38 +21,38 @@ export interface TlsAcceptorOwner {
 
 interface PendingSocket {
   readonly socket: Socket;
-  /** When the connection was accepted. */
+  /** Time at which the connection was accepted. */
   readonly since: number;
 }
 
 type TimeLimits = Pick<RpcOptions, "tlsHandshakeTimeoutMs" | "firstRequestTimeoutMs">;
 
 /**
- * The handshakes that all providers of this process have to begin. When there are too many, the clients that
- * have waited longest are about to give up, so a handshake with them would be in vain.
+ * Process-wide queue of TLS handshakes. It is LIFO because, under overload, the clients that have waited longest are
+ * about to time out, so their handshakes would be wasted.
  */
 const handshakes = new PacedTasks(tlsHandshakesPerTick, "newest first");
 
 /**
- * The server's side of TLS handshakes. A handshake uses the credentials that are current when it
- * begins; established connections are not affected by new credentials.
+ * Performs server-side TLS handshakes. Each handshake uses the credentials that are current when it starts; new
+ * credentials do not affect established connections.
  *
- *     accept ─► silent ── first bytes ──► waits for its turn ─► handshake ─► onAccepted
- *                             └────────── plain text, if allowed ───────────────┘
+ *     accept ─► silent ── first bytes ──► handshake queue ────► handshake ─► onAccepted
+ *                             └────────── plaintext, if allowed ────────────────┘
  */
 export class TlsAcceptor {
   readonly #owner: TlsAcceptorOwner;
   readonly #allowPlain: boolean;
   readonly #maxSilenceMs: number;
   readonly #server: MadeOfCredentials<Server>;
-  /** Connections before the end of their handshake, by both their addresses: see `endsOf`. */
+  /** Connections with a pending handshake, keyed by `getConnectionKey`. */
   readonly #pending = new Map<string, PendingSocket>();
-  /** So that the same invalid credentials are not reported with every connection. */
+  /** Deduplicates errors, so the same invalid credentials are not reported on every connection. */
   #lastReloadError = "";
 
   /**
-   * `protocols`: those that clients may ask for (ALPN); empty for any.
-   * @throws Error when the options or the credentials are invalid.
+   * `protocols` lists the accepted ALPN protocols; empty accepts any.
+   * @throws Error if the options or the credentials are invalid.
    */
   constructor(
     options: ServerTlsOptions,
@@ -63,7 +63,7 @@ export class TlsAcceptor {
     const { tlsHandshakeTimeoutMs, firstRequestTimeoutMs } = limits;
     this.#owner = owner;
     this.#allowPlain = options.allowPlain ?? false;
-    // A client without TLS may be silent before its first request.
+    // A plaintext client may stay idle before its first request.
     this.#maxSilenceMs = this.#allowPlain ? firstRequestTimeoutMs : tlsHandshakeTimeoutMs;
     this.#server = new MadeOfCredentials(options.credentials, (credentials) =>
       this.#makeServer(options, protocols, credentials, tlsHandshakeTimeoutMs),
@@ -71,7 +71,7 @@ export class TlsAcceptor {
     this.#server.refresh();
   }
 
-  /** How many connections have not finished their handshake. */
+  /** Number of connections with a pending handshake. */
   get pending(): number {
     return this.#pending.size;
   }
@@ -99,22 +99,19 @@ export class TlsAcceptor {
   #beginHandshake(socket: Socket, first: FirstBytes): void {
     if (socket.destroyed) return;
     first.giveBack();
-    // A client that closes its half during the handshake has gone.
+    // Treat a half-close during the handshake as a disconnect.
     socket.allowHalfOpen = false;
-    // This server does not listen itself: the provider accepts connections, within its limits.
+    // The TLS server never listens; the provider accepts connections so that its limits apply.
     this.#refreshed().emit("connection", socket);
   }
 
-  /** @throws Error when the new credentials are invalid; the old ones then stay in use. */
+  /** @throws Error if the new credentials are invalid; the old ones stay in use. */
   reload(): void {
     this.#server.refresh();
     this.#lastReloadError = "";
   }
 
-  /**
-   * Makes room for another connection. Returns false when no connection has waited for `ms` for the end of
-   * its handshake.
-   */
+  /** Evicts the oldest pending connection. Returns false if none has been pending for at least `ms`. */
   destroyOldest(ms: number): boolean {
     const [oldest] = this.#pending;
     if (oldest === undefined) return false;
@@ -152,13 +149,13 @@ export class TlsAcceptor {
     if (credentials.cert === undefined) {
       throw new Error("the TLS credentials of a provider need cert and key");
     }
-    // Node's default is the authorities of the web, which would let in every owner of a web site.
+    // Node defaults to the public root CAs, which would admit anyone with a website certificate.
     if (requestCert && rejectUnauthorized && credentials.ca === undefined) {
-      throw new Error("requestCert needs credentials.ca, the authority of the clients");
+      throw new Error("requestCert needs credentials.ca, the CA that issues client certificates");
     }
     const server = createServer({
       ...credentials,
-      // Without `ca` no client certificate is authorized, not even by the authorities of the web.
+      // Without `ca`, trust no client certificate, not even one from a public CA.
       ca: credentials.ca ?? [],
       requestCert,
       rejectUnauthorized,
@@ -191,31 +188,31 @@ export class TlsAcceptor {
   }
 }
 
-/** A client that has sent nothing may speak revision 1, and takes a FIN for an empty reply. */
+/** A client that has sent nothing may use protocol v1 and would treat a FIN as an empty reply. */
 function destroyPending(socket: Socket): void {
   if (socket.bytesRead === 0) socket.resetAndDestroy();
   else socket.destroy();
 }
 
-/** What the client did wrong, or null when it only closed the connection. */
+/** Returns the reason for a handshake failure, or null if the client merely disconnected. */
 function reasonOf(error: Error, socket: TLSSocket): string | null {
-  // After refusing a certificate Node closes the connection and reports ECONNRESET.
+  // After rejecting a certificate, Node closes the connection and reports ECONNRESET.
   const refusal: unknown = socket.authorizationError;
-  if (typeof refusal === "string") return `the client's certificate is refused: ${refusal}`;
+  if (typeof refusal === "string") return `the client's certificate was rejected: ${refusal}`;
   if (isSystemError(error) || errnoOf(error) === "ECONNRESET") return null;
   return tlsErrorText(error);
 }
 
-/** Address and port of the client, as far as they are known. */
+/** Returns the client's address and port, with placeholders if unknown. */
 function peerOf(socket: TLSSocket): string {
-  // A closed TLS socket has lost its addresses, but the TCP socket under it, `_parent`, has not.
+  // A closed TLS socket loses its addresses, but the underlying TCP socket, `_parent`, keeps them.
   const below: unknown = Reflect.get(socket, "_parent");
   const { remoteAddress, remotePort } =
     socket.remoteAddress === undefined && below instanceof Socket ? below : socket;
   return `${remoteAddress ?? "?"}:${remotePort ?? 0}`;
 }
 
-/** Both addresses of a connection, which identify it; null when it is closed already. */
+/** Returns the connection's address 4-tuple, or null if it is already closed. */
 function endsOf(socket: Socket): string | null {
   const { localAddress, localPort, remoteAddress, remotePort } = socket;
   if (remoteAddress === undefined || localAddress === undefined) return null;

@@ -3,10 +3,9 @@ import { tlsErrorText } from "./tlsError.js";
 import type { TlsCredentials, TlsFilePaths } from "./tlsFiles.js";
 
 /**
- * Checks credentials more strictly than OpenSSL, whose errors don't say which text is wrong, and
- * which accepts a `ca` without a certificate: it then trusts nobody, or with an empty string, the
- * authorities of the web.
- * @throws Error that names the wrong text, by its path if it came from a file.
+ * Validates credentials more strictly than OpenSSL, whose errors do not identify the bad input. OpenSSL also accepts a
+ * `ca` with no certificate, and then trusts nobody or, for an empty string, the public root CAs.
+ * @throws Error naming the invalid input, by path if it came from a file.
  */
 export function checkCredentials(credentials: TlsCredentials, paths: TlsFilePaths = {}): void {
   const { cert, key, ca } = credentials;
@@ -17,7 +16,7 @@ export function checkCredentials(credentials: TlsCredentials, paths: TlsFilePath
   const secret = key === undefined ? undefined : named(keyName, () => createPrivateKey(key));
   if ((own === undefined) !== (secret === undefined)) {
     const [given, missing] = own === undefined ? [keyName, certName] : [certName, keyName];
-    throw new Error(`${given} needs ${missing} too`);
+    throw new Error(`${given} also requires ${missing}`);
   }
   if (own !== undefined && !own.checkPrivateKey(secret!)) {
     throw new Error(`${keyName} is not the key of ${certName}`);
@@ -27,15 +26,15 @@ export function checkCredentials(credentials: TlsCredentials, paths: TlsFilePath
 const certificatePem =
   /-----BEGIN (?:X509 |TRUSTED )?CERTIFICATE-----[^-]*-----END (?:X509 |TRUSTED )?CERTIFICATE-----/g;
 
-/** @throws Error when there is no certificate. */
+/** @throws Error if `pem` is truncated or contains no valid certificate. */
 export function certificatesIn(pem: string | Buffer, name: string): X509Certificate[] {
   const text = pem.toString("latin1");
   const found = text.match(certificatePem) ?? [];
-  // OpenSSL would ignore the part that was cut off.
+  // OpenSSL would silently ignore a truncated block.
   if (count(text, "-----BEGIN") !== count(text, "-----END")) {
-    throw new Error(`${name} is cut off`);
+    throw new Error(`${name} is truncated`);
   }
-  if (found.length === 0) throw new Error(`${name} holds no certificate in PEM`);
+  if (found.length === 0) throw new Error(`${name} contains no PEM certificate`);
   return found.map((certificate) => named(name, () => new X509Certificate(certificate)));
 }
 

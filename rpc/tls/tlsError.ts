@@ -1,27 +1,27 @@
 import { errnoOf, isError, messageOf } from "../../lib/errors.js";
 
-/** The readable part of a TLS error: OpenSSL's own messages contain places in its source code. */
+/** Returns a TLS error's reason. OpenSSL's full messages are cluttered with source locations. */
 export function tlsErrorText(error: unknown): string {
   const reason = isError(error) && "reason" in error ? error.reason : undefined;
   return typeof reason === "string" && reason !== "" ? reason : messageOf(error);
 }
 
-/** Whether a handshake may have failed because the peer does not speak TLS. */
+/** Returns true if the handshake may have failed because the peer does not use TLS. */
 export function maybePlain(error: Error): boolean {
   return ["ECONNRESET", "ERR_SSL_WRONG_VERSION_NUMBER"].includes(errnoOf(error));
 }
 
 /**
- * Whether `chunk`, the first of a connection, begins a TLS handshake. No request begins like that:
- * it would have a header of 22 bytes that begins with field 0.
+ * Returns true if a connection's first chunk starts a TLS handshake. No valid request starts this way: its 22-byte
+ * header would begin with field number 0.
  */
 export function isTlsHello(chunk: Uint8Array): boolean {
   return chunk[0] === 0x16 && chunk[1] === 0x03;
 }
 
 /**
- * Whether `chunk`, the first of a connection, is a TLS alert: a TLS server may answer a plain
- * request like that. No reply looks like one: it would hold a fixed32 in field 2, and then field 0.
+ * Returns true if a connection's first chunk is a TLS alert, which a TLS server may send in response to plaintext. No
+ * valid reply matches: it would have a fixed32 in field 2, followed by field number 0.
  */
 export function isTlsAlert(chunk: Uint8Array): boolean {
   return (

@@ -3,23 +3,23 @@ import { existsSync, readFileSync, statSync } from "node:fs";
 /** About four times the size of a bundle of all public CAs. */
 const maxTlsFileBytes = 1024 * 1024;
 
-/** PEM texts: this side's own certificate, and the authorities that it trusts. */
+/** PEM-encoded certificate, private key and trusted CAs. */
 export interface TlsCredentials {
-  /** The certificate, followed by the intermediate ones up to its authority. */
+  /** The certificate, followed by any intermediate certificates. */
   readonly cert?: string | Buffer | undefined;
   readonly key?: string | Buffer | undefined;
-  /** The authorities that may have issued a peer's certificate. Default: those that Node trusts. */
+  /** CAs trusted to issue the peer's certificate. Default: Node's root CAs. */
   readonly ca?: string | Buffer | undefined;
 }
 
-/** Gives credentials that may change while the program runs. */
+/** Provides credentials that may be rotated at runtime. */
 export interface TlsSource {
-  /** For error texts. */
+  /** File paths, for error messages. */
   readonly paths?: TlsFilePaths;
   /**
-   * Returns the current credentials: the same object as long as they have not changed. It must be
-   * quick, since it is called before every handshake.
-   * @throws Error when they can't be read.
+   * Returns the current credentials, as the same object until they change. Called before every handshake, so it must be
+   * fast.
+   * @throws Error if they can't be read.
    */
   load(): TlsCredentials;
 }
@@ -31,24 +31,23 @@ export interface TlsFilePaths {
 }
 
 /**
- * Credentials in PEM files, which are read again once one of them has changed: was replaced, was
- * written to, or is a symbolic link that points elsewhere now. While the new certificate and key
- * don't match yet, the old ones stay in use.
+ * Loads credentials from PEM files, and reloads them when a file is replaced or modified or its symlink is retargeted.
+ * The old credentials stay in use until the new certificate and key match.
  */
 export class TlsFiles implements TlsSource {
   readonly paths: TlsFilePaths;
   readonly #ownRequired: boolean;
   #credentials: TlsCredentials = {};
-  /** Identifies the state of the files that was read; empty before that. */
+  /** Fingerprint of the files' metadata at the last load; empty before the first. */
   #version = "";
 
-  /** `ownRequired` false: `cert` and `key` may be missing, as long as both are. */
+  /** If `ownRequired` is false, `cert` and `key` may both be missing. */
   constructor(paths: TlsFilePaths, ownRequired = true) {
     this.paths = paths;
     this.#ownRequired = ownRequired;
   }
 
-  /** @throws Error when a file can't be read or is larger than any certificate. */
+  /** @throws Error if a file can't be read or exceeds `maxTlsFileBytes`. */
   load(): TlsCredentials {
     const { ca } = this.paths;
     const [cert, key] = [this.paths.cert, this.paths.key].map((path) =>
@@ -65,9 +64,9 @@ export class TlsFiles implements TlsSource {
 function versionOf(path: string | undefined): string {
   if (path === undefined) return "-";
   const found = statSync(path, { bigint: true });
-  // The error of reading a directory would not name it, and reading a pipe would block the process.
+  // Reading a directory fails without naming the path, and reading a pipe would block the process.
   if (!found.isFile()) {
-    throw new Error(`${path} is ${found.isDirectory() ? "a directory" : "no regular file"}`);
+    throw new Error(`${path} is ${found.isDirectory() ? "a directory" : "not a regular file"}`);
   }
   const { ino, size, mtimeNs, ctimeNs } = found;
   if (size > maxTlsFileBytes) {

@@ -4,24 +4,24 @@ import { certificatesIn } from "./tlsCheck.js";
 import { TlsFiles, type TlsSource } from "./tlsFiles.js";
 import type { ClientTlsOptions } from "./tlsOptions.js";
 
-/** Every node's certificate has this name, so that a client can check that it talks to some node. */
+/** DNS name present in every node's certificate, so a client can verify that its peer is a cluster node. */
 export const anyNodeName = "node.mprpc.internal";
 
-/** The second name in a node's certificate. `id`: 32 hex digits, as in the node list. */
+/** Returns the node-specific DNS name in a node's certificate. `id` is 32 hex digits, as in the config file. */
 export function nodeNameOf(id: string): string {
   return `${id}.${anyNodeName}`;
 }
 
 const nodeName = /^DNS:([0-9a-f]{32})\.node\.mprpc\.internal$/;
 
-/** The ids of the node that a certificate was issued for; empty for that of a client or a stranger. */
+/** Returns the node ids that a certificate was issued for; empty for a client or untrusted certificate. */
 export function nodeIdsIn(identity: PeerIdentity | undefined): readonly string[] {
   if (identity?.authorized !== true) return [];
   return identity.subjectAltNames.flatMap((name) => nodeName.exec(name)?.[1] ?? []);
 }
 
 /**
- * The files of a folder made by `mprpc cert`, named as in the TLS secrets of Kubernetes. A client that
+ * Loads credentials from a directory created by `mprpc cert`. File names follow Kubernetes TLS secrets. A client that
  * logs in with a password needs only `ca.crt`.
  */
 export function tlsFolder(folder: string): TlsFiles {
@@ -35,14 +35,14 @@ export function tlsFolder(folder: string): TlsFiles {
   );
 }
 
-/** For a client that may talk to any node of the cluster. */
+/** Returns TLS options for a client that may connect to any node of the cluster. */
 export function clientTlsOf(folder: string): ClientTlsOptions {
   return { credentials: tlsFolder(folder), minVersion: "TLSv1.3", servername: anyNodeName };
 }
 
 /**
- * When this side's own certificate ends, and the first of the authorities, in ms since 1970; 0 for one
- * that is missing or can't be read.
+ * Returns the expiry of the local certificate and of the earliest-expiring CA, in ms since the epoch; 0 if missing or
+ * unreadable.
  */
 export function getCertificateExpiry(source: TlsSource): {
   readonly ownMs: number;

@@ -4,38 +4,38 @@ import { checkCredentials } from "./tlsCheck.js";
 import type { TlsCredentials, TlsSource } from "./tlsFiles.js";
 
 interface TlsOptions {
-  /** PEM texts, or a source that can change them, such as `TlsFiles`. */
+  /** Static PEM data, or a reloadable source such as `TlsFiles`. */
   readonly credentials: TlsCredentials | TlsSource;
   /** Default: TLSv1.2. */
   readonly minVersion?: SecureVersion;
 }
 
-/** TLS on an `RpcProvider`. Its credentials need `cert` and `key`. */
+/** TLS options of an `RpcProvider`. The credentials must include `cert` and `key`. */
 export interface ServerTlsOptions extends TlsOptions {
-  /** Asks clients for a certificate (mTLS), which handlers find in `controller.origin.identity`. */
+  /** Requests a client certificate (mTLS), exposed to handlers as `controller.origin.identity`. */
   readonly requestCert?: boolean;
   /**
-   * With `requestCert`: refuses clients without a certificate from `credentials.ca`. Default: true.
-   * When it is false, handlers must check `PeerIdentity.authorized`.
+   * With `requestCert`, rejects clients without a certificate signed by `credentials.ca`. Default: true. If false,
+   * handlers must check `PeerIdentity.authorized`.
    */
   readonly rejectUnauthorized?: boolean;
   /** Also accepts clients without TLS, on the same port. Default: false. */
   readonly allowPlain?: boolean;
 }
 
-/** TLS on an `MprpcChannel`. It needs `cert` and `key` only if the server asks for them. */
+/** TLS options of an `MprpcChannel`. `cert` and `key` are needed only for mTLS. */
 export interface ClientTlsOptions extends Partial<TlsOptions> {
   /**
    * The name that must be in the server's certificate. Default: the channel's host. A function is
    * called for each new connection.
    */
   readonly servername?: string | (() => string);
-  /** False accepts any certificate, also an attacker's: for experiments only. Default: true. */
+  /** If false, accepts any certificate, including an attacker's. For testing only. Default: true. */
   readonly rejectUnauthorized?: boolean;
   /**
-   * After a failed TLS handshake the next attempt is made without TLS, and the one after it with TLS
-   * again. An attacker who can disturb the connection can then read and change everything. So use this
-   * only while servers are moved to TLS. Default: false.
+   * Falls back to plaintext after a failed TLS handshake, then tries TLS again on the following attempt. An active
+   * attacker can force this downgrade and read or modify all traffic, so use it only while migrating servers to TLS.
+   * Default: false.
    */
   readonly allowPlain?: boolean;
 }
@@ -58,15 +58,15 @@ export const clientTlsOptionNames: OptionNames<ClientTlsOptions> = {
 export const tlsMinVersionDefault: SecureVersion = "TLSv1.2";
 
 /**
- * Keeps an object that is made from credentials, such as a TLS context, and makes it again when
- * they have changed. Making one takes milliseconds, too long for every connection.
+ * Caches an object derived from credentials, such as a TLS context, and rebuilds it when they change. Building one
+ * takes milliseconds, too slow to do per connection.
  */
 export class MadeOfCredentials<T> {
   readonly #source: TlsSource;
   readonly #make: (credentials: TlsCredentials) => T;
   #credentials: TlsCredentials | null = null;
   #made: T | null = null;
-  /** The error of `#credentials`, so that invalid ones are not checked at every connection. */
+  /** Cached validation error of `#credentials`, so they are not rechecked on every connection. */
   #problem: unknown = null;
 
   constructor(credentials: TlsCredentials | TlsSource, make: (credentials: TlsCredentials) => T) {
@@ -79,7 +79,7 @@ export class MadeOfCredentials<T> {
     return this.#made;
   }
 
-  /** @throws Error when the current credentials are invalid; `current` then stays as it was. */
+  /** @throws Error if the current credentials are invalid; `current` is left unchanged. */
   refresh(): T {
     const credentials = this.#source.load();
     if (credentials !== this.#credentials) this.#take(credentials);

@@ -11,27 +11,27 @@ import { ByteWriter } from "../protobuf/byteWriter.js";
  */
 export const v1ReplyGapMs = 5;
 
-/** The part of a `ServerCall` that is needed here. */
+/** The subset of `ServerCall` used here. */
 interface V1Call {
   readonly controller: MprpcController;
   readonly offered: { readonly service: RpcService; readonly method: MethodDescriptor };
 }
 
 export interface V1Owner<Call> {
-  /** The call's reply was sent, or never can be. */
+  /** Called when the call's reply has been sent or discarded. */
   onReplied(call: Call): void;
-  /** A request can't be answered, so the connection will be reset: no more requests are read. */
+  /** A request has no possible reply, so the connection will be reset; stop reading requests. */
   onUnanswerable(): void;
   onReplyEncoded(bytes: number): void;
   /** The reply can't be encoded, or is too large. */
   onReplyBroken(call: Call, error: unknown): void;
 }
 
-/** Gives the bytes of a reply, or null when there is no reply to send. */
+/** Returns the encoded reply, or null if there is none to send. */
 type Encode = () => Uint8Array | null;
 
 interface Outcome<Call> {
-  /** Null for a request that was refused. */
+  /** Null for a rejected request. */
   readonly call: Call | null;
   /** Null while the call runs. */
   encode: Encode | null;
@@ -40,27 +40,25 @@ interface Outcome<Call> {
 const noReply: Encode = () => null;
 
 /**
- * What a server does differently for a client that speaks revision 1, the wire format of the C++
- * original.
+ * Server-side handling of protocol v1, the wire format of the C++ original.
  *
- * A revision-1 reply says neither how long it is nor which request it answers, and the client takes
- * whatever one `recv` returns for one reply. So replies go out in the order of the requests, each
- * in a write of its own, and none is empty. Where there is no reply to send, the connection is
- * reset: revision-1 clients survive a reset, but would wait for ever without an answer.
+ * A v1 reply has no length prefix and no call id, and the client treats the result of one `recv` as one reply. Replies
+ * are therefore sent in request order, one write each, and are never empty. If there is no reply to send, the
+ * connection is reset: v1 clients recover from a reset, but would otherwise wait forever.
  *
- * A client whose threads share the connection may have several requests waiting, and would read two
- * replies that arrive close together as one. The server notices such a client when a request
- * arrives while another is unanswered. From then on its replies are `v1ReplyGapMs` apart.
+ * A client whose threads share a connection may pipeline requests, and would read two closely spaced replies as one.
+ * The server detects this when a request arrives while another is pending, and from then on spaces its replies
+ * `v1ReplyGapMs` apart.
  */
 export class V1Connection<Call extends V1Call> {
   readonly #connection: Connection;
   readonly #origin: CallOrigin;
   readonly #options: RpcOptions;
   readonly #owner: V1Owner<Call>;
-  /** One for each unanswered request, in the order of their arrival. */
+  /** One entry per pending request, in arrival order. */
   readonly #outcomes: Outcome<Call>[] = [];
   #writing = false;
-  /** True once two requests have waited at the same time. */
+  /** True once the client has pipelined requests. */
   #shared = false;
   /** The earliest time for the next reply. */
   #nextAt = 0;
@@ -81,18 +79,18 @@ export class V1Connection<Call extends V1Call> {
     this.#owner = owner;
   }
 
-  /** True when every request was answered. */
+  /** True if no request is pending. */
   get idle(): boolean {
     return this.#outcomes.length === 0;
   }
 
-  /** A request arrived, and `call` will run it. */
+  /** Reserves the next position in the reply order for `call`. */
   begin(call: Call): void {
     call.controller.origin = this.#origin;
     this.#add({ call, encode: null });
   }
 
-  /** Resets the connection once the requests before this one are answered. */
+  /** Resets the connection once all earlier requests have been replied to. */
   refuse(call: Call | null = null): void {
     this.#owner.onUnanswerable();
     const outcome = this.#outcomes.find((candidate) => call !== null && candidate.call === call);
@@ -102,13 +100,13 @@ export class V1Connection<Call extends V1Call> {
   }
 
   /**
-   * The handler has finished. The reply is encoded when its turn has come, so that no more than one
-   * is held for a client that reads slowly; or at once, where the response may change.
+   * Called when the handler finishes. The reply is encoded only when it is next to be sent, so a slow reader holds at
+   * most one in memory. A response with borrowed memory is encoded immediately.
    */
   answer(call: Call, response: unknown): void {
     const outcome = this.#outcomes.find((candidate) => candidate.call === call);
     if (outcome === undefined) {
-      // The connection was closed meanwhile.
+      // The connection has already closed.
       this.#owner.onReplied(call);
       return;
     }
@@ -122,9 +120,8 @@ export class V1Connection<Call extends V1Call> {
   }
 
   /**
-   * The client sent a FIN, but may still read the replies to its requests. The FIN of a client that
-   * has gone looks the same, and a handler may never finish, so the client gets them only for some
-   * time.
+   * The client sent a FIN but may still read pending replies. This is indistinguishable from a disconnect, and a
+   * handler may never finish, so the connection is reset after a timeout.
    */
   onHalfClosed(): void {
     this.#finished = this.idle && this.#connection.outputBytes === 0;
@@ -132,7 +129,7 @@ export class V1Connection<Call extends V1Call> {
     this.#halfClosedTimer ??= setTimeout(() => this.#connection.reset(), halfClosedTimeoutMs);
   }
 
-  /** The connection is closed, `orderly` when without an error. Drops the waiting replies. */
+  /** Drops the pending replies after the connection has closed. `orderly` is true for a clean close. */
   onClosed(orderly: boolean): void {
     if (this.#gapTimer !== null) clearTimeout(this.#gapTimer);
     if (this.#halfClosedTimer !== null) clearTimeout(this.#halfClosedTimer);
@@ -161,7 +158,7 @@ export class V1Connection<Call extends V1Call> {
     }
   }
 
-  /** Sends the next reply, if it is ready and may go out now. */
+  /** Sends the next reply if it is ready and due. */
   #pump(): void {
     const first = this.#outcomes[0];
     if (first === undefined || first.encode === null) return;
@@ -186,8 +183,8 @@ export class V1Connection<Call extends V1Call> {
   }
 
   /**
-   * Returns false when the next reply may go out now. A timer that was set late in a long turn of
-   * the event loop fires too early, so the clock decides.
+   * Returns false if the next reply can be sent now. Rechecks the clock, because a timer set late in a long event-loop
+   * iteration fires early.
    */
   #waitForGap(): boolean {
     const waitMs = this.#nextAt - performance.now();

@@ -9,14 +9,14 @@ import {
   type VarintResult,
 } from "../../lib/varint.js";
 
-/** The part of a `ClientCall` that is needed here. */
+/** The subset of `ClientCall` used here. */
 interface WaitingCall {
   readonly stream: object | null;
   complete(bytes: Buffer, start: number, end: number): void;
   failWith(error: unknown, notSent: boolean): void;
 }
 
-/** The part of a `CallWindow` that is needed here. */
+/** The subset of `CallWindow` used here. */
 interface WaitingCalls<Call> {
   readonly count: number;
   forEach(visit: (call: Call) => void): void;
@@ -24,15 +24,15 @@ interface WaitingCalls<Call> {
 }
 
 export interface V1RepliesOwner {
-  /** The server sent no valid reply: nothing further may be read. */
+  /** The server sent an invalid reply; no further input may be read. */
   onGarbage(reason: string): void;
-  /** A reply is over the limit: nothing further may be read. */
+  /** A reply exceeds the size limit; no further input may be read. */
   onUntrusted(error: RpcError): void;
 }
 
 /**
- * Reads the replies of a revision-1 server and ends their calls. A reply does not name its call, so
- * only one call can be waiting.
+ * Reads a protocol v1 server's replies and completes their calls. Replies carry no call id, so only one call can be in
+ * flight.
  */
 export class V1Replies<Call extends WaitingCall> {
   readonly #reader = new V1ReplyReader();
@@ -62,7 +62,7 @@ export class V1Replies<Call extends WaitingCall> {
     else if (reply !== null) this.#onReply(reply);
   }
 
-  /** Ends the connection, because the end of a reply that is not read can't be found. */
+  /** Closes the connection, because an unframed reply can't be skipped. */
   #onOversized(): void {
     this.#everReplied = true;
     const error = tooLarge("reply", this.#reader.minBytes, this.#maxReplyBytes);
@@ -84,31 +84,30 @@ export class V1Replies<Call extends WaitingCall> {
 }
 
 export function noStreams(): RpcError {
-  const text = "the server speaks revision 1, which has no streams";
+  const text = "the server uses protocol v1, which does not support streams";
   return new RpcError(RpcStatus.UNIMPLEMENTED, text);
 }
 
 const found: VarintResult = { value: 0, next: 0 };
 
 /**
- * Puts a revision-1 reply together. The wire does not tell its length, so a reply counts as
- * complete when the data ends at the end of a field, outside all groups. No field is scanned twice,
- * however small the pieces are.
+ * Reassembles a protocol v1 reply. It has no length prefix, so it is considered complete when the data ends on a field
+ * boundary outside any group. No field is scanned twice, however small the chunks are.
  */
 export class V1ReplyReader {
   readonly #gathered = new Gatherer();
   /** Position up to which the fields were scanned. */
   #scanned = 0;
-  /** The tags of groups that have begun but not ended. */
+  /** Tags of the currently open groups. */
   readonly #open: number[] = [];
   #minBytes = 0;
 
-  /** The least size that the arriving reply can have, judging by its last field. */
+  /** Lower bound on the size of the current reply, based on its last field. */
   get minBytes(): number {
     return this.#minBytes;
   }
 
-  /** Returns the reply once it is complete, before that null, and undefined for garbage. */
+  /** Returns the reply once it is complete, null until then, or undefined if it is malformed. */
   push(chunk: Buffer): Buffer | null | undefined {
     this.#gathered.append(chunk, 0, chunk.length, 0);
     const bytes = this.#gathered.view();
@@ -124,7 +123,7 @@ export class V1ReplyReader {
     return this.#gathered.take();
   }
 
-  /** Returns where the next field ends; the beginning and the end of a group count as fields. */
+  /** Returns the end offset of the next field. Group start and end tags count as fields. */
   #scanField(bytes: Buffer): number {
     readVarint(bytes, this.#scanned, bytes.length, found);
     const { value: tag, next } = found;
