@@ -30,7 +30,7 @@ export function findSubcommand<T extends Subcommand>(
   const max = takes.at(-1)?.includes("...") === true ? Infinity : takes.length;
   if (operands.length < required.length || operands.length > max) {
     const wanted = takes.length === 0 ? "no operands" : takes.join(" ");
-    throw new UsageError(`${name} takes ${wanted}, not ${operands.length} operands`);
+    throw new UsageError(`${name} expects ${wanted}, but got ${operands.length} operands`);
   }
   const odd = Object.keys(values).find((flag) => !common.includes(flag) && !flags.includes(flag));
   if (odd !== undefined) throw new UsageError(`${name} takes no --${odd}`);

@@ -287,7 +287,7 @@ message Order {
     const file = ["--proto", protos.path("shop.proto")];
     const refused = await run([silent.address, "list"]);
     expect(refused).toMatchObject({ code: 64 + RpcStatus.UNIMPLEMENTED });
-    expect(refused.err).toContain("give its .proto file with --proto");
+    expect(refused.err).toContain("pass its .proto file with --proto");
     expect(await run([silent.address, ...file, "list"])).toMatchObject({
       code: 0,
       out: "shop.v1.Shop\n",

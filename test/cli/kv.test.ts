@@ -108,10 +108,10 @@ describe("put, append, get", () => {
   it.each([
     [[], /kv takes put, append, .*, not ""/],
     [["pot", "k", "v"], /not "pot"/],
-    [["put", "k"], /put takes KEY VALUE, not 1/],
-    [["get", "a", "b"], /not 2/],
-    [["put", "k", "v", "--timeout", "0"], /--timeout takes a number/],
-    [["put", "k", "v", "--ttl", "1.5"], /--ttl takes a number/],
+    [["put", "k"], /put expects KEY VALUE, but got 1/],
+    [["get", "a", "b"], /but got 2/],
+    [["put", "k", "v", "--timeout", "0"], /--timeout must be an integer/],
+    [["put", "k", "v", "--ttl", "1.5"], /--ttl must be an integer/],
     [["get", "k", "--ttl", "5"], /get takes no --ttl/],
     [["put", "k", "v", "--timeout", "1e3"], /--timeout/],
     [["put", "xy", "00", "--hex"], /"xy" is not hexadecimal/],
@@ -215,7 +215,7 @@ describe("bench", () => {
   });
 
   it.each([
-    ["x", /takes no operands/],
+    ["x", /expects no operands/],
     ["-n 0", /--count/],
     ["-c 99999999999", /--concurrency/],
   ])("refuses %s", async (line, message) => {

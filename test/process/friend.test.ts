@@ -44,7 +44,7 @@ it("the caller prints the friends that the callee knows", async () => {
     stdout: "1. Ada\n2. Barbara\n3. Grace\n",
     stderr: "",
   });
-  expect(await call("7")).toMatchObject({ code: 1, stderr: "refused: there is no user 7\n" });
+  expect(await call("7")).toMatchObject({ code: 1, stderr: "error: there is no user 7\n" });
 });
 
 it("the callee listens where the C++ client connects", async () => {

@@ -22,7 +22,9 @@ afterEach(async () => {
 
 async function startCallee(): Promise<{ child: ChildProcess; port: number }> {
   const script = path.join(root, "dist/examples/friend/callee.js");
-  const child = spawn(process.execPath, [script, "0", "127.0.0.1"], { stdio: ["ignore", "pipe", "inherit"] });
+  const child = spawn(process.execPath, [script, "0", "127.0.0.1"], {
+    stdio: ["ignore", "pipe", "inherit"],
+  });
   closers.push(() => child.kill("SIGKILL"));
   const [line] = (await once(createInterface(child.stdout), "line")) as [string];
   return { child, port: Number(line.split(":").at(-1)) };
@@ -84,7 +86,7 @@ it("stopped for longer than the keepalive: UNAVAILABLE before the deadline", asy
   child.kill("SIGSTOP");
   await expect(stub.GetFriendsList(friends, { timeoutMs: 60_000 })).rejects.toMatchObject({
     code: "UNAVAILABLE",
-    message: expect.stringContaining("did not answer a ping") as string,
+    message: expect.stringContaining("did not respond to a ping") as string,
   });
 });
 
@@ -97,7 +99,7 @@ it.each([
   const stub = connect(await startGarbage(reply));
   await expect(stub.GetFriendsList(friends, { timeoutMs: patienceMs })).rejects.toMatchObject({
     code: "UNAVAILABLE",
-    message: expect.stringMatching(/broke the protocol/) as string,
+    message: expect.stringMatching(/violated the protocol/) as string,
   });
 });
 
@@ -111,7 +113,7 @@ it("a reply of 4 GiB: RESOURCE_EXHAUSTED at once", async () => {
   const stub = connect(await startGarbage(promise(0xffff_ffff)));
   await expect(stub.GetFriendsList(friends, { timeoutMs: 60_000 })).rejects.toMatchObject({
     code: "RESOURCE_EXHAUSTED",
-    message: expect.stringContaining("the reply takes 4294967295 bytes") as string,
+    message: expect.stringContaining("the reply is 4294967295 bytes") as string,
   });
 });
 

@@ -45,7 +45,9 @@ describe("waitForReady", () => {
     const reply = get(channel, "k", { waitForReady: true, timeoutMs: 500 });
     await expect(reply).rejects.toMatchObject({
       code: "DEADLINE_EXCEEDED",
-      message: expect.stringMatching(/no connection before the deadline: .*ECONNREFUSED/),
+      message: expect.stringMatching(
+        /deadline exceeded while waiting for a connection: .*ECONNREFUSED/,
+      ),
     });
   });
 

@@ -203,7 +203,7 @@ describe("MprpcChannel", () => {
     const calls = [stub.Get({}), stub.Get({})].map((call) =>
       expect(call).rejects.toMatchObject({
         code: "UNAVAILABLE",
-        message: "connecting to 127.0.0.1:1: no answer within 30 ms",
+        message: "connecting to 127.0.0.1:1: timed out after 30 ms",
       }),
     );
     await Promise.all(calls);

@@ -14,7 +14,7 @@ const tooMuch: Metadata = [{ key: "k", value: new Uint8Array(limit) }];
 const beyond = (of: "request" | "reply") => ({
   code: "RESOURCE_EXHAUSTED",
   message: expect.stringMatching(
-    new RegExp(`^the header of the ${of} takes \\d+ bytes; maxHeaderBytes is ${limit}$`),
+    new RegExp(`^the ${of} header is \\d+ bytes; maxHeaderBytes is ${limit}$`),
   ) as string,
 });
 
@@ -45,7 +45,7 @@ const tooManyEntries: Metadata = Array.from({ length: rpcLimits.maxHeaderEntries
 }));
 const tooMany = {
   code: "RESOURCE_EXHAUSTED",
-  message: "a header holds 128 entries of metadata; 129 were given",
+  message: "too many metadata entries: 129 (the limit is 128)",
 };
 
 describe("more than 128 metadata entries", () => {

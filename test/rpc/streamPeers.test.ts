@@ -88,7 +88,7 @@ describe("a client-side stream", () => {
       "exceeds its credit",
       (id) => Buffer.concat(Array.from({ length: 9 }, () => messageFrame(id, new Uint8Array(500)))),
       "INTERNAL",
-      "more than it was granted",
+      "exceeded its flow-control credit",
     ],
     [
       "sends a message that can't be decoded",

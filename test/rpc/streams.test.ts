@@ -140,7 +140,7 @@ describe("a stream fails", () => {
     expect(errors.map(({ message }) => message)).toEqual([
       "a secret",
       "at once",
-      "the handler of a stream returned no AsyncIterable",
+      "a streaming handler must return an AsyncIterable",
     ]);
   });
 
@@ -176,7 +176,7 @@ describe("a stream fails", () => {
     feed.watch = () => forever.iterable;
     await expect(callUnary(channel, watchAsUnary, {})).rejects.toMatchObject({
       code: "INTERNAL",
-      message: "the server answered a unary call with a stream",
+      message: "the server sent a stream in response to a unary call",
     });
     await until(() => forever.closed === 1, "the server stopped");
     const { error } = await collect(callServerStream(channel, getAsStream, { Key: bytes("k") }));

@@ -80,16 +80,16 @@ describe("the command line", () => {
   test.each([
     ["-i 1", "-f FILE is missing"],
     ["-f a -i 1 -n 3", "-i and -n exclude each other"],
-    ["-f a -i x", '-i takes a number from 0 to 1000000, not "x"'],
+    ["-f a -i x", '-i must be an integer from 0 to 1000000, not "x"'],
     ["-f a -i -1", "-i"],
-    ["-f a -n 0", '-n takes a number from 1 to 100, not "0"'],
-    ["-f a -n 101", "-n takes a number"],
-    ["-f a -n 1.5", "-n takes a number"],
+    ["-f a -n 0", '-n must be an integer from 1 to 100, not "0"'],
+    ["-f a -n 101", "-n must be an integer"],
+    ["-f a -n 1.5", "-n must be an integer"],
     ["-f", "-f"],
     ["-f a --log-level loud", "--log-level takes one of trace, debug, info"],
     ["-f a --set x", '--set takes KEY=VALUE, not "x"'],
     ["-f a --set =x", "--set takes KEY=VALUE"],
-    ["-f a extra", "server takes no operands, not 1"],
+    ["-f a extra", "server expects no operands, but got 1"],
   ])("is refused in one line that says why: %s", async (line, message) => {
     const { code, err } = await runInTerminal(command, line.split(" "));
     expect(code).toBe(2);

@@ -24,7 +24,7 @@ const MiB = 1 << 20;
 const beyond = (maxReplyBytes: number) => ({
   code: "RESOURCE_EXHAUSTED",
   message: expect.stringMatching(
-    new RegExp(`^the reply takes \\d+ bytes; maxReplyBytes is ${maxReplyBytes}$`),
+    new RegExp(`^the reply is \\d+ bytes; maxReplyBytes is ${maxReplyBytes}$`),
   ) as string,
 });
 
@@ -117,7 +117,7 @@ describe("a header over the limit", () => {
         reason: {
           code: "UNAVAILABLE",
           message: expect.stringContaining(
-            "broke the protocol: a header is larger than 1000",
+            "violated the protocol: a header is larger than 1000",
           ) as string,
         },
       });
@@ -143,7 +143,7 @@ describe("a reply that arrives in tiny chunks", () => {
     await stub.Get({});
     await expect(stub.Get({}, { timeoutMs: 60_000 })).rejects.toMatchObject({
       code: "UNAVAILABLE",
-      message: expect.stringContaining("100 ms later it was still incomplete") as string,
+      message: expect.stringContaining("did not complete it within 100 ms") as string,
     });
     await stub.Get({});
   });

@@ -25,7 +25,9 @@ describe("a channel", () => {
     await stub.Get({});
     await expect(stub.Get({})).rejects.toMatchObject({
       code: "UNAVAILABLE",
-      message: expect.stringMatching(/sent nothing for \d+ ms and did not answer a ping/) as string,
+      message: expect.stringMatching(
+        /sent nothing for \d+ ms and did not respond to a ping/,
+      ) as string,
     });
   });
 

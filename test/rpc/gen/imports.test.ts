@@ -287,7 +287,7 @@ describe("an error in a file reports its line", () => {
     [
       "a field name that collides with a class member",
       `${head}message M {\n  string constructor = 1;\n}`,
-      "bad.proto:4: p.M.constructor: the name is taken",
+      "bad.proto:4: p.M.constructor: the name is reserved",
     ],
   ])("%s", async (_name, content, expected) => {
     protos.write({ "bad.proto": content });

@@ -106,7 +106,7 @@ describe.each(fields)("%s", (type) => {
 
   test("as number: an integer beyond 2^53 from a peer is an error", () => {
     const bytes = encode(codecOf(bigints, "Wide"), { [`a_${type}`]: 2n ** 53n });
-    expect(() => codecOf(numbers, "Wide").decode(bytes)).toThrow("beyond 2^53");
+    expect(() => codecOf(numbers, "Wide").decode(bytes)).toThrow("exceeds 2^53");
   });
 });
 
@@ -171,7 +171,7 @@ describe("maps", () => {
     [{ by_fixed: { "-1": "x" } }, 'by_fixed["-1"]'],
     [{ by_sint: { "": 1 } }, 'by_sint[""]'],
     [{ colours: { a: 0.5 } }, 'colours["a"]: 0.5'],
-    [{ by_bool: { yes: 1 } }, "yes is no boolean"],
+    [{ by_bool: { yes: 1 } }, "yes is not a boolean"],
   ])("reject an invalid key or value: %o", (message, path) => {
     for (const services of [numbers, bigints]) {
       expect(() => encode(codecOf(services, "Wide"), message)).toThrow(RpcError);

@@ -84,12 +84,12 @@ test("metadata that HTTP/2 can't carry fails the call and is reported", async ()
     expect(await failure(client.call(Get, {}))).toMatchObject({ code: status.INTERNAL });
   }
   expect(errors.map(({ message }) => message)).toEqual([
-    "metadata: the value of till is not ASCII; keys of other values end with -bin",
-    "metadata: grpc-status is no valid key",
-    "metadata: a b is no valid key",
-    "metadata: Till is no valid key",
-    "metadata: connection is no valid key",
-    "metadata: content-length is no valid key",
+    "metadata: the value of till is not ASCII; use a key ending in -bin for binary values",
+    "metadata: grpc-status is not a valid key",
+    "metadata: a b is not a valid key",
+    "metadata: Till is not a valid key",
+    "metadata: connection is not a valid key",
+    "metadata: content-length is not a valid key",
   ]);
 });
 

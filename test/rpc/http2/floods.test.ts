@@ -55,7 +55,7 @@ test.each<[string, (id: number) => Buffer, Buffer?]>([
       return server.endings.length === 1;
     }, "the connection is closed");
     expect(server.endings[0]).toMatchObject({
-      message: expect.stringContaining("it floods") as string,
+      message: expect.stringContaining("too many control frames") as string,
     });
     expect(server.requests.every(({ wasReset }) => wasReset)).toBe(true);
   },
@@ -164,7 +164,9 @@ test("a client that never opens its window is disconnected", async () => {
   const client = await FrameClient.connect(server.port, setting(Setting.INITIAL_WINDOW_SIZE, 0));
   client.send(request(1, hello));
   await until(() => server.endings.length === 1, "the connection is closed");
-  expect(server.endings[0]).toMatchObject({ message: "the client has opened no window for 20 ms" });
+  expect(server.endings[0]).toMatchObject({
+    message: "the client's flow-control window stayed closed for 20 ms",
+  });
 });
 
 test("a client that sends a partial frame, or ignores pings, is disconnected", async () => {

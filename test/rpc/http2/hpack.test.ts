@@ -45,7 +45,7 @@ test("a repeated header block is decoded against the current dynamic table", () 
   // The table fits one 34-byte field; a larger field empties it.
   expect(decode(decoder, "3f 03 40 01 61 01 31")).toEqual(["a", "1"]);
   expect(decode(decoder, "be 40 01 62 02 32 32")).toEqual(["a", "1", "b", "22"]);
-  expect(() => decode(decoder, "be 40 01 62 02 32 32")).toThrow("it has no field 62");
+  expect(() => decode(decoder, "be 40 01 62 02 32 32")).toThrow("invalid table index 62");
 });
 
 test("the oldest fields are evicted from a full table", () => {
@@ -54,10 +54,10 @@ test("the oldest fields are evicted from a full table", () => {
   expect(decode(decoder, "3f 26 40 01 61 01 31 40 01 62 01 32")).toEqual(["a", "1", "b", "2"]);
   expect(decode(decoder, "bf be")).toEqual(["a", "1", "b", "2"]);
   expect(decode(decoder, "40 01 63 01 33 be bf")).toEqual(["c", "3", "c", "3", "b", "2"]);
-  expect(() => decode(decoder, "c0")).toThrow("it has no field 64");
+  expect(() => decode(decoder, "c0")).toThrow("invalid table index 64");
   // A field that is larger than the table empties it.
   decode(decoder, `40 01 61 28 ${"31".repeat(40)}`);
-  expect(() => decode(decoder, "be")).toThrow("it has no field 62");
+  expect(() => decode(decoder, "be")).toThrow("invalid table index 62");
 });
 
 test("an oversized header list is decoded completely but discarded", () => {
@@ -67,13 +67,13 @@ test("an oversized header list is decoded completely but discarded", () => {
 });
 
 test.each([
-  ["41", "it ends within a field"],
-  ["40 05 61", "a text goes beyond its end"],
-  ["80", "it has no field 0"],
-  ["ff ff ff ff ff 7f", "an integer is too large"],
-  ["82 20", "the size of its table is misplaced"],
-  ["3f e2 1f", "the size of its table is misplaced"],
-  ["40 01 61 84 ff ff ff fc", "a text in Huffman code is invalid"],
+  ["41", "truncated field"],
+  ["40 05 61", "truncated string"],
+  ["80", "invalid table index 0"],
+  ["ff ff ff ff ff 7f", "integer overflow"],
+  ["82 20", "invalid dynamic table size update"],
+  ["3f e2 1f", "invalid dynamic table size update"],
+  ["40 01 61 84 ff ff ff fc", "invalid Huffman encoding"],
 ])("rejects %s: %s", (encoded, reason) => {
   expect(() => decode(new HpackDecoder(1000), encoded)).toThrow(reason);
 });

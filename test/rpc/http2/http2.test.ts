@@ -279,12 +279,12 @@ test.each(violations)("%s is a connection error", async (_, code, first, second 
   client.send(first, second);
   expect(await client.goneWith()).toBe(code);
   await until(() => server.endings.length === 1, "the connection is closed");
-  expect(server.endings[0]).toMatchObject({ message: /^a client violates HTTP\/2: / });
+  expect(server.endings[0]).toMatchObject({ message: /^HTTP\/2 protocol violation by client: / });
   expect(server.requests.every(({ wasReset }) => wasReset)).toBe(true);
 });
 
 test.each([
-  ["GET / HTTP/1.1\r\n\r\n", "a client violates HTTP/2: it does not begin with HTTP/2's preface"],
+  ["GET / HTTP/1.1\r\n\r\n", "HTTP/2 protocol violation by client: invalid connection preface"],
   ["\x16\x03\x01\x02\x00\x01", "a client speaks TLS, and this port does not"],
 ])("a client that starts with %j is disconnected", async (input, message) => {
   const server = await TestServer.start();

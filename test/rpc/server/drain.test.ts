@@ -50,7 +50,7 @@ describe("a channel that receives a goaway", () => {
     finish!();
     await old;
     expect(await server.connections[0]!.ended()).toBe("FIN");
-    expect(lost[0]!.message).toContain("takes no more calls");
+    expect(lost[0]!.message).toContain("accepts no new calls");
   });
 
   test("retries a rejected call on the next connection", async () => {
@@ -110,7 +110,7 @@ test("a provider rejects calls over maxTotalCallsInFlight, and the client knows 
   const controller = new MprpcController();
   await expect(stubs[2]!.Get({}, controller)).rejects.toMatchObject({
     code: "RESOURCE_EXHAUSTED",
-    message: "the server has 2 calls in flight; maxTotalCallsInFlight allows no more",
+    message: "the server is overloaded: it has 2 calls in flight (maxTotalCallsInFlight)",
   });
   expect(controller.notSent).toBe(true);
   release();

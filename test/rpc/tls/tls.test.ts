@@ -137,7 +137,10 @@ describe.runIf(noOpenssl === "")("TLS", () => {
   test("the provider's constructor rejects invalid credentials", async () => {
     const { cert, key } = pki.server;
     await expectRefused({ credentials: {} }, /need cert and key/);
-    await expectRefused({ credentials: { cert } }, /credentials.cert needs credentials.key/);
+    await expectRefused(
+      { credentials: { cert } },
+      /credentials.cert also requires credentials.key/,
+    );
     await expectRefused({ credentials: { key } }, /credentials.key needs credentials.cert/);
     await expectRefused(
       { credentials: { cert, key: pki.alice.key } },
@@ -241,7 +244,7 @@ describe.runIf(noOpenssl === "")("peers without TLS, or with an unfinished hands
     const channel = openChannel(port, { tls: pki.clientTls(), connectTimeoutMs: 50 });
     await expect(new kvServerRpc_Stub(channel).Get({})).rejects.toMatchObject({
       code: "UNAVAILABLE",
-      message: `TLS handshake with 127.0.0.1:${port}: no answer within 50 ms`,
+      message: `TLS handshake with 127.0.0.1:${port}: timed out after 50 ms`,
     });
   });
 

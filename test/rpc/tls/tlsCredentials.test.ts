@@ -35,7 +35,7 @@ describe.runIf(noOpenssl === "")("credentials", () => {
     (ca) => {
       const { cert, key } = pki.server;
       expect(start({ cert, key, ca })).toThrow(
-        /^credentials\.ca (holds no certificate|is cut off)/,
+        /^credentials\.ca (contains no PEM certificate|is truncated)/,
       );
       expect(start({ cert, key, ca: Buffer.from(ca) })).toThrow(/^credentials\.ca /);
     },
@@ -45,9 +45,9 @@ describe.runIf(noOpenssl === "")("credentials", () => {
     const { cert, key } = pki.server;
     const ca = pki.authority.root.cert.toString();
     expect(start({ cert, key, ca: `# a comment\n${ca}${ca}` })).not.toThrow();
-    expect(start({ cert, key, ca: ca + ca.slice(0, 100) })).toThrow("credentials.ca is cut off");
+    expect(start({ cert, key, ca: ca + ca.slice(0, 100) })).toThrow("credentials.ca is truncated");
     expect(start({ cert: cert.toString() + ca.slice(0, 100), key, ca })).toThrow(
-      "credentials.cert is cut off",
+      "credentials.cert is truncated",
     );
   });
 
@@ -66,8 +66,8 @@ describe.runIf(noOpenssl === "")("credentials", () => {
     expect(files({ key: cert })).toThrow(`${cert}: `);
     expect(files({ key: other })).toThrow(`${other} is not the key of ${cert}`);
     expect(files({ ca: folder })).toThrow(`${folder} is a directory`);
-    expect(files({ ca: "/dev/null" })).toThrow("/dev/null is no regular file");
-    expect(files({ key: undefined })).toThrow(`${cert} needs credentials.key too`);
+    expect(files({ ca: "/dev/null" })).toThrow("/dev/null is not a regular file");
+    expect(files({ key: undefined })).toThrow(`${cert} also requires credentials.key`);
   });
 
   test("a channel with an empty ca trusts no server, not even publicly trusted ones", async () => {
@@ -75,7 +75,7 @@ describe.runIf(noOpenssl === "")("credentials", () => {
     const stub = new kvServerRpc_Stub(openChannel(port, { tls: { credentials: { ca: "" } } }));
     await expect(stub.Get({})).rejects.toMatchObject({
       code: "UNAVAILABLE",
-      message: expect.stringContaining("credentials.ca holds no certificate") as string,
+      message: expect.stringContaining("credentials.ca contains no PEM certificate") as string,
     });
     expect(provider.connections).toBe(0);
   });
@@ -87,12 +87,12 @@ describe.runIf(noOpenssl === "")("credentials", () => {
     const tls = { credentials: source, requestCert: true };
     const { port, provider, errors } = await startProvider({ tls });
     source.now = { cert, key, ca: Buffer.alloc(0) };
-    expect(() => provider.reloadTls()).toThrow("credentials.ca holds no certificate");
+    expect(() => provider.reloadTls()).toThrow("credentials.ca contains no PEM certificate");
     for (let round = 0; round < 3; round++) {
       await new kvServerRpc_Stub(openChannel(port, { tls: pki.clientTls(pki.alice) })).Get({});
     }
     expect(errors.map(({ message }) => message)).toEqual([
-      "new TLS credentials: credentials.ca holds no certificate in PEM",
+      "new TLS credentials: credentials.ca contains no PEM certificate",
     ]);
   });
 
@@ -107,7 +107,7 @@ describe.runIf(noOpenssl === "")("credentials", () => {
       source.now = { ca: "" };
       channel.connectNow();
       await expect(stub.Get({})).rejects.toThrow(
-        /certificate.* \(new credentials are not in use: credentials.ca holds no certificate/,
+        /certificate.* \(new credentials are not in use: credentials.ca contains no PEM certificate/,
       );
       source.now = { ca: pki.authority.root.cert };
       channel.connectNow();
@@ -137,7 +137,7 @@ describe.runIf(noOpenssl === "")("rejected clients", () => {
       }
       await until(() => told.length > 0, "the provider has reported the error");
       expect(told[0]).toMatch(
-        /^127\.0\.0\.1:\d+ the TLS handshake failed: the client's certificate is refused: [A-Z_]+$/,
+        /^127\.0\.0\.1:\d+ the TLS handshake failed: the client's certificate was rejected: [A-Z_]+$/,
       );
     },
   );

@@ -74,7 +74,7 @@ describe.runIf(noOpenssl === "")("a certificate directory", () => {
     own(node);
     rmSync(join(folder, "tls.crt"));
     const starting = startProvider({ tls: { credentials: tlsFolder(folder) } });
-    await expect(starting).rejects.toThrow(/tls\.key needs .*tls\.crt too/);
+    await expect(starting).rejects.toThrow(/tls\.key also requires .*tls\.crt/);
   });
 
   test("getCertificateExpiry returns the earliest CA expiry", () => {
