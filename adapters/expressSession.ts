@@ -5,9 +5,9 @@ import { checkOptions, checkWhole } from "../clerk/errors.js";
 import type { OptionNames } from "../lib/optionNames.js";
 
 export interface ClerkStoreOptions {
-  /** What the keys of all sessions begin with. Default: `session/`. */
+  /** Key prefix for all sessions. Default: `session/`. */
   readonly prefix?: Key | undefined;
-  /** How long a session lives after its last request when its cookie has no `maxAge`. Default: a day. */
+  /** Session TTL, counted from the last request, for cookies without `maxAge`. Default: one day. */
   readonly ttlMs?: number | undefined;
 }
 
@@ -18,12 +18,12 @@ const optionNames: OptionNames<ClerkStoreOptions> = { prefix: true, ttlMs: true 
 const dayMs = 24 * 60 * 60 * 1000;
 
 /**
- * Keeps the sessions of [express-session](https://github.com/expressjs/session) in a cluster, so that
- * several web servers share them.
+ * A store for [express-session](https://github.com/expressjs/session) that lets several web servers share their
+ * sessions through a cluster.
  *
  *     app.use(session({ store: new ClerkStore(clerk), secret, resave: false, saveUninitialized: false }));
  *
- * The cluster deletes expired sessions by itself.
+ * The cluster deletes expired sessions automatically.
  */
 export class ClerkStore extends session.Store {
   readonly #sessions: Namespace<SessionData, SessionData>;
@@ -50,14 +50,14 @@ export class ClerkStore extends session.Store {
     if (ttlMs > 0) return answer(this.#sessions.put(id, data, { ttlMs }), done);
     // The application has expired the cookie on purpose.
     if ((data.cookie.originalMaxAge ?? 0) <= 0) return this.destroy(id, done);
-    // The request has outlasted its copy of the cookie, but other requests may have renewed the session.
+    // This request's copy of the cookie has expired, but other requests may have renewed the session.
     answer(
       this.#sessions.update(id, (stored) => stored && { ...data, cookie: stored.cookie }),
       done,
     );
   }
 
-  /** Stores only the cookie, so that data that another request has saved meanwhile is kept. */
+  /** Updates only the cookie, which preserves session data saved by concurrent requests. */
   override touch(id: string, data: SessionData, done?: Done): void {
     const ttlMs = this.#ttlOf(data);
     if (ttlMs <= 0) this.destroy(id, done);
@@ -98,7 +98,7 @@ export class ClerkStore extends session.Store {
     return Object.fromEntries(live.map(({ key, value }) => [key, value]));
   }
 
-  /** Not positive once the cookie has expired. The cluster may delete the key a little later. */
+  /** Remaining TTL in ms; zero or negative once the cookie has expired, even if the key still exists. */
   #ttlOf(data: Partial<SessionData> | null): number {
     const expires = data?.cookie?.expires;
     // The expiry date of a session that was read from JSON is a string.
@@ -106,7 +106,7 @@ export class ClerkStore extends session.Store {
   }
 }
 
-/** Calls `done` outside of the promise, where an error that it throws is not swallowed. */
+/** Calls `done` outside the promise chain, so that an exception it throws is not swallowed. */
 function answer<Result>(
   result: Promise<Result>,
   done: ((error: unknown, result?: Result) => void) | undefined,

@@ -5,26 +5,26 @@ import { deleteAll } from "../clerk/deleteAll.js";
 import type { OptionNames } from "../lib/optionNames.js";
 
 export interface KeyvClerkOptions {
-  /** What all keys of the cache begin with. `clear` deletes nothing else. Default: `keyv/`. */
+  /** Key prefix for all cache entries. `clear` never deletes keys outside it. Default: `keyv/`. */
   readonly prefix?: Key | undefined;
 }
 
 const optionNames: OptionNames<KeyvClerkOptions> = { prefix: true };
 
 /**
- * Keeps what a [Keyv](https://keyv.org) caches in a cluster. Works with Keyv 5 and 6.
+ * A storage adapter for [Keyv](https://keyv.org) 5 and 6 that stores cache entries in a cluster.
  *
  *     const cache = new Keyv({ store: new KeyvClerk(clerk), namespace: "users", ttl: 60_000 });
  *     await cache.set("1", { name: "Ada" });
  *
- * The cluster deletes expired keys by itself. The Clerk stays open: close it when nobody needs it any more.
- * Create one `KeyvClerk` per Keyv: Keyv assigns its namespace to the store, so those that share a store share the
- * namespace of the newest.
+ * The cluster deletes expired keys automatically. The caller is responsible for closing the Clerk. Create one
+ * `KeyvClerk` per Keyv instance: Keyv assigns its namespace to the store, so instances that share a store all use the
+ * namespace assigned last.
  */
 export class KeyvClerk extends EventEmitter {
-  /** Assigned by Keyv. Keyv 6 leaves namespaces to a store that has this property and the batch methods. */
+  /** Assigned by Keyv. Keyv 6 delegates namespacing to stores that have this property and the batch methods. */
   namespace: string | undefined = undefined;
-  /** Keyv 5 can iterate only over stores whose dialect it knows. */
+  /** Keyv 5 enables iteration only for a fixed list of dialects. */
   readonly opts = { dialect: "etcd", url: "" };
   readonly #root: Namespace<string, string>;
 
@@ -36,7 +36,7 @@ export class KeyvClerk extends EventEmitter {
     this.#root = clerk.namespace(prefix).withCodec(text);
   }
 
-  /** The value as Keyv has serialized it, though the types of Keyv 5 demand a `Value`. */
+  /** Returns the serialized value. The `Value` type parameter exists only to satisfy Keyv 5's typings. */
   get<Value = string>(key: string): Promise<Value | undefined> {
     return this.#entries.get(key) as Promise<Value | undefined>;
   }
@@ -45,10 +45,10 @@ export class KeyvClerk extends EventEmitter {
     return Promise.all(keys.map((key) => this.get<Value>(key)));
   }
 
-  /** `ttl` is in milliseconds. Without it the key lives until it is deleted. */
+  /** `ttl` is in milliseconds. Without it, the key never expires. */
   async set(key: string, value: string, ttl?: number): Promise<boolean> {
     if (typeof value !== "string")
-      throw new TypeError("KeyvClerk stores strings only: leave Keyv's serializer on");
+      throw new TypeError("KeyvClerk stores only strings: do not disable Keyv's serializer");
     const ttlMs = ttl === undefined || ttl === Infinity ? undefined : Math.max(Math.ceil(ttl), 1);
     await this.#entries.put(key, value, { ttlMs });
     return true;
@@ -62,7 +62,7 @@ export class KeyvClerk extends EventEmitter {
     >;
   }
 
-  /** Returns whether there was such a key. */
+  /** Returns whether the key existed. */
   async delete(key: string): Promise<boolean> {
     const { count } = await this.#entries.delete(key);
     return count > 0;
@@ -81,7 +81,7 @@ export class KeyvClerk extends EventEmitter {
     return Promise.all(keys.map((key) => this.has(key)));
   }
 
-  /** Deletes the keys of this namespace, and of no other. */
+  /** Deletes all keys in the current namespace. */
   async clear(): Promise<void> {
     await deleteAll(this.#entries, { prefix: "" });
   }
@@ -91,7 +91,7 @@ export class KeyvClerk extends EventEmitter {
   }
 
   /**
-   * Each namespace has a key range of its own. Keyv's own key prefix can't delimit one: it is optional, and "u:" is
+   * Each namespace gets its own key range. Keyv's key prefix is not a usable delimiter: it is optional, and "u:" is
    * also a prefix of the namespace "u:eu".
    */
   get #entries(): Namespace<string, string> {

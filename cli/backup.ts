@@ -1,4 +1,4 @@
-/** `mprpc backup`: a backup of a running cluster. */
+/** `mprpc backup`: online backup of a running cluster. */
 import type { Member, Members } from "../clerk/calls/members.js";
 import { Interrupted, type DataWorld } from "../kvserver/data/world.js";
 import {
@@ -25,25 +25,25 @@ import { channelsTo, clusterFlags, clusterHelp, timeoutOf, withClerk } from "./o
 
 const help = `Usage: mprpc backup FILE [options]
 
-Writes a backup of a running cluster: all keys, values, leases, sessions, users
-and roles as they are at one moment. It has every write that was acknowledged
-before the command began. The data comes from a learner or a follower if there
-is one, and from another node if that one fails. FILE gets its name only when
-all of it was written, synced and read back.
+Writes a point-in-time backup of a running cluster: all keys, values, leases,
+sessions, users and roles. It includes every write that was acknowledged before
+the command started. The data is streamed from a learner or follower if possible,
+with failover to other nodes. FILE is created atomically, after the data has been
+synced to disk and verified.
 
-"mprpc restore" begins a new cluster with a backup. Once the store has users,
-only an administrator can make one.
+Use "mprpc restore" to create a new cluster from a backup. If authentication is
+enabled, backups require administrator permissions.
 
-  --force            replace FILE
-  --node ID          take the data of this node
-  --stale            if the cluster has no leader, take what a node has. The
-                     last writes may be missing
+  --force            overwrite FILE
+  --node ID          back up from this node
+  --stale            allow a backup while the cluster has no leader; the latest
+                     writes may be missing
 ${clusterHelp}
-  --timeout MS       wait for MS milliseconds until a node answers (2000)
+  --timeout MS       timeout for each node's response (default 2000)
   -h, --help
 
-Exit codes: 0 done; 1 no node could send a backup; 2 wrong usage; 73 no space;
-74 the disk failed; 130 interrupted.
+Exit codes: 0 success; 1 no node could send a backup; 2 usage error; 73 disk
+full; 74 I/O error; 130 interrupted.
 `;
 
 const flags = {
@@ -53,10 +53,10 @@ const flags = {
   stale: { type: "boolean" },
 } as const;
 
-/** So much of a backup may be on its way: 20 MB/s with a round trip of 50 ms. */
+/** Flow-control window of the backup stream. Allows 20 MB/s at a round-trip time of 50 ms. */
 const windowBytes = 1024 * 1024;
 
-/** Another node may succeed. */
+/** Statuses after which the backup is retried on another node. */
 const elsewhere: ReadonlySet<RpcStatus> = new Set([
   RpcStatus.UNAVAILABLE,
   RpcStatus.DEADLINE_EXCEEDED,
@@ -65,7 +65,7 @@ const elsewhere: ReadonlySet<RpcStatus> = new Set([
 
 export const command = backupCommand();
 
-/** @param machine the disk and the clock, which tests replace. */
+/** @param machine file system and clock; tests inject their own. */
 export function backupCommand(machine?: Pick<DataWorld, "fs" | "now">): Command<typeof flags> {
   return {
     help,
@@ -97,12 +97,12 @@ export function backupCommand(machine?: Pick<DataWorld, "fs" | "now">): Command<
   };
 }
 
-/** The nodes to ask, in this order: those that answer first, and among them those that have the least to do. */
+/** Returns the nodes to try, reachable ones first. Learners precede followers, and the leader comes last. */
 function sources({ leader, members }: Members, { node }: Values<typeof flags>): readonly Member[] {
   if (node !== undefined) {
     const id = parseInteger("--node", node, 0, 2 ** 31 - 1);
     const named = members.filter((member) => member.id === id);
-    if (named.length === 0) throw new Error(`there is no node ${id}`);
+    if (named.length === 0) throw new Error(`node ${id} is not a member of the cluster`);
     return named;
   }
   const rank = ({ id, role, answers }: Member): number =>
@@ -110,7 +110,7 @@ function sources({ leader, members }: Members, { node }: Values<typeof flags>): 
   return members.toSorted((a, b) => rank(a) - rank(b));
 }
 
-/** Returns what to tell the user. */
+/** Returns the summary to print. */
 async function backUp(
   { id }: Member,
   channel: MprpcChannel,
@@ -136,7 +136,7 @@ async function sourceOf(
   name: string,
 ): Promise<BackupSource> {
   const first = await stream.next();
-  if (first.done === true) throw new Error(`${name} has sent an empty backup`);
+  if (first.done === true) throw new Error(`${name} sent an empty backup`);
   const { index, term, bytes } = BackupStart.create(first.value.start ?? {});
   return {
     meta: { index, term },
@@ -149,7 +149,7 @@ async function sourceOf(
         const { state } = part;
         crc = crc32c(state, 0, state.length, crc);
         if (crc !== part.crc)
-          throw new Error(`the data of ${name} was damaged on its way: try again`);
+          throw new Error(`checksum mismatch: the backup from ${name} was corrupted in transit; try again`);
         progress.advance(state.length);
         yield state;
         part = (await stream.next()).value;

@@ -1,4 +1,4 @@
-/** `mprpc bench`: puts, then gets of the same keys, with any number of calls in flight. */
+/** `mprpc bench`: measures puts, then gets of the same keys, at a configurable concurrency. */
 import { createHistogram, type RecordableHistogram } from "node:perf_hooks";
 import type { Clerk, ClerkSettings } from "../clerk/clerk.js";
 import {
@@ -13,17 +13,18 @@ import { clusterFlags, clusterHelp, withClerk } from "./openClerk.js";
 
 const help = `Usage: mprpc bench [options]
 
-Measures puts, then gets, of keys that are named bench-0, bench-1 ...
+Measures the throughput and latency of puts, then gets, on the keys bench-0,
+bench-1 and so on.
 
 ${clusterHelp}
-  --timeout MS       give up a call after MS milliseconds (30000)
-  -n, --count N      calls of each kind (500)
-  -c, --concurrency N  calls in flight (1)
-  --value-bytes N    size of a value (16)
-  --key-count N      different keys (1000)
+  --timeout MS       timeout of each request (default 30000)
+  -n, --count N      number of puts, and of gets (default 500)
+  -c, --concurrency N  requests in flight (default 1)
+  --value-bytes N    value size (default 16)
+  --key-count N      number of distinct keys (default 1000)
   -h, --help
 
-Exit codes: 0 done; 1 a call failed; 2 wrong usage.
+Exit codes: 0 success; 1 a request failed; 2 usage error.
 `;
 
 const number = { type: "string" } as const;
@@ -37,7 +38,7 @@ const flags = {
 
 export const command = benchCommand({});
 
-/** @param settings for a Clerk that a test provides with its own nodes. */
+/** @param settings Clerk overrides, which tests use to inject nodes. */
 export function benchCommand(settings: ClerkSettings): Command<typeof flags> {
   return {
     help,
@@ -82,13 +83,13 @@ interface Phase {
   readonly name: string;
   readonly seconds: number;
   readonly failures: number;
-  /** The message of the first failure. */
+  /** Error message of the first failed call. */
   readonly firstFailure: string | null;
-  /** In microseconds, of the calls that succeeded. */
+  /** Latency of successful calls, in microseconds. */
   readonly latency: RecordableHistogram;
 }
 
-/** Makes `plan.count` calls. A failed call is counted, and the next one is made. */
+/** Runs `plan.count` calls. Failures are counted and do not abort the run. */
 async function measure(
   name: string,
   plan: Plan,
@@ -120,7 +121,7 @@ async function measure(
   return { name, seconds, failures, firstFailure, latency };
 }
 
-/** Two lines, rate and latency; and a third when calls failed. */
+/** Formats throughput, latency and failures, if any, on one line each. */
 function formatPhase({ name, seconds, failures, firstFailure, latency }: Phase): string {
   const succeeded = latency.count;
   const rate = Math.round(succeeded / seconds).toLocaleString("en-US");
@@ -129,7 +130,7 @@ function formatPhase({ name, seconds, failures, firstFailure, latency }: Phase):
     const percentiles = [50, 90, 99].map((p) => `p${p} ${milliseconds(latency.percentile(p))}`);
     lines.push(`     latency ms: ${percentiles.join("  ")}  max ${milliseconds(latency.max)}`);
   }
-  if (failures > 0) lines.push(`     ${failures} failed; the first: ${firstFailure}`);
+  if (failures > 0) lines.push(`     ${failures} failed; first error: ${firstFailure}`);
   return lines.map((line) => `${line}\n`).join("");
 }
 
@@ -137,7 +138,7 @@ function milliseconds(microseconds: number): string {
   return (microseconds / 1_000).toFixed(2);
 }
 
-/** One line on stderr: rewritten in place on a terminal, and written anew every 5 s elsewhere. */
+/** Progress output on stderr: updated in place on a terminal, otherwise printed every 5 s. */
 class ProgressLine {
   readonly #terminal: Terminal;
   readonly #everyMs: number;

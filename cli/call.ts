@@ -41,41 +41,39 @@ const help = `Usage: mprpc call [options] HOST:PORT list [SERVICE]
        mprpc call [options] HOST:PORT describe [NAME]
        mprpc call [options] HOST:PORT SERVICE.METHOD [JSON]
 
-Lists the services of a server, or the methods of one service; describes
-services, messages and enums as .proto declarations; or calls a method and
-prints the reply as a line of JSON, and a stream as a line for each message.
+Lists a server's services or a service's methods, describes services, messages
+and enums as .proto declarations, or calls a method. Each response message is
+printed as one line of JSON.
 
-JSON is the request in protobuf's JSON mapping: bytes are base64, 64-bit
-integers strings. Without JSON the request is {}; "-" reads it from standard
-input. If the method takes a stream of requests, "-" sends each line of standard
-input as one, as soon as it is there. A service may be named without its
-package. The server's Reflection service says what the server offers, or else
-.proto files do.
+JSON is the request in protobuf's JSON mapping: bytes are base64 and 64-bit
+integers are strings. It defaults to {}; "-" reads it from standard input. For a
+client-streaming method, "-" sends each input line as a request as soon as it is
+read. The package name of a service is optional. Schemas come from the server's
+Reflection service unless --proto is given.
 
   --proto FILE          use this .proto file instead of reflection; may be
                         repeated
-  --proto-path DIR      look for imported files here; may be repeated
+  --proto-path DIR      search this directory for imports; may be repeated
   --full-names          with --proto: the server's code was generated with
                         "mprpc gen --full-names"
-  --timeout MS          deadline of each call (30000; a stream has none)
-  --metadata KEY=VALUE  send this with the request; may be repeated
-  -v, --verbose         print the reply's metadata to standard error
+  --timeout MS          deadline of each call (default 30000; none for streams)
+  --metadata KEY=VALUE  add request metadata; may be repeated
+  -v, --verbose         print response metadata to standard error
 
-  --tls                 use TLS; each of the following options implies it
-  --ca FILE             PEM of the authorities to trust (default: those that
-                        Node.js trusts)
-  --cert FILE           PEM of the certificate to present to the server
-  --key FILE            PEM of the key of that certificate
-  --servername NAME     the name that the server's certificate must have
+  --tls                 use TLS; implied by each of the following options
+  --ca FILE             CA certificates to trust, in PEM format (default: the
+                        Node.js trust store)
+  --cert FILE           client certificate, in PEM format
+  --key FILE            private key of the client certificate, in PEM format
+  --servername NAME     name to verify in the server's certificate
                         (default: HOST)
-  --certs DIR           a folder from "mprpc cert", for a call to a node of a
-                        cluster; in place of the four options above
-  --insecure            accept any certificate: for experiments only
+  --certs DIR           certificate directory created by "mprpc cert", for calls
+                        to a cluster node; replaces the four options above
+  --insecure            skip certificate verification; for testing only
   -h, --help
 
-Exit codes: 0 the status of the call is OK; otherwise 64 plus the number of the
-status, so 78 for UNAVAILABLE; 1 there is no such service or method, or a .proto
-file is wrong; 2 wrong usage.
+Exit codes: 0 status OK; otherwise 64 plus the status code, such as 78 for
+UNAVAILABLE; 1 unknown service or method, or invalid .proto file; 2 usage error.
 `;
 
 const option = { type: "string" } as const;
@@ -105,7 +103,7 @@ export const command: Command<typeof flags> = {
     const [address, target, argument, ...rest] = operands;
     if (address === undefined || target === undefined || rest.length > 0)
       throw new UsageError(
-        "give HOST:PORT, then list, describe or a method, and at most one argument",
+        "expected HOST:PORT, then list, describe or a method, and at most one argument",
       );
     const { timeout } = values;
     const options: CallOptions = {
@@ -126,7 +124,7 @@ export const command: Command<typeof flags> = {
       return exitCodes.done;
     } catch (error) {
       if (!(error instanceof RpcError)) throw error;
-      // A line of standard input was not JSON.
+      // The call was aborted because a line of standard input was not valid JSON.
       if (error.cause instanceof UsageError) throw error.cause;
       complain(terminal, `${error.code}: ${error.message}`);
       for (const detail of caller.details) complain(terminal, `detail: ${detail}`);
@@ -137,7 +135,7 @@ export const command: Command<typeof flags> = {
   },
 };
 
-/** Added to the number of a status, as grpcurl does. */
+/** Offset added to the status code to form the exit code, as in grpcurl. */
 const statusExitCode = 64;
 
 interface CallOptions {
@@ -145,9 +143,9 @@ interface CallOptions {
   readonly metadata: Metadata;
 }
 
-/** One command, over one connection. */
+/** Executes one command over a single connection. */
 class Caller {
-  /** What the server added to the error of the last call. */
+  /** Error details that the server attached to the last call. */
   details: readonly string[] = [];
   readonly #channel: MprpcChannel;
   readonly #flags: CallFlags;
@@ -190,7 +188,7 @@ class Caller {
       const found = findDeclared((await schemas.schemaOf(service)).root, name);
       if (found !== null) return await this.#print(declarationOf(found));
     }
-    throw new SchemaError(`no schema of the server declares ${name}`);
+    throw new SchemaError(`${name} is not declared in any of the server's schemas`);
   }
 
   async call(path: string, argument: string): Promise<void> {
@@ -235,19 +233,19 @@ class Caller {
     show("trailing metadata", trailingMetadata);
   }
 
-  /** Escapes control characters, because the names in a schema come from the server, too. */
+  /** Escapes control characters, because schema names also come from the untrusted server. */
   #print(text: string): Promise<void> {
     return this.#terminal.writeOut(`${escapeControls(text, "\n")}\n`);
   }
 }
 
-/** JSON if the schema declares the detail's type, else base64. */
+/** Formats an error detail as JSON if the schema declares its type, otherwise as base64. */
 function textOf(root: protobuf.Root, { type, value }: ErrorDetail): string {
   const known = findType(root, type);
   try {
     if (known !== null) return `${type} ${printableJson(jsonOf(known, value))}`;
   } catch {
-    // The bytes are no message of that type: show them as those of an unknown type.
+    // The detail does not decode as its declared type, so fall back to base64.
   }
   return `${type} ${JSON.stringify(Buffer.from(value).toString("base64"))}`;
 }
@@ -256,11 +254,11 @@ function parseJson(text: string): unknown {
   try {
     return JSON.parse(text);
   } catch (error) {
-    throw new UsageError(`the request is not JSON: ${messageOf(error)}`);
+    throw new UsageError(`the request is not valid JSON: ${messageOf(error)}`);
   }
 }
 
-/** An IPv6 address stands in brackets: `[::1]:7788`. */
+/** IPv6 addresses are enclosed in brackets: `[::1]:7788`. */
 function readAddress(text: string): { readonly host: string; readonly port: number } {
   const address = parseAddress(text);
   if (address === null) throw new UsageError(`${text} is not of the form HOST:PORT`);
@@ -270,7 +268,7 @@ function readAddress(text: string): { readonly host: string; readonly port: numb
 function readMetadata(text: string): Metadata[number] {
   const [, key, value] = /^([a-z0-9_.-]+)=(.*)$/s.exec(text) ?? [];
   if (key === undefined || value === undefined)
-    throw new UsageError(`--metadata is KEY=VALUE with a key of a-z, 0-9, _ . -, not ${text}`);
+    throw new UsageError(`--metadata must be KEY=VALUE with a key of a-z, 0-9, _ . -, not ${text}`);
   return { key, value: Buffer.from(value) };
 }
 
@@ -278,7 +276,7 @@ function readTls(values: CallFlags): ClientTlsOptions | undefined {
   const { tls, insecure, ca, cert, key, servername, certs } = values;
   if (certs !== undefined) return clientTlsOf(certs);
   if ((cert === undefined) !== (key === undefined))
-    throw new UsageError("--cert and --key belong together");
+    throw new UsageError("--cert and --key must be used together");
   const named = [ca, cert, servername].some((value) => value !== undefined);
   if (!tls && !insecure && !named) return undefined;
   return {

@@ -1,4 +1,4 @@
-/** `mprpc cert`: the certificate authority of a cluster, and certificates for its nodes and users. */
+/** `mprpc cert`: manages a cluster's CA and issues certificates for its nodes and users. */
 import { randomBytes, X509Certificate } from "node:crypto";
 import { existsSync } from "node:fs";
 import { appendFile, readdir, readFile } from "node:fs/promises";
@@ -14,36 +14,36 @@ import { findSubcommand } from "./subcommands.js";
 
 const help = `Usage: mprpc cert COMMAND ...
 
-Makes the certificates with which the nodes and users of a cluster encrypt
-their connections and prove who they are. It needs two packages:
+Issues the certificates that the nodes and users of a cluster use for TLS
+encryption and authentication. Requires two optional packages:
 npm install -D @peculiar/x509 reflect-metadata
 
-  init DIR           create a certificate authority: DIR/ca.crt and DIR/ca.key.
-                     Anybody who has ca.key can act as any node and any user:
-                     keep it away from the nodes. Valid for 10 years
+  init DIR           create a certificate authority (CA), valid for 10 years:
+                     DIR/ca.crt and DIR/ca.key. Do not store ca.key on the
+                     nodes: its holder can impersonate any node or user
   node DIR -f NODES [-i N]
-                     a certificate for node N of the node list, or for each
-                     node, in DIR/node0 and so on. Nodes that have no id in the
-                     list yet get one there. Valid for a year
+                     issue a certificate, valid for one year, for node N or for
+                     every node in the config file, in DIR/node0 and so on. Adds
+                     missing node ids to the config file
   node DIR --new NAME [--host HOST]
-                     a certificate for a node that joins the cluster later, in
-                     DIR/NAME. Clients of etcd accept it only if it names the
-                     HOST that they call
-  client DIR NAME    a certificate for the user NAME, in DIR/NAME. Valid for a
-                     year
+                     issue a certificate in DIR/NAME for a node that will join
+                     later. etcd clients require HOST to match the address that
+                     they connect to
+  client DIR NAME    issue a certificate, valid for one year, for the user NAME,
+                     in DIR/NAME
 
-Run node and client again to renew certificates: copy the files to their places,
-and running programs use them without a restart.
+To renew a certificate, run "node" or "client" again and deploy the new files.
+Running nodes and clients reload them without a restart.
 
-To exchange the authority:
-  init DIR --add     create a new one, and still trust the old one. Copy the
-                     folders in DIR to all nodes and users, and only then renew
-                     the certificates
+To rotate the CA:
+  init DIR --add     create a new CA and keep trusting the old one. Deploy the
+                     directories in DIR to all nodes and users before you renew
+                     any certificate
   init DIR --only-newest
-                     afterwards: stop trusting the old one. Copy the folders
+                     then stop trusting the old CA, and deploy them again
 
-  -f, --file FILE    the node list
-  -i, --id N         node N alone
+  -f, --file FILE    the config file
+  -i, --id N         only node N
   -h, --help
 `;
 
@@ -56,7 +56,7 @@ const flags = {
   "only-newest": { type: "boolean" },
 } as const;
 
-/** A name is also that of a folder. */
+/** Names are also used as directory names, and must not collide with `node0`, `node1` and so on. */
 const ownName = /^(?!node[0-9]+$)[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$/;
 
 interface Given {
@@ -66,7 +66,7 @@ interface Given {
   readonly values: Values<typeof flags>;
 }
 
-/** Each resolves to what it did, and what to do next. */
+/** Each handler resolves to the message to print. */
 const subcommands = {
   init: { takes: ["DIR"], flags: ["add", "only-newest"], run: init },
   node: { takes: ["DIR"], flags: ["file", "id", "new", "host"], run: issueNodes },
@@ -80,7 +80,7 @@ export const command: Command<typeof flags> = {
   async run(values, operands, terminal) {
     const { run } = findSubcommand("cert", subcommands, operands, values);
     const [, folder = "", name = ""] = operands;
-    // Loaded only here, because a server or a client is installed without these packages.
+    // Imported lazily, because servers and clients are installed without these optional packages.
     const packages = ["@peculiar/x509", "reflect-metadata"];
     const loading = import("./cert/authority.js");
     const { Authority } = await optionalImport(loading, "this command", packages);
@@ -95,21 +95,21 @@ async function init({ Authority, folder, values }: Given): Promise<string> {
     const { newest } = await Authority.load(folder);
     await write(folder, "ca.crt", newest);
     await giveToAll(folder, newest);
-    return `${file} now has only the newest authority. Copy the folders in ${folder} to their places`;
+    return `${file} now contains only the newest CA. Deploy the directories in ${folder} to their nodes and users`;
   }
   if (values.add === true) {
     const authority = await Authority.create(undefined, await readFile(file, "latin1"));
     await writeAuthority(folder, authority);
     await giveToAll(folder, authority.ca);
-    return `${file} has a new authority, and still the old one. Copy the folders in ${folder} to their places, and only then renew the certificates`;
+    return `${file} now contains both the new and the old CA. Deploy the directories in ${folder} to their nodes and users before you renew the certificates`;
   }
   if (existsSync(file))
-    throw new Error(`${file} exists already; to exchange the authority, add --add`);
+    throw new Error(`${file} already exists; use --add to rotate the CA`);
   await writeAuthority(folder, await Authority.create());
   return `Created ${file} and ca.key. Next: mprpc cert node ${folder} -f NODES`;
 }
 
-/** Nodes and users whose certificates are in `folder` get the new `ca.crt`. */
+/** Updates `ca.crt` in every node and user subdirectory. */
 async function giveToAll(folder: string, ca: string): Promise<void> {
   for (const name of await readdir(folder))
     if (existsSync(join(folder, name, "tls.crt"))) await write(join(folder, name), "ca.crt", ca);
@@ -119,8 +119,8 @@ async function issueNodes(given: Given): Promise<string> {
   const { Authority, folder, values } = given;
   if (values.new !== undefined) return issueNewNode({ ...given, name: values.new });
   if (values.host !== undefined)
-    throw new UsageError("--host is only for --new: the node list has the hosts of its nodes");
-  if (values.file === undefined) throw new UsageError("-f FILE is missing: name the node list");
+    throw new UsageError("--host requires --new: the hosts of other nodes come from the config file");
+  if (values.file === undefined) throw new UsageError("-f FILE is missing: specify the config file");
   const only = parseNodeId(values.id);
   const nodeList = MprpcConfig.loadFile(values.file);
   if (only !== null) nodeList.mustHave(only);
@@ -133,26 +133,26 @@ async function issueNodes(given: Given): Promise<string> {
     await writeIdentity(own, authority.ca, issued);
     written.push(own);
   }
-  return `Created ${written.join(", ")}. Copy each to its machine, with the node list, and name it with --certs`;
+  return `Created ${written.join(", ")}. Copy each directory and the config file to its node, and pass the directory with --certs`;
 }
 
-/** A renewed certificate names the same node as before, and the same host unless another one is given. */
+/** On renewal, keeps the node id of the existing certificate, and its host unless `--host` is given. */
 async function issueNewNode({ Authority, folder, name, values }: Given): Promise<string> {
   const given = values.host === undefined ? undefined : parseHost(values.host);
-  if (given === null) throw new UsageError(`--host ${values.host} is no host name or IP address`);
+  if (given === null) throw new UsageError(`--host ${values.host} is not a valid host name or IP address`);
   const authority = await Authority.load(folder);
   const own = folderOf(folder, name);
   const old = await readFile(join(own, "tls.crt")).catch(() => null);
   const names = old === null ? "" : (new X509Certificate(old).subjectAltName ?? "");
   const [id] = /[0-9a-f]{32}/.exec(names) ?? [randomBytes(16).toString("hex")];
-  // The host follows the two names that each node has.
+  // The host is the third subject alternative name, after the two that every node certificate has.
   const host = given ?? names.split(", ")[2]?.replace(/^(?:DNS|IP Address):/, "");
   const issued = await authority.issueNode(id, host === undefined ? {} : { host });
   await writeIdentity(own, authority.ca, issued);
   return `Created ${own}. Copy it to the new machine, with the cluster key, and start the node there with: mprpc server --join HOST:PORT --certs ${name}`;
 }
 
-/** Gives a node of a node list an id. */
+/** Generates an id for a node and appends it to the config file. */
 async function newIdOf(node: number, configPath: string): Promise<string> {
   const id = randomBytes(16).toString("hex");
   const text = await readFile(configPath, "latin1");
@@ -160,16 +160,16 @@ async function newIdOf(node: number, configPath: string): Promise<string> {
   return id;
 }
 
-/** The folder for the certificate of a user, or of a node without a place in a node list. */
+/** Returns the certificate directory of a user, or of a node that is not in the config file. */
 function folderOf(folder: string, name: string): string {
   if (ownName.test(name)) return join(folder, name);
-  const allowed = "letters, digits and . _ @ -, at most 64, and not like node1";
-  throw new UsageError(`the name has ${allowed}: ${JSON.stringify(name)}`);
+  const allowed = "use at most 64 letters, digits and . _ @ -; names like node1 are reserved";
+  throw new UsageError(`invalid name ${JSON.stringify(name)}: ${allowed}`);
 }
 
 async function issueClient({ Authority, folder, name }: Given): Promise<string> {
   const authority = await Authority.load(folder);
   const own = folderOf(folder, name);
   await writeIdentity(own, authority.ca, await authority.issueClient(name));
-  return `Created ${own}: copy it to the user, who names it with --certs`;
+  return `Created ${own}. Give it to the user, who passes it with --certs`;
 }

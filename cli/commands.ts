@@ -1,28 +1,28 @@
 import type { Command } from "../lib/commandLine.js";
 
-/** Each command is the module of the same name in this folder, which exports it as `command`. */
+/** Command summaries. Each command is exported as `command` by the module of the same name in this directory. */
 export const commands: Readonly<Record<string, string>> = {
   server: "run a node, or a whole cluster on this machine",
   kv: "read, write, watch and lock keys",
-  status: "show every node of a cluster",
-  doctor: "say what is wrong with a cluster, and what to do",
+  status: "show the status of every node",
+  doctor: "diagnose cluster problems and suggest fixes",
   top: "show the busiest clients and keys",
-  member: "show, add, remove and replace the nodes of a cluster",
-  user: "manage users, their passwords and their tokens",
-  role: "what users may read and write",
-  bench: "measure how fast a cluster puts and gets",
-  cert: "make the certificates of nodes and users",
+  member: "list, add, promote, remove and replace members",
+  user: "manage users, passwords and tokens",
+  role: "manage roles and their permissions",
+  bench: "measure put and get performance",
+  cert: "issue TLS certificates for nodes and users",
   backup: "back up a running cluster",
-  restore: "begin a new cluster with a backup",
+  restore: "create a new cluster from a backup",
   data: "inspect and repair the data of stopped nodes",
-  migrate: "move the data of a cluster of C++ nodes, and verify it",
+  migrate: "migrate and verify the data of a C++ cluster",
   gen: "generate messages, services and stubs from .proto files",
   call: "list, describe and call the services of any mprpc server",
-  completion: "let a shell complete these commands and their options",
+  completion: "print a shell completion script",
 };
 
 export async function loadCommand(name: string): Promise<Command> {
-  // A variable path: the build runs "gen" before the other commands can be compiled.
+  // The path is not a literal, because the build runs "gen" before the other commands can be compiled.
   const path = `./${name}.js`;
   const { command } = (await import(path)) as { command: Command };
   return command;

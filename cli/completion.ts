@@ -1,11 +1,10 @@
-/** `mprpc completion`: scripts that let a shell complete commands, subcommands and options. */
+/** `mprpc completion`: shell completion scripts for commands, subcommands and options. */
 import { checkOperands, exitCodes, UsageError, type Command } from "../lib/commandLine.js";
 import { commands, loadCommand } from "./commands.js";
 
 const help = `Usage: mprpc completion SHELL
 
-Prints a script for bash, zsh or fish, which completes the commands of mprpc and
-their options:
+Prints a completion script for bash, zsh or fish. To install it:
 
   bash   add this to ~/.bashrc:  source <(mprpc completion bash)
   zsh    add this to ~/.zshrc, after compinit:  source <(mprpc completion zsh)
@@ -13,7 +12,7 @@ their options:
 
   -h, --help
 
-Exit codes: 0 done; 2 wrong usage.
+Exit codes: 0 success; 2 usage error.
 `;
 
 interface Completed {
@@ -33,7 +32,7 @@ export const command: Command = {
     checkOperands("completion", ["SHELL"], operands);
     const [name = ""] = operands;
     const script = Object.hasOwn(shells, name) ? shells[name] : undefined;
-    if (script === undefined) throw new UsageError(`SHELL is bash, zsh or fish, not ${name}`);
+    if (script === undefined) throw new UsageError(`SHELL must be bash, zsh or fish, not ${name}`);
     const all: Completed[] = [];
     for (const [each, about] of Object.entries(commands)) {
       const { flags, subcommands = {} } = await loadCommand(each);

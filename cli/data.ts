@@ -1,4 +1,4 @@
-/** `mprpc data`: looks at the data directory of a node that does not run, and makes backups. */
+/** `mprpc data`: inspects and exports the data directory of a stopped node. */
 import { performance } from "node:perf_hooks";
 import { BackupError } from "../kvserver/data/backupFormat.js";
 import { dump } from "../kvserver/data/dump.js";
@@ -24,43 +24,41 @@ import { findSubcommand } from "./subcommands.js";
 
 const help = `Usage: mprpc data COMMAND ...
 
-Looks at the data directory of a node that does not run, and makes backups of
-it. Nothing in the directory is changed; the node can't start meanwhile.
+Inspects and exports the data directory of a stopped node. The directory is not
+modified, but it is locked, so the node can't start until the command exits.
 
   list DIR [--json]
-      the directory's node, term, vote, log, segments, snapshots and damage
+      show the node id, term, vote, log, segments, snapshots and any corruption
   dump DIR [--from I] [--to I] [--keys]
-      the entries of the log, one on each line; --keys: only the length of
+      print the log entries, one per line. --keys: print lengths instead of
       values
   dump DIR --state [--keys]
-      the keys and values of the snapshot, one pair on each line
+      print the snapshot's keys and values, one pair per line
   verify DIR [--json]
-      check every checksum of every file, and whether the files fit together
+      verify all checksums, and that the files are consistent with each other
   export DIR FILE [--through-log] [--force]
-      a backup: all data of the newest snapshot, which is what was
-      committed up to there. --through-log: with every entry of the log after
-      it. That is newer, but the last entries may never have been committed.
-      Stop a majority of the nodes, and take the one whose log ends last, by
-      term and then by index (see list). --force: replace FILE
+      write a backup from the latest snapshot, which holds only committed data.
+      --through-log: also apply all later log entries, of which the last may be
+      uncommitted. Stop a majority of the nodes and export the one with the most
+      up-to-date log, by term and then index (see list). --force: overwrite FILE
   import FILE -f NODES [-i N] [--data-dir DIR]
-      the same as mprpc restore
+      same as mprpc restore
   recover DIR [DIR...] --to NEW [--yes]
-      when a majority of the nodes is lost for good: say which of the data
-      directories that are left has the newest log, and what may be missing;
-      then make a new cluster in the folder NEW, which begins with one node and
-      the data that this log leads to. The directories may be copies
+      recover from a permanent loss of quorum: report which surviving data
+      directory has the most up-to-date log and which writes may be lost, then
+      create a single-node cluster from that log in the directory NEW. The
+      directories may be copies
 
-  -f, --file FILE    the node list
-  -i, --id N         node N alone
-  --data-dir DIR     where the nodes keep their data (default ./data, or the
-                     environment variable KV_DATA_DIR); node 0 has DIR/node0
+  -f, --file FILE    the config file
+  -i, --id N         only node N
+  --data-dir DIR     parent of the nodes' data directories; node 0 uses
+                     DIR/node0 (default: KV_DATA_DIR, or ./data)
   -h, --help
 
-Bytes in dumps: printable ASCII stands for itself, \\xNN for everything else.
+Dumps show printable ASCII as is, and all other bytes as \\xNN.
 
-Exit codes: 0 done; 2 wrong usage; 65 something is damaged; 73 no space; 74 the
-disk failed; 77 a directory is in use or can't be used; 130 interrupted; 1
-anything else. Errors name the file, the place in it, and what to do.
+Exit codes: 0 success; 2 usage error; 65 data corruption; 73 disk full; 74 I/O
+error; 77 directory locked or unusable; 130 interrupted; 1 any other error.
 `;
 
 const flags = {
@@ -77,7 +75,7 @@ const flags = {
   yes: { type: "boolean" },
 } as const;
 
-/** The operands and the flags of each subcommand. */
+/** Operands and flags accepted by each subcommand. */
 const commands = {
   list: { takes: ["DIR"], flags: ["json"] },
   dump: { takes: ["DIR"], flags: ["from", "to", "keys", "state"] },
@@ -91,7 +89,7 @@ const machine = { fs: nodeFs, now: () => performance.now() };
 
 export const command = dataCommand(machine);
 
-/** @param world the disk and the clock, which tests replace. */
+/** @param world file system and clock; tests inject their own. */
 export function dataCommand(world: Pick<DataWorld, "fs" | "now">): Command<typeof flags> {
   return {
     help,
@@ -113,7 +111,7 @@ export function dataCommand(world: Pick<DataWorld, "fs" | "now">): Command<typeo
   };
 }
 
-/** For a command that works on files until Ctrl-C. */
+/** Creates the context for a file operation that Ctrl-C can interrupt. */
 export function dataWorldOf(
   terminal: Terminal,
   world: Pick<DataWorld, "fs" | "now"> = machine,
@@ -139,7 +137,7 @@ function runOne(
   if (name === "dump") {
     const { from, to, keys = false, state = false } = values;
     if (state && (from !== undefined || to !== undefined))
-      throw new UsageError("--state excludes --from and --to: a snapshot has no entries");
+      throw new UsageError("--state can't be combined with --from or --to: a snapshot has no log entries");
     const range = { from: indexOf("--from", from) ?? 0, to: indexOf("--to", to) ?? Infinity };
     return dump({ directory: first, ...range, keysOnly: keys, state }, world);
   }
@@ -148,7 +146,7 @@ function runOne(
     return exportState({ directory: first, file: second, throughLog, force }, world);
   }
   const { file: configPath } = values;
-  if (configPath === undefined) throw new UsageError("-f FILE is missing: name the node list");
+  if (configPath === undefined) throw new UsageError("-f FILE is missing: specify the config file");
   const nodeId = parseNodeId(values.id);
   const dataDir = dataDirOf(values["data-dir"], world.env);
   return importState({ file: first, configPath, nodeId, dataDir }, world);
@@ -161,7 +159,7 @@ function recoverFrom(
   terminal: Terminal,
 ): Promise<number> {
   const { to: dataDir } = values;
-  if (dataDir === undefined) throw new UsageError("--to NEW is missing: name a new folder");
+  if (dataDir === undefined) throw new UsageError("--to NEW is missing: specify a new directory");
   const ask = (question: string): Promise<boolean> => confirm(terminal, question, values);
   return recover({ directories, dataDir, confirm: ask }, world);
 }
@@ -170,7 +168,7 @@ function indexOf(flag: string, text: string | undefined): number | undefined {
   return text === undefined ? undefined : parseInteger(flag, text, 0, Number.MAX_SAFE_INTEGER);
 }
 
-/** For errors of the disk and of backups. */
+/** Maps storage and backup errors to exit codes. */
 export function exitCodeOf(error: unknown): number {
   if (error instanceof Interrupted) return exitCodes.interrupted;
   if (error instanceof BackupError) return exitCodes.damaged;

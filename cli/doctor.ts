@@ -1,4 +1,4 @@
-/** `mprpc doctor`: says in plain words what is wrong with a cluster. */
+/** `mprpc doctor`: diagnoses cluster problems and suggests fixes. */
 import type { ClerkSettings } from "../clerk/clerk.js";
 import type { Finding } from "../kvserver/admin/api/types.js";
 import { diagnose, type Verdict } from "../kvserver/admin/diagnosis.js";
@@ -8,29 +8,29 @@ import { clusterFlags, clusterHelp, timeoutOf, withClerk } from "./openClerk.js"
 
 const help = `Usage: mprpc doctor [options]
 
-Asks all nodes of a cluster how they are, and says what is wrong, why, and what
-to do: the worst first. Each node probes all others, and the fault tolerance is
-computed from the links that work.
+Queries all nodes and reports each problem with its cause and a suggested fix,
+most severe first. Each node probes its peers, and the fault tolerance is
+computed from the working links.
 
-  critical   clients notice it now
-  warning    the next failure may stop the cluster, or something soon will
-  notice     there is time
+  critical   clients are affected now
+  warning    the cluster is at risk of an outage
+  notice     not urgent
 
 ${clusterHelp}
-  --json             print the same as one JSON object
-  --timeout MS       wait MS milliseconds for each node, plus the time for
-                     its probes (2000)
+  --json             print the report as one JSON object
+  --timeout MS       timeout for each node, not counting its peer probes
+                     (default 2000)
   -h, --help
 
-Exit codes: 0 all is well, apart from notices; 1 something is wrong; 2 wrong
-usage.
+Exit codes: 0 healthy, or only notices; 1 warnings or critical problems; 2 usage
+error.
 `;
 
 const flags = { ...clusterFlags, json: { type: "boolean" } } as const;
 
 export const command = doctorCommand({});
 
-/** @param settings for a Clerk that a test provides with its own nodes. */
+/** @param settings Clerk overrides, which tests use to inject nodes. */
 export function doctorCommand(settings: ClerkSettings): Command<typeof flags> {
   return {
     help,
@@ -59,7 +59,7 @@ function paragraph({ severity, what, why, doNext }: Finding): string {
   return `${severity}: ${what}\n${wrapped("Why: ", why)}${wrapped("Do:  ", doNext)}`;
 }
 
-/** Lines of at most 80 characters. */
+/** Wraps `text` at 80 columns, with a hanging indent. */
 function wrapped(label: string, text: string): string {
   const lines = text.replaceAll(/(.{1,73})(?:\s+|$)/g, "       $1\n");
   return `  ${label}${lines.trimStart()}`;

@@ -1,4 +1,4 @@
-/** `mprpc gen`: makes messages, codecs, services and stubs from .proto files. */
+/** `mprpc gen`: generates messages, codecs, services and stubs from .proto files. */
 import { mkdirSync, renameSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { exitCodes, UsageError, type Command } from "../lib/commandLine.js";
@@ -8,24 +8,23 @@ import { generateServices } from "../rpc/gen/services.js";
 
 const help = `Usage: mprpc gen --out DIR [options] FILE.proto ...
 
-Writes messages.js and services.js, each with its .d.ts, to DIR. Needs the
+Writes messages.js, services.js and their .d.ts files to DIR. Requires the
 package protobufjs-cli: npm install -D protobufjs-cli
 
-  --out DIR          created if it is missing
-  --proto-path DIR   look for imported files here first, then beside the
-                     importing file and in the working directory; may be
-                     repeated. google/protobuf/*.proto need no path
-  --int64 TYPE       64-bit integers are of this type: number (default; a value
-                     beyond 2^53 is an error) or bigint (messages then have no
-                     toJSON)
-  --full-names       calls name each service with its package. So one server can
-                     offer shop.v1.Users beside shop.v2.Users. Generate servers
-                     and clients alike; C++ programs know no full names
-  --runtime PATH     the generated code imports the runtime from this path
+  --out DIR          output directory; created if necessary
+  --proto-path DIR   search DIR for imports, before the importing file's
+                     directory and the working directory; may be repeated.
+                     google/protobuf/*.proto are built in
+  --int64 TYPE       type of 64-bit integers: number (default; values beyond
+                     2^53 are errors) or bigint (messages then have no toJSON)
+  --full-names       use package-qualified service names on the wire, so that
+                     one server can offer shop.v1.Users and shop.v2.Users. Must
+                     match on servers and clients; not supported by C++ peers
+  --runtime PATH     import path of the runtime in the generated code
                      (default mprpc-raft/rpc/runtime)
   -h, --help
 
-Exit codes: 0 done; 1 a .proto file is wrong; 2 wrong usage.
+Exit codes: 0 success; 1 invalid .proto file; 2 usage error.
 `;
 
 const flags = {
@@ -41,9 +40,9 @@ export const command: Command<typeof flags> = {
   flags,
   async run({ out, int64, runtime, "proto-path": importPaths, "full-names": fullNames }, files) {
     if (out === undefined) throw new UsageError("--out DIR is missing");
-    if (files.length === 0) throw new UsageError("name a .proto file");
+    if (files.length === 0) throw new UsageError("specify at least one .proto file");
     if (int64 !== "number" && int64 !== "bigint")
-      throw new UsageError(`--int64 is number or bigint, not ${int64}`);
+      throw new UsageError(`--int64 must be number or bigint, not ${int64}`);
     const schema = loadSchema(files, importPaths);
     const messages = await generateMessages(schema, runtime, int64);
     const services = generateServices(schema, runtime, int64, fullNames);
@@ -59,7 +58,7 @@ function writeModule(folder: string, name: string, module: Module): void {
   replaceFile(join(folder, `${name}.d.ts`), module.dts);
 }
 
-/** A process that reads the file meanwhile sees the old text or the new one. */
+/** Replaces the file atomically, so that concurrent readers never see partial contents. */
 function replaceFile(path: string, text: string): void {
   const temporary = `${path}.${process.pid}.tmp`;
   writeFileSync(temporary, text);

@@ -1,4 +1,4 @@
-/** `mprpc kv`: everything that the Clerk can do. */
+/** `mprpc kv`: command-line interface to the Clerk. */
 import type { ClerkSettings } from "../clerk/index.js";
 import { UsageError, type Command } from "../lib/commandLine.js";
 import { add, append, count, del, get, list, put, txn, watch } from "./kv/data.js";
@@ -11,49 +11,48 @@ import { findSubcommand } from "./subcommands.js";
 const help = `Usage: mprpc kv COMMAND [options]
 
   put KEY VALUE      set KEY to VALUE
-  append KEY VALUE   add VALUE to the end of the value of KEY
-  add KEY NUMBER     add to the number in KEY, and print the sum
-  get KEY            print the value; on a terminal a newline follows
-  list [PREFIX]      print the keys that begin with PREFIX, or all
-  count [PREFIX]     print how many they are
-  del KEY            delete KEY, and print how many keys were deleted
-  watch KEY          print what changes from now on, until Ctrl-C
-  txn [FILE]         carry out the transaction in FILE, or on standard input
+  append KEY VALUE   append VALUE to the value of KEY
+  add KEY NUMBER     add NUMBER to the integer in KEY, and print the sum
+  get KEY            print the value, followed by a newline on a terminal
+  list [PREFIX]      list all keys, or those that start with PREFIX
+  count [PREFIX]     count all keys, or those that start with PREFIX
+  del KEY            delete KEY, and print the number of deleted keys
+  watch KEY          print changes as they happen, until Ctrl-C
+  txn [FILE]         execute the transaction in FILE or on standard input
   lock NAME [-- COMMAND ...]
-                     wait for a lock, and run COMMAND while it is held
+                     acquire a lock, and run COMMAND while holding it
   elect NAME VALUE [-- COMMAND ...]
-                     wait until VALUE is elected, and run COMMAND while it leads
+                     campaign with VALUE, and run COMMAND while elected
   lease [-- COMMAND ...]
                      keep a lease alive while COMMAND runs
 
-VALUE "-" is read from standard input. Write "--" before a KEY or VALUE that
-begins with "-" and is no number: mprpc kv put x -- -y
+A VALUE of "-" is read from standard input. Put "--" before a non-numeric KEY or
+VALUE that starts with "-": mprpc kv put x -- -y
 
   --namespace PREFIX work in the application's clerk.namespace(PREFIX): PREFIX
                      is prepended to keys, and removed from the output
-  --prefix           get, del, watch: all keys that begin with KEY
-  --keys             list: leave out the values
-  --ttl MS           put: delete the key after MS milliseconds
-                     lock, elect, lease: how long it lasts when this machine
-                     dies (10000)
-  --lease ID         put: delete the key when this lease ends
-  --from REVISION    watch: begin with the changes of this revision
-  --initial          watch: print first what is there
-  --max-age MS       get, list, count: any node may answer, and the answer may
-                     be so old; with --json, "ageMs" says how old it is
-  --permits N        lock: so many may hold it at the same time (1)
+  --prefix           get, del, watch: all keys that start with KEY
+  --keys             list: omit the values
+  --ttl MS           put: expire the key after MS milliseconds
+                     lock, elect, lease: the lease's TTL (default 10000)
+  --lease ID         put: attach the key to this lease
+  --from REVISION    watch: start at this revision
+  --initial          watch: print the current state first
+  --max-age MS       get, list, count: allow any node to serve data up to MS
+                     milliseconds stale; --json reports the age as "ageMs"
+  --permits N        lock: maximum number of concurrent holders (default 1)
   --try              lock: fail instead of waiting
-  --json             print one JSON object on each line
+  --json             print one JSON object per line
 
 ${clusterHelp}
-  --timeout MS       give up after MS milliseconds (30000)
-  --hex              keys and values are hexadecimal, here and in the output
-  --escaped          \\xNN in keys and values, and in the output, is one byte, as
-                     in the output of mprpc data dump; a backslash is \\x5c
+  --timeout MS       request timeout (default 30000)
+  --hex              keys and values are hexadecimal, in both input and output
+  --escaped          \\xNN denotes one byte in both input and output, as in
+                     mprpc data dump; a backslash is \\x5c
   -h, --help
 
-A transaction carries out "do" if every condition in "if" holds, otherwise
-"else". Each list may be left out:
+A transaction executes "do" if every condition in "if" holds, and "else"
+otherwise. All three lists are optional:
 
   { "if":   [["user:1", "revision", "=", 12], ["user:2", "version", "=", 0]],
     "do":   [["put", "user:2", "Ada", { "ttlMs": 60000 }], ["delete", "user:1"],
@@ -61,21 +60,21 @@ A transaction carries out "do" if every condition in "if" holds, otherwise
     "else": [["read", { "prefix": "user:" }, { "limit": 10 }]] }
 
 Conditions compare value, revision, createRevision, version or lease with =, !=,
-< or >. The numbers of a missing key are 0.
+< or >. For a missing key, the numeric fields are 0.
 
 A lock or an election belongs to a namespace: clerk.namespace("app/").lock("x")
 is "lock x --namespace app/". A NAME with "/" or ":" is ambiguous without
 --namespace; clerk.lock("app/x") is "lock app/x --namespace ''".
 
-COMMAND finds KV_LOCK and KV_TOKEN in its environment: a transaction with the
-condition [KV_LOCK, "createRevision", "=", KV_TOKEN], in the same namespace,
-happens only while the lock is held. A lease is in KV_LEASE. When the lock is
-lost, COMMAND gets SIGTERM. Without COMMAND, these values are printed, and
-Ctrl-C gives the lock back.
+COMMAND receives KV_LOCK and KV_TOKEN, or KV_LEASE, in its environment. A
+transaction in the same namespace with the condition
+[KV_LOCK, "createRevision", "=", KV_TOKEN] succeeds only while the lock is held.
+If the lock is lost, COMMAND receives SIGTERM. Without COMMAND, the variables
+are printed, and Ctrl-C releases the lock.
 
-Exit codes: 0 done; 1 failed, and a write did not happen, or there is no such
-key, or a condition does not hold; 2 wrong usage; 3 a write failed and may have
-happened; 75 a lock was lost; otherwise that of COMMAND.
+Exit codes: 0 success; 1 failed without writing, key not found, or condition not
+met; 2 usage error; 3 a write failed but may have been applied; 75 lock lost;
+otherwise the exit code of COMMAND.
 `;
 
 const flags = {
@@ -117,7 +116,7 @@ const subcommands: Readonly<Record<string, KvSubcommand>> = {
 
 export const command = kvCommand({});
 
-/** @param settings for a Clerk that a test provides with its own nodes. */
+/** @param settings Clerk overrides, which tests use to inject nodes. */
 export function kvCommand(settings: ClerkSettings): Command<typeof flags> {
   return {
     help,
@@ -126,7 +125,7 @@ export function kvCommand(settings: ClerkSettings): Command<typeof flags> {
     exitCodeOf,
     run(values, operands, terminal) {
       if (values.hex === true && values.escaped === true)
-        throw new UsageError("--hex and --escaped exclude each other");
+        throw new UsageError("--hex and --escaped are mutually exclusive");
       const subcommand = findSubcommand("kv", subcommands, operands, values, commonFlags);
       const prefix = bytesOf(values.namespace ?? "", values);
       return withClerk(values, terminal, settings, (clerk) =>

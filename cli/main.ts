@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-/** `mprpc`: finds the command, loads its module, and runs it. */
+/** Entry point of `mprpc`: loads and runs the requested command. */
 import { complain, exitCodes, runProcess } from "../lib/commandLine.js";
 import { packageVersion } from "../lib/version.js";
 import { commands, loadCommand } from "./commands.js";
@@ -8,7 +8,7 @@ const list = Object.entries(commands).map(([name, what]) => `  ${name.padEnd(12)
 const help = `Usage: mprpc COMMAND ...
 
 ${list.join("")}
-mprpc COMMAND --help explains a command, mprpc --version prints the version.
+Run "mprpc COMMAND --help" for details, or "mprpc --version" for the version.
 `;
 
 const [name = "--help", ...args] = process.argv.slice(2);
@@ -19,7 +19,7 @@ if (Object.hasOwn(commands, name)) {
 } else if (name === "--version" || name === "-v") {
   process.stdout.write(`${packageVersion()}\n`);
 } else {
-  const message = `there is no command ${JSON.stringify(name)} (see mprpc --help)`;
+  const message = `unknown command ${JSON.stringify(name)} (see mprpc --help)`;
   complain({ writeErr: (text) => process.stderr.write(text) }, message);
   process.exitCode = exitCodes.usage;
 }

@@ -1,4 +1,4 @@
-/** `mprpc member`: shows and changes the nodes of a cluster. */
+/** `mprpc member`: lists and changes cluster membership. */
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Member, Members } from "../clerk/calls/members.js";
 import type { Clerk, ClerkSettings } from "../clerk/clerk.js";
@@ -20,33 +20,32 @@ import { formatTable } from "../lib/table.js";
 
 const help = `Usage: mprpc member COMMAND ...
 
-Shows and changes the nodes of a running cluster.
+Lists and changes the members of a running cluster.
 
   list [--json]
-      what each node does, whether it answers, and how many entries of the log
-      it lacks
+      show each member's role, reachability and replication lag in log entries
   add HOST:PORT [--learner]
-      add a node, which becomes a voter when it has caught up. A node that
-      starts with "mprpc server --join" adds itself; this command keeps a place
-      for it. --learner: the node gets all data, but never votes
+      add a member, which becomes a voter once it has caught up. A node started
+      with "mprpc server --join" adds itself; this command registers it in
+      advance. --learner: the node replicates all data but does not vote
   promote ID
-      let a learner vote as soon as it has caught up
+      promote a learner to voter once it has caught up
   remove ID [--force]
-      remove a node, which then stops. The cluster refuses this if too few of
-      the others answer. --force: remove it although the cluster stops then
+      remove a member, which then shuts down. Rejected if the remaining voters
+      would have no quorum. --force: remove it even if quorum is lost
   replace ID HOST:PORT
-      exchange a node for a new one in a single step. In place of HOST:PORT the
-      id of a learner will do
+      atomically replace a member with a new node. A learner's id may be given
+      instead of HOST:PORT
 
-Each change says first how many failures the cluster survives before and after
-it, asks if that number falls, and waits until the change is complete.
+Each change prints the fault tolerance before and after, asks for confirmation
+if it would decrease, and waits until the change is complete.
 
 ${clusterHelp}
-  --yes              ask nothing
-  --timeout MS       give up after MS milliseconds without an answer (30000)
+  --yes              do not ask for confirmation
+  --timeout MS       request timeout (default 30000)
   -h, --help
 
-Exit codes: 0 done; 1 the cluster refused, or did not answer; 2 wrong usage.
+Exit codes: 0 success; 1 rejected, or no response; 2 usage error.
 `;
 
 const flags = {
@@ -57,7 +56,7 @@ const flags = {
   yes: { type: "boolean" },
 } as const;
 
-/** Between two looks whether a change is complete. */
+/** Polling interval while waiting for a membership change to complete. */
 const pollMs = 100;
 const clearLine = "\r\x1b[K";
 
@@ -68,7 +67,7 @@ interface Given {
   readonly terminal: Terminal;
 }
 
-/** Each resolves to the exit code. */
+/** Each handler resolves to the exit code. */
 const subcommands = {
   list: { takes: [], flags: ["json"], run: list },
   add: { takes: ["HOST:PORT"], flags: ["learner", "yes"], run: add },
@@ -79,7 +78,7 @@ const subcommands = {
 
 export const command = memberCommand({});
 
-/** @param settings for a Clerk that a test provides with its own nodes. */
+/** @param settings Clerk overrides, which tests use to inject nodes. */
 export function memberCommand(settings: ClerkSettings): Command<typeof flags> {
   return {
     help,
@@ -113,13 +112,13 @@ function formatMembers({ leader, members }: Members): string {
     answers === true ? "yes" : "no",
     behind === undefined ? "" : String(behind),
   ]);
-  const notes = members.map((member) => (member.id === leader ? "leads" : planOf(member)));
-  return formatTable(["id", "role", "address", "answers", "behind"], rows, notes);
+  const notes = members.map((member) => (member.id === leader ? "leader" : planOf(member)));
+  return formatTable(["id", "role", "address", "reachable", "lag"], rows, notes);
 }
 
 function planOf({ becomesVoter, replaces }: Member): string | null {
   if (replaces !== undefined) return `will replace node ${replaces}`;
-  return becomesVoter ? "will vote when it has caught up" : null;
+  return becomesVoter ? "will be promoted once it has caught up" : null;
 }
 
 async function add(given: Given): Promise<number> {
@@ -164,8 +163,8 @@ function idOf(text = ""): number {
 }
 
 /**
- * Says what the change does, makes it, and waits until it is complete.
- * @param make resolves to the id of the node that comes, if one does.
+ * Prints the effect of a membership change, applies it, and waits for it to complete.
+ * @param make applies the change and resolves to the id of the added or promoted node, if any.
  */
 async function change(
   given: Given,
@@ -176,10 +175,10 @@ async function change(
   const now = await fetchClusterState(clerk, timeoutOf(values));
   const { removes: id } = planned;
   if (id !== undefined && now.list.members.every((member) => member.id !== id))
-    throw new ClerkError("REJECTED", `there is no node ${id}: see "mprpc member list"`);
+    throw new ClerkError("REJECTED", `node ${id} is not a member of the cluster: see "mprpc member list"`);
   const { text, isWorse } = forecast(now, planned);
   await terminal.writeOut(`${text}\n`);
-  if (isWorse && !(await confirm(terminal, "Go on?", values))) {
+  if (isWorse && !(await confirm(terminal, "Continue?", values))) {
     await terminal.writeOut("Nothing was changed.\n");
     return exitCodes.failed;
   }
@@ -190,20 +189,20 @@ async function change(
 }
 
 /**
- * Waits until no voter comes or goes any more, and returns what to tell the user.
- * @throws Error when the cluster has no leader for too long.
+ * Waits for the membership change to complete, and returns the message to print.
+ * @throws Error if the cluster has no leader for longer than the timeout.
  */
 async function completion(given: Given, id: number | null): Promise<string> {
   const { clerk, values, terminal } = given;
   const { timeoutMs = clerkDefaults.timeoutMs } = timeoutOf(values);
   let ledAt = performance.now();
   for (;;) {
-    // Without an answer, the leader is probably changing.
+    // Ignore errors: they usually mean that a leader election is in progress.
     const now = await clerk.members.list().catch(() => null);
     if (now?.leader !== undefined) ledAt = performance.now();
     else if (performance.now() - ledAt > timeoutMs) {
       const problem = `the cluster has had no leader for ${timeoutMs} ms`;
-      throw new Error(`the change has begun, but ${problem}: see "mprpc doctor"`);
+      throw new Error(`the change has started, but ${problem}: see "mprpc doctor"`);
     }
     const member = now?.members.find((each) => each.id === id);
     const isChanging = now === null || now.leader === undefined || now.oldVoters.length > 0;
@@ -211,7 +210,7 @@ async function completion(given: Given, id: number | null): Promise<string> {
     if (!isChanging && member?.becomesVoter !== true)
       return `${summaryOf(await fetchClusterState(clerk, {}, now))}\n`;
     if (terminal.stderrIsTty && member !== undefined)
-      terminal.writeErr(`${clearLine}node ${member.id} lacks ${member.behind ?? "some"} entries`);
+      terminal.writeErr(`${clearLine}node ${member.id} is ${member.behind ?? "some"} entries behind`);
     await sleep(pollMs);
   }
 }
@@ -225,7 +224,7 @@ function startText(
   const join = `mprpc server --join ${seeds.join(",")} --listen ${addresses[0]}`;
   const certs = certsOf(values, terminal.env) === undefined ? "" : " --certs DIR";
   return (
-    `Node ${id} has its place in the cluster. Start it on its machine:\n` +
+    `Node ${id} was added to the cluster. Start it on its machine:\n` +
     `  ${join} --data-dir DIR --cluster-key FILE${certs}\n`
   );
 }

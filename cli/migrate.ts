@@ -1,4 +1,4 @@
-/** `mprpc migrate`: moves the data of a cluster of C++ nodes, and verifies it. */
+/** `mprpc migrate`: migrates and verifies the data of a C++ cluster. */
 import { readFile } from "node:fs/promises";
 import { Clerk } from "../clerk/index.js";
 import { inspect } from "../kvserver/data/directory.js";
@@ -24,29 +24,29 @@ import { findSubcommand } from "./subcommands.js";
 
 const help = `Usage: mprpc migrate COMMAND [options]
 
-Moves the data of a cluster of C++ nodes. Stop all writers first, and keep the
-C++ nodes running: a restart erases their data.
+Migrates the data of a C++ cluster. Stop all writers first, and keep the C++
+nodes running: a restart erases their data.
 
   copy KEYS --from CPP_FILE -f FILE
       copy keys from the C++ cluster to a new cluster, then read each key from
-      both and compare. KEYS is a file with one key on each line, or "-" for
+      both and compare. KEYS is a file with one key per line, or "-" for
       standard input; C++ nodes can't list their keys. Works with any C++
       cluster, including one started by raftCoreRun
   check DIR -f FILE [--repair]
-      while replacing C++ nodes one by one: compare every key in the log of a
-      new node with the value that the C++ leader serves. DIR is the directory
-      of that node, such as data/node2; the node keeps running
+      during a rolling replacement of C++ nodes: compare every key in a new
+      node's log with the value that the C++ leader serves. DIR is that node's
+      data directory, such as data/node2; the node keeps running
 
   --from CPP_FILE    copy: the config file of the C++ cluster
   --escaped          copy: \\xNN in KEYS is one byte; a backslash is \\x5c
-  --repair           check: write the C++ leader's value of each key that
-                     differs to all nodes
+  --repair           check: rewrite each mismatched key on all nodes with the
+                     C++ leader's value
 ${clusterHelp}
-  --timeout MS       give up on a request after MS milliseconds (30000)
+  --timeout MS       request timeout (default 30000)
   -h, --help
 
 Exit codes: 0 verified or repaired; 1 a key is missing or differs, or a request
-failed; 2 wrong usage.
+failed; 2 usage error.
 `;
 
 const flags = {
@@ -81,7 +81,7 @@ async function copy(
   terminal: Terminal,
 ): Promise<number> {
   if (values.from === undefined)
-    throw new UsageError("--from is missing: name the config file of the C++ cluster");
+    throw new UsageError("--from is missing: specify the config file of the C++ cluster");
   const keys = await readKeys(keyFile, values, terminal);
   const source = new Clerk(values.from, timeoutOf(values));
   const fromSource = (key: Uint8Array) => explain("read", key, "the C++ cluster", source.get(key));
@@ -119,7 +119,7 @@ async function readKeys(
   const list = await (file === "-" ? readInput(terminal, maxKeyListBytes) : readFile(file));
   const lines = new Set(list.toString().split(/\r?\n/));
   lines.delete("");
-  if (lines.size === 0) throw new UsageError(`${file} lists no keys: write one on each line`);
+  if (lines.size === 0) throw new UsageError(`${file} lists no keys: write one key per line`);
   return [...lines].map((line) => bytesOf(line, values));
 }
 
@@ -161,7 +161,7 @@ async function check(
   return exitCodes.done;
 }
 
-/** All keys that the log writes to, and the state that it produces. Takes no lock, and only reads. */
+/** Replays the log and returns the keys it writes and the resulting state. Read-only, so it takes no lock. */
 async function replayLog(
   directory: string,
 ): Promise<{ keys: Uint8Array[]; machine: KvStateMachine }> {
@@ -193,7 +193,7 @@ async function requireCppLeader(clerk: Clerk): Promise<void> {
   throw new Error(`${problem}; run this check before you replace the C++ leader`);
 }
 
-/** Adds the key and the cluster to the error of a request. */
+/** Adds the key and the cluster name to the error if `request` fails. */
 function explain<T>(verb: string, key: Uint8Array, where: string, request: Promise<T>): Promise<T> {
   return request.catch((cause: unknown) => {
     throw new Error(`can't ${verb} key ${quote(key)} in ${where}: ${messageOf(cause)}`, { cause });

@@ -1,4 +1,4 @@
-/** The cluster that a command talks to, and who talks: the flags and environment that all such commands have. */
+/** Connection and authentication flags and environment variables shared by all commands that contact a cluster. */
 import { Clerk, type ClerkSettings } from "../clerk/clerk.js";
 import { ClerkError } from "../clerk/errors.js";
 import type { Member } from "../clerk/calls/members.js";
@@ -15,14 +15,13 @@ export const clusterFlags = {
   timeout: { type: "string" },
 } as const;
 
-export const clusterHelp = `  -f, --file FILE    the node list, or HOST:PORT of at least one node; by
-                     default what KV_NODES says
-  --certs DIR        the certificates for TLS, as mprpc cert makes them; by
-                     default those that KV_CERTS names
-  --login FILE       log in as the user in FILE, which has the lines user=NAME
-                     and password=..., and which nobody else may read; by
-                     default the file that KV_LOGIN names, or KV_USER with
-                     KV_PASSWORD`;
+export const clusterHelp = `  -f, --file FILE    the config file, or HOST:PORT of one or more nodes
+                     (default: KV_NODES)
+  --certs DIR        TLS certificate directory created by mprpc cert
+                     (default: KV_CERTS)
+  --login FILE       credentials file with the lines user=NAME and password=...;
+                     must be readable only by its owner (default: KV_LOGIN, or
+                     KV_USER and KV_PASSWORD)`;
 
 const maxLoginFileBytes = 64 * 1024;
 
@@ -33,14 +32,13 @@ export interface ClusterValues {
   readonly timeout?: string | undefined;
 }
 
-/** Undefined without `--timeout`. */
+/** Returns no options if `--timeout` was not given. */
 export function timeoutOf({ timeout }: ClusterValues): { readonly timeoutMs?: number } {
   return timeout === undefined
     ? {}
     : { timeoutMs: parseInteger("--timeout", timeout, 1, 1_000_000_000) };
 }
 
-/** Runs `use` with a Clerk that is closed afterwards. */
 export async function withClerk<T>(
   values: ClusterValues,
   { env }: Terminal,
@@ -57,7 +55,7 @@ export async function withClerk<T>(
   }
 }
 
-/** Makes channels to single members, for services that the Clerk does not call. */
+/** Returns a factory for channels to individual members, for services that the Clerk does not expose. */
 export async function channelsTo(
   values: ClusterValues,
   { env }: Terminal,
@@ -74,7 +72,7 @@ export async function channelsTo(
 export function findConfigFile({ file }: ClusterValues, env: Terminal["env"]): string {
   const nodeList = file ?? env["KV_NODES"];
   if (nodeList !== undefined && nodeList !== "") return nodeList;
-  throw new UsageError("name the node list or a node with -f FILE or in KV_NODES");
+  throw new UsageError("specify the config file or a node address with -f FILE or KV_NODES");
 }
 
 export function certsOf({ certs }: ClusterValues, env: Terminal["env"]): string | undefined {
@@ -91,15 +89,15 @@ export async function loginOf(
   const password = env["KV_PASSWORD"];
   if (!user && !password) return undefined;
   if (user && password) return { user, password };
-  throw new UsageError("KV_USER and KV_PASSWORD need each other");
+  throw new UsageError("KV_USER and KV_PASSWORD must be set together");
 }
 
-/** The text of a login file. */
+/** Formats the contents of a `--login` file. */
 export function formatLogin({ user, password }: Login): string {
   return `user=${user}\npassword=${password}\n`;
 }
 
-/** The errors never quote the file. */
+/** Errors never quote the file's contents, which include a password. */
 async function readLogin(file: string): Promise<Login> {
   const text = await readSecretFile(file, maxLoginFileBytes);
   const valueOf = (name: string): string => {
@@ -110,7 +108,7 @@ async function readLogin(file: string): Promise<Login> {
   return { user: valueOf("user"), password: valueOf("password") };
 }
 
-/** Tells a write that may have happened from one that did not. */
+/** Uses a separate exit code for failed writes that may have been applied. */
 export function exitCodeOf(error: unknown): number {
   const mayHaveHappened = error instanceof ClerkError && error.mayHaveHappened;
   return mayHaveHappened ? exitCodes.mayHaveHappened : exitCodes.failed;

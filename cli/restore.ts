@@ -1,4 +1,4 @@
-/** `mprpc restore`: begins a new cluster with a backup. */
+/** `mprpc restore`: creates a new cluster from a backup. */
 import { importState } from "../kvserver/data/importState.js";
 import { dataDirOf, parseNodeId } from "../kvserver/process/serverCommand.js";
 import { checkOperands, exitCodes, UsageError, type Command } from "../lib/commandLine.js";
@@ -6,20 +6,20 @@ import { dataWorldOf, exitCodeOf } from "./data.js";
 
 const help = `Usage: mprpc restore FILE -f NODES [options]
 
-Begins a new cluster with a backup: makes the data directories of the nodes in
-the node list NODES. It never replaces data: the directories must not exist yet.
-If the nodes run on several machines, run it on each of them with -i and the
-same FILE, before any node starts. To bring back a single node, use
+Creates a new cluster from a backup, by writing a data directory for each node
+in the config file NODES. It never overwrites data: the directories must not
+exist. If the nodes run on several machines, run it on each machine with -i and
+the same FILE before starting any node. To recover a single node, use
 "mprpc server --rebuild" instead.
 
-  -f, --file NODES   the node list
-  -i, --id N         make the directory of node N alone
-  --data-dir DIR     where the nodes keep their data (default ./data, or the
-                     environment variable KV_DATA_DIR); node 0 has DIR/node0
+  -f, --file NODES   the config file
+  -i, --id N         restore only node N
+  --data-dir DIR     parent of the nodes' data directories; node 0 uses
+                     DIR/node0 (default: KV_DATA_DIR, or ./data)
   -h, --help
 
-Exit codes: 0 done; 2 wrong usage; 65 the backup is damaged; 73 no space; 74 the
-disk failed; 130 interrupted; 1 anything else.
+Exit codes: 0 success; 2 usage error; 65 corrupt backup; 73 disk full; 74 I/O
+error; 130 interrupted; 1 any other error.
 `;
 
 const flags = {
@@ -36,7 +36,7 @@ export const command: Command<typeof flags> = {
     checkOperands("restore", ["FILE"], operands);
     const [file = ""] = operands;
     const { file: configPath } = values;
-    if (configPath === undefined) throw new UsageError("-f NODES is missing: name the node list");
+    if (configPath === undefined) throw new UsageError("-f NODES is missing: specify the config file");
     const nodeId = parseNodeId(values.id);
     const dataDir = dataDirOf(values["data-dir"], terminal.env);
     await importState({ file, configPath, nodeId, dataDir }, dataWorldOf(terminal));

@@ -1,4 +1,4 @@
-/** `mprpc role`: what the users with a role may do. */
+/** `mprpc role`: manages roles and their permissions. */
 import { equalBytes } from "../lib/bytes.js";
 import { exitCodes, type Command, type Values } from "../lib/commandLine.js";
 import { endOfKeys, type Range } from "../proto/keyValue.js";
@@ -9,26 +9,25 @@ import { findSubcommand } from "./subcommands.js";
 
 const help = `Usage: mprpc role COMMAND [options]
 
-  list               print the roles, as "role set" takes them, and then their
-                     rights for single keys and ranges in parentheses
+  list               list the roles in "role set" syntax, followed by their key
+                     and range permissions in parentheses
   set NAME [--read PREFIX]... [--write PREFIX]... [--admin]
-                     create a role, or replace its rights: its users may read
-                     and write the keys with these prefixes; an empty PREFIX
-                     stands for all keys. Rights for single keys and ranges
-                     stay: "etcdctl role" grants and revokes them
-  remove NAME        remove a role, also from its users
+                     create a role, or replace its prefix permissions; an empty
+                     PREFIX matches all keys. Permissions for single keys and
+                     ranges are kept: manage them with "etcdctl role"
+  remove NAME        remove a role and revoke it from all users
 
-  --read PREFIX      may be repeated
-  --write PREFIX     may be repeated. Deletions, appends and locks also need
-                     --read
-  --admin            may do everything, and change users and roles
-  --escaped          \\xNN in a PREFIX, and in the output, is one byte
+  --read PREFIX      grant read permission; may be repeated
+  --write PREFIX     grant write permission; may be repeated. Deletes, appends
+                     and locks also require --read
+  --admin            grant all permissions, including user and role management
+  --escaped          \\xNN denotes one byte in PREFIX and in the output
 
 ${clusterHelp}
-  --timeout MS       give up after MS milliseconds (30000)
+  --timeout MS       request timeout (default 30000)
   -h, --help
 
-Only administrators may do this. Changes also apply to connected clients.
+Requires administrator permissions. Changes also apply to connected clients.
 `;
 
 const prefixes = { type: "string", multiple: true } as const;
@@ -47,7 +46,7 @@ interface Given {
   readonly values: Values<typeof flags>;
 }
 
-/** Each resolves to what is printed. */
+/** Each handler resolves to the text to print. */
 const subcommands = {
   list: { takes: [], flags: [], run: list },
   set: { takes: ["NAME"], flags: ["read", "write", "admin"], run: set },

@@ -1,4 +1,4 @@
-/** `mprpc status`: a line for each node of a cluster, and a verdict. */
+/** `mprpc status`: prints one line per node and a summary of the cluster's health. */
 import type { ServerStatus } from "../clerk/calls/serverNode.js";
 import type { ClerkSettings, NodeStatus } from "../clerk/clerk.js";
 import { diagnose } from "../kvserver/admin/diagnosis.js";
@@ -11,30 +11,29 @@ import { briefFields, isBrief } from "../proto/status.js";
 
 const help = `Usage: mprpc status [options]
 
-Prints the role, term and log position of every node, the revision of its data,
-how many keys, client sessions and bytes of data it has, its software version,
-and the cluster version. "1 of 2" means that the node supports cluster version
-2, and waits for the other nodes to be upgraded. "tls" shows the days until the
+Prints each node's role, term, log position, revision, key count, data size,
+session count, software version and cluster version, followed by a health
+summary. A version of "1 of 2" means that the node supports cluster version 2
+and is waiting for the other nodes to be upgraded. "tls" shows the days until the
 node's certificate and its CA certificate expire, and "plain" if the node
 accepts connections without TLS. "-" marks a value that the node did not report.
-Below is what this means for the cluster; "mprpc doctor" says more.
+Run "mprpc doctor" for a detailed diagnosis.
 
 ${clusterHelp}
-  --json             print all that each node says as one JSON object: also the
-                     limit of the data, the oldest revision that can be read,
-                     and the number of leases
-  --timeout MS       wait MS milliseconds for each node, plus the time for
-                     its probes (2000)
+  --json             print each node's full status as one JSON object, including
+                     the storage quota, oldest readable revision and lease count
+  --timeout MS       timeout for each node, not counting its peer probes
+                     (default 2000)
   -h, --help
 
-Exit codes: 0 done; 1 a node did not answer; 2 wrong usage.
+Exit codes: 0 success; 1 a node did not respond; 2 usage error.
 `;
 
 const flags = { ...clusterFlags, json: { type: "boolean" } } as const;
 
 export const command = statusCommand({});
 
-/** @param settings for a Clerk that a test provides with its own nodes. */
+/** @param settings Clerk overrides, which tests use to inject nodes. */
 export function statusCommand(settings: ClerkSettings): Command<typeof flags> {
   return {
     help,
@@ -56,7 +55,7 @@ export function statusCommand(settings: ClerkSettings): Command<typeof flags> {
   };
 }
 
-/** A line for each node. */
+/** Formats one JSON line per node. */
 export function jsonLines(nodes: readonly NodeStatus[]): string {
   return nodes.map((node) => `${printableJson(omitUnreported(node))}\n`).join("");
 }
@@ -84,14 +83,14 @@ const columns = [
   "tls",
 ];
 
-/** A heading and a line for each node, with its problem, and what that means for the cluster. */
+/** Formats a table with one row per node, annotated with its problems, followed by the health summary. */
 export function formatStatus(nodes: readonly NodeStatus[]): string {
   const { sentence, findings } = diagnose(nodes, Date.now());
   const notes = nodes.map(({ id, problem, status }) => {
     if (status !== null && isBrief(status)) return "details require permission to read all keys";
     return problem ?? findings.find(({ node }) => node === id)?.what ?? null;
   });
-  const more = findings.length === 0 ? "" : "mprpc doctor says why, and what to do.\n";
+  const more = findings.length === 0 ? "" : "Run mprpc doctor for causes and fixes.\n";
   return `${formatTable(columns, nodes.map(row), notes)}\n${sentence}\n${more}`;
 }
 
@@ -114,7 +113,7 @@ function row({ id, address, status, cppRole }: NodeStatus): readonly string[] {
   return [String(id), address, ...log, ...data, software, versionOf(status), tlsOf(status)];
 }
 
-/** Such as "364/3649 d", "plain", or both. */
+/** Formats the "tls" column: days until expiry, such as "364/3649 d", or "plain", or both. */
 function tlsOf({ CertificateExpiresAtMs, CaExpiresAtMs, Insecure }: ServerStatus): string {
   const days = [CertificateExpiresAtMs, CaExpiresAtMs].map(daysUntil).join("/");
   const parts = [
@@ -129,7 +128,7 @@ function daysUntil(ms: number): number {
 }
 
 function versionOf({ ClusterVersion, KnownVersion }: ServerStatus): string {
-  // Older programs send neither.
+  // Older versions report neither field.
   const version = Math.max(1, ClusterVersion);
   return KnownVersion > version ? `${version} of ${KnownVersion}` : String(version);
 }

@@ -1,17 +1,17 @@
-/** The commands within a command, such as `put` in `mprpc kv put`. */
+/** Parses subcommands, such as `put` in `mprpc kv put`. */
 import { UsageError } from "../lib/commandLine.js";
 
 export interface Subcommand {
-  /** The names of the operands. Those in brackets may be left out, and dots stand for any number. */
+  /** Operand names. Brackets mark an optional operand, and "..." a variable number of them. */
   readonly takes: readonly string[];
-  /** The flags that only some subcommands have. */
+  /** Flags specific to this subcommand. */
   readonly flags?: readonly string[];
 }
 
 /**
- * @param values the flags that were given.
- * @param common the flags that all subcommands have.
- * @throws UsageError also for operands and flags that the subcommand does not take.
+ * @param values the parsed flags.
+ * @param common the flags that all subcommands accept.
+ * @throws UsageError for an unknown subcommand, a wrong operand count or an unsupported flag.
  */
 export function findSubcommand<T extends Subcommand>(
   command: string,
@@ -33,6 +33,6 @@ export function findSubcommand<T extends Subcommand>(
     throw new UsageError(`${name} expects ${wanted}, but got ${operands.length} operands`);
   }
   const odd = Object.keys(values).find((flag) => !common.includes(flag) && !flags.includes(flag));
-  if (odd !== undefined) throw new UsageError(`${name} takes no --${odd}`);
+  if (odd !== undefined) throw new UsageError(`${name} does not accept --${odd}`);
   return subcommand;
 }

@@ -1,4 +1,4 @@
-/** `mprpc top`: the clients and keys that keep a cluster busy. */
+/** `mprpc top`: shows a cluster's busiest clients and keys. */
 import type { Clerk } from "../clerk/clerk.js";
 import { clerkDefaults } from "../clerk/options.js";
 import { exitCodes, checkOperands, type Command } from "../lib/commandLine.js";
@@ -11,18 +11,18 @@ import { formatTable } from "../lib/table.js";
 
 const help = `Usage: mprpc top [options]
 
-Shows the clients and the keys with the most requests: on a terminal again and
-again until Ctrl-C, elsewhere once. A client is one connection, and a range of
-keys counts for its first key. Once the store has users, only an administrator
-sees this.
+Shows the clients and keys with the highest request rates. On a terminal, the
+display refreshes until Ctrl-C; otherwise it is printed once. Each connection
+counts as one client, and a range request counts toward its first key. If
+authentication is enabled, this command requires administrator permissions.
 
 ${clusterHelp}
-  --once             show it once
-  --json             print it once as a JSON object
-  --timeout MS       wait for a node's answer for MS milliseconds (2000)
+  --once             print once and exit
+  --json             print once, as a JSON object
+  --timeout MS       timeout for each node's response (default 2000)
   -h, --help
 
-Exit codes: 0 done; 1 no node has answered; 2 wrong usage.
+Exit codes: 0 success; 1 no node responded; 2 usage error.
 `;
 
 const flags = {
@@ -31,7 +31,7 @@ const flags = {
   json: { type: "boolean" },
 } as const;
 
-/** Each node counts for so long before it answers. */
+/** Duration for which each node samples requests before it responds. */
 const countingMs = 1_000;
 const maxLines = 10;
 const clearScreen = "\x1b[H\x1b[2J";

@@ -1,4 +1,4 @@
-/** `mprpc user`: creates, changes and removes users, with their passwords and tokens. */
+/** `mprpc user`: manages users, passwords and tokens. */
 import { randomBytes } from "node:crypto";
 import { unlink, writeFile } from "node:fs/promises";
 import { hexOf } from "../lib/bytes.js";
@@ -18,30 +18,29 @@ import { findSubcommand } from "./subcommands.js";
 
 const help = `Usage: mprpc user COMMAND [options]
 
-  list               print the users, as "user set" takes them, each with the
-                     ids of its tokens
-  set NAME [options] create a user, or change what the options name
+  list               list the users in "user set" syntax, with their token ids
+  set NAME [options] create a user, or update the given attributes
   remove NAME        remove a user
-  revoke NAME ID     remove the token with this id
+  revoke NAME ID     revoke the token with this id
 
 Options of "set":
   --admin, --no-admin
-                     whether the user may do everything, and change users and
-                     roles. As long as there is no administrator, everybody may
-  --role ROLE        the user has this role, and no other; may be repeated.
-                     Without a ROLE (--role ""), it has none
-  --requests N       so many requests a second at each node; 0: any number
-  --bytes N          so many bytes a second at each node; 0: any number
-  --password         a new password, which is read from standard input. On a
-                     terminal it is not shown
-  --token FILE       a new token, in a new file for --login. The user may have
-                     several, so that one can replace another
+                     grant or revoke all permissions, including user and role
+                     management. Access is unrestricted until an administrator
+                     exists
+  --role ROLE        replace the user's roles; may be repeated. --role ""
+                     removes all roles
+  --requests N       rate limit in requests per second per node; 0: unlimited
+  --bytes N          rate limit in bytes per second per node; 0: unlimited
+  --password         set a new password, read from standard input without echo
+  --token FILE       create a token and write it to a new file for --login. A
+                     user can have several tokens, which allows rotation
 
 ${clusterHelp}
-  --timeout MS       give up after MS milliseconds (30000)
+  --timeout MS       request timeout (default 30000)
   -h, --help
 
-Only administrators may do this. Changes also apply to connected clients.
+Requires administrator permissions. Changes also apply to connected clients.
 `;
 
 const flags = {
@@ -68,7 +67,7 @@ interface Given {
   readonly terminal: Terminal;
 }
 
-/** Each resolves to what is printed. */
+/** Each handler resolves to the text to print. */
 const subcommands = {
   list: { takes: [], flags: [], run: list },
   set: { takes: ["NAME"], flags: [...rights, "password", "token"], run: set },
@@ -113,7 +112,7 @@ async function set(given: Given): Promise<string> {
   const { password = false, token } = values;
   if (password && token !== undefined)
     throw new UsageError(
-      "--password and --token exclude each other: give them one after the other",
+      "--password and --token are mutually exclusive: set them in separate commands",
     );
   const set_user = await changedUser(given);
   const id = randomBytes(idBytes);
@@ -122,7 +121,7 @@ async function set(given: Given): Promise<string> {
     await access.change({ set_user, add_secret });
   } else if (token !== undefined) {
     const secret = randomBytes(tokenBytes).toString("base64url");
-    // A token that nobody has written down would be of no use.
+    // Write the file first, so that a failed write does not leave an unusable token in the cluster.
     await writeFile(token, formatLogin({ user: name, password: secret }), {
       flag: "wx",
       mode: 0o600,
@@ -132,14 +131,14 @@ async function set(given: Given): Promise<string> {
       await unlink(token);
       throw error;
     });
-    return `Created ${token}: its owner logs in with --login ${token}\n`;
+    return `Created ${token}. Log in with --login ${token}\n`;
   } else {
     await access.change({ set_user });
   }
   return "";
 }
 
-/** Null when nothing changes but a password or a token. */
+/** Returns the updated user record, or null if only a password or token changes. */
 async function changedUser({
   access,
   name,
@@ -170,8 +169,8 @@ async function newPassword(terminal: Terminal): Promise<string> {
     const input = await readInput(terminal, maxPasswordBytes);
     return input.toString("utf8").replace(/\r?\n$/, "");
   }
-  if (typed === (await terminal.askSecret("Once more: "))) return typed;
-  throw new Error("the two passwords differ, so nothing was changed");
+  if (typed === (await terminal.askSecret("Confirm password: "))) return typed;
+  throw new Error("the passwords do not match; nothing was changed");
 }
 
 async function remove({ access, name }: Given): Promise<string> {
@@ -181,7 +180,7 @@ async function remove({ access, name }: Given): Promise<string> {
 
 async function revoke({ access, name, id }: Given): Promise<string> {
   if (!/^([0-9a-f]{2})+$/i.test(id))
-    throw new UsageError(`ID is what "user list" prints, not ${JSON.stringify(id)}`);
+    throw new UsageError(`ID must be a token id from "user list", not ${JSON.stringify(id)}`);
   await access.change({ remove_secret: { user: name, id: Buffer.from(id, "hex") } });
   return "";
 }

@@ -12,7 +12,7 @@ import { RaftRpcUtil, type RaftRpcUtilOptions } from "../raft/raftRpcUtil.js";
 
 type Done<Reply> = (reply: Reply | null) => void;
 
-/** The connection from one node to another. While it is cut, all requests are lost. */
+/** A peer connection that can simulate a network partition by dropping all requests. */
 export class CuttablePeer extends RaftRpcUtil {
   readonly #isCut: () => boolean;
 

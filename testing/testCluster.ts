@@ -17,37 +17,36 @@ import { ClusterKey } from "../raft/transport/clusterKey.js";
 import { CuttablePeer } from "./cuttablePeer.js";
 
 export interface TestClusterOptions {
-  /** How many nodes. Default: 3. */
+  /** Number of nodes. Default: 3. */
   readonly nodes?: number;
   /**
-   * Settings of the nodes, such as `{ minElectionTimeoutMs: 100, maxElectionTimeoutMs: 200 }`.
-   * `mprpc server --help` lists them.
+   * Node settings, such as `{ minElectionTimeoutMs: 100, maxElectionTimeoutMs: 200 }`. See `mprpc server --help` for
+   * the full list.
    */
   readonly settings?: Readonly<Record<string, string | number>>;
-  /** Gets what the nodes log. Default: nothing is logged. */
+  /** Receives the nodes' log output. Default: nothing is logged. */
   readonly log?: Logger;
 }
 
 const optionNames: OptionNames<TestClusterOptions> = { nodes: true, settings: true, log: true };
 
 /**
- * Small files, because each node fills two with zeros when it starts. A developer's disk that is nearly
- * full must not stop the tests.
+ * WAL segments are small because each node zero-fills two at startup. The disk reserve is disabled so that tests still
+ * run on a nearly full disk.
  */
 const defaultSettings = { segmentBytes: 1024 * 1024, diskReserveBytes: 0, adminPort: 0 };
-/** While a majority of the nodes runs and is connected, a leader is found much sooner. */
+/** A generous bound: with a connected quorum, an election completes much sooner. */
 const maxLeaderMs = 30_000;
 const pollMs = 2;
 
 /**
- * Starts a cluster inside this process, for the tests of an application. When the promise resolves, the
- * cluster has a leader.
+ * Starts an in-process cluster for application tests. Resolves once a leader has been elected.
  *
  *     const cluster = await startTestCluster();
  *     await cluster.clerk().put("x", "1");
  *     await cluster.close();
  *
- * @throws ConfigError for a setting that does not exist or is out of range; TypeError for an unknown option.
+ * @throws ConfigError for an unknown or out-of-range setting; TypeError for an unknown option.
  */
 export function startTestCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
   return TestCluster.create(options);
@@ -61,15 +60,15 @@ interface Common {
 }
 
 /**
- * Real nodes on loopback, with their data in a temporary folder. Only the processes are missing: all nodes
- * share the event loop of the test.
+ * A cluster of real nodes that listen on loopback and store their data in a temporary directory. All nodes share the
+ * test's process and event loop.
  */
 export class TestCluster {
   declare readonly [Symbol.asyncDispose]: () => Promise<void>;
   readonly #common: Common;
-  /** By id; null while a node is stopped. */
+  /** Indexed by node id; null while a node is stopped. */
   readonly #nodes: (KvNode | null)[];
-  /** By id: the last start or stop, for which the next one waits. Never rejects. */
+  /** The latest start or stop of each node, used to serialize these operations. Never rejects. */
   readonly #changes: Promise<void>[];
   #closed: Promise<void> | null = null;
   readonly #clerks: Clerk[] = [];
@@ -91,7 +90,7 @@ export class TestCluster {
     checkOptionNames("startTestCluster", options, optionNames);
     const { nodes = 3, log = silentLogger } = options;
     if (!Number.isInteger(nodes) || nodes < 1)
-      throw new RangeError(`nodes is ${nodes}; it must be a whole number from 1`);
+      throw new RangeError(`nodes is ${nodes}; it must be a positive integer`);
     const nodeList = await createConfigFile(nodes, { ...defaultSettings, ...options.settings });
     const settings = readSettings(nodeList);
     const dataDir = await mkdtemp(path.join(tmpdir(), "mprpc-test-cluster-"));
@@ -105,19 +104,19 @@ export class TestCluster {
     return cluster;
   }
 
-  /** A new `Clerk`, which is closed with the cluster at the latest. */
+  /** Creates a `Clerk` that is closed automatically with the cluster. */
   clerk(settings?: ClerkSettings): Clerk {
     const clerk = new Clerk(this.nodes, settings);
     this.#clerks.push(clerk);
     return clerk;
   }
 
-  /** The addresses, in the order of the nodes' ids. */
+  /** Node addresses, indexed by node id. */
   get nodes(): readonly { readonly host: string; readonly port: number }[] {
     return this.#common.nodeList.nodes;
   }
 
-  /** The id of the leader. Waits until there is one that a majority follows. */
+  /** Waits for a leader that is confirmed by a quorum, and returns its id. */
   async leader(): Promise<number> {
     const until = performance.now() + maxLeaderMs;
     while (performance.now() < until) {
@@ -125,10 +124,10 @@ export class TestCluster {
         if (node !== null && (await leads(node.raft))) return id;
       await sleep(pollMs);
     }
-    throw new Error("the test cluster has no leader: too many nodes are stopped or cut off");
+    throw new Error("the test cluster has no leader: too many nodes are stopped or partitioned");
   }
 
-  /** Starts a node that was stopped. It still has its data. */
+  /** Restarts a stopped node with its existing data. */
   start(id: number): Promise<void> {
     return this.#change(id, async () => {
       if (this.#closed !== null) throw new Error("the test cluster is closed");
@@ -137,7 +136,7 @@ export class TestCluster {
     });
   }
 
-  /** Stops a node as SIGTERM does: a leader first hands over to another node. */
+  /** Stops a node gracefully, like SIGTERM: a leader transfers leadership first. */
   stop(id: number): Promise<void> {
     return this.#change(id, async () => {
       const node = this.#nodes[id];
@@ -147,20 +146,20 @@ export class TestCluster {
   }
 
   /**
-   * Cuts nodes off from all others. Between themselves they stay connected, and clients still reach every
-   * node. A second call replaces the first.
+   * Partitions the given nodes from the rest of the cluster. They stay connected to each other, and clients can still
+   * reach every node. A second call replaces the previous partition.
    */
   cutOff(...ids: readonly number[]): void {
     for (const id of ids) this.#common.nodeList.mustHave(id);
     this.#cutOff = new Set(ids);
   }
 
-  /** Connects all nodes again after `cutOff`. */
+  /** Heals the partition created by `cutOff`. */
   reconnect(): void {
     this.#cutOff = new Set();
   }
 
-  /** Closes the Clerks, stops all nodes and deletes their data. Safe to repeat. */
+  /** Closes the Clerks, stops all nodes and deletes their data. Idempotent. */
   close(): Promise<void> {
     return (this.#closed ??= this.#close());
   }
@@ -168,7 +167,7 @@ export class TestCluster {
   async #close(): Promise<void> {
     await Promise.all(this.#clerks.map((clerk) => clerk.close()));
     await Promise.all(this.#changes);
-    // A leader whose Raft is stopped doesn't try to hand over.
+    // Stop Raft first, so that the leader does not attempt a leadership transfer.
     await Promise.all(this.#nodes.map(async (node) => node?.raft.stop()));
     await Promise.all(this.#nodes.map((_, id) => this.stop(id)));
     await rm(this.#common.dataDir, { recursive: true, force: true });
@@ -201,13 +200,13 @@ export class TestCluster {
   async #startAll(): Promise<void> {
     const started = await Promise.allSettled(this.#nodes.map((_, id) => this.start(id)));
     for (const result of started) if (result.status === "rejected") throw result.reason;
-    // A new node would wait for an election timeout. In term 0 there is no leader, so -1 may send this.
+    // Trigger an election without waiting for the timeout. Term 0 has no leader, so sender -1 is accepted.
     this.#nodes[0]!.raft.timeoutNow({ type: "TimeoutNow", term: 0, from: -1 }, () => {});
     await this.leader();
   }
 }
 
-/** Whether a majority has just confirmed that this node leads, and clients can use all that it knows. */
+/** Returns whether a quorum confirms this node as leader and the cluster version is up to date. */
 async function leads(raft: Raft): Promise<boolean> {
   if (raft.clusterVersion < raft.knownVersion) return false;
   return new Promise((resolve) => raft.readIndex((index) => resolve(index !== -1)));

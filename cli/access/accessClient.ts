@@ -1,4 +1,4 @@
-/** Calls the service `Access`, for the commands that change users and roles. */
+/** Client of the `Access` service, used by the commands that manage users and roles. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { listNodes } from "../../clerk/clerk.js";
 import { channelSecurity, loginTimeoutMs, mustBeLoopback } from "../../clerk/login.js";
@@ -13,13 +13,12 @@ import { certsOf, loginOf, findConfigFile, timeoutOf, type ClusterValues } from 
 
 export type ChangeRequest = mprpc.access.v1.ChangeRequest.$Properties;
 
-/** Another node may answer: this one does not lead, or does not run. */
+/** Statuses that justify trying another node: this one is down or is not the leader. */
 const elsewhere: ReadonlySet<RpcStatus> = new Set([
   RpcStatus.UNAVAILABLE,
   RpcStatus.DEADLINE_EXCEEDED,
 ]);
 
-/** Runs `use` with a client that is closed afterwards. */
 export async function withAccess<T>(
   values: ClusterValues,
   { env }: Terminal,
@@ -57,7 +56,7 @@ export class AccessClient {
     return this.#call(async (stub, options) => (await stub.List({}, options)) as AccessDocument);
   }
 
-  /** Asks one node after another. This is safe, because a change has the same result when it is made twice. */
+  /** Tries the nodes in round-robin order. Retries are safe because changes are idempotent. */
   async #call<T>(
     call: (stub: Access_Stub, options: { readonly timeoutMs: number }) => Promise<T>,
   ): Promise<T> {

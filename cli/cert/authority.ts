@@ -1,4 +1,4 @@
-/** Makes certificates for nodes and users. Only `mprpc cert` and tests need this: no node imports it. */
+/** Issues certificates for nodes and users. Only `mprpc cert` and tests import this module. */
 // oxlint-disable-next-line import/no-unassigned-import -- @peculiar/x509 needs it, and does not import it.
 import "reflect-metadata";
 import * as x509 from "@peculiar/x509";
@@ -12,29 +12,28 @@ import { anyNodeName, nodeNameOf } from "../../rpc/tls/tlsFolder.js";
 const dayMs = 24 * 3600 * 1000;
 const authorityDays = 3650;
 const issuedDays = 365;
-/** A certificate is valid from yesterday on, for machines whose clock is slow. */
+/** Certificates are backdated by one day to tolerate clock skew. */
 const clockErrorMs = dayMs;
 
 const algorithm = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" };
 const { subtle } = webcrypto;
 
-/** A certificate and its private key, both in PEM. */
+/** A certificate and its private key, both in PEM format. */
 export interface Issued {
   readonly cert: string;
   readonly key: string;
 }
 
 export interface NodeCertificateOptions {
-  /** Nodes and Clerks don't need it, but clients of etcd accept only a certificate that names the host they call. */
+  /** Required only by etcd clients, which verify the host name. Nodes and Clerks ignore it. */
   readonly host?: string;
   readonly days?: number;
 }
 
-/** A certificate authority. */
 export class Authority {
-  /** The certificates that a cluster trusts, this authority's first: the content of `ca.crt`. */
+  /** Contents of `ca.crt`: all CA certificates that the cluster trusts, starting with this CA's. */
   readonly ca: string;
-  /** The private key in PEM: the content of `ca.key`. */
+  /** Contents of `ca.key`: the private key in PEM format. */
   readonly #key: string;
   readonly #certificate: x509.X509Certificate;
 
@@ -44,11 +43,11 @@ export class Authority {
     this.#certificate = new x509.X509Certificate(x509.PemConverter.decodeFirst(ca));
   }
 
-  /** @param older The `ca` of an authority that is to be trusted as well. */
+  /** @param older PEM certificates of previous CAs that should remain trusted. */
   static async create(days = authorityDays, older = ""): Promise<Authority> {
     const keys = await newKeys();
-    // OpenSSL finds the issuer of a certificate by name, so two authorities may not share one.
-    const name = [{ CN: [`mprpc authority ${randomBytes(4).toString("hex")}`] }];
+    // OpenSSL looks up issuers by name, so each CA needs a unique one.
+    const name = [{ CN: [`mprpc CA ${randomBytes(4).toString("hex")}`] }];
     const certificate = await x509.X509CertificateGenerator.createSelfSigned({
       name,
       keys,
@@ -71,18 +70,18 @@ export class Authority {
     const files = ["ca.crt", "ca.key"].map((file) => readFile(join(folder, file), "latin1"));
     const [ca, key] = await Promise.all(files).catch((error: unknown) => {
       if (errnoOf(error) !== "ENOENT") throw error;
-      const problem = `${folder} has no certificate authority: run "mprpc cert init ${folder}"`;
+      const problem = `no CA found in ${folder}: run "mprpc cert init ${folder}"`;
       throw new Error(problem, { cause: error });
     });
-    // After a crash of `mprpc cert init` one of the two files may be older than the other.
+    // A crash during `mprpc cert init` can leave the key and the certificate out of sync.
     if (!new X509Certificate(ca!).checkPrivateKey(createPrivateKey(key!)))
       throw new Error(
-        `${folder}/ca.key does not belong to the first certificate in ca.crt: run "mprpc cert init ${folder} --add"`,
+        `${folder}/ca.key does not match the first certificate in ca.crt: run "mprpc cert init ${folder} --add"`,
       );
     return new Authority(ca!, key!);
   }
 
-  /** The part of `ca` that this authority is: without older ones. */
+  /** This CA's own certificate, without those of previous CAs. */
   get newest(): string {
     return `${this.#certificate.toString("pem")}\n`;
   }
@@ -91,9 +90,9 @@ export class Authority {
     return this.#key;
   }
 
-  /** A certificate for both ends of connections. */
+  /** Issues a certificate that is valid for both server and client authentication. */
   issueNode(id: string, { host, days = issuedDays }: NodeCertificateOptions = {}): Promise<Issued> {
-    // A certificate has no room for the zone of an IPv6 address ("fe80::1%eth0").
+    // Certificates can't represent an IPv6 zone id ("fe80::1%eth0"), so strip it.
     const hosts = host === undefined ? [] : [host.replace(/%.*/, "")];
     return this.issueServer(`node ${id}`, [nodeNameOf(id), anyNodeName, ...hosts], days);
   }
@@ -111,7 +110,7 @@ export class Authority {
     ]);
   }
 
-  /** A certificate that no server can use. */
+  /** Issues a certificate that is valid only for client authentication. */
   issueClient(user: string, days = issuedDays): Promise<Issued> {
     return this.#issue(user, days, [
       new x509.ExtendedKeyUsageExtension([x509.ExtendedKeyUsage.clientAuth]),

@@ -1,4 +1,4 @@
-/** Writes certificates and keys. Running nodes read these files again when they have changed. */
+/** Writes certificates and keys. Running nodes reload these files when they change. */
 import { join } from "node:path";
 import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
 import { replaceFile } from "../../raft/persister/disk/storageFs.js";
@@ -11,19 +11,19 @@ export async function writeAuthority(folder: string, authority: Authority): Prom
 }
 
 /**
- * Writes what `--certs` takes: the authorities that the owner of the folder trusts, and a certificate with its key.
- * A client that logs in with a password needs no certificate.
+ * Writes a `--certs` directory: the trusted CA certificates, plus a certificate and its private key. Clients that log
+ * in with a password need no certificate.
  */
 export async function writeIdentity(folder: string, ca: string, issued?: Issued): Promise<void> {
   await nodeFs.makeDirectory(folder);
   await write(folder, "ca.crt", ca);
   if (issued === undefined) return;
-  // A node keeps using the old pair until the certificate fits the key again.
+  // A running node keeps using the old pair until the certificate matches the key again.
   await write(folder, "tls.key", issued.key);
   await write(folder, "tls.crt", issued.cert);
 }
 
-/** All files are for their owner alone. */
+/** Atomically replaces a file, which is accessible only to its owner. */
 export function write(folder: string, name: string, text: string): Promise<void> {
   return replaceFile(nodeFs, join(folder, name), (file) => file.write(Buffer.from(text), 0));
 }

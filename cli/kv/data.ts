@@ -1,4 +1,4 @@
-/** What `mprpc kv` does with keys and values. */
+/** The `mprpc kv` subcommands that read and write keys. */
 import { readFile } from "node:fs/promises";
 import {
   type KeyValue,
@@ -49,7 +49,7 @@ export async function get(given: Given): Promise<number> {
   const value = isJson ? entry?.value : await clerk.get(keyOf(given), readOf(given));
   if (entry !== undefined) await printer.json(printer.jsonOf(entry));
   else if (value !== undefined) await printer.value(value);
-  else complain(terminal, "there is no such key");
+  else complain(terminal, "key not found");
   return value === undefined ? exitCodes.failed : exitCodes.done;
 }
 
@@ -75,7 +75,7 @@ export async function del(given: Given): Promise<number> {
   return printResult(given, deleted, `${deleted.count}\n`);
 }
 
-/** Runs until Ctrl-C ends the process. */
+/** Runs until the process is interrupted with Ctrl-C. */
 export async function watch(given: Given): Promise<number> {
   const { clerk, values, terminal } = given;
   const { from, initial } = values;
@@ -99,14 +99,14 @@ export async function txn(given: Given): Promise<number> {
     try {
       await printer.json({ ok, revision, reads: reads.map((read) => jsonOfRead(printer, read)) });
     } catch (error) {
-      // The usual exit code would say that nothing was written.
-      complain(terminal, `the transaction was carried out, but ${messageOf(error)}`);
+      // Exit code 1 would wrongly imply that nothing was written.
+      complain(terminal, `the transaction was applied, but ${messageOf(error)}`);
       return exitCodes.mayHaveHappened;
     }
   } else {
     const entries = reads.flat().filter((entry) => entry !== undefined);
     if (entries.length > 0) await printer.entries(entries);
-    if (!ok) complain(terminal, "a condition does not hold");
+    if (!ok) complain(terminal, "a transaction condition was not met");
   }
   return ok ? exitCodes.done : exitCodes.failed;
 }
@@ -128,7 +128,7 @@ function keyOf({ operands, values }: Given): Uint8Array {
 function numberOf(text = ""): number {
   const number = /^[+-]?[0-9]+$/.test(text) ? Number(text) : Number.NaN;
   if (Number.isSafeInteger(number)) return number;
-  throw new UsageError(`NUMBER is a whole number up to 2^53 - 1, not ${quoted(text)}`);
+  throw new UsageError(`NUMBER must be an integer within ±(2^53 - 1), not ${quoted(text)}`);
 }
 
 function readOf({ values }: Given): Pick<ReadOptions, "maxAgeMs"> {
@@ -136,7 +136,7 @@ function readOf({ values }: Given): Pick<ReadOptions, "maxAgeMs"> {
   return maxAge === undefined ? {} : { maxAgeMs: parseInteger("--max-age", maxAge, 0, maxNumber) };
 }
 
-/** The range of keys that begin with the first operand. Without it: all keys. */
+/** Returns the prefix range for the first operand, or all keys if there is none. */
 function prefixOf({ operands, values }: Given): KeyRange {
   return { prefix: bytesOf(operands[0] ?? "", values) };
 }
@@ -153,7 +153,7 @@ async function valueOf({ operands, values, terminal }: Given): Promise<Uint8Arra
   return isPlain ? input : bytesOf(input.toString().trim(), values);
 }
 
-/** Prints `result` as JSON, or `text` for people. */
+/** Prints `result` with `--json`, otherwise `text`. */
 async function printResult(
   { values, terminal }: Given,
   result: object,

@@ -1,10 +1,10 @@
-/** What the functions behind `mprpc kv` are given. */
+/** Arguments shared by the `mprpc kv` subcommand handlers. */
 import type { Namespace } from "../../clerk/index.js";
 import type { Terminal } from "../../lib/commandLine.js";
 import type { Subcommand } from "../subcommands.js";
 import type { Notation } from "./notation.js";
 
-/** The flags. */
+/** Parsed command-line flags. */
 export interface KvValues extends Notation {
   readonly timeout?: string | undefined;
   readonly namespace?: string | undefined;
@@ -21,7 +21,7 @@ export interface KvValues extends Notation {
 }
 
 export interface Given {
-  /** The keys of `--namespace`. */
+  /** The Clerk, scoped to `--namespace`. */
   readonly clerk: Namespace;
   readonly operands: readonly string[];
   readonly values: KvValues;

@@ -1,4 +1,4 @@
-/** `mprpc kv lock`, `elect` and `lease`: hold something for as long as a command runs. */
+/** `mprpc kv lock`, `elect` and `lease`: hold a lock, leadership or lease while a command runs. */
 import { spawn, type ChildProcess } from "node:child_process";
 import { constants } from "node:os";
 import type { Held, LeaseOptions } from "../../clerk/index.js";
@@ -18,18 +18,18 @@ import type { Given, KvValues } from "./given.js";
 import { bytesOf, quoted, shown } from "./notation.js";
 import { Printer } from "./printer.js";
 
-/** What the command finds in its environment. */
+/** Environment variables passed to the command. */
 type Facts = Readonly<Record<string, string>>;
 
 interface Holding {
-  /** Is aborted when this process may no longer hold it. */
+  /** Aborted when the lock, leadership or lease may have been lost. */
   readonly signal: AbortSignal;
   readonly facts: Facts;
 }
 
-/** After this share of the time to live, a command that ignores SIGTERM is killed. */
+/** Grace period between SIGTERM and SIGKILL, as a fraction of the TTL. */
 const graceShare = 1 / 4;
-/** The wait for a lock ends so much later than `--timeout` says. */
+/** Added to `--timeout` when waiting for a lock, so that the Clerk's own timeout fires first. */
 const patienceExtraMs = 100;
 
 export function holdLock(given: Given): Promise<number> {
@@ -81,8 +81,8 @@ function holdingOf({ key, token, signal }: Held, values: KvValues): Holding {
 }
 
 /**
- * Runs the command while `acquire` holds something. Without a command, prints what is held and waits for
- * Ctrl-C. The Clerk, which is closed afterwards, gives it back.
+ * Runs the command while holding what `acquire` returns. Without a command, prints the environment variables and waits
+ * for Ctrl-C. The caller releases the lease by closing the Clerk.
  */
 async function holdWhile(
   { values, terminal }: Given,
@@ -102,8 +102,8 @@ async function holdWhile(
   let holding: Holding | null = null;
   try {
     const acquired = acquire({ ttlMs, signal: patience.signal });
-    // The Clerk has begun its call before this. If it reaches no node, its error comes first, and says so. Otherwise a
-    // script would believe that somebody else holds the lock.
+    // Start this timer after the Clerk's, so that an unreachable cluster is reported as such and not mistaken for lock
+    // contention.
     setTimeout(giveUp, timeoutMs + patienceExtraMs).unref();
     holding = await acquired;
   } catch (error) {
@@ -111,7 +111,7 @@ async function holdWhile(
     if (!patience.signal.aborted) throw error;
   }
   if (holding === null) {
-    complain(terminal, "somebody else holds the lock");
+    complain(terminal, "the lock is held by another client");
     return exitCodes.failed;
   }
   const { signal, facts } = holding;
@@ -127,7 +127,7 @@ async function holdWhile(
   return exitCodes.lost;
 }
 
-/** Resolves to the exit code of the command; 128 plus the number of the signal that has ended it. */
+/** Resolves to the command's exit code, or to 128 plus the signal number if a signal terminated it. */
 async function runCommand(
   [file = "", ...args]: readonly string[],
   facts: Facts,
@@ -158,7 +158,7 @@ function exitOf(child: ChildProcess): Promise<number> {
 
 function forwardSignals(child: ChildProcess): () => void {
   const forward = (signal: NodeJS.Signals): void => {
-    // A terminal sends Ctrl-C to both processes. When it comes twice, many programs stop without cleaning up.
+    // A terminal already sends SIGINT to both processes, and many programs skip cleanup on a second one.
     if (signal !== "SIGINT" || !process.stdin.isTTY) child.kill(signal);
   };
   for (const signal of stopSignals) process.on(signal, forward);
@@ -169,7 +169,7 @@ function forwardSignals(child: ChildProcess): () => void {
 
 /** Waits until one of the signals is aborted. */
 async function endOf(...signals: readonly AbortSignal[]): Promise<void> {
-  // The reader of the output may have gone while this process wrote.
+  // A signal may have been aborted already, for example because stdout was closed during the write.
   if (signals.some(({ aborted }) => aborted)) return;
   // Keeps the process alive.
   const timer = setInterval(() => {}, maxTimerMs);

@@ -1,4 +1,4 @@
-/** Keys and values on the command line and in the output: as text, or in a form for any bytes. */
+/** Encodings of keys and values in arguments and output: UTF-8, hexadecimal or escaped. */
 import { isUtf8 } from "node:buffer";
 import { UsageError } from "../../lib/commandLine.js";
 import { escapeBytes, escapeControls, unescapeBytes } from "../../lib/escape.js";
@@ -9,17 +9,17 @@ export interface Notation {
   readonly escaped?: boolean | undefined;
 }
 
-/** @throws UsageError when `text` is not of the notation. */
+/** @throws UsageError if `text` is not valid in the given notation. */
 export function bytesOf(text: string, { hex, escaped }: Notation): Uint8Array {
-  // Node.js puts this character in the place of each byte of an argument that is not UTF-8.
+  // Node.js replaces invalid UTF-8 in command-line arguments with U+FFFD.
   if (text.includes("\ufffd")) {
-    const problem = "had bytes that are not UTF-8, and they are lost";
-    throw new UsageError(`${quoted(text)} ${problem}; write each as \\xNN, with --escaped`);
+    const problem = "contains invalid UTF-8";
+    throw new UsageError(`${quoted(text)} ${problem}; use --escaped and write such bytes as \\xNN`);
   }
   if (escaped === true) {
     const bytes = unescapeBytes(text);
     if (bytes !== null) return bytes;
-    throw new UsageError(`a backslash stands alone in ${quoted(text)}; write it as \\x5c`);
+    throw new UsageError(`unescaped backslash in ${quoted(text)}; write it as \\x5c`);
   }
   if (hex !== true) return Buffer.from(text, "utf8");
   if (/^([0-9a-f]{2})*$/i.test(text)) return Buffer.from(text, "hex");
@@ -27,17 +27,17 @@ export function bytesOf(text: string, { hex, escaped }: Notation): Uint8Array {
 }
 
 /**
- * The id of a lease.
- * @throws UsageError also for an empty one: a key without a lease would stay for ever.
+ * Parses a hexadecimal lease id.
+ * @throws UsageError also if the id is empty, because the key would then never expire.
  */
 export function leaseOf(text: string): Uint8Array {
-  if (text === "") throw new UsageError("the id of the lease is empty");
+  if (text === "") throw new UsageError("the lease id is empty");
   return bytesOf(text, { hex: true });
 }
 
 /**
- * For scripts.
- * @throws Error when the notation can't express `bytes`.
+ * Encodes bytes losslessly, for machine-readable output.
+ * @throws Error if the notation can't represent `bytes`.
  */
 export function textOf(bytes: Buffer, notation: Notation): string {
   if (notation.hex === true) return bytes.toString("hex");
@@ -46,7 +46,7 @@ export function textOf(bytes: Buffer, notation: Notation): string {
   throw new Error(`${escapeBytes(bytes.subarray(0, 100))} is not UTF-8; use --hex or --escaped`);
 }
 
-/** For people: on one line, and with nothing in it that controls the terminal. */
+/** Formats bytes for display on a single line, with terminal control characters escaped. */
 export function shown(bytes: Buffer, notation: Notation): string {
   const isText = notation.hex !== true && notation.escaped !== true && isUtf8(bytes);
   if (isText) return escapeControls(bytes.toString("utf8"));

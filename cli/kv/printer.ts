@@ -1,19 +1,19 @@
-/** Prints what `mprpc kv` has found: as tables for people, or as one JSON object on each line for scripts. */
+/** Prints the results of `mprpc kv` as tables, or as one JSON object per line. */
 import type { KeyValue, WatchEvent } from "../../clerk/index.js";
 import type { Terminal } from "../../lib/commandLine.js";
 import { escapeBytes, printableJson } from "../../lib/escape.js";
 import { shown, textOf, type Notation } from "./notation.js";
 
-/** An entry of a list without values has none. */
+/** The value is undefined in keys-only listings. */
 type FoundEntry = KeyValue<Buffer | undefined>;
 
-/** So many rows get columns of the same widths. */
+/** Rows are printed in batches of this size, with column widths computed per batch. */
 const rowsTogether = 500;
 
 export class Printer {
   readonly #terminal: Terminal;
   readonly #notation: Notation;
-  /** The widths of all columns but the last one, which has the values. Written by `#table`. */
+  /** Widths of all columns except the last, which holds the values. Updated by `#table`. */
   readonly #widths: number[] = [];
 
   constructor(terminal: Terminal, notation: Notation) {
@@ -21,7 +21,7 @@ export class Printer {
     this.#notation = notation;
   }
 
-  /** Only the value, so that another program gets it unchanged. */
+  /** Prints only the value, so that it can be piped to another command unchanged. */
   async value(value: Buffer): Promise<void> {
     const { hex, escaped } = this.#notation;
     if (hex === true) await this.#terminal.writeOut(`${value.toString("hex")}\n`);
@@ -32,7 +32,7 @@ export class Printer {
     }
   }
 
-  /** As a shell would set them, so that other commands can use them. */
+  /** Prints `NAME=value` lines in shell assignment syntax. */
   async facts(facts: Readonly<Record<string, string>>): Promise<void> {
     const lines = Object.entries(facts).map(([name, value]) => `${name}=${value}\n`);
     await this.#terminal.writeOut(lines.join(""));
@@ -50,7 +50,7 @@ export class Printer {
   }
 
   async event(event: WatchEvent<Buffer>): Promise<void> {
-    // As wide as the longest event.
+    // "event " is padded to the longest event type, "delete".
     const heading = ["revision", "event ", "key", "value"];
     const rows = this.#widths.length === 0 ? [heading] : [];
     const { type, revision } = event;

@@ -1,4 +1,4 @@
-/** `mprpc kv txn`: a transaction that is written as JSON. */
+/** `mprpc kv txn`: parses a transaction from JSON. */
 import type { KeyValue, Key, KeyRange, Namespace, Transaction } from "../../clerk/index.js";
 import { UsageError } from "../../lib/commandLine.js";
 import { messageOf } from "../../lib/errors.js";
@@ -14,8 +14,8 @@ type Steps<OtherwiseReads extends Reads = []> = Transaction<
 >;
 
 /**
- * Builds the transaction `{"if": [...], "do": [...], "else": [...]}`, see the help of `mprpc kv`.
- * @throws UsageError that quotes what is wrong.
+ * Builds a transaction from `{"if": [...], "do": [...], "else": [...]}`; see `mprpc kv --help`.
+ * @throws UsageError quoting the invalid part.
  */
 export function transactionOf(clerk: Namespace, json: string, notation: Notation): Steps<Reads> {
   const transaction: Steps = clerk.transaction();
@@ -29,7 +29,7 @@ export function transactionOf(clerk: Namespace, json: string, notation: Notation
   });
 }
 
-/** Checks only what the Clerk does not check. */
+/** Validates only the JSON structure; the Clerk validates the rest. */
 class Reader {
   readonly #notation: Notation;
 
@@ -74,7 +74,7 @@ class Reader {
     }
   }
 
-  /** A key, or a range. */
+  /** Parses a key or a range. */
   #target(target: unknown): Key | KeyRange {
     if (typeof target === "string") return this.#bytes(target);
     const range = objectOf(target, { prefix: "string", from: "string", to: "string" });
@@ -97,11 +97,11 @@ function parse(json: string): unknown {
   try {
     return JSON.parse(json);
   } catch (error) {
-    throw new UsageError(`the transaction is not JSON: ${messageOf(error)}`, { cause: error });
+    throw new UsageError(`the transaction is not valid JSON: ${messageOf(error)}`, { cause: error });
   }
 }
 
-/** An object without other fields than those in `types`. */
+/** Checks that `value` is an object whose fields are all listed in `types`, with matching types. */
 function objectOf(value: unknown, types: Readonly<Record<string, string>>) {
   const isObject = typeof value === "object" && value !== null && !Array.isArray(value);
   const fields: Record<string, unknown> = isObject ? { ...value } : {};

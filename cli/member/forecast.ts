@@ -1,4 +1,4 @@
-/** How many failures a cluster survives, now and after a change. */
+/** Computes a cluster's fault tolerance before and after a membership change. */
 import type { Members } from "../../clerk/calls/members.js";
 import type { Clerk } from "../../clerk/clerk.js";
 import { getQuorum, Reachability, type FaultTolerance } from "../../kvserver/admin/reachability.js";
@@ -9,13 +9,13 @@ export interface ClusterState {
 }
 
 export interface Change {
-  /** The learner that becomes a voter, or "new" for a new node, which is assumed to reach all others. */
+  /** Id of the learner to promote, or "new" for a new node, which is assumed to reach all peers. */
   readonly adds?: number | "new";
-  /** The id of a member that leaves. */
+  /** Id of the member to remove. */
   readonly removes?: number;
 }
 
-/** @param known the members, if the caller has just listed them. */
+/** @param known the member list, if the caller has just fetched it. */
 export async function fetchClusterState(
   clerk: Clerk,
   options: { readonly timeoutMs?: number },
@@ -24,7 +24,7 @@ export async function fetchClusterState(
   const list = known ?? (await clerk.members.list(options));
   const reachability = new Reachability(await clerk.status({ ...options, probe: true }));
   if (list.leader !== undefined) return { list, reachability };
-  // No leader has listed the members. It may be a C++ node, or out of this client's reach.
+  // The member list did not come from the leader, which may be a C++ node or unreachable from this client.
   const leader = reachability.nodes.find(({ cppRole }) => cppRole === "leader")?.id;
   const members = list.members.map((each) => ({
     ...each,
@@ -48,25 +48,25 @@ function getFaultTolerance(state: ClusterState, { adds, removes }: Change = {}):
   const voters = [...getVoters(list), ...promoted].filter((id) => id !== removes);
   const newVoterCount = adds === undefined ? 0 : 1 - promoted.length;
   const { min, max } = reachability.getFaultTolerance(voters, newVoterCount);
-  // The member list names the silent nodes even to a client that may not see the links.
+  // The member list reports unreachable nodes even to clients without permission to see link status.
   const spare = newVoterCount - getQuorum(voters.length + newVoterCount);
   const limit = spare + voters.filter((id) => !isSilent(id)).length;
   return { min: Math.min(min, limit), max: Math.min(max, limit) };
 }
 
-/** Such as "2 of 3 voters answer: the cluster survives no further failure." */
+/** Returns a summary such as "2 of 3 voters are reachable: the cluster tolerates no further failure." */
 export function summaryOf(state: ClusterState): string {
   const voters = state.list.members.filter(({ role }) => role === "voter");
   const up = voters.filter(({ answers }) => answers === true).map(({ id }) => id);
   const isPartitioned = state.reachability.brokenLinks.some(
     ({ from, to }) => up.includes(from) && up.includes(to),
   );
-  const but = isPartitioned ? ', but some do not reach each other (see "mprpc doctor")' : "";
+  const but = isPartitioned ? ', but some can\'t reach each other (see "mprpc doctor")' : "";
   const outlook = describe(getFaultTolerance(state), up.length < voters.length);
-  return `${up.length} of ${voters.length} voters answer${but}: the cluster ${outlook}.`;
+  return `${up.length} of ${voters.length} voters are reachable${but}: the cluster ${outlook}.`;
 }
 
-/** What a change does, as a sentence, and whether the cluster may survive fewer failures afterwards. */
+/** Describes the effect of a change, and reports whether it may reduce the fault tolerance. */
 export function forecast(state: ClusterState, change: Change): { text: string; isWorse: boolean } {
   const now = getFaultTolerance(state);
   const then = getFaultTolerance(state, change);
@@ -80,6 +80,6 @@ export function forecast(state: ClusterState, change: Change): { text: string; i
 function describe({ min, max }: FaultTolerance, isFurther = false): string {
   if (max < 0) return "has no connected quorum";
   const further = isFurther ? "further " : "";
-  if (max === 0) return `survives no ${further}failure`;
-  return `survives ${min < max ? "at most " : ""}${max} ${further}${max === 1 ? "failure" : "failures"}`;
+  if (max === 0) return `tolerates no ${further}failure`;
+  return `tolerates ${min < max ? "at most " : ""}${max} ${further}${max === 1 ? "failure" : "failures"}`;
 }

@@ -3,17 +3,16 @@ import type { Clerk, ClerkError, Lock } from "mprpc-raft/clerk";
 
 export interface CronJob {
   readonly name: string;
-  /** The job runs at all multiples of this time since 1970, such as each full hour. */
+  /** Interval between runs. Runs are aligned to the Unix epoch, so 3,600,000 means on the hour. */
   readonly everyMs: number;
-  /** Must end soon when `signal` is aborted, because another process runs the job from then on. */
+  /** Must return promptly when `signal` is aborted, because another process then takes over the job. */
   readonly run: (signal: AbortSignal) => Promise<void>;
 }
 
 const dayMs = 86_400_000;
 
 /**
- * Runs a job at regular times in one of all processes that call this. When that process ends, the next one
- * takes over.
+ * Runs a job periodically in exactly one of the calling processes. If that process exits, another takes over.
  *
  *     const hourMs = 3_600_000;
  *     await runCronJob(clerk, { name: "invoices", everyMs: hourMs, run: sendInvoices }, signal);
@@ -29,7 +28,7 @@ export async function runCronJob(clerk: Clerk, job: CronJob, signal: AbortSignal
     try {
       await runWhileHeld(clerk, job, lock);
     } catch (error) {
-      // Without the lock, the job was right to fail.
+      // Errors are expected once the lock has been lost.
       if (!lock.signal.aborted) throw error;
     } finally {
       signal.removeEventListener("abort", release);
@@ -38,7 +37,7 @@ export async function runCronJob(clerk: Clerk, job: CronJob, signal: AbortSignal
   }
 }
 
-/** Otherwise the job would never run again after the cluster was away for a while. */
+/** Swallows connectivity errors, so that the job resumes after a cluster outage. */
 function ignoreOutage(error: unknown): undefined {
   const { code } = error as ClerkError;
   if (code !== "TIMEOUT" && code !== "UNREACHABLE") throw error;
@@ -48,14 +47,14 @@ async function runWhileHeld(clerk: Clerk, job: CronJob, lock: Lock): Promise<voi
   const key = `cron/${job.name}/last`;
   let last = Number((await clerk.getString(key)) ?? Date.now());
   for (;;) {
-    // If no process was there at the time, the job runs now, but only once.
+    // If scheduled runs were missed, the job runs immediately, but only once.
     const next = (Math.floor(last / job.everyMs) + 1) * job.everyMs;
-    // A timer may fire before the clock of the machine has got there, and can't wait for more than 24 days.
+    // Loop because a timer can fire early relative to the wall clock, and its delay is limited to 24 days.
     for (let ms = next - Date.now(); ms > 0; ms = next - Date.now())
       await sleep(Math.min(ms, dayMs), undefined, { signal: lock.signal });
     last = Date.now();
-    // Written before the job runs, so that no time counts twice. If the process dies meanwhile, this run is
-    // lost. To repeat it instead, write this after the job.
+    // Recording the run first gives at-most-once semantics: if the process crashes, this run is lost. For at-least-once
+    // semantics, record it after the job.
     const noted = await clerk.transaction().holding(lock).put(key, `${last}`).commit();
     if (!noted.ok) return;
     await job.run(lock.signal);

@@ -2,14 +2,14 @@ import { createHash } from "node:crypto";
 import { text, type Clerk } from "mprpc-raft/clerk";
 
 export interface Flag {
-  /** So many of 100 users have the feature, and always the same ones. */
+  /** Percentage of users who get the feature. The selection is deterministic. */
   readonly percent?: number;
-  /** These users have it in any case. */
+  /** Users who get the feature regardless of `percent`. */
   readonly users?: readonly string[];
 }
 
 /**
- * Features that can be turned on and off for some users while all servers run:
+ * Feature flags that can be toggled per user without restarting the servers:
  *
  *     mprpc kv put flag/new-checkout '{"percent": 10, "users": ["ada"]}'
  *
@@ -17,7 +17,7 @@ export interface Flag {
  *     void flags.follow(clerk, signal).catch(report);
  *     if (flags.isOn("new-checkout", user.id)) ...
  *
- * `isOn` asks nobody: each process has all flags in memory. Features without a flag are off.
+ * `isOn` sends no request: each process caches all flags in memory. Features without a flag are off.
  */
 export class FeatureFlags {
   readonly #flags = new Map<string, Flag>();
@@ -25,7 +25,7 @@ export class FeatureFlags {
   isOn(feature: string, user: string): boolean {
     const { percent = 0, users = [] } = this.#flags.get(feature) ?? {};
     if (users.includes(user)) return true;
-    // Each feature begins with other users, so that not always the same ones try what is new.
+    // Hash the feature name too, so that each rollout starts with a different set of users.
     const digest = createHash("sha256").update(`${feature}/${user}`).digest();
     return digest.readUInt32BE() / 2 ** 32 < percent / 100;
   }
@@ -48,8 +48,8 @@ export class FeatureFlags {
     try {
       this.#flags.set(name, JSON.parse(value) as Flag);
     } catch (error) {
-      // A typing error must not stop all flags: this one stays as it was.
-      console.error(`flag/${name} has a value that can't be used:`, error);
+      // One malformed flag must not stop the watch, so keep its previous value.
+      console.error(`flag/${name} has an invalid value:`, error);
     }
   }
 }

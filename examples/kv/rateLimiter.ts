@@ -1,14 +1,14 @@
 import type { Clerk } from "mprpc-raft/clerk";
 
 export interface RateLimit {
-  /** How many requests are allowed in each window. */
+  /** Maximum number of requests per window. */
   readonly maxRequests: number;
-  /** A client's window begins with its first request. */
+  /** Window length. A client's window starts with its first request. */
   readonly windowMs: number;
 }
 
 /**
- * Counts a request of `client`, and returns whether it is allowed. All processes count together.
+ * Counts a request from `client` and returns whether it is allowed. The counter is shared by all processes.
  *
  *     if (!(await isAllowed(clerk, request.ip, { maxRequests: 100, windowMs: 60_000 })))
  *       return reply.status(429).send("too many requests");
@@ -21,7 +21,7 @@ export async function isAllowed(
   const key = `rate/${client}`;
   const counted = await clerk
     .transaction()
-    // The first request starts the window: the key deletes itself at its end.
+    // The first request creates the counter, which expires at the end of the window.
     .check(key, null)
     .put(key, "1", { ttlMs: windowMs })
     .otherwise((steps) => steps.add(key, 1).read(key))

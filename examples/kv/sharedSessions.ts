@@ -10,8 +10,8 @@ declare module "express-session" {
 }
 
 /**
- * A web server that counts the visits of each browser. Any number of them can stand behind a load balancer:
- * all know all sessions, and none is lost when a server ends.
+ * A web server that counts visits per browser. Any number of instances can run behind a load balancer: they share all
+ * sessions, and sessions survive a server restart.
  *
  *     webServer(clerk, process.env.SESSION_SECRET).listen(8080);
  *
@@ -27,14 +27,14 @@ export function webServer(clerk: Clerk, secret: string): Server {
   });
   return createServer((request, response) => {
     const answer = (error?: unknown): void => {
-      if (error !== undefined) response.writeHead(503).end("sessions can't be read now\n");
+      if (error !== undefined) response.writeHead(503).end("session store unavailable\n");
       else {
         const { session: own } = request as unknown as { session: session.SessionData };
         own.visits = (own.visits ?? 0) + 1;
         response.end(`visit ${own.visits}\n`);
       }
     };
-    // The middleware needs no more of Express than Node's own objects have.
+    // The middleware works with plain Node.js request and response objects.
     sessions(request as never, response as never, answer);
   });
 }

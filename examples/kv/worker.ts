@@ -1,13 +1,13 @@
 import type { Clerk, ClerkError, Transaction } from "mprpc-raft/clerk";
 
 export interface Worker {
-  /** All processes with the same name are candidates. */
+  /** Election name. All processes that use the same name are candidates. */
   readonly name: string;
-  /** What others see of this process while it leads, such as its address: `clerk.election(name).leader()`. */
+  /** The value that `clerk.election(name).leader()` returns while this process is the leader. */
   readonly address: string;
   /**
-   * Works until `signal` is aborted. `ifLeading` begins a transaction that does nothing if somebody else leads
-   * by now, as after a long pause of this process.
+   * Runs until `signal` is aborted. `ifLeading` starts a fenced transaction, which has no effect if this process has
+   * lost leadership, for example after a long pause.
    */
   readonly work: (
     signal: AbortSignal,
@@ -16,16 +16,16 @@ export interface Worker {
 }
 
 /**
- * Works in one of all processes that call this. When that process ends or loses the cluster, another one is
- * elected.
+ * Elects one of the calling processes to run `work`. If that process exits or loses its connection to the cluster,
+ * another is elected.
  *
  *     const work = async (signal, ifLeading) => {
- *       for await (const order of ordersOf(queue, signal))
+ *       for await (const order of readOrders(queue, signal))
  *         await ifLeading().put(`order/${order.id}`, "packed").commit();
  *     };
  *     await leadAndWork(clerk, { name: "packing", address: "10.0.0.7:4000", work }, signal);
  *
- * The promise resolves when `work` has ended by itself, and rejects when `signal` is aborted.
+ * The promise resolves when `work` completes normally, and rejects when `signal` is aborted.
  */
 export async function leadAndWork(
   clerk: Clerk,
@@ -41,7 +41,7 @@ export async function leadAndWork(
       await work(mayWork, () => clerk.transaction().holding(leadership));
       if (!mayWork.aborted) return;
     } catch (error) {
-      // Who has lost the election was right to stop, and is a candidate again.
+      // Errors are expected once leadership has been lost. Campaign again.
       if (!mayWork.aborted) throw error;
     } finally {
       await leadership.resign();
@@ -49,7 +49,7 @@ export async function leadAndWork(
   }
 }
 
-/** Otherwise nobody would work any more after the cluster was away for a while. */
+/** Swallows connectivity errors, so that the campaign resumes after a cluster outage. */
 function ignoreOutage(error: unknown): undefined {
   const { code } = error as ClerkError;
   if (code !== "TIMEOUT" && code !== "UNREACHABLE") throw error;
