@@ -30,22 +30,22 @@ export type { NodeStatus };
 
 /**
  * Some or all nodes of the cluster: an array of "host:port" or `{ host, port }`, an object with such an array in
- * `nodes`, a string such as "10.0.0.1:29016,10.0.0.2:29016", or the path of a config file.
- * The Clerk learns of the other nodes from the cluster.
+ * `nodes`, a string such as "10.0.0.1:29016,10.0.0.2:29016", or the path of a config file. The Clerk discovers the
+ * remaining nodes automatically.
  */
 export type ClerkNodes = Addresses | { readonly nodes: Addresses } | string;
 
 type Addresses = readonly (ClerkNode | string)[];
 
-/** Options that are left out or undefined have their defaults. */
+/** Omitted or undefined options take their default values. */
 type Given<Options> = { readonly [Name in keyof Options]?: Options[Name] | undefined };
 
 export interface ClerkSettings extends Given<ClerkOptions>, Security {
-  /** Options of the channels. `maxRequestBytes` also limits the size of key and value together. */
+  /** RPC channel options. `maxRequestBytes` also limits the combined size of a key and its value. */
   readonly rpc?: Given<RpcOptions> | undefined;
   /**
-   * Makes the stub of one node. Default: a `RaftServerRpcUtil` over TCP. `node` is the first address of the
-   * node, and `addresses` has all that are known now.
+   * Creates the stub for one node. Default: a `RaftServerRpcUtil` over TCP. `node` is the node's first address, and
+   * `addresses` returns all of its currently known addresses.
    */
   readonly connect?:
     | ((node: ClerkNode, rpc: RpcOptions, addresses: () => readonly ClerkNode[]) => ServerNode)
@@ -64,14 +64,14 @@ const settingNames: OptionNames<ClerkSettings> = {
 };
 
 export interface StatusOptions {
-  /** Ask only the node with this id. */
+  /** Query only the node with this id. */
   readonly node?: number | undefined;
   /**
    * Let each node probe its peers and report the results in `status.Links`, and detect C++ nodes (`cppRole`). If a node
    * is unresponsive, this takes up to 2 seconds longer than `timeoutMs`. Default: false.
    */
   readonly probe?: boolean | undefined;
-  /** How long to wait for each node. Default: the Clerk's `attemptTimeoutMs`. */
+  /** Timeout per node. Default: the Clerk's `attemptTimeoutMs`. */
   readonly timeoutMs?: number | undefined;
 }
 
@@ -82,20 +82,19 @@ const statusOptionNames: OptionNames<StatusOptions> = {
 };
 
 /**
- * The client of the key-value store. Up to `maxQueuedCalls` calls may wait at once. Each write takes effect
- * at most once, however often it is sent. Calls that run at the same time have no order: await a
- * put before a call that must come after it.
+ * Client of the key-value store. Up to `maxQueuedCalls` calls can be queued. Each write is applied at most once,
+ * regardless of retries. Concurrent calls are unordered: await a put before starting a call that depends on it.
  *
  *     const clerk = new Clerk("config/nodes.conf");
  *     await clerk.put("x", "1");
- *     const value = await clerk.getString("x"); // undefined if there is no such key
+ *     const value = await clerk.getString("x"); // undefined if the key does not exist
  *     await clerk.close();
  *
- * Keys and values are bytes; strings are encoded as UTF-8. Byte arrays must not change before the call
- * has ended. Every failure is a `ClerkError`, which says of a write whether it may have happened.
+ * Keys and values are bytes; strings are encoded as UTF-8. Do not modify a byte array until its call has settled. Calls
+ * fail with a `ClerkError`, whose `mayHaveHappened` reports whether a write may have been applied.
  *
- * The store has a revision, which grows by one with each write that changes something. It orders all
- * writes, tells whether a key has changed since it was read, and says from where a watch goes on:
+ * Every write that modifies the store increments its revision. Revisions order all writes, detect concurrent
+ * modifications, and mark the position from which a watch resumes:
  *
  *     const entry = await clerk.getEntry("x");
  *     const changed = await clerk
@@ -103,14 +102,14 @@ const statusOptionNames: OptionNames<StatusOptions> = {
  *       .check("x", entry?.revision ?? null)
  *       .put("x", "2")
  *       .commit();
- *     if (!changed.ok) console.log("somebody else was faster");
+ *     if (!changed.ok) console.log("x was modified concurrently");
  *
- * In a cluster with C++ nodes, only single puts, appends and gets work, and the revision is always 1.
- * Everything else fails with NOT_SUPPORTED.
+ * A cluster in C++-compatible mode supports only single puts, appends and gets, and always reports revision 1. All
+ * other calls fail with NOT_SUPPORTED.
  */
 export class Clerk extends Namespace {
   declare readonly [Symbol.asyncDispose]: () => Promise<void>;
-  /** The nodes of the cluster, and how to change them. */
+  /** Lists and changes the cluster's members. */
   readonly members: ClusterMembers;
   readonly #calls: Calls;
   readonly #leases: Leases;
@@ -122,9 +121,9 @@ export class Clerk extends Namespace {
   }
 
   /**
-   * Makes no connection; the first call does.
-   * @throws ConfigError for a node list that can't be read.
-   * @throws ClerkError INVALID_ARGUMENT for an empty list, an invalid address, or an option that is unknown or out of range.
+   * Connects lazily, on the first call.
+   * @throws ConfigError if the config file can't be read.
+   * @throws ClerkError INVALID_ARGUMENT for an empty list, an invalid address, or an unknown or out-of-range option.
    */
   constructor(nodes: ClerkNodes, settings: ClerkSettings = {}) {
     checkOptions("Clerk", settings, settingNames);
@@ -150,20 +149,20 @@ export class Clerk extends Namespace {
     this.#leases = leases;
   }
 
-  /** Asks each node for its status. The results are in the order of the ids. */
+  /** Returns the status of each node, ordered by node id. */
   async status(options: StatusOptions = {}): Promise<NodeStatus[]> {
     checkOptions("status", options, statusOptionNames);
     const { node: id, probe = false } = options;
     const waitMs = checkTimeout(options.timeoutMs ?? this.#calls.options.attemptTimeoutMs);
     const timeoutMs = waitMs + (probe ? probeTimeoutMs : 0);
     const { table } = this.#calls;
-    // Nodes that the Clerk was not given are asked, too. Old clusters can't name their members.
+    // Discover the members, so that all of them are queried. Not every cluster supports listing them.
     const learnMembers = (): Promise<unknown> => this.members.list({ timeoutMs }).catch(() => {});
     if (id !== undefined) {
       if (table.find(id) === undefined) await learnMembers();
       const node = table.find(id);
       if (node !== undefined) return [await this.#nodeStatus(node, timeoutMs, probe)];
-      throw new ClerkError("INVALID_ARGUMENT", `there is no node ${id}`);
+      throw new ClerkError("INVALID_ARGUMENT", `node ${id} is not a member of the cluster`);
     }
     const statuses = new Map<KnownNode, Promise<NodeStatus>>();
     const askAll = (): Promise<NodeStatus>[] =>
@@ -178,8 +177,8 @@ export class Clerk extends Namespace {
   }
 
   /**
-   * Ends the leases, so that others can have the locks at once, and closes the connections. Running calls
-   * reject with CLOSED. Safe to repeat.
+   * Revokes all leases, which releases their locks immediately, and closes the connections. Pending calls reject with
+   * CLOSED. Idempotent.
    */
   async close(): Promise<void> {
     if (!this.#leases.isIdle) await this.#leases.close();
@@ -207,11 +206,11 @@ function connectOverTcp(
 }
 
 /**
- * @throws ConfigError for a node list that can't be read.
- * @throws ClerkError INVALID_ARGUMENT for an empty list or a wrong address.
+ * @throws ConfigError if the config file can't be read.
+ * @throws ClerkError INVALID_ARGUMENT for an empty list or an invalid address.
  */
 export function listNodes(nodes: ClerkNodes): readonly ClerkNode[] {
-  if (!nodes) throw new ClerkError("INVALID_ARGUMENT", "the node list is missing");
+  if (!nodes) throw new ClerkError("INVALID_ARGUMENT", "no nodes were specified");
   if (typeof nodes === "string") {
     const addresses = nodes.split(",");
     const hasPort = addresses.some((address) => /:\d+\s*$/.test(address));
@@ -220,14 +219,14 @@ export function listNodes(nodes: ClerkNodes): readonly ClerkNode[] {
       : MprpcConfig.loadFile(nodes).nodes;
   }
   const list = Array.isArray(nodes) ? nodes : unwrapNodes(nodes as { readonly nodes: Addresses });
-  if (list.length === 0) throw invalidArgument("the node list is empty");
+  if (list.length === 0) throw invalidArgument("the list of nodes is empty");
   return list.map(toClerkNode);
 }
 
 function unwrapNodes(owner: { readonly nodes: Addresses }): Addresses {
   if (!Array.isArray(owner.nodes))
     throw invalidArgument(`the first argument must list the nodes, such as ["10.0.0.1:29016"]`);
-  // An instance of a class, such as a test cluster, may have any other fields.
+  // Check only plain objects for misplaced settings: a class instance, such as a test cluster, may have any fields.
   const names = owner.constructor.name === "Object" ? Object.keys(owner) : [];
   const setting = names.find((name) => Object.hasOwn(settingNames, name));
   if (setting === undefined) return owner.nodes as Addresses;
@@ -252,7 +251,10 @@ function clerkOptionsOf(given: Given<ClerkOptions>): ClerkOptions {
     const value = given[name];
     if (value === undefined) continue;
     if (typeof value !== "number" || !(value > 0)) {
-      throw new ClerkError("INVALID_ARGUMENT", `${name} must be above 0, not ${shown(value)}`);
+      throw new ClerkError(
+        "INVALID_ARGUMENT",
+        `${name} must be greater than 0, not ${shown(value)}`,
+      );
     }
     options[name] = value;
   }

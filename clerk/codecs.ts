@@ -1,32 +1,32 @@
 import { isPromise } from "node:util/types";
 
-/** How a namespace turns the values of an application into bytes, and back. */
+/** Converts between application values and the bytes that are stored. */
 export interface ValueCodec<In, Out = In> {
   encode(value: In): string | Uint8Array;
-  /** `bytes` belong to the caller, and may be kept. */
+  /** The codec owns `bytes` and may retain them. */
   decode(bytes: Buffer): Out;
 }
 
-/** Values are bytes; strings are encoded as UTF-8. This is how a Clerk begins. */
+/** The default codec: values are bytes, and strings are encoded as UTF-8. */
 export const bytes: ValueCodec<string | Uint8Array, Buffer> = {
   encode: (value) => value,
   decode: (value) => value,
 };
 
-/** Values are strings. */
+/** Values are UTF-8 strings. */
 export const text: ValueCodec<string> = {
   encode: (value) => value,
   decode: (value) => value.toString("utf8"),
 };
 
-/** Values are kept as JSON. `T` is not checked when a value is read. */
+/** Values are stored as JSON. Decoded values are not validated against `T`. */
 export function json<T>(): ValueCodec<T> {
   return {
     encode(value) {
-      // Its JSON would be {}.
+      // A promise would silently serialize as {}.
       if (isPromise(value)) throw new TypeError("the value is a promise: await it first");
       const encoded = JSON.stringify(value) as string | undefined;
-      if (encoded === undefined) throw new TypeError("JSON has no such value");
+      if (encoded === undefined) throw new TypeError("the value is not JSON-serializable");
       return encoded;
     },
     decode: (value) => JSON.parse(value.toString("utf8")) as T,

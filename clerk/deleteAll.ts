@@ -3,7 +3,7 @@ import { ClerkError } from "./errors.js";
 import type { Deleted, Namespace } from "./namespace.js";
 import type { Key, KeyRange } from "./view.js";
 
-/** Deletes a key or a range, in several steps if it has more keys than one write can delete. */
+/** Deletes a key or a range, in batches if it exceeds the per-write key limit. */
 export async function deleteAll(
   keys: Pick<Namespace<never, unknown>, "delete" | "list">,
   target: Key | KeyRange,
@@ -19,7 +19,7 @@ async function deleteInSteps(
   keys: Pick<Namespace<never, unknown>, "delete" | "list">,
   target: Key | KeyRange,
 ): Promise<Deleted> {
-  // Others may add keys between a list and its deletion.
+  // Leave headroom for keys that other clients add between listing a batch and deleting it.
   const limit = replicated.maxKeysPerWrite / 2;
   let deleted = { count: 0, revision: 0 };
   try {
@@ -35,9 +35,9 @@ async function deleteInSteps(
   }
 }
 
-/** The failed step alone would say that nothing was deleted. */
+/** Reports the partial deletion, because the failed batch's error alone would imply that nothing was deleted. */
 function afterDeleting(count: number, error: unknown): unknown {
   if (!(error instanceof ClerkError)) return error;
-  const explanation = `${count} keys were deleted, but not all: ${error.message}`;
+  const explanation = `the range was only partially deleted (${count} keys): ${error.message}`;
   return new ClerkError(error.code, explanation, { mayHaveHappened: true, cause: error });
 }

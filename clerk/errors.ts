@@ -1,51 +1,51 @@
 import { shown } from "../lib/errors.js";
 import { checkOptionNames } from "../lib/optionNames.js";
 
-/** Why a call of the Clerk can fail. Codes are stable. */
+/** Error codes of the Clerk, with their message prefixes. The codes are stable. */
 export const clerkErrorCodes = {
-  /** A key, value, option or node list is invalid. */
+  /** A key, value, option or node address is invalid. */
   INVALID_ARGUMENT: "invalid argument",
-  /** A value in the store is none that the codec of the namespace can read. */
+  /** The namespace's codec failed to decode a stored value. */
   UNDECODABLE: "the value can't be decoded",
-  /** Key and value are too large for one request, or a value is too large for a reply. */
+  /** The request or the response exceeds the size limit. */
   TOO_LARGE: "too large",
-  /** The data has reached its limit (`maxDataBytes`). Deletions are still possible. */
-  STORE_FULL: "the cluster takes no more data",
-  /** Ranges hold more than 10,000 keys, or a lease 8,192. Nothing was changed: do it in several steps. */
+  /** The store has reached its quota (`maxDataBytes`). Deletes are still accepted. */
+  STORE_FULL: "storage quota exceeded",
+  /** A write would affect over 10,000 keys, or a lease would hold over 8,192. Nothing was changed: use batches. */
   TOO_MANY_KEYS: "too many keys for one transaction or lease",
-  /** An append or add would have made a value larger than the limit. Nothing was changed. */
+  /** An append or add would exceed the value size limit. Nothing was changed. */
   VALUE_TOO_LARGE: "the value would become too large",
-  /** An add found a value that is no whole number, or the sum is beyond 2^53 - 1. Nothing was changed. */
+  /** The target of an add is not an integer, or the sum exceeds 2^53 - 1. Nothing was changed. */
   NOT_A_NUMBER: "not a number",
-  /** A put named a lease that has ended or never existed. Nothing was changed. */
-  LEASE_NOT_FOUND: "there is no such lease",
-  /** A lease was created twice under one id. Nothing was changed. */
-  LEASE_EXISTS: "there is such a lease already",
-  /** A lock or lease has ended, or may end soon because the cluster did not answer in time. */
-  LEASE_EXPIRED: "the lease has ended",
-  /** The store remembers only its latest changes, and no longer this revision. */
-  COMPACTED: "the store no longer remembers this revision",
-  /** A read asked for a revision that the store has not reached. */
-  FUTURE_REVISION: "the store has not reached this revision",
-  /** The cluster has C++ nodes or nodes of an older version, which can't do this. */
+  /** A put referred to an expired, revoked or unknown lease. Nothing was changed. */
+  LEASE_NOT_FOUND: "lease not found",
+  /** A lease with this id already exists. Nothing was changed. */
+  LEASE_EXISTS: "lease already exists",
+  /** A lock or lease has expired or was revoked, or may expire soon because it could not be renewed in time. */
+  LEASE_EXPIRED: "lease expired",
+  /** The requested revision is older than the retained history. */
+  COMPACTED: "the revision has been compacted",
+  /** The requested revision is newer than the store's current revision. */
+  FUTURE_REVISION: "the revision is in the future",
+  /** The operation is unavailable in C++-compatible mode or at the current cluster version. */
   NOT_SUPPORTED: "not supported by all nodes of the cluster",
-  /** `maxQueuedCalls` calls are waiting already. */
-  QUEUE_FULL: "too many calls are waiting on this Clerk",
-  /** The user has no right to do this, or the client has not shown which user it is. */
+  /** The queue already holds `maxQueuedCalls` calls. */
+  QUEUE_FULL: "the Clerk's call queue is full",
+  /** The user lacks the required permission, or the client has not authenticated. */
   PERMISSION_DENIED: "permission denied",
-  /** The user does not exist, or its password is wrong or no longer valid. */
-  UNAUTHENTICATED: "the login failed",
-  /** A node refused the call, and would refuse it again. */
-  REJECTED: "the node refused",
-  /** The deadline passed, and the call has reached no node. */
+  /** The user does not exist, or the password is incorrect or has been revoked. */
+  UNAUTHENTICATED: "authentication failed",
+  /** A node rejected the call, and retrying would not help. */
+  REJECTED: "request rejected",
+  /** The deadline was exceeded before the call reached any node. */
   UNREACHABLE: "no node could be reached before the deadline",
-  /** The deadline passed. */
-  TIMEOUT: "the deadline passed",
+  /** The deadline was exceeded. */
+  TIMEOUT: "deadline exceeded",
   /** The call's AbortSignal was aborted. */
   CANCELLED: "cancelled by its AbortSignal",
   /** The Clerk was closed before or during the call. */
   CLOSED: "the Clerk is closed",
-  /** The cluster forgot the session while it was unknown whether an earlier attempt had succeeded. */
+  /** The session expired while the outcome of an earlier attempt was unknown, so the write can't be retried safely. */
   SESSION_EXPIRED: "the session expired",
 } as const;
 
@@ -61,8 +61,8 @@ export class ClerkError extends Error {
   override readonly name = "ClerkError";
   readonly code: ClerkErrorCode;
   /**
-   * False: the write did not happen and never will. True: the write may have happened or may still
-   * happen, but not twice. Always false for a read.
+   * False: the write was not applied and never will be. True: the write may have been applied or may still be, but at
+   * most once. Always false for reads.
    */
   readonly mayHaveHappened: boolean;
   /** For UNDECODABLE: the key of the value, relative to its namespace and decoded as UTF-8. */
@@ -77,18 +77,18 @@ export class ClerkError extends Error {
 }
 
 /**
- * True when no node could be reached in time. A watch or a wait for a lock that has already begun goes on after such
- * an error, because the cluster may be back soon.
+ * Returns whether the error is a transient failure to reach the cluster. Established watches and lock waits retry after
+ * such errors.
  */
 export function isTemporary(error: unknown): boolean {
   if (!(error instanceof ClerkError)) return false;
   return error.code === "TIMEOUT" || error.code === "UNREACHABLE";
 }
 
-/** @throws ClerkError INVALID_ARGUMENT for anything but a safe integer from `min` on. */
+/** @throws ClerkError INVALID_ARGUMENT unless `value` is a safe integer of at least `min`. */
 export function checkWhole(value: number, min: number, name: string): void {
   if (Number.isSafeInteger(value) && value >= min) return;
-  const problem = `${name} must be a whole number from ${min} on, not ${shown(value)}`;
+  const problem = `${name} must be an integer of at least ${min}, not ${shown(value)}`;
   throw new ClerkError("INVALID_ARGUMENT", problem);
 }
 

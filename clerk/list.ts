@@ -17,16 +17,15 @@ import type { ItemSource } from "./calls/itemStream.js";
 import { checkWhole } from "./errors.js";
 import type { Key, KeyRange, View } from "./view.js";
 
-/** Which node may answer a read, and with how old a state. */
+/** Controls which node serves a read, and how stale the result may be. */
 export interface ReadSource {
   /**
-   * Ask the node that answers fastest instead of the leader. The read still sees every write that has ended
-   * before it. Default: ask the leader.
+   * Read from the node with the lowest latency instead of the leader. The read is still linearizable. Default: false.
    */
   readonly nearest?: boolean | undefined;
   /**
-   * The answer may be so many milliseconds old. Then the nearest node mostly answers without asking the leader,
-   * so that reads are fast far away from it, too. Default: 0.
+   * Maximum staleness, in milliseconds. The nearest node can then usually respond without contacting the leader, which
+   * speeds up reads in remote regions. Default: 0.
    */
   readonly maxAgeMs?: number | undefined;
 }
@@ -38,24 +37,24 @@ export function sourceOf({ nearest = false, maxAgeMs }: ReadSource): Partial<Rea
 }
 
 export interface ReadSettings {
-  /** At most so many entries, from 1 on. Default: all. */
+  /** Maximum number of entries, at least 1. Default: unlimited. */
   readonly limit?: number | undefined;
-  /** From the last key to the first. */
+  /** Return keys in descending order. */
   readonly reverse?: boolean | undefined;
 }
 
 export const readSettingNames: OptionNames<ReadSettings> = { limit: true, reverse: "boolean" };
 
-/** What to read of the store. */
+/** A key range and the options for reading it. */
 export type RangeToRead = Range & Init<Omit<RangeRead, keyof Range>>;
 
-/** A revision, and the history to which it belongs: see `WatchRequest`. */
+/** A revision and the id of the history that it belongs to; see `WatchRequest`. */
 export interface Moment {
   readonly revision: number;
   readonly history: Uint8Array;
 }
 
-/** The store's revision now. Some key or range must be named. */
+/** Fetches the store's current revision. `range` is needed only because a read requires one. */
 export function newestRevision(
   calls: Calls,
   range: Range,
@@ -66,12 +65,12 @@ export function newestRevision(
   return calls.run(() => new ReadCall("watch", request, momentOf, options));
 }
 
-/** Nodes of older versions don't tell the history. */
+/** Older nodes do not report a history id. */
 function momentOf({ revision, history = noBytes }: KvReply): Moment {
   return { revision, history: Uint8Array.from(history) };
 }
 
-/** Everything in some ranges, as it was at one revision. Default: the newest. */
+/** Reads all entries in `ranges` at a single revision, by default the latest. */
 export async function readState(
   calls: Calls,
   ranges: readonly RangeToRead[],
@@ -90,7 +89,7 @@ export async function readState(
   return { revision, history: history ?? noBytes, entries };
 }
 
-/** What a transaction would have read, too, if it had fitted into the reply. */
+/** Fetches the entries of a transaction's read that did not fit into its reply. */
 export async function readRest(
   calls: Calls,
   read: RangeToRead,
@@ -110,8 +109,8 @@ async function allOf(pages: Pages): Promise<KvEntry[]> {
 }
 
 /**
- * The entries of a range, page by page, all as they were at one revision. While the application works on
- * one page, the next one is on its way.
+ * Reads a range page by page at a single revision. The next page is prefetched while the application processes the
+ * current one.
  */
 export class Pages implements ItemSource<KvEntry> {
   readonly #calls: Calls;
@@ -123,7 +122,7 @@ export class Pages implements ItemSource<KvEntry> {
   #next: Promise<KvReply> | null;
   #read: RangeToRead;
 
-  /** @param revision 0: the newest. */
+  /** @param revision 0 for the latest. */
   constructor(
     calls: Calls,
     read: RangeToRead,
@@ -138,17 +137,17 @@ export class Pages implements ItemSource<KvEntry> {
     this.#next = this.#page();
   }
 
-  /** The revision that is read; 0 before the first page is there. */
+  /** The revision being read. For the latest revision, 0 until the first page arrives. */
   get revision(): number {
     return this.#revision;
   }
 
-  /** The `history` that came with the first page. */
+  /** The history id returned with the first page. */
   get history(): Uint8Array | undefined {
     return this.#history;
   }
 
-  /** How old the state was when the first page was read; undefined unless `maxAgeMs` was given. */
+  /** Staleness of the first page; undefined unless `maxAgeMs` was given. */
   get ageMs(): number | undefined {
     return this.#ageMs;
   }
@@ -158,7 +157,7 @@ export class Pages implements ItemSource<KvEntry> {
     const reply = await this.#next;
     const { revision, results, ageMs } = reply;
     this.#history ??= momentOf(reply).history;
-    // All other pages show the same revision.
+    // Later pages are read at the same revision, so only the first page's age matters.
     if (this.#options?.maxAgeMs !== undefined) this.#ageMs ??= ageMs;
     this.#revision = revision;
     const { entries, more } = results[0] ?? { entries: [], more: false };
@@ -167,7 +166,7 @@ export class Pages implements ItemSource<KvEntry> {
     if (rest !== null) {
       this.#read = rest;
       this.#next = this.#page();
-      // The request leaves at the end of this turn, before the application works on the entries.
+      // Yield to the event loop, so that the prefetch is sent before the application processes this page.
       await new Promise<void>((resolve) => this.#calls.environment.setTimer(0, resolve));
     }
     return entries;
@@ -180,24 +179,24 @@ export class Pages implements ItemSource<KvEntry> {
   #page(): Promise<KvReply> {
     const request = { reads: [this.#read], revision: this.#revision, ...this.#source };
     const page = this.#calls.run(() => new ReadCall("list", request, wholeReply, this.#options));
-    // `next` throws the error. If it is not called any more, nobody needs to know.
+    // Avoid an unhandled rejection if the caller stops iterating. Otherwise `next` rethrows the error.
     page.catch(() => {});
     return page;
   }
 }
 
-/** What is left to read after `entries`; null when there is nothing, or the limit is reached. */
+/** Returns the range that remains after `entries`, or null if the limit has been reached. */
 export function restOf(read: RangeToRead, entries: readonly KvEntry[]): RangeToRead | null {
   const last = entries.at(-1);
-  // Earlier reads of the transaction have filled the reply.
+  // Earlier reads in the transaction filled the reply, so the whole range remains.
   if (last === undefined) return read;
   const { limit: whole = 0 } = read;
   if (whole > 0 && whole <= entries.length) return null;
-  // 0 stands for no limit.
+  // 0 means unlimited.
   const limit = whole === 0 ? 0 : whole - entries.length;
   if (read.reverse !== true)
     return { ...read, limit, key: Buffer.concat([last.key, Uint8Array.of(0)]) };
-  // As an end, one zero byte would mean all keys. Only the empty key comes before it.
+  // A range end of "\0" would mean "all keys". Only the empty key sorts before it, so read just that.
   return { ...read, limit, end: equalBytes(last.key, endOfKeys) ? noBytes : last.key };
 }
 

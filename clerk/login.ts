@@ -1,4 +1,4 @@
-/** How the connections of a Clerk are encrypted, and how they show which user it is. */
+/** TLS and authentication settings for a Clerk's connections. */
 import { isLoopbackHost } from "../lib/loopback.js";
 import { messageOf } from "../lib/errors.js";
 import type { OptionNames } from "../lib/optionNames.js";
@@ -10,12 +10,12 @@ import { clientTlsOf, tlsFolder } from "../rpc/tls/tlsFolder.js";
 import { clientTlsOptionNames, type ClientTlsOptions } from "../rpc/tls/tlsOptions.js";
 import { checkOptions, ClerkError } from "./errors.js";
 
-/** A node checks one password at a time, and others may be waiting. */
+/** Generous, because a node verifies passwords one at a time and other logins may be queued. */
 export const loginTimeoutMs = 10_000;
 
 export interface Login {
   readonly user: string;
-  /** A password, or a token that `mprpc user` has made. */
+  /** A password, or a token created with `mprpc user`. */
   readonly password: string;
 }
 
@@ -23,18 +23,18 @@ const loginNames: OptionNames<Login> = { user: true, password: true };
 
 export interface Security {
   /**
-   * The folder with `ca.crt`, and for a user without a password also `tls.crt` and `tls.key`, as `mprpc cert`
-   * makes it; or the options for other certificates. Default: no encryption.
+   * TLS options, or a directory created by `mprpc cert` that contains `ca.crt` and, for certificate authentication,
+   * `tls.crt` and `tls.key`. Default: no encryption.
    */
   readonly tls?: string | Omit<ClientTlsOptions, "allowPlain"> | undefined;
-  /** Default: the user of the certificate, if there is one. */
+  /** Default: the user named in the client certificate, if any. */
   readonly login?: Login | undefined;
 }
 
 /**
- * The options of the channels to `nodes`.
- * @throws ClerkError INVALID_ARGUMENT when the folder can't be read, and when the password would travel through a
- *   network without encryption.
+ * Returns the TLS and credential options for channels to `nodes`.
+ * @throws ClerkError INVALID_ARGUMENT if the certificate directory can't be read, or if the password would be sent over
+ *   the network unencrypted.
  */
 export function channelSecurity(
   { tls, login }: Security,
@@ -49,16 +49,16 @@ export function channelSecurity(
   };
 }
 
-/** Whether a Clerk may connect to a node of which the cluster has told it. A password needs encryption. */
+/** Returns whether the Clerk may connect to a discovered address. Passwords require TLS, except on loopback. */
 export function mayConnect({ tls, login }: Security, { host }: { readonly host: string }): boolean {
   return tls !== undefined || login === undefined || isLoopbackHost(host);
 }
 
-/** @throws ClerkError INVALID_ARGUMENT when a password to one of `nodes` would travel through a network. */
+/** @throws ClerkError INVALID_ARGUMENT if any of `nodes` is not a loopback address. */
 export function mustBeLoopback(nodes: readonly { readonly host: string }[]): void {
   const remote = nodes.find(({ host }) => !isLoopbackHost(host));
   if (remote === undefined) return;
-  const problem = `a password would travel to ${remote.host} without encryption: use TLS`;
+  const problem = `the password would be sent to ${remote.host} without encryption: use TLS`;
   throw new ClerkError("INVALID_ARGUMENT", problem);
 }
 
@@ -74,7 +74,7 @@ export function loginCredentials({ user, password }: Login): ChannelCredentials 
 
 function ofFolder(folder: string): ClientTlsOptions {
   try {
-    // Otherwise each call would try to connect until its deadline.
+    // Fail early. Otherwise every call would retry the connection until its deadline.
     tlsFolder(folder).load();
   } catch (error) {
     throw new ClerkError("INVALID_ARGUMENT", `tls: ${messageOf(error)}`, { cause: error });

@@ -1,4 +1,4 @@
-/** `clerk.members`: which nodes the cluster has, and how they change. */
+/** `clerk.members`: lists and changes cluster membership. */
 import { parseAddress } from "../lib/address.js";
 import type { OptionNames } from "../lib/optionNames.js";
 import { ClusterMethods, type mprpc } from "../proto/index.js";
@@ -13,10 +13,10 @@ import { remedyFor } from "./calls/outcome.js";
 import type { Attempt, AttemptFailure, ServerNode } from "./calls/serverNode.js";
 import { checkOptions, checkWhole, ClerkError, type ClerkErrorCode } from "./errors.js";
 
-/** Longer than the leader waits for an earlier change to complete. */
+/** Longer than the leader waits for a previous membership change to complete. */
 const maxChangeMs = 10_000;
 
-/** With one of these statuses a node refuses a change for good. */
+/** Statuses with which a node permanently rejects a membership change. */
 const refusals: ReadonlyMap<RpcStatus, ClerkErrorCode> = new Map([
   [RpcStatus.INVALID_ARGUMENT, "REJECTED"],
   [RpcStatus.NOT_FOUND, "REJECTED"],
@@ -25,14 +25,14 @@ const refusals: ReadonlyMap<RpcStatus, ClerkErrorCode> = new Map([
 ]);
 
 export interface AddOptions extends CallOptions {
-  /** The new node stays a learner until it is promoted. Default: it becomes a voter when it has caught up. */
+  /** Keep the new node a learner until it is promoted. Default: it becomes a voter once it has caught up. */
   readonly learner?: boolean | undefined;
 }
 
 const addOptionNames: OptionNames<AddOptions> = { learner: "boolean", ...callOptionNames };
 
 export interface RemoveOptions extends CallOptions {
-  /** Remove the member even if the cluster stops then, because too few of the others answer. */
+  /** Remove the member even if the remaining reachable voters would not form a quorum. */
   readonly force?: boolean | undefined;
 }
 
@@ -41,19 +41,19 @@ const removeOptionNames: OptionNames<RemoveOptions> = { force: "boolean", ...cal
 const listOptionNames: OptionNames<Pick<CallOptions, "timeoutMs">> = { timeoutMs: true };
 
 /**
- * The members of the cluster. Only administrators may change them. Each change may be repeated safely, and fails
- * with REJECTED if the leader refuses it, for example because the cluster would stop. It is complete when no member
- * is `leaving` or `becomesVoter` any more: `list` shows that.
+ * Cluster membership API. Changes require administrator permissions and are idempotent. They fail with REJECTED if the
+ * leader rejects them, for example because quorum would be lost. A change is complete when `list` shows no member with
+ * the role `leaving` or with `becomesVoter` set.
  */
 export class ClusterMembers {
   readonly #calls: Calls;
 
-  /** Applications use `Clerk.members`. */
+  /** Internal; use `Clerk.members`. */
   constructor(calls: Calls) {
     this.#calls = calls;
   }
 
-  /** As the leader sees them. If no node leads, as the nodes that answer see them. */
+  /** Returns the leader's member list or, if there is no leader, the newest list among the reachable nodes. */
   async list(options: Pick<CallOptions, "timeoutMs"> = {}): Promise<Members> {
     checkOptions("members.list", options, listOptionNames);
     const { table, options: defaults } = this.#calls;
@@ -61,7 +61,7 @@ export class ClusterMembers {
     const asked = new Set<KnownNode>();
     const questions: Promise<Members>[] = [];
     for (;;) {
-      // The answers may name members that the Clerk did not know before.
+      // Responses may reveal additional members, so loop until all have been queried.
       const nodes = table.all.filter((node) => !asked.has(node));
       if (nodes.length === 0) return withoutLeader(await Promise.allSettled(questions));
       for (const node of nodes) {
@@ -74,8 +74,8 @@ export class ClusterMembers {
   }
 
   /**
-   * Adds a new node, or keeps a place for one that will join from one of these addresses. The node counts for no
-   * majority until it has caught up, so this is safe even if it never starts.
+   * Adds a member, which may join later from one of these addresses. It does not count toward the quorum until it has
+   * caught up, so this is safe even if the node never starts.
    */
   async add(addresses: string | readonly string[], options: AddOptions = {}): Promise<Member> {
     checkOptions("members.add", options, addOptionNames);
@@ -83,7 +83,7 @@ export class ClusterMembers {
     return this.#add(addresses, { stays_learner: learner }, options);
   }
 
-  /** Makes a voter of a learner, as soon as it has caught up. */
+  /** Promotes a learner to voter once it has caught up. */
   async promote(id: number, options?: CallOptions): Promise<Members> {
     checkOptions("members.promote", options, callOptionNames);
     checkWhole(id, 0, "the node id");
@@ -99,7 +99,7 @@ export class ClusterMembers {
   }
 
   /**
-   * Lets another node take the place of member `id` in one step, as soon as it has caught up.
+   * Atomically replaces member `id` with another node, once that node has caught up.
    * @param by the id of a learner, or the addresses of a new node as for `add`.
    */
   async replace(
@@ -114,16 +114,16 @@ export class ClusterMembers {
   }
 
   async #learnerAddresses(id: number, replaced: number): Promise<readonly string[]> {
-    // The cluster would take the addresses for those of a new node, and add a member that never starts.
+    // Otherwise the cluster would treat the addresses as a new node's, and add a member that never starts.
     if (id === replaced)
       throw new ClerkError(
         "INVALID_ARGUMENT",
-        `node ${id} can't replace itself: name a learner, or the address of a new node`,
+        `node ${id} can't replace itself: specify a learner or the address of a new node`,
       );
     const { members } = await this.list();
     const member = members.find((each) => each.id === id);
     if (member !== undefined) return member.addresses;
-    throw new ClerkError("INVALID_ARGUMENT", `there is no node ${id}`);
+    throw new ClerkError("INVALID_ARGUMENT", `node ${id} is not a member of the cluster`);
   }
 
   #add(
@@ -155,7 +155,7 @@ export class ClusterMembers {
   #ask(node: KnownNode, timeoutMs: number): Promise<Members> {
     const { stub } = node;
     return new Promise((resolve, reject) => {
-      if (this.#calls.closing.aborted) throw new ClerkError("CLOSED", "the members are unknown");
+      if (this.#calls.closing.aborted) throw new ClerkError("CLOSED", "can't list the members");
       if (stub.call === undefined || stub.revision === 1) throw notSupported();
       stub.call(ClusterMethods.ListMembers, {}, timeoutMs, (reply, failure) => {
         if (reply === null) return reject(failureOf(stub, failure!));
@@ -167,13 +167,13 @@ export class ClusterMembers {
   }
 }
 
-/** `reply` is null when the node has refused the change. */
+/** `reply` is null if the node rejected the change. */
 export interface ChangeReply<Reply> extends NodeReply {
   readonly reply: Reply | null;
   readonly refusal: ClerkError | null;
 }
 
-/** A change, which is sent to one node after another until the leader answers. It must be safe to repeat. */
+/** A change that is retried on each node until the leader responds. The change must be idempotent. */
 export class ChangeCall<Request, Reply, Result> extends Call<Result> {
   readonly #method: MethodDescriptor<Request, Reply>;
   readonly #request: Request;
@@ -193,7 +193,7 @@ export class ChangeCall<Request, Reply, Result> extends Call<Result> {
     this.#request = request;
   }
 
-  /** It needs no session, because a repetition changes nothing. */
+  /** Needs no session, because the change is idempotent. */
   override get isWrite(): boolean {
     return false;
   }
@@ -217,10 +217,10 @@ export class ChangeCall<Request, Reply, Result> extends Call<Result> {
 async function mustLead(answer: Promise<Members>): Promise<Members> {
   const members = await answer;
   if (members.leader === members.answeredBy) return members;
-  throw new Error("this node does not lead");
+  throw new Error("this node is not the leader");
 }
 
-/** The newest of the answers. @throws the first error if there is no answer. */
+/** Returns the newest member list among the responses. @throws the first error if no node responded. */
 function withoutLeader(answers: readonly PromiseSettledResult<Members>[]): Members {
   const given = answers.flatMap((each) => (each.status === "fulfilled" ? each.value : []));
   const [newest] = given.sort((a, b) => b.index - a.index);
@@ -243,5 +243,5 @@ function failureOf({ address }: ServerNode, failure: AttemptFailure): ClerkError
 }
 
 function notSupported(): ClerkError {
-  return new ClerkError("NOT_SUPPORTED", "the members of this cluster can't change");
+  return new ClerkError("NOT_SUPPORTED", "this cluster does not support membership changes");
 }

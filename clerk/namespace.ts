@@ -51,7 +51,7 @@ export interface Written {
 }
 
 export interface Deleted extends Written {
-  /** How many keys were deleted. */
+  /** Number of keys deleted. */
   readonly count: number;
 }
 
@@ -60,10 +60,7 @@ export interface PutOptions extends PutSettings, CallOptions {}
 const putOptionNames: OptionNames<PutOptions> = { ...putSettingNames, ...callOptionNames };
 
 export interface ReadOptions extends CallOptions, ReadSource {
-  /**
-   * Read the store as it was at this revision. It remembers the latest changes only; an older revision
-   * fails with COMPACTED. Default: the newest.
-   */
+  /** Read at this past revision. Fails with COMPACTED if it is older than the retained history. Default: the latest. */
   readonly revision?: number | undefined;
 }
 
@@ -75,7 +72,7 @@ const readOptionNames: OptionNames<ReadOptions> = {
 };
 
 export interface ListOptions extends ReadOptions, ReadSettings {
-  /** Entries come without values. */
+  /** Omit the values. */
   readonly keysOnly?: boolean | undefined;
 }
 
@@ -86,14 +83,14 @@ const listOptionNames: OptionNames<ListOptions> = {
 };
 
 /**
- * The keys that begin with a prefix, which the application does not see, and values by a codec. A
- * `Clerk` is the namespace of all keys, with values that are bytes.
+ * A view of the keys under a prefix, with a codec for their values. The prefix is added and stripped transparently. A
+ * `Clerk` is the root namespace, with byte values.
  *
  *     const users = clerk.namespace("user/").withCodec(json<User>());
  *     await users.put("1", { name: "Ada" }, { ttlMs: 60_000 });
  *     for await (const { key, value } of users.list({ prefix: "" })) console.log(key, value.name);
  *
- * Every call rejects with a `ClerkError` when it fails. An unknown option is an INVALID_ARGUMENT.
+ * Failed calls reject with a `ClerkError`. Unknown options fail with INVALID_ARGUMENT.
  */
 export class Namespace<In = string | Uint8Array, Out = Buffer> {
   readonly #calls: Calls;
@@ -101,7 +98,7 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   readonly #updates: Updates;
   readonly #view: View<In, Out>;
 
-  /** Applications call `Clerk.namespace`. */
+  /** Internal; use `Clerk.namespace`. */
   constructor(calls: Calls, leases: Leases, updates: Updates, view: View<In, Out>) {
     this.#calls = calls;
     this.#leases = leases;
@@ -109,19 +106,19 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
     this.#view = view;
   }
 
-  /** The keys of this namespace that begin with `prefix`. */
+  /** Returns a nested namespace for the keys that start with `prefix`. */
   namespace(prefix: Key): Namespace<In, Out> {
     return new Namespace(this.#calls, this.#leases, this.#updates, this.#view.below(prefix));
   }
 
-  /** The same keys, with other values: `json<User>()`, `text`, `bytes`, or a codec of your own. */
+  /** Returns a view of the same keys with another codec: `json<User>()`, `text`, `bytes`, or your own. */
   withCodec<OtherIn, OtherOut>(codec: ValueCodec<OtherIn, OtherOut>): Namespace<OtherIn, OtherOut> {
     return new Namespace(this.#calls, this.#leases, this.#updates, this.#view.withCodec(codec));
   }
 
   // --- writing
 
-  /** Sets `key` to `value`. Without `ttlMs`, `lease` or `keepTtl` the key lives until it is deleted. */
+  /** Sets `key` to `value`. Without `ttlMs`, `lease` or `keepTtl`, the key never expires. */
   put(key: Key, value: In, options?: PutOptions): Promise<Written> {
     return this.#calls.run(() => {
       checkOptions("put", options, putOptionNames);
@@ -130,10 +127,7 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
     });
   }
 
-  /**
-   * Lets `key` live for `ttlMs` from now on, without sending its value again. Returns false if there is no
-   * such key.
-   */
+  /** Resets the TTL of `key` to `ttlMs` without resending its value. Returns false if the key does not exist. */
   touch(key: Key, ttlMs: number, options?: CallOptions): Promise<boolean> {
     return this.#calls.run(() => {
       checkOptions("touch", options, callOptionNames);
@@ -151,8 +145,8 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   }
 
   /**
-   * Adds a whole number to the one in `key`, and returns the sum. A missing key counts as 0. The value is
-   * the number in decimal digits, so that `getString` and `json` can read it.
+   * Atomically adds an integer to the value of `key` and returns the sum. A missing key counts as 0. The value is
+   * stored in decimal, so `getString` and `json` can read it.
    * @throws ClerkError NOT_A_NUMBER
    */
   add(key: Key, amount: number, options?: CallOptions): Promise<number> {
@@ -165,16 +159,16 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   }
 
   /**
-   * Replaces the value of `key` by the result of `change`, and returns it. Nobody else's write comes in between:
-   * when somebody was faster, `change` is called again with the newer value. It gets undefined when there is no
-   * such key. If it returns undefined, the key stays as it is. The key keeps its time to live. If it throws, the
-   * update rejects with that error. Each of these outcomes counts only if `change` saw the current value.
+   * Atomically replaces the value of `key` with the result of `change`, and returns that result. On a write conflict,
+   * `change` is called again with the newer value. It receives undefined for a missing key, and may return undefined to
+   * leave the key unchanged. The TTL is preserved. If `change` throws, the update rejects with that error. Each of
+   * these outcomes takes effect only if `change` saw the current value.
    *
    *     await clerk.withCodec(json<number>()).update("stock", (stock = 0) => stock + 12);
    *
-   * Updates of one key that this Clerk makes at the same time share a transaction, unless they have options. So
-   * others may see only the last of their values. The time-out of such an update begins when the transaction before
-   * it has ended; with `options.timeoutMs` it begins at once.
+   * Concurrent updates of one key by this Clerk are batched into one transaction unless they have options, so other
+   * clients may see only the last value. The timeout of a batched update starts when the previous transaction
+   * completes; with `options.timeoutMs` it starts immediately.
    */
   async update(
     key: Key,
@@ -184,7 +178,7 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
     checkOptions("update", options, callOptionNames);
     let result: In | undefined;
     const changeBytes = (value: Uint8Array | undefined): Uint8Array | undefined => {
-      // `change` may write to its bytes, and other updates begin with the same value.
+      // Copy the bytes, because `change` may mutate them and other updates share the same value.
       result = change(value && this.#view.decode(key, Uint8Array.from(value)));
       return result === undefined ? undefined : this.#view.encode(result);
     };
@@ -201,24 +195,24 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
     });
   }
 
-  /** Several steps that take effect together, and only if checks hold. */
+  /** Starts building an atomic, conditional transaction. */
   transaction(): Transaction<In, Out> {
     return new Transaction(this.#calls, this.#view);
   }
 
   // --- reading
 
-  /** Reads the value of `key`, linearizably; `undefined` when there is no such key. */
+  /** Performs a linearizable read of `key`. Returns `undefined` if the key does not exist. */
   get(key: Key, options?: ReadOptions): Promise<Out | undefined> {
     return this.#getValue("get", key, (found) => this.#valueOf(key, found), options);
   }
 
-  /** As `get`, but decodes the value as UTF-8, whatever the codec is. */
+  /** Like `get`, but decodes the value as UTF-8 regardless of the codec. */
   getString(key: Key, options?: ReadOptions): Promise<string | undefined> {
     return this.#getValue("getString", key, textOf, options);
   }
 
-  /** Reads `key` with its revisions and its time to live; `undefined` when there is no such key. */
+  /** Reads `key` with its revisions and TTL. Returns `undefined` if the key does not exist. */
   getEntry(key: Key, options: ReadOptions = {}): Promise<KeyValue<Out> | undefined> {
     return this.#calls.run(() => {
       checkOptions("getEntry", options, readOptionNames);
@@ -231,7 +225,7 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
     });
   }
 
-  /** How many keys are in a range. */
+  /** Counts the keys in a range. */
   count(target: Key | KeyRange, options: ReadOptions = {}): Promise<number> {
     return this.#calls.run(() => {
       checkOptions("count", options, readOptionNames);
@@ -243,14 +237,14 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   }
 
   /**
-   * The entries of a range in the order of their keys, all as they were at one revision, however long the
-   * loop takes. Pages are fetched as the loop needs them, one ahead. `timeoutMs` is for each page.
+   * Iterates over a range in key order. All entries are read at one revision, however long the iteration takes. Pages
+   * are fetched lazily, with one page of read-ahead. `timeoutMs` applies to each page.
    *
    *     for await (const { key, value } of clerk.list({ prefix: "user/" })) console.log(key, value);
    *     const newest = await clerk.list({ prefix: "log/" }, { reverse: true, limit: 10 }).toArray();
    *
-   * A loop that takes very long, while much is written, may fail with COMPACTED. A value that the codec
-   * rejects does not end the loop: see `Entry.error`.
+   * A slow iteration under heavy write load may fail with COMPACTED. An undecodable value does not stop the iteration:
+   * see `KeyValue.error`.
    */
   list(target: Key | KeyRange, options: ListOptions & KeysOnly): ItemStream<KeyValue<undefined>>;
   list(target: Key | KeyRange, options?: ListOptions & WithValues): ItemStream<KeyValue<Out>>;
@@ -271,8 +265,8 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   }
 
   /**
-   * What changes in a range, from the next revision on. Every change is reported exactly once, in order,
-   * also when the watched node fails.
+   * Watches keys or ranges for changes, starting at the next revision. Every change is delivered exactly once and in
+   * order, even across node failures.
    *
    *     for await (const event of clerk.watch({ prefix: "config/" }, { initial: true, signal })) {
    *       if (event.type === "reset") config = new Map(event.entries.map((e) => [e.key, e.value]));
@@ -280,13 +274,12 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
    *       else config.delete(event.key);
    *     }
    *
-   * The store remembers the latest changes only. A watch that was cut off or slow for too long gets a
-   * reset event instead of what it has missed: everything that is in the range now. A slow loop holds
-   * back the node and needs no memory.
+   * If the watch falls so far behind that its next revision has been compacted, it receives a reset event with the
+   * current contents of the range instead. A slow consumer applies backpressure, so events do not pile up in memory.
    *
-   * `timeoutMs` is for the beginning: a watch that has begun waits for as long as no node can be reached.
-   * The loop ends when it is left, and throws when `signal` is aborted or the Clerk is closed. A value that the codec
-   * rejects does not end it: see `Entry.error`.
+   * `timeoutMs` applies only to establishing the watch; afterwards it reconnects indefinitely. Exiting the loop cancels
+   * the watch. The loop throws when `signal` is aborted or the Clerk is closed. An undecodable value does not stop it:
+   * see `KeyValue.error`.
    */
   watch(
     target: Key | KeyRange | readonly (Key | KeyRange)[],
@@ -301,8 +294,8 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   // --- leases and locks
 
   /**
-   * Creates a lease, which the Clerk renews for as long as this process runs. Keys that were put with it
-   * are deleted when it ends.
+   * Creates a lease, which the Clerk renews while this process runs. Attached keys are deleted when the lease expires
+   * or is revoked.
    *
    *     const lease = await clerk.lease({ ttlMs: 5_000 });
    *     await clerk.put("online/ada", "", { lease });
@@ -312,8 +305,8 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   }
 
   /**
-   * Waits until nobody else holds the lock `name`. Waiting clients get it in the order in which they asked. A client
-   * that has begun to wait goes on while no node can be reached, until `signal` is aborted.
+   * Acquires the lock `name`, waiting if necessary. Waiters acquire it in FIFO order. Once enqueued, a client keeps
+   * waiting through cluster outages until `signal` is aborted.
    *
    *     const lock = await clerk.lock("migrations", { signal });
    *     try {
@@ -324,14 +317,13 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
    *
    * Each namespace has its own locks: `namespace("app/").lock("x")` does not exclude `lock("app/x")`.
    *
-   * `lock.signal` does not help a process that was paused. So let each write demand the lock, too:
-   * `clerk.transaction().holding(lock)`.
+   * `lock.signal` can't protect a paused process, so also fence each write with `clerk.transaction().holding(lock)`.
    */
   lock(name: string, options?: LockOptions): Promise<Lock> {
     return lock(this.#queue("locks", name), options);
   }
 
-  /** As `lock`, but gives undefined when it would have to wait. */
+  /** Like `lock`, but returns undefined instead of waiting. */
   tryLock(name: string, options?: LockOptions): Promise<Lock | undefined> {
     return tryLock(this.#queue("locks", name), options);
   }
@@ -377,13 +369,13 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   }
 }
 
-/** Escapes slashes, because otherwise the lock "a" would have the keys of the lock "a/b", too. */
+/** Escapes slashes, so that the key range of lock "a" does not include that of lock "a/b". */
 function queuePrefix(kind: string, name: string): string {
   return `${kind}/${name.replaceAll("%", "%25").replaceAll("/", "%2F")}/`;
 }
 
 interface Found {
-  /** Undefined when there is no such key. */
+  /** Undefined if the key does not exist. */
   readonly value?: Uint8Array | undefined;
 }
 
@@ -392,7 +384,7 @@ function checkRevision({ revision }: ReadOptions): number | undefined {
   return revision;
 }
 
-/** Whether the leader is asked for the newest value. */
+/** Returns whether this is a default read: the latest value, from the leader. */
 function isPlain({ revision, nearest, maxAgeMs }: ReadOptions): boolean {
   return revision === undefined && nearest !== true && maxAgeMs === undefined;
 }
@@ -433,9 +425,9 @@ function sumOf(reply: KvReply): number {
   return Number(latin1Of(entry.value));
 }
 
-/** Only if the reply was lost, and the history has lost the revision before the call was sent again. */
+/** Occurs only if the reply was lost and its revision was compacted before the retry. */
 function resultGone(name: string): ClerkError {
-  const explanation = `the ${name} has happened, but its result can't be read any more`;
+  const explanation = `the ${name} was applied, but its result is no longer available`;
   return new ClerkError("COMPACTED", explanation, { mayHaveHappened: true });
 }
 

@@ -7,15 +7,15 @@ type NodeChannel = ServerChannel & RpcChannel;
 
 interface Connection {
   readonly channel: ServerChannel;
-  /** Makes the calls over `channel`. */
+  /** `channel`, wrapped for tracing. */
   readonly calls: Pick<RpcChannel, "callMethod" | "callStream">;
-  /** How many are open. */
+  /** Number of open streams. */
   streams: number;
 }
 
 /**
- * The connections to one node. The first one is for all calls, and for as many watches as a connection can have.
- * Further watches get connections of their own: otherwise they could not begin until others end.
+ * Connection pool for one node. The first connection carries all unary calls, and watches up to the stream limit.
+ * Additional watches open further connections, because they would otherwise block until another watch closes.
  */
 export class NodeChannels implements ServerChannel {
   readonly #connect: () => NodeChannel;
@@ -24,12 +24,12 @@ export class NodeChannels implements ServerChannel {
   readonly #all: Connection[];
 
   /**
-   * @param connect makes further channels to the same node.
-   * @param maxStreams how many streams each of them can have.
+   * @param connect creates an additional channel to the same node.
+   * @param maxStreams maximum number of streams per channel.
    */
   constructor(first: NodeChannel, connect: () => NodeChannel, maxStreams: number) {
     this.#connect = connect;
-    // With 0, no connection would ever have room.
+    // With a limit of 0, no connection could ever accept a stream.
     this.#maxStreams = Math.max(1, maxStreams);
     this.#first = connectionOf(first);
     this.#all = [this.#first];
@@ -70,7 +70,7 @@ export class NodeChannels implements ServerChannel {
   }
 
   close(): void {
-    // A closed channel refuses further watches, and no new one is made for them.
+    // Route later watches to a closed channel, which rejects them, instead of opening a new one.
     this.#maxStreams = Infinity;
     for (const { channel } of this.#all) channel.close();
   }

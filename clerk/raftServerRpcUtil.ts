@@ -32,16 +32,16 @@ import type {
   WatchStream,
 } from "./calls/serverNode.js";
 
-/** The part of `MprpcChannel` that is used here. */
+/** The subset of `MprpcChannel` that `RaftServerRpcUtil` depends on. */
 export interface ServerChannel extends Pick<RpcChannel, "callMethod" | "callStream"> {
-  /** The revision that the node speaks; undefined before the first reply of each connection. */
+  /** The node's protocol version; undefined until the first reply on each connection. */
   readonly revision: 1 | 2 | undefined;
-  /** Called for each connection, before the first reply on it. */
+  /** Called once per connection, before its first reply. */
   onConnected: () => void;
   close(): void;
 }
 
-/** Calls the services `KeyValue` and `kvServerRpc` of one node. */
+/** Client stub for one node's `KeyValue` and `kvServerRpc` services. */
 export class RaftServerRpcUtil implements ServerNode {
   readonly #address: string | (() => string);
   readonly #channel: ServerChannel;
@@ -52,7 +52,7 @@ export class RaftServerRpcUtil implements ServerNode {
   constructor(address: string | (() => string), channel: ServerChannel) {
     this.#address = address;
     this.#channel = channel;
-    // After a reconnect the node may have a newer version, or other settings.
+    // The node may have been upgraded or reconfigured since the previous connection.
     channel.onConnected = () => {
       this.refusesSessions = false;
       this.lacksKeyValue = false;

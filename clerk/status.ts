@@ -5,7 +5,7 @@ import { RpcStatus } from "../rpc/api/status.js";
 import type { AttemptFailure, ServerNode, ServerStatus } from "./calls/serverNode.js";
 import { V1Reads } from "./cpp/v1.js";
 
-/** Asks one node for its status; see `StatusOptions`. Never rejects. */
+/** Fetches one node's status; see `StatusOptions`. Never rejects. */
 export async function fetchStatus(
   node: ServerNode,
   timeoutMs: number,
@@ -20,16 +20,16 @@ export async function fetchStatus(
         });
   const { address } = node;
   if (status !== null) return { address, status, problem: null, ...measureClock(status, sentMs) };
-  // A C++ node ignores methods that it does not know, so it looks like a paused process.
+  // A C++ node ignores unknown methods, so it looks like a paused process.
   const isIgnored = failure?.status === RpcStatus.DEADLINE_EXCEEDED && node.revision !== 2;
   const cppRole = probe && (failure === null || isIgnored) ? await probeCppRole(node) : undefined;
   if (cppRole !== undefined)
     return { address, status, problem: "C++ node: responds, but reports no status", cppRole };
-  const problem = failure?.text ?? "the node answers, but speaks revision 1, which has no status";
+  const problem = failure?.text ?? "the node uses protocol v1, which does not report status";
   return { address, status, problem };
 }
 
-/** Reads a key. Only a leader with a quorum can serve that. Undefined: no C++ node has responded. */
+/** Detects a C++ node's role with a read, which only a leader with a quorum can serve. Undefined if none responds. */
 function probeCppRole(node: ServerNode): Promise<NodeStatus["cppRole"]> {
   const request = new V1Reads().next(Buffer.from("mprpc-probe"));
   return new Promise((resolve) => {

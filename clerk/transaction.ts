@@ -35,7 +35,7 @@ const relations = {
   ">": Relation.greater,
 } as const;
 
-/** What can be compared: the fields of an `Entry`. */
+/** The `KeyValue` fields that a transaction can compare. */
 const targets = {
   value: Target.value,
   revision: Target.modRevision,
@@ -52,14 +52,11 @@ type Operand<In, Name extends Field> = Name extends "value"
     : number;
 
 export interface PutSettings {
-  /**
-   * The key is deleted when this time has passed, never earlier. A whole number from 1 on. Default: the
-   * key lives until it is deleted.
-   */
+  /** Time to live in milliseconds, an integer of at least 1. The key never expires earlier. Default: no expiry. */
   readonly ttlMs?: number | undefined;
-  /** A lease, or the id of one: the key is deleted when it ends. */
+  /** Attaches the key to a lease, or a lease id. The key is deleted when the lease expires or is revoked. */
   readonly lease?: Pick<Lease, "id"> | Uint8Array | undefined;
-  /** The key keeps the lease or the time to live that it has. */
+  /** Preserves the key's existing lease or TTL. */
   readonly keepTtl?: boolean | undefined;
 }
 
@@ -69,25 +66,25 @@ export const putSettingNames: OptionNames<PutSettings> = {
   keepTtl: "boolean",
 };
 
-/** `reads` has one result for each `read`, in their order. */
+/** `reads` holds one result per `read`, in order. */
 export type TransactionResult<Reads, OtherwiseReads> =
   | {
-      /** All checks held, and the steps were carried out. */
+      /** All checks passed, and the operations were applied. */
       readonly ok: true;
       /** The store's revision after the transaction. */
       readonly revision: number;
       readonly reads: Reads;
     }
   | {
-      /** A check did not hold. Only the steps of `otherwise` were carried out. */
+      /** A check failed, so only the `otherwise` operations were applied. */
       readonly ok: false;
       readonly revision: number;
       readonly reads: OtherwiseReads;
     };
 
 /**
- * Steps that take effect together or not at all, and only if all checks hold. Nobody sees a part of
- * them, and nothing happens between the checks and the steps.
+ * A list of operations that are applied atomically if all checks pass. The transaction is isolated: no client sees
+ * partial results, and no other write can come between the checks and the operations.
  *
  *     const entry = await clerk.getEntry("stock");
  *     const done = await clerk
@@ -96,11 +93,11 @@ export type TransactionResult<Reads, OtherwiseReads> =
  *       .put("stock", "7")
  *       .delete("reserved:1")
  *       .commit();
- *     if (!done.ok) // Somebody else has changed "stock".
+ *     if (!done.ok) // "stock" was modified concurrently.
  *
- * The steps are carried out in order: a read sees the writes before it, but not those after it. A
- * transaction may write each key only once, and read a range only after all writes to it. It has at most
- * 1,024 checks and 1,024 steps. Each `commit` is a transaction of its own.
+ * Operations execute in order: a read sees earlier writes, but not later ones. A transaction may write each key only
+ * once, and may read a range only after all writes to it. It is limited to 1,024 checks and 1,024 operations. Each
+ * `commit` executes a separate transaction.
  */
 export class Transaction<
   In,
@@ -120,16 +117,16 @@ export class Transaction<
   }
 
   /**
-   * Demands that nobody has changed `target` since `revision`, which is that of its entry. Null: there
-   * is no such key, or no key in the range.
+   * Requires that `target` was last modified at `revision`. Pass null to require that the key does not exist, or that
+   * the range is empty.
    */
   check(target: Key | KeyRange, revision: number | null): this {
     return this.compare(target, "revision", "=", revision ?? 0);
   }
 
   /**
-   * Demands something of the entry of a key, or of all entries in a range. For a missing key the numbers
-   * are 0, and no comparison with a value holds.
+   * Adds a condition on a key, or on every key in a range. For a missing key, numeric fields are 0 and value
+   * comparisons fail.
    */
   compare<Name extends Field>(
     target: Key | KeyRange,
@@ -138,7 +135,7 @@ export class Transaction<
     operand: Operand<In, Name>,
   ): this {
     if (!Object.hasOwn(targets, field) || !Object.hasOwn(relations, relation))
-      throw new ClerkError("INVALID_ARGUMENT", `nothing can be compared by ${field} ${relation}`);
+      throw new ClerkError("INVALID_ARGUMENT", `unsupported comparison: ${field} ${relation}`);
     const { key, end } = this.#view.range(target);
     const { number, value } = this.#operandOf(field, operand);
     const how = relations[relation];
@@ -147,13 +144,13 @@ export class Transaction<
   }
 
   /**
-   * Demands that this process still holds a lock, or still leads. Nothing else stops a process that was
-   * paused for so long that others have the lock now.
+   * Requires that this process still holds a lock or leadership. This fencing check is the only protection against a
+   * process that was paused until after its lock expired.
    */
   holding({ key, token }: Held): this {
-    // Without a key, the comparison would always hold.
+    // Without a key, the comparison would always succeed.
     if (!isUint8Array(key))
-      throw new ClerkError("INVALID_ARGUMENT", "this is no lock or leadership: was it awaited?");
+      throw new ClerkError("INVALID_ARGUMENT", "expected a lock or leadership: was it awaited?");
     const isThere = { target: Target.createRevision, relation: Relation.equal, number: token };
     this.#compares.push({ key, ...isThere });
     return this;
@@ -170,7 +167,7 @@ export class Transaction<
     return this.#add(appendOperation(this.#view, key, tail));
   }
 
-  /** Adds a whole number to the one in `key`; a missing key counts as 0. */
+  /** Adds an integer to the value of `key`; a missing key counts as 0. */
   add(key: Key, amount: number): this {
     return this.#add(addOperation(this.#view, key, amount));
   }
@@ -191,7 +188,7 @@ export class Transaction<
     return this.#add(readOperation(this.#view, target, settings));
   }
 
-  /** What to do when a check does not hold. `build` adds the steps; it can add no checks. */
+  /** Sets the operations to execute if a check fails. `build` adds them, and must not add checks. */
   otherwise<Others extends readonly unknown[]>(
     build: (steps: Transaction<In, Out>) => Transaction<In, Out, Others>,
   ): Transaction<In, Out, Reads, Others> {
@@ -203,9 +200,9 @@ export class Transaction<
   }
 
   /**
-   * Carries out the transaction, once, however often it must be sent.
-   * @throws ClerkError when it could not be carried out, but not when a check does not hold. Also when it has
-   * happened, but its reads fail. Then `mayHaveHappened` is true.
+   * Executes the transaction at most once, regardless of retries. A failed check is not an error.
+   * @throws ClerkError if the transaction could not be executed, or if it was applied but fetching its read results
+   *   failed. In the latter case `mayHaveHappened` is true.
    */
   async commit(options?: CallOptions): Promise<TransactionResult<Reads, OtherwiseReads>> {
     checkOptions("transaction.commit", options, callOptionNames);
@@ -237,7 +234,7 @@ export class Transaction<
 
   // --- committing
 
-  /** Reads alone need no entry in the log. */
+  /** Read-only transactions bypass the Raft log. */
   #call(options: CallOptions | undefined): Call<KvReply> {
     const operations = this.#operations;
     if (this.#compares.length === 0 && operations.length > 0 && operations.every(isRead)) {
@@ -263,7 +260,7 @@ export class Transaction<
     }
   }
 
-  /** @param before the newest revision that does not have the changes of the transaction. */
+  /** @param before the latest revision that does not include the transaction's writes. */
   async #readAll(
     operations: readonly Operation[],
     reply: KvReply,
@@ -284,7 +281,7 @@ export class Transaction<
   }
 }
 
-// --- the steps
+// --- operations
 
 export interface Operation extends Omit<Init<KvOperation>, "read"> {
   readonly read?: RangeToRead;
@@ -301,19 +298,19 @@ export function putOperation<In>(
   const { ttlMs, lease, keepTtl: keepLease } = settings;
   if (ttlMs !== undefined) checkWhole(ttlMs, 1, "ttlMs");
   if (Number(ttlMs !== undefined) + Number(lease !== undefined) + Number(keepLease === true) > 1)
-    throw new ClerkError("INVALID_ARGUMENT", "ttlMs, lease and keepTtl exclude each other");
+    throw new ClerkError("INVALID_ARGUMENT", "ttlMs, lease and keepTtl are mutually exclusive");
   const kept = { ttlMs, lease: lease === undefined ? undefined : leaseId(lease), keepLease };
   return { kind, key: view.key(key), value: view.encode(value), ...kept };
 }
 
-/** @throws ClerkError INVALID_ARGUMENT for anything else, because the key would live forever. */
+/** @throws ClerkError INVALID_ARGUMENT for an invalid lease, because the key would silently never expire. */
 function leaseId(lease: Pick<Lease, "id"> | Uint8Array): Uint8Array {
   const id = isUint8Array(lease) ? lease : lease.id;
   if (isUint8Array(id) && id.length > 0) return id;
-  throw new ClerkError("INVALID_ARGUMENT", "this is no lease, nor the id of one: was it awaited?");
+  throw new ClerkError("INVALID_ARGUMENT", "expected a lease or a lease id: was it awaited?");
 }
 
-/** Writes nothing if there is no such key. */
+/** Builds a transaction that resets a key's TTL only if the key exists. */
 export function touchSteps(
   view: View<never, unknown>,
   key: Key,
@@ -355,28 +352,30 @@ function isRead({ read }: Operation): boolean {
   return read !== undefined;
 }
 
-/** Whether the transaction has a revision of its own. */
+/** Returns whether the transaction modified the store and therefore created a revision. */
 function hasChanged(operations: readonly Operation[], { results }: KvReply): boolean {
   return operations.some(({ kind, read }, index) =>
     kind === OperationKind.delete ? results[index]?.count !== 0 : read === undefined,
   );
 }
 
-/** With `mayHaveHappened: false`, an application could repeat the transaction, and write twice. */
+/** Sets `mayHaveHappened`, so that the application does not retry a transaction that was already applied. */
 function afterWriting(error: unknown): unknown {
   if (!(error instanceof ClerkError) || error.mayHaveHappened) return error;
-  const explanation = `the transaction has happened, but not all of its reads: ${error.message}`;
+  const explanation = `the transaction was applied, but one of its reads failed: ${error.message}`;
   const details = { mayHaveHappened: true, cause: error, key: error.key };
   return new ClerkError(error.code, explanation, details);
 }
 
-/** Only if the reply was lost, and the history has lost the revision before the transaction was sent again. */
+/** Occurs only if the reply was lost and its revision was compacted before the retry. */
 function readsGone(): ClerkError {
-  const explanation = "the transaction has happened, but its reads can't be repeated any more";
+  const explanation = "the transaction was applied, but its read results are no longer available";
   return new ClerkError("COMPACTED", explanation, { mayHaveHappened: true });
 }
 
-/** On the wire a read sees all writes of the transaction, or with `previous` none. */
+/**
+ * Emulates sequential order. On the wire, a read sees either all of the transaction's writes or, with `previous`, none.
+ */
 function inOrder(operations: readonly Operation[]): readonly Operation[] {
   if (operations.length < 2) return operations;
   return operations.map((operation, index) => {

@@ -6,7 +6,7 @@ import { ClerkError, type ClerkErrorCode } from "./errors.js";
 import { Transaction } from "./transaction.js";
 import { View, type KeyValue } from "./view.js";
 
-/** Makes the new value from the present one. A result of undefined leaves the key as it is. */
+/** Computes the new value from the current one. Returning undefined leaves the key unchanged. */
 type Change = (value: Uint8Array | undefined) => Uint8Array | undefined;
 
 interface Update {
@@ -15,13 +15,13 @@ interface Update {
   readonly reject: (error: unknown) => void;
 }
 
-/** A key as a transaction has left it. Null and undefined: it does not exist. */
+/** Last observed state of a key. For a missing key, `revision` is null and `value` is undefined. */
 interface Seen {
   readonly revision: number | null;
   readonly value: Uint8Array | undefined;
 }
 
-/** With another value, the same transaction may succeed. */
+/** Errors that depend on the value being written. */
 const valueErrors: ReadonlySet<ClerkErrorCode> = new Set([
   "INVALID_ARGUMENT",
   "TOO_LARGE",
@@ -30,20 +30,20 @@ const valueErrors: ReadonlySet<ClerkErrorCode> = new Set([
 ]);
 
 /**
- * Writes whose new values depend on the present ones. Updates of the same key by one Clerk share transactions:
- * while one is running, the others wait, and then all of them happen in the next one.
+ * Implements read-modify-write updates. Updates of the same key are batched: those that arrive while a transaction is
+ * in flight are applied together in the next one.
  */
 export class Updates {
   readonly #calls: Calls;
   readonly #view = new View(noBytes, bytes);
-  /** By key, while a transaction is running for it. */
+  /** Queued updates for each key that has a transaction in flight. */
   readonly #waiting = new Map<string, Update[]>();
 
   constructor(calls: Calls) {
     this.#calls = calls;
   }
 
-  /** Updates with options share nothing, because each has its own deadline and signal. */
+  /** Updates with options are not batched, because each has its own deadline and signal. */
   update(key: Uint8Array, change: Change, options: CallOptions | undefined): Promise<void> {
     return new Promise((resolve, reject) => {
       const update = { change, resolve, reject };
@@ -59,12 +59,12 @@ export class Updates {
       this.#waiting.set(name, [update]);
       void this.#carryOutAll(Uint8Array.from(key), name);
     } else if (waiting.length < this.#calls.options.maxQueuedCalls) waiting.push(update);
-    else throw new ClerkError("QUEUE_FULL", "too many updates of this key are waiting");
+    else throw new ClerkError("QUEUE_FULL", "too many updates of this key are queued");
   }
 
   async #carryOutAll(key: Uint8Array, name: string): Promise<void> {
     for (let seen: Seen | null = null; ;) {
-      // The application may react to a result with another update of the key, in this turn.
+      // Yield to the event loop, so that follow-up updates issued by the application join the next batch.
       await new Promise<void>((resolve) => this.#calls.environment.setTimer(0, resolve));
       const updates = this.#waiting.get(name)!;
       if (updates.length === 0) break;
@@ -74,7 +74,7 @@ export class Updates {
     this.#waiting.delete(name);
   }
 
-  /** Returns what is then known of the key, or null. Never rejects. */
+  /** Applies a batch and returns the key's resulting state, or null if it is unknown. Never rejects. */
   async #carryOut(
     key: Uint8Array,
     updates: readonly Update[],
@@ -92,7 +92,7 @@ export class Updates {
           .otherwise((steps) => steps.read(key))
           .commit(sharing);
         if (ok) {
-          // The application may use its bytes again once the update has ended.
+          // Copy the value, because the application may reuse its buffer once the update has settled.
           if (value !== seen.value) seen = { revision, value: Uint8Array.from(value!) };
           for (const update of updates) {
             if (errors.has(update)) update.reject(errors.get(update));
@@ -113,7 +113,7 @@ export class Updates {
     }
   }
 
-  /** The value of one update was refused. The others must not fail with it. */
+  /** Bisects the batch, so that one rejected value does not fail the other updates. */
   async #carryOutHalves(
     key: Uint8Array,
     updates: readonly Update[],
@@ -129,7 +129,7 @@ export class Updates {
   }
 }
 
-/** Whether a transaction was refused only because of its value. */
+/** Returns whether a transaction was rejected only because of the value that it wrote. */
 function isAboutValue(error: unknown): boolean {
   return error instanceof ClerkError && !error.mayHaveHappened && valueErrors.has(error.code);
 }

@@ -12,12 +12,12 @@ import { rpcLimits } from "../rpc/options.js";
 import type { ValueCodec } from "./codecs.js";
 import { checkOptions, ClerkError } from "./errors.js";
 
-/** Strings are encoded as UTF-8. Keys are ordered by their bytes. */
+/** Strings are encoded as UTF-8. Keys are sorted bytewise. */
 export type Key = string | Uint8Array;
 
 /**
- * The keys that begin with `prefix`, or those from `from` up to, but not including, `to`. Without `to`
- * the range has no end. All keys: `{ prefix: "" }`.
+ * The keys that start with `prefix`, or the half-open range [`from`, `to`). Without `to`, the range is unbounded. Use
+ * `{ prefix: "" }` for all keys.
  */
 export type KeyRange =
   | { readonly prefix: Key; readonly from?: never; readonly to?: never }
@@ -26,40 +26,38 @@ export type KeyRange =
 
 const rangeNames: Record<keyof KeyRange, true> = { prefix: true, from: true, to: true };
 
-/** A key with everything that the store knows of it. */
+/** A key with its value and metadata. */
 export interface KeyValue<Value> {
-  /** Decoded as UTF-8. */
+  /** The key, decoded as UTF-8. */
   readonly key: string;
-  /** For keys that are no text. */
+  /** The raw key, for binary keys. */
   readonly keyBytes: Buffer;
-  /** Reading it throws `error`, if there is one. */
+  /** Accessing this property throws `error`, if it is set. */
   readonly value: Value;
   /**
    * UNDECODABLE, if the codec rejected the value. Only `list` and `watch` yield such entries, so that one malformed
    * value does not hide all others. Other reads reject with this error.
    */
   readonly error?: ClerkError;
-  /** The revision that last changed the key. */
+  /** The revision that last modified the key. */
   readonly revision: number;
   /** The revision that created the key. */
   readonly createRevision: number;
-  /** How often the key was written since it was created, from 1 on. */
+  /** Number of writes since the key was created, starting at 1. */
   readonly version: number;
   /**
-   * How long the key will still live, if it was put with a `ttlMs`. Undefined, too, when a past
-   * revision was read.
+   * Remaining TTL in milliseconds. Undefined if the key was written without `ttlMs`, and in reads of past revisions.
    */
   readonly ttlMs: number | undefined;
-  /** The id of the lease that the key belongs to. */
+  /** Id of the lease that the key is attached to. */
   readonly lease: Buffer | undefined;
   /**
-   * Only if the read had a `maxAgeMs`: the entry was up to date at most so many milliseconds before the call
-   * arrived.
+   * Upper bound on the entry's staleness when the request arrived, in milliseconds. Set only for reads with `maxAgeMs`.
    */
   readonly ageMs?: number;
 }
 
-/** Translates between an application and the store: the keys below a prefix, and values by a codec. */
+/** Applies a namespace's key prefix and value codec to requests and responses. */
 export class View<In, Out> {
   readonly #prefix: Uint8Array;
   readonly #codec: ValueCodec<In, Out>;
@@ -77,7 +75,7 @@ export class View<In, Out> {
     return new View(this.#prefix, codec);
   }
 
-  // --- to the store
+  // --- encoding
 
   key(key: Key, name = "key"): Uint8Array {
     const bytes = toBytes(key, name);
@@ -91,17 +89,20 @@ export class View<In, Out> {
     const { prefix, from, to } = target;
     // Otherwise a mistake such as `{ prefix: undefined }` would delete all keys.
     if ((prefix === undefined) === (from === undefined && to === undefined))
-      throw new ClerkError("INVALID_ARGUMENT", "a range needs either a prefix, or from or to");
+      throw new ClerkError(
+        "INVALID_ARGUMENT",
+        "a range requires either `prefix`, or `from` and/or `to`",
+      );
     if (prefix !== undefined) return prefixRange(this.key(prefix, "prefix"));
     const end = to === undefined ? prefixRange(this.#prefix).end : this.#end(to);
     return { key: this.key(from === undefined ? noBytes : from, "from"), end };
   }
 
-  /** In a request, an empty end and an end of one zero byte have other meanings. */
+  /** Rejects "" and "\0", which have special meanings as a range end on the wire. */
   #end(to: Key): Uint8Array {
     const end = this.key(to, "to");
     if (end.length > 0 && !equalBytes(end, endOfKeys)) return end;
-    throw new ClerkError("INVALID_ARGUMENT", "there is no key before `to`");
+    throw new ClerkError("INVALID_ARGUMENT", "`to` must not be empty or a single zero byte");
   }
 
   encode(value: In): Uint8Array {
@@ -115,7 +116,7 @@ export class View<In, Out> {
     }
   }
 
-  // --- from the store
+  // --- decoding
 
   /** @param key relative to the prefix. */
   decode(key: Key, value: Uint8Array): Out {
@@ -133,7 +134,7 @@ export class View<In, Out> {
     return entry;
   }
 
-  /** As `entry`, but a decoding error is thrown only when the value is read. */
+  /** Like `entry`, but defers a decoding error until the value is accessed. */
   streamedEntry(stored: StoredEntry, ageMs?: number): KeyValue<Out> {
     try {
       return this.entryOf(stored, this.#codec.decode(ownBytes(stored.value)), ageMs);
@@ -165,7 +166,7 @@ export class View<In, Out> {
   }
 }
 
-/** A copy of `fields` with `error`, and with a `value` that throws it. */
+/** Returns a copy of `fields` with `error` set and a `value` getter that throws it. */
 export function withError<Fields extends object>(
   fields: Fields,
   error: ClerkError,
@@ -185,7 +186,7 @@ export function toBytes(data: Key, name: string): Uint8Array {
   throw new ClerkError("INVALID_ARGUMENT", `${name} must be a string or a Uint8Array`);
 }
 
-/** Up to this length a loop encodes ASCII faster than native code does: a usual key in a third of the time. */
+/** Up to this length, a JavaScript loop encodes ASCII faster than the native encoder: 3 times for a typical key. */
 const maxShortText = 64;
 
 function utf8Of(text: string): Buffer {
@@ -199,7 +200,7 @@ function utf8Of(text: string): Buffer {
   return bytes;
 }
 
-/** As `Buffer.from`, without its checks of what kind of thing it is given. */
+/** Like `Buffer.from`, but without its argument type checks. */
 function pooledCopy(bytes: Uint8Array): Buffer {
   const copy = Buffer.allocUnsafe(bytes.length);
   copy.set(bytes);
@@ -207,8 +208,8 @@ function pooledCopy(bytes: Uint8Array): Buffer {
 }
 
 /**
- * Received bytes, for the application to keep. Small values are copied into Node's shared pool, which
- * costs less than memory of their own.
+ * Returns received bytes that the application may retain. Small values are copied into Node's buffer pool, which is
+ * cheaper than a separate allocation.
  */
 function ownBytes(value: Uint8Array): Buffer {
   if (value.length < rpcLimits.minZeroCopyBytes) return pooledCopy(value);

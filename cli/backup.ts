@@ -149,7 +149,9 @@ async function sourceOf(
         const { state } = part;
         crc = crc32c(state, 0, state.length, crc);
         if (crc !== part.crc)
-          throw new Error(`checksum mismatch: the backup from ${name} was corrupted in transit; try again`);
+          throw new Error(
+            `checksum mismatch: the backup from ${name} was corrupted in transit; try again`,
+          );
         progress.advance(state.length);
         yield state;
         part = (await stream.next()).value;

@@ -103,8 +103,7 @@ async function init({ Authority, folder, values }: Given): Promise<string> {
     await giveToAll(folder, authority.ca);
     return `${file} now contains both the new and the old CA. Deploy the directories in ${folder} to their nodes and users before you renew the certificates`;
   }
-  if (existsSync(file))
-    throw new Error(`${file} already exists; use --add to rotate the CA`);
+  if (existsSync(file)) throw new Error(`${file} already exists; use --add to rotate the CA`);
   await writeAuthority(folder, await Authority.create());
   return `Created ${file} and ca.key. Next: mprpc cert node ${folder} -f NODES`;
 }
@@ -119,8 +118,11 @@ async function issueNodes(given: Given): Promise<string> {
   const { Authority, folder, values } = given;
   if (values.new !== undefined) return issueNewNode({ ...given, name: values.new });
   if (values.host !== undefined)
-    throw new UsageError("--host requires --new: the hosts of other nodes come from the config file");
-  if (values.file === undefined) throw new UsageError("-f FILE is missing: specify the config file");
+    throw new UsageError(
+      "--host requires --new: the hosts of other nodes come from the config file",
+    );
+  if (values.file === undefined)
+    throw new UsageError("-f FILE is missing: specify the config file");
   const only = parseNodeId(values.id);
   const nodeList = MprpcConfig.loadFile(values.file);
   if (only !== null) nodeList.mustHave(only);
@@ -139,7 +141,8 @@ async function issueNodes(given: Given): Promise<string> {
 /** On renewal, keeps the node id of the existing certificate, and its host unless `--host` is given. */
 async function issueNewNode({ Authority, folder, name, values }: Given): Promise<string> {
   const given = values.host === undefined ? undefined : parseHost(values.host);
-  if (given === null) throw new UsageError(`--host ${values.host} is not a valid host name or IP address`);
+  if (given === null)
+    throw new UsageError(`--host ${values.host} is not a valid host name or IP address`);
   const authority = await Authority.load(folder);
   const own = folderOf(folder, name);
   const old = await readFile(join(own, "tls.crt")).catch(() => null);

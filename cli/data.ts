@@ -137,7 +137,9 @@ function runOne(
   if (name === "dump") {
     const { from, to, keys = false, state = false } = values;
     if (state && (from !== undefined || to !== undefined))
-      throw new UsageError("--state can't be combined with --from or --to: a snapshot has no log entries");
+      throw new UsageError(
+        "--state can't be combined with --from or --to: a snapshot has no log entries",
+      );
     const range = { from: indexOf("--from", from) ?? 0, to: indexOf("--to", to) ?? Infinity };
     return dump({ directory: first, ...range, keysOnly: keys, state }, world);
   }

@@ -175,7 +175,10 @@ async function change(
   const now = await fetchClusterState(clerk, timeoutOf(values));
   const { removes: id } = planned;
   if (id !== undefined && now.list.members.every((member) => member.id !== id))
-    throw new ClerkError("REJECTED", `node ${id} is not a member of the cluster: see "mprpc member list"`);
+    throw new ClerkError(
+      "REJECTED",
+      `node ${id} is not a member of the cluster: see "mprpc member list"`,
+    );
   const { text, isWorse } = forecast(now, planned);
   await terminal.writeOut(`${text}\n`);
   if (isWorse && !(await confirm(terminal, "Continue?", values))) {
@@ -210,7 +213,9 @@ async function completion(given: Given, id: number | null): Promise<string> {
     if (!isChanging && member?.becomesVoter !== true)
       return `${summaryOf(await fetchClusterState(clerk, {}, now))}\n`;
     if (terminal.stderrIsTty && member !== undefined)
-      terminal.writeErr(`${clearLine}node ${member.id} is ${member.behind ?? "some"} entries behind`);
+      terminal.writeErr(
+        `${clearLine}node ${member.id} is ${member.behind ?? "some"} entries behind`,
+      );
     await sleep(pollMs);
   }
 }

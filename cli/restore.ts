@@ -36,7 +36,8 @@ export const command: Command<typeof flags> = {
     checkOperands("restore", ["FILE"], operands);
     const [file = ""] = operands;
     const { file: configPath } = values;
-    if (configPath === undefined) throw new UsageError("-f NODES is missing: specify the config file");
+    if (configPath === undefined)
+      throw new UsageError("-f NODES is missing: specify the config file");
     const nodeId = parseNodeId(values.id);
     const dataDir = dataDirOf(values["data-dir"], terminal.env);
     await importState({ file, configPath, nodeId, dataDir }, dataWorldOf(terminal));

@@ -22,50 +22,50 @@ import { sessionIdBytes } from "./session.js";
 import { SilenceWatch, type WatchedAttempts } from "./silenceWatch.js";
 import { WatchCall } from "./watchCall.js";
 
-/** What `Attempts` reports to the dispatcher. */
+/** Callbacks from `Attempts` to the dispatcher. */
 interface AttemptOwner {
   succeed(call: Call, reply: NodeReply): void;
   fail(call: Call, code: ClerkErrorCode): void;
   expire(call: Call): void;
-  /** The call needs another kind of session, and no node has executed it yet. */
+  /** Requeues a call that needs a different kind of session and has not been executed by any node. */
   startOver(call: Call): void;
   sessionExpired(call: Call): void;
 }
 
-/** An attempt at a slow node may take at most this many times `attemptTimeoutMs`. */
+/** Upper bound of the attempt timeout for a slow node, as a multiple of `attemptTimeoutMs`. */
 const maxAttemptTimeouts = 16;
 
 const doesNotLead: AttemptFailure = {
   status: RpcStatus.FAILED_PRECONDITION,
-  text: "does not lead",
+  text: "not the leader",
   sent: true,
 };
-const hearsNoLeader: AttemptFailure = { ...doesNotLead, text: "hears from no leader" };
+const hearsNoLeader: AttemptFailure = { ...doesNotLead, text: "no contact with a leader" };
 const knowsNoSessions: AttemptFailure = {
   status: RpcStatus.UNIMPLEMENTED,
-  text: "speaks revision 1, so it might apply the write a second time",
+  text: "uses protocol v1, so a retry could apply the write twice",
   sent: false,
 };
 const knowsOnlyPlainCalls: AttemptFailure = {
   status: RpcStatus.UNIMPLEMENTED,
-  text: "this cluster can only put, append and get, because it has C++ nodes or nodes of an older version",
+  text: "this cluster supports only put, append and get, because it runs in C++-compatible mode",
   sent: false,
 };
 const noAnswer = { status: RpcStatus.UNAVAILABLE, sent: false } as const;
 const unknownRevision: AttemptFailure = {
   status: RpcStatus.UNAVAILABLE,
-  text: "the connection was lost before the node showed its revision",
+  text: "the connection was lost before the node's protocol version was known",
   sent: false,
 };
 
 /**
- * Sends each call to one node after another until one of them settles it.
+ * Retries each call on successive nodes until one of them settles it.
  *
  *     next -> (probe) -> send -> ended -> succeed, fail, start over
  *      ^------- wait <--- failed, wrong leader
  *
- * A revision-1 node does not answer unknown methods, and remembers only the last request id of each
- * client. So the Clerk sends only Gets to a node whose revision is not known yet.
+ * A protocol v1 node ignores unknown methods and tracks only each client's last request id. The Clerk therefore sends
+ * only Gets to a node whose protocol version is still unknown.
  */
 export class Attempts {
   readonly #table: NodeTable;
@@ -78,7 +78,7 @@ export class Attempts {
   readonly #watch: SilenceWatch;
   readonly #members: Membership;
   readonly #nearest: Nearest;
-  /** Calls that wait because all nodes have failed. They continue at once when a leader is found. */
+  /** Calls that are backing off after all nodes failed. They resume immediately when a leader is found. */
   readonly #sleepers = new CallList();
   readonly #plainCalls = new PlainCalls();
 
@@ -108,12 +108,12 @@ export class Attempts {
     return this.#leader.current;
   }
 
-  /** The node that answers fastest. */
+  /** Returns the node with the lowest latency. */
   nearest(): Promise<KnownNode> {
     return this.#nearest.find();
   }
 
-  /** Starts the first attempt of `call`, or handles the failure that has interrupted a watch. */
+  /** Starts the first attempt of `call`, or handles the failure that interrupted a watch. */
   start(call: Call): void {
     if (!(call instanceof WatchCall) || call.interruption === null) return this.next(call);
     call.node = call.preferredNode;
@@ -134,7 +134,7 @@ export class Attempts {
     else this.#send(node, call, now);
   }
 
-  /** The deadline of `call` has passed. If its node is silent, later calls go to the next node. */
+  /** Called when `call` exceeds its deadline. If its node is unresponsive, later calls go to the next node. */
   expiring(call: Call): void {
     const { node, list } = call;
     if (node === null) return;
@@ -142,7 +142,7 @@ export class Attempts {
     if (call.attempt !== null || probing) this.#nodeFailed(call, node);
   }
 
-  /** `from` has named the members of the cluster. */
+  /** Applies a member list received from `from`. */
   named(from: KnownNode, members: Members): void {
     const unneeded = this.#table.update(from, members);
     this.#leader.named(members.leader);
@@ -158,7 +158,7 @@ export class Attempts {
     this.#members.stop();
   }
 
-  /** The running attempt of `call`, if there is one, has ended. */
+  /** Clears the in-flight attempt of `call`, if any. */
   release(call: Call): void {
     if (call.attempt === null) return;
     call.attempt = null;
@@ -174,13 +174,13 @@ export class Attempts {
 
   #doneOf(call: Call): AttemptDone<NodeReply> {
     const done: AttemptDone<NodeReply> = (reply, failure) => {
-      // Attempts that `#leave` has canceled no longer count.
+      // Ignore attempts that `#leave` has canceled.
       if (call.done === done) this.#ended(call, reply, failure);
     };
     return done;
   }
 
-  /** A Get is the only call that a node of any revision answers. */
+  /** Only small Gets are safe to send without knowing the node's protocol version. */
   #needsRevision(call: Call): boolean {
     return !(call instanceof GetCall) || isTooLargeForV1(call.bytes);
   }
@@ -204,10 +204,10 @@ export class Attempts {
 
   #send(node: KnownNode, call: Call, now: number): void {
     this.#watch.began();
-    // An earlier attempt of a write may have been carried out.
+    // Keep the original send time if an earlier attempt of this write may have been applied.
     if (!call.isWrite || !call.ambiguous) call.sentAt = now;
-    // The request arrives after all earlier ones. How much of them has arrived is unknown: the
-    // kernel may hold megabytes that the node has not received.
+    // Allow time to transfer all outstanding requests, which are queued ahead of this one. Their progress is unknown,
+    // because the kernel may buffer megabytes.
     const bytes = (node.bytesOut += call.bytes);
     const attemptMs = this.#attemptTimeoutMs(node, call) + Math.floor(maxTransferMs(bytes));
     const timeoutMs = Math.min(attemptMs, call.deadline - now);
@@ -217,7 +217,7 @@ export class Attempts {
       : call.send(stub, timeoutMs);
   }
 
-  /** A retry can't speed up a slow disk, so writes get twice the time that the last one took at this node. */
+  /** A retry can't speed up a slow disk, so a write's timeout is twice the latency of the last write on this node. */
   #attemptTimeoutMs({ slowWriteMs }: KnownNode, call: Call): number {
     const { attemptTimeoutMs } = this.#options;
     if (slowWriteMs === 0 || !waitsForDisk(call)) return attemptTimeoutMs;
@@ -232,11 +232,11 @@ export class Attempts {
     node.slowWriteMs = 2 * ms > this.#options.attemptTimeoutMs ? ms : 0;
   }
 
-  /** The node has shown its revision and whether it leads, or has failed. */
+  /** Handles a probe result: the node's protocol version and leadership, or a failure. */
   #probed(node: KnownNode, reply: NodeReply | null, failure: AttemptFailure | null): void {
     if (failure !== null && remedyFor(failure) === "nextNode") this.#leader.failed(node);
     const waiting = this.#probes.waitingFor(node);
-    // Calls that come back to this node during the loop wait for the next probe.
+    // Calls that are requeued for this node during the loop wait for the next probe.
     for (let left = waiting.size; left > 0; left--) {
       const call = waiting.shift();
       if (call === null) return;
@@ -249,7 +249,7 @@ export class Attempts {
     }
   }
 
-  // --- the reply
+  // --- replies
 
   #ended(call: Call, reply: NodeReply | null, failure: AttemptFailure | null): void {
     if (call.settled) return;
@@ -258,7 +258,7 @@ export class Attempts {
     if (call instanceof OpenSessionCall && stub.refusesSessions) return this.#owner.startOver(call);
     if (failure?.status === RpcStatus.DEADLINE_EXCEEDED) this.#measureWrite(call.node!, call);
     if (reply === null) return this.#failed(call, failure!);
-    // Answers of other nodes must not hide that the leader is silent.
+    // Replies from other nodes must not mask an unresponsive leader.
     if (!call.isForAnyNode) this.#watch.answered();
     call.reached = true;
     switch (reply.outcome) {
@@ -266,7 +266,7 @@ export class Attempts {
       case Outcome.comparedFalse:
         return this.#succeeded(call, reply);
       case Outcome.wrongLeader:
-        // A revision-1 node also says this when a write was logged but not committed in time.
+        // A protocol v1 node also returns this for a write that was appended but not committed in time.
         if (stub.revision !== 2) call.ambiguous = true;
         return this.#wrongLeader(call, reply.leader);
       case Outcome.sessionExpired:
@@ -276,16 +276,16 @@ export class Attempts {
     }
   }
 
-  /** The leader has carried out the call, and the result is an error. */
+  /** Handles a call that the leader executed with an error result. */
   #refused(call: Call, { outcome }: NodeReply): void {
     const code = errorOf(outcome);
     if (code === undefined) return this.#failed(call, unknownOutcome(outcome));
-    // This is the result of the write, so no earlier attempt can have succeeded.
+    // This is the write's definitive result, so no earlier attempt can have succeeded.
     call.ambiguous = false;
     return this.#owner.fail(call, code);
   }
 
-  // --- a silent leader
+  // --- unresponsive leader
 
   #watchSilence(): SilenceWatch {
     const leader = this.#leader;
@@ -293,7 +293,7 @@ export class Attempts {
       get leader() {
         return leader.current;
       },
-      // C++ nodes answer late even when they work, and canceling a request would close its connection.
+      // Exempt C++ nodes: they are slow even when healthy, and canceling a request would close the connection.
       isWaiting: () => leader.current.stub.revision !== 1 && this.#isWaitingAt(leader.current),
       ask: (node, done) => {
         if (node.stub.revision === 1) done(null);
@@ -301,7 +301,7 @@ export class Attempts {
       },
       found: (silent, newLeader) => {
         this.#leader.led(newLeader);
-        this.#leave(silent, `gave no answer while ${newLeader.stub.address} led`);
+        this.#leave(silent, `did not respond, and ${newLeader.stub.address} is now the leader`);
         this.#wakeSleepers();
       },
     };
@@ -338,7 +338,7 @@ export class Attempts {
     });
   }
 
-  // --- ending and repeating
+  // --- completion and retries
 
   #succeeded(call: Call, reply: NodeReply): void {
     if (!call.isForAnyNode) this.#leader.led(call.node!);
@@ -363,7 +363,7 @@ export class Attempts {
     this.#remember(call, call.isForAnyNode ? hearsNoLeader : doesNotLead);
     if (call.isForAnyNode) this.#nodeFailed(call, node);
     else this.#leader.doesNotLead(node, hint);
-    // A node that does not lead knows no leader that is unknown here, nor itself.
+    // A hint that points to an unknown node, or to its own sender, means that the member list is stale.
     if (hint > 0 && (leader === undefined || leader === node)) this.#members.ask(node);
     this.#retry(call);
   }
@@ -381,7 +381,7 @@ export class Attempts {
     this.#retry(call);
   }
 
-  /** `node` gave `call` no answer, so later calls go to another node. */
+  /** Records that `node` did not respond to `call`, so that later calls go to another node. */
   #nodeFailed(call: Call, node: KnownNode): void {
     if (call.preferredNode !== null) call.preferredNode = this.#table.after(node);
     else if (call.isForAnyNode) this.#nearest.failed(node);
@@ -390,8 +390,8 @@ export class Attempts {
 
   #becomeAmbiguous(call: Call): void {
     call.ambiguous = true;
-    // With a new id the next attempt opens another session. Otherwise a late copy of this request
-    // could reopen the session after it has expired, and late writes would be applied again.
+    // Use a new session id for the next attempt. Otherwise a delayed duplicate of this request could reopen the session
+    // after it has expired, and delayed writes would be applied again.
     if (call instanceof OpenSessionCall)
       call.clientId = this.#environment.randomBytes(sessionIdBytes);
   }
@@ -423,5 +423,9 @@ function waitsForDisk(call: Call): boolean {
 }
 
 function unknownOutcome(outcome: Outcome): AttemptFailure {
-  return { status: RpcStatus.INTERNAL, text: `answered with the outcome ${outcome}`, sent: true };
+  return {
+    status: RpcStatus.INTERNAL,
+    text: `returned the unknown outcome ${outcome}`,
+    sent: true,
+  };
 }

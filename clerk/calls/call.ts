@@ -7,17 +7,17 @@ import type { Session } from "./session.js";
 
 function ignore(): void {}
 
-/** What all replies have in common. */
+/** Fields common to all replies. */
 export interface NodeReply {
   readonly outcome: Outcome;
-  /** The leader's id plus 1; 0 when it is not known. */
+  /** The leader's id plus 1; 0 if unknown. */
   readonly leader: number;
 }
 
 export interface CallOptions {
   /**
-   * Time for the whole call, the wait in the Clerk's queue included. `Infinity`: no deadline. With
-   * 0 or less the call fails with TIMEOUT and is not sent. Default: the Clerk's `timeoutMs`.
+   * Timeout for the whole call, including time in the Clerk's queue. `Infinity` disables it. With 0 or less, the call
+   * fails with TIMEOUT without being sent. Default: the Clerk's `timeoutMs`.
    */
   readonly timeoutMs?: number | undefined;
   readonly signal?: AbortSignal | undefined;
@@ -26,20 +26,19 @@ export interface CallOptions {
 export const callOptionNames: OptionNames<CallOptions> = { timeoutMs: true, signal: true };
 
 /**
- * One call of the Clerk, from its submission to its end. requests.ts has one subclass for each method
- * of the nodes.
+ * State of one Clerk call, from submission until it settles. requests.ts has a subclass for each RPC method.
  *
  *     queued --> trying <--> sleeping (backoff) --> settled
- *        ^---------' (starts over: its session expired, or the node speaks revision 1)
+ *        ^---------' (requeued: its session expired, or the node uses protocol v1)
  */
 export abstract class Call<Result = never> implements AbortListener {
-  /** As errors name the call: "put". */
+  /** Operation name for error messages, such as "put". */
   readonly name: string;
   /** Size of all keys and values in the request. */
   readonly bytes: number;
   readonly timeoutMs: number | undefined;
   readonly signal: AbortSignal | undefined;
-  /** On the environment's clock. Written when the call is submitted, as are the next two. */
+  /** Measured on the environment's clock. Set on submission, as are `resolve` and `reject`. */
   deadline = Infinity;
   resolve: (result: Result) => void = ignore;
   reject: (error: Error) => void = ignore;
@@ -47,14 +46,14 @@ export abstract class Call<Result = never> implements AbortListener {
   /** Whether the call counts towards `maxCallsInFlight`. */
   inFlight = false;
 
-  /** The list that holds the call, and its neighbours there. Written by `CallList`. */
+  /** Links of the intrusive list that holds the call. Maintained by `CallList`. */
   list: CallList | null = null;
   previous: Call | null = null;
   next: Call | null = null;
   /** Order of submission. */
   sequence = 0;
 
-  /** The next time at which the call needs attention. Written by `Schedule`, as is the place there. */
+  /** Time of the call's next wake-up or deadline. Maintained by `Schedule`, as is the index below. */
   dueAt = 0;
   place = -1;
 
@@ -62,27 +61,27 @@ export abstract class Call<Result = never> implements AbortListener {
   session: Session | null = null;
   requestId = 0;
 
-  /** Whether any node may answer, and the nearest one is asked; otherwise the leader must. */
+  /** Whether any node may serve the call, in which case the nearest is used. Otherwise it goes to the leader. */
   readonly isForAnyNode: boolean;
-  /** With `isForAnyNode`: the node to try instead of the nearest one. Moves on after each failure. */
+  /** With `isForAnyNode`: the node to try instead of the nearest one. Advances after each failure. */
   preferredNode: KnownNode | null = null;
-  /** The node of the last attempt. */
+  /** Target of the latest attempt. */
   node: KnownNode | null = null;
-  /** When the request was sent that has led to the reply, or at the latest then. */
+  /** Lower bound on the send time of the attempt that produced the reply. */
   sentAt = 0;
-  /** The attempt that is running. */
+  /** The in-flight attempt. */
   attempt: Attempt | null = null;
-  /** The callback of all attempts, made for the first one. */
+  /** Completion callback shared by all attempts, created lazily. */
   done: AttemptDone<NodeReply> | null = null;
-  /** How many nodes have failed since the last wait. */
+  /** Number of failed attempts since the last backoff. */
   failuresInRound = 0;
-  /** How often the call has waited between attempts. */
+  /** Number of backoffs so far. */
   rounds = 0;
   /** Whether a node may have received an attempt. */
   reached = false;
   /** Whether an attempt of a write has an unknown outcome. */
   ambiguous = false;
-  /** The node of `lastFailure`. */
+  /** The node that caused `lastFailure`. */
   failedNode: KnownNode | null = null;
   lastFailure: AttemptFailure | null = null;
   /** Called when `signal` is aborted before the call is settled. */
@@ -90,7 +89,7 @@ export abstract class Call<Result = never> implements AbortListener {
 
   readonly #resultOf: (reply: never) => unknown;
 
-  /** @param resultOf makes the result of the call from the reply. */
+  /** @param resultOf converts the reply to the call's result. */
   constructor(
     name: string,
     bytes: number,
@@ -106,7 +105,7 @@ export abstract class Call<Result = never> implements AbortListener {
     this.signal = options?.signal;
   }
 
-  /** Whether the call needs a session, so that it takes effect only once. */
+  /** Whether the call needs a session for deduplication. */
   abstract get isWrite(): boolean;
 
   /** Whether the call bypasses the queue and `maxCallsInFlight`. */
@@ -114,7 +113,7 @@ export abstract class Call<Result = never> implements AbortListener {
     return false;
   }
 
-  /** Starts an attempt, which ends with `done`. */
+  /** Starts an attempt, which calls `done` on completion. */
   abstract send(node: ServerNode, timeoutMs: number): Attempt;
 
   succeed(reply: NodeReply): void {
@@ -125,13 +124,13 @@ export abstract class Call<Result = never> implements AbortListener {
     }
   }
 
-  /** For `ClerkError.mayHaveHappened`, if the call fails now. */
+  /** The value of `ClerkError.mayHaveHappened` if the call were to fail now. */
   get mayHaveHappened(): boolean {
     return this.isWrite && (this.ambiguous || this.attempt?.sent === true);
   }
 }
 
-/** Calls in order, linked through the calls themselves. A call is in at most one list. */
+/** Intrusive doubly linked list of calls. A call is in at most one list. */
 export class CallList {
   #head: Call | null = null;
   #tail: Call | null = null;
@@ -159,7 +158,7 @@ export class CallList {
     return call;
   }
 
-  /** Only for a call that is in this list. */
+  /** `call` must be in this list. */
   remove(call: Call): void {
     if (call.previous === null) this.#head = call.next;
     else call.previous.next = call.next;
@@ -183,10 +182,7 @@ export class CallList {
   }
 }
 
-/**
- * Calls that wait to be started. Writes have a list of their own, because they may also have to
- * wait for a session.
- */
+/** Calls waiting to start. Writes are queued separately, because they may also have to wait for a session. */
 export class CallQueue {
   readonly #reads = new CallList();
   readonly #writes = new CallList();
@@ -215,7 +211,7 @@ export class CallQueue {
     this.#listOf(call).push(call);
   }
 
-  /** Puts a call in front, because it was started before all calls that wait. */
+  /** Requeues a call at the head, because it is older than all queued calls. */
   putBack(call: Call): void {
     this.#listOf(call).unshift(call);
   }

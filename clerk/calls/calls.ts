@@ -9,7 +9,7 @@ import type { Members } from "./members.js";
 import type { KnownNode, NodeTable } from "./nodeTable.js";
 import type { Session } from "./session.js";
 
-/** What all parts of a Clerk share: its nodes, and the way to call the one that leads. */
+/** State shared by all parts of a Clerk: the node table, and the entry point for submitting calls. */
 export class Calls {
   readonly table: NodeTable;
   readonly options: ClerkOptions;
@@ -31,22 +31,22 @@ export class Calls {
     this.#dispatcher = new Dispatcher(table, options, environment);
   }
 
-  /** Is aborted when the Clerk is closed. */
+  /** Aborted when the Clerk is closed. */
   get closing(): AbortSignal {
     return this.#closing.signal;
   }
 
-  /** The node that probably leads. */
+  /** The presumed leader. */
   get leader(): KnownNode {
     return this.#dispatcher.leader;
   }
 
-  /** The node that answers fastest. */
+  /** Returns the node with the lowest latency. */
   nearest(): Promise<KnownNode> {
     return this.#dispatcher.nearest();
   }
 
-  /** Submits the call that `make` returns. When `make` throws, the promise rejects with that error. */
+  /** Submits the call that `make` returns. If `make` throws, the promise rejects with that error. */
   run<Result>(make: () => Call<Result>): Promise<Result> {
     return new Promise((resolve, reject) => {
       const call = make();
@@ -56,7 +56,7 @@ export class Calls {
     });
   }
 
-  /** As `run`, for a call whose `resolve` and `reject` are set. @throws ClerkError for wrong arguments. */
+  /** Like `run`, for a call whose `resolve` and `reject` are set. @throws ClerkError for invalid arguments. */
   submit(call: Call): void {
     if (call.bytes > this.#maxBytes) throw this.#tooLarge(call.bytes);
     const timeoutMs = checkTimeout(call.timeoutMs ?? this.options.timeoutMs);
@@ -65,8 +65,8 @@ export class Calls {
   }
 
   /**
-   * For a caller that makes the first attempt of a write itself; null while it would have to wait. The caller takes an
-   * id with `begin`. Then it must either call `succeeded`, or submit a call that has this session and this id.
+   * Returns a session for a caller that sends a write's first attempt itself, or null if the write would be queued. The
+   * caller allocates an id with `begin`, then must either call `succeeded` or submit a call with that session and id.
    */
   sessionWithRoom(): Session | null {
     return this.#dispatcher.sessionWithRoom();
@@ -76,13 +76,13 @@ export class Calls {
     this.#dispatcher.succeeded(session, requestId);
   }
 
-  /** For several calls with one time-out together: its `timeoutMs` is always what is left. */
+  /** Returns options that give several calls one shared deadline: `timeoutMs` always yields the remaining time. */
   sharedTime(options: CallOptions = {}): CallOptions {
     const timeoutMs = checkTimeout(options.timeoutMs ?? this.options.timeoutMs);
     return this.timeUntil(this.environment.now() + timeoutMs, options);
   }
 
-  /** As `sharedTime`, up to a deadline on the environment's clock. */
+  /** Like `sharedTime`, with an absolute deadline on the environment's clock. */
   timeUntil(deadline: number, options: CallOptions | undefined): CallOptions {
     const { environment } = this;
     return {
@@ -93,7 +93,7 @@ export class Calls {
     };
   }
 
-  /** `from` has named the members of the cluster. */
+  /** Applies a member list received from `from`. */
   named(from: KnownNode, members: Members): void {
     this.#dispatcher.named(from, members);
   }
@@ -106,7 +106,7 @@ export class Calls {
   }
 
   #tooLarge(bytes: number): ClerkError {
-    const explanation = `the keys and values have ${bytes} bytes; the limit is ${this.#maxBytes}`;
+    const explanation = `the keys and values total ${bytes} bytes; the limit is ${this.#maxBytes}`;
     return new ClerkError("TOO_LARGE", explanation);
   }
 }

@@ -13,7 +13,7 @@ import { Schedule } from "./schedule.js";
 import type { Session } from "./session.js";
 import { WriteSessions } from "./writeSessions.js";
 
-/** Without a session no write can start, and these errors say that there will be none. */
+/** Permanent OpenSession errors. They fail all queued writes, because writes need a session. */
 const refusals: ReadonlySet<ClerkErrorCode> = new Set([
   "REJECTED",
   "PERMISSION_DENIED",
@@ -72,10 +72,10 @@ export class Dispatcher {
       return call.reject(this.#error("CANCELLED", call, call.signal.reason));
     }
     call.sequence = this.#submitted++;
-    // First, because it throws if the signal is none.
+    // Do this first, because it throws if `signal` is not an AbortSignal.
     this.#listen(call);
     this.#schedule.add(call);
-    // A write that has an id must not wait for room in its session, which only its own end may make.
+    // A write that already has an id must not queue for session capacity, which only its own completion may free.
     if (call.isUrgent || call.session !== null) return this.#start(call);
     if (call.isWrite) this.#sessions.leaveIdle();
     this.#queue.add(call);
@@ -98,7 +98,7 @@ export class Dispatcher {
     if (this.#queue.size > 0) this.#pump();
   }
 
-  /** Rejects every call that is not settled, and all later ones. */
+  /** Rejects all pending and future calls. */
   close(): void {
     this.#closed = true;
     for (let call = this.#schedule.first; call !== undefined; call = this.#schedule.first) {
@@ -111,7 +111,7 @@ export class Dispatcher {
   // --- starting
 
   #pump(): void {
-    // A call that fails while it starts calls `#pump` again. The loop that is running goes on.
+    // Guard against reentrancy: a call that fails while starting invokes `#pump` again.
     if (this.#pumping || this.#closed) return;
     this.#pumping = true;
     while (this.#inFlight < this.#options.maxCallsInFlight) {
@@ -156,7 +156,7 @@ export class Dispatcher {
     else this.#attempts.next(call);
   }
 
-  // --- ending
+  // --- completion
 
   #succeed(call: Call, reply: NodeReply): void {
     if (call.isWrite) this.#sessions.succeeded();
@@ -196,12 +196,12 @@ export class Dispatcher {
   #sessionExpired(call: Call): void {
     if (call.session === null) return this.#fail(call, "REJECTED");
     this.#sessions.expired(call.session);
-    // The cluster has forgotten the earlier attempt, so a repetition could be applied a second time.
+    // The deduplication state is gone with the session, so a retry could apply the write twice.
     if (call.ambiguous) this.#fail(call, "SESSION_EXPIRED");
     else this.#startOver(call);
   }
 
-  /** Ends an OpenSession that no write waits for. */
+  /** Drops an OpenSession call that no write is waiting for. */
   #drop(call: Call): void {
     this.#leave(call);
     this.#sessions.dropped();
@@ -246,7 +246,7 @@ export class Dispatcher {
     listenToAbort(signal, call);
   }
 
-  /** The call whose attempts explain why `call` fails: itself, or the OpenSession that it waits for. */
+  /** Returns the call whose attempts explain the failure: `call` itself, or the OpenSession that it is waiting for. */
   #diagnosis(call: Call): Call {
     const { opening } = this.#sessions;
     return call.isWrite && call.lastFailure === null && opening !== null ? opening : call;
@@ -257,10 +257,7 @@ export class Dispatcher {
   }
 }
 
-/**
- * The error of a call that fails now, with what is known of its outcome and what the last node said
- * in the attempts of `diagnosis`.
- */
+/** Creates the error for a failed call, including its outcome and the last node failure recorded in `diagnosis`. */
 function callError(code: ClerkErrorCode, call: Call, diagnosis: Call, cause?: unknown): ClerkError {
   const { mayHaveHappened } = call;
   const failure = lastFailure(diagnosis);
@@ -273,9 +270,9 @@ function callError(code: ClerkErrorCode, call: Call, diagnosis: Call, cause?: un
 
 function outcome(call: Call): string {
   const { name, mayHaveHappened } = call;
-  if (!call.isWrite) return `the ${name} has no answer`;
-  if (mayHaveHappened) return `the ${name} may have happened`;
-  return `the ${name} did not happen`;
+  if (!call.isWrite) return `the ${name} received no response`;
+  if (mayHaveHappened) return `the ${name} may have been applied`;
+  return `the ${name} was not applied`;
 }
 
 function lastFailure({ failedNode, lastFailure: failure }: Call): string | null {

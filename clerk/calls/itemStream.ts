@@ -1,12 +1,12 @@
-/** Where an `ItemStream` gets its items from. */
+/** Supplies batches of items to an `ItemStream`. */
 export interface ItemSource<Item> {
-  /** The next items; null at the end. Is not called again before it has settled, nor after an error. */
+  /** Returns the next batch, or null at the end. Never called concurrently or after an error. */
   next(): Promise<readonly Item[] | null>;
-  /** The application has left the loop. A running `next` must settle soon. */
+  /** Called when the consumer stops iterating. A pending `next` must settle promptly. */
   end(): void;
 }
 
-/** Items that arrive in batches, for one `for await` loop. */
+/** Single-use async iterator over items that arrive in batches. */
 export class ItemStream<Item> implements AsyncIterableIterator<Item, undefined> {
   readonly #source: ItemSource<Item>;
   #items: readonly Item[] = [];
@@ -34,10 +34,10 @@ export class ItemStream<Item> implements AsyncIterableIterator<Item, undefined> 
     return Promise.resolve({ value: undefined, done: true });
   }
 
-  /** All items that are left. For a stream that ends. */
+  /** Collects all remaining items. Use it only on finite streams. */
   async toArray(): Promise<Item[]> {
     const items: Item[] = [];
-    // A `for await` would wait for each item, although whole batches are there.
+    // Drain whole batches, because `for await` would cost a microtask per item.
     for (;;) {
       while (this.#taken < this.#items.length) items.push(this.#items[this.#taken++]!);
       if (this.#ended) return items;
@@ -59,7 +59,7 @@ export class ItemStream<Item> implements AsyncIterableIterator<Item, undefined> 
       if (items === null) this.#finish();
       else if (!this.#ended) this.#setItems(items);
     } catch (error) {
-      // After `return` nobody waits for the error.
+      // Suppress the error if the consumer has already called `return`.
       const isWanted = !this.#ended;
       this.#finish();
       if (isWanted) throw error;

@@ -1,20 +1,19 @@
 import type { KnownNode, NodeTable } from "./nodeTable.js";
 
 /**
- * The node that the Clerk takes for the leader. When a node goes down, many calls fail there, but
- * only the first failure changes `current`: reports about any other node than `current` are ignored.
+ * Tracks the presumed leader. When a node goes down, many calls fail on it, but only the first failure changes
+ * `current`: reports about other nodes are ignored.
  *
- * A hint names a member. Before the cluster has named its members, it is taken for a position in the
- * Clerk's list, which is wrong when that list has another order. It is also wrong when the leader has
- * changed since. So after following one hint the Clerk asks all other nodes in turn before it follows
- * the next hint.
+ * A leader hint is a member id. Until the member list is known, it is interpreted as an index into the Clerk's address
+ * list, which may be ordered differently. A hint can also be stale. After following one hint, the Clerk therefore tries
+ * all other nodes round-robin before it follows another.
  */
 export class LeaderTracker {
   readonly #table: NodeTable;
   #current: KnownNode;
-  /** Whether `current` has proved that it leads, and nothing has failed there since. */
+  /** Whether `current` is a confirmed leader with no failures since. */
   #isSure = false;
-  /** How many nodes to ask in turn before the next hint is followed. */
+  /** Number of nodes to try round-robin before following the next hint. */
   #nodesInTurn = 0;
 
   constructor(table: NodeTable) {
@@ -26,14 +25,14 @@ export class LeaderTracker {
     return this.#current;
   }
 
-  /** `node` did what only a leader can do. */
+  /** Records that `node` served a request that only the leader can serve. */
   led(node: KnownNode): void {
     this.#current = node;
     this.#isSure = true;
     this.#nodesInTurn = 0;
   }
 
-  /** `node` gave no useful answer, so the next node in the table is tried. */
+  /** Records a failure of `node` and advances to the next node in the table. */
   failed(node: KnownNode): void {
     if (this.#current !== node) return;
     this.#current = this.#table.after(node);
@@ -41,19 +40,19 @@ export class LeaderTracker {
     if (this.#nodesInTurn > 0) this.#nodesInTurn--;
   }
 
-  /** `node` does not lead. `hint` is the leader's id plus 1, or 0 when `node` does not know the leader. */
+  /** Records that `node` is not the leader. `hint` is the leader's id plus 1, or 0 if unknown. */
   doesNotLead(node: KnownNode, hint: number): void {
     if (this.#current !== node) return;
     if (hint === 0 || this.#nodesInTurn > 0) return this.failed(node);
     this.#nodesInTurn = this.#table.all.length - 1;
     const leader = this.#table.find(hint - 1);
-    // A node that does not lead and hints at itself shows that the two lists differ.
+    // A non-leader whose hint points to itself means that the Clerk's ids differ from the cluster's.
     if (leader === undefined || leader === node) return this.failed(node);
     this.#current = leader;
     this.#isSure = false;
   }
 
-  /** The cluster has named its members, and perhaps its leader. */
+  /** Handles a new member list. `id` is the leader that it reports, if any. */
   named(id: number | undefined): void {
     const isThere = this.#table.all.includes(this.#current);
     if (this.#isSure && isThere) return;

@@ -1,37 +1,37 @@
 import { mprpc } from "../../proto/index.js";
 
-/** A node of the cluster. */
+/** A cluster member. */
 export interface Member {
-  /** Never used again after the member was removed. */
+  /** Member id. Ids are never reused after a removal. */
   readonly id: number;
   /**
-   * A voter counts for majorities. A learner gets all data, but counts for no majority. A leaving member was a
-   * voter, and is gone as soon as the change is complete.
+   * Voters count toward the quorum. Learners replicate all data but do not vote. A leaving member is a former voter
+   * that is removed when the current membership change completes.
    */
   readonly role: "voter" | "learner" | "leaving";
-  /** `host:port`; the node may be reached at each of them. */
+  /** The `host:port` addresses at which the node can be reached. */
   readonly addresses: readonly string[];
-  /** This learner becomes a voter as soon as it has caught up. */
+  /** Whether this learner will be promoted once it has caught up. */
   readonly becomesVoter: boolean;
-  /** The voter that leaves when this learner becomes a voter. */
+  /** Id of the voter that is removed when this learner is promoted. */
   readonly replaces: number | undefined;
-  /** Whether the member has answered the leader lately. Undefined when no leader has said it. */
+  /** Whether the member has recently responded to the leader. Undefined unless the leader reported it. */
   readonly answers: boolean | undefined;
-  /** How many entries of the log the member lacks. Undefined when no leader has said it. */
+  /** Replication lag, in log entries. Undefined unless the leader reported it. */
   readonly behind: number | undefined;
 }
 
-/** What a node says about the members of its cluster. */
+/** One node's view of the cluster membership. */
 export interface Members {
-  /** The member that has answered; -1 when that node has no id yet. */
+  /** Id of the responding node; -1 if it has no id yet. */
   readonly answeredBy: number;
-  /** Undefined when the node knows no leader. */
+  /** The leader's id; undefined if the node knows no leader. */
   readonly leader: number | undefined;
-  /** The log entry with these members; 0 while they are those of the node list. A larger index is newer. */
+  /** Log index of this configuration; 0 for the initial members from the config file. Higher is newer. */
   readonly index: number;
-  /** In the order of their ids. */
+  /** Sorted by id. */
   readonly members: readonly Member[];
-  /** Not empty while the voters change: a majority of these must agree, too. */
+  /** The outgoing voters during joint consensus, whose majority is also required. Otherwise empty. */
   readonly oldVoters: readonly number[];
 }
 
@@ -42,7 +42,7 @@ const roles = new Map<mprpc.cluster.v1.Member.Role, Member["role"]>([
   [Role.LEAVING, "leaving"],
 ]);
 
-/** A number that is sent plus 1, so that 0 means that there is none. */
+/** Decodes an optional number, which is sent plus 1 so that 0 can mean "none". */
 function optional(sent: number): number | undefined {
   return sent === 0 ? undefined : sent - 1;
 }

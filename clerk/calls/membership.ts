@@ -10,19 +10,19 @@ export const memberRefreshMs = 5_000;
 /** Minimum interval between refreshes, unless a membership change is in progress. */
 export const minMemberRefreshMs = 1_000;
 
-/** What `Membership` needs of `Attempts`. */
+/** The subset of `Attempts` that `Membership` depends on. */
 interface MembershipOwner {
   readonly leader: KnownNode;
-  /** `from` has named the members of the cluster. */
+  /** Applies a member list received from `from`. */
   named(from: KnownNode, members: Members): void;
 }
 
 /**
- * Asks the cluster for its members when they may have changed, and now and then. So the Clerk still finds the
- * cluster when all nodes that it was given have been replaced.
+ * Refreshes the member list periodically and whenever it may have changed. This lets the Clerk find the cluster even
+ * after all of its initially configured nodes have been replaced.
  */
 export class Membership {
-  /** The members must be asked for as soon as a call has succeeded: none has yet, or a node has failed since. */
+  /** Whether to refresh after the next successful call. Set initially and after a node failure. */
   areWanted = true;
   readonly #table: NodeTable;
   readonly #options: ClerkOptions;
@@ -47,12 +47,12 @@ export class Membership {
     this.#owner = owner;
   }
 
-  /** Asks one node after another until one answers, `first` before all others. */
+  /** Queries the nodes in sequence, starting with `first`, until one responds. */
   ask(first = this.#owner.leader): void {
     const now = this.#environment.now();
     if (this.#isAsking || this.#isStopped) return;
     this.areWanted = false;
-    // Postponed, not dropped: the Clerk may make no further call.
+    // Defer the refresh instead of dropping it, because no later call may come to trigger it.
     if (now < this.#mayAskAt) return this.#askIn(this.#mayAskAt - now);
     this.#timer?.();
     this.#isAsking = true;
@@ -67,7 +67,7 @@ export class Membership {
     this.#timer?.();
   }
 
-  /** A revision-1 node would not answer. A cluster whose log names the members has no such nodes. */
+  /** Protocol v1 nodes would not respond. A cluster with a membership entry in its log has no such nodes. */
   #mayBeAsked({ stub }: KnownNode): boolean {
     const isNew = stub.revision === 2 || (stub.revision === 0 && this.#table.index > 0);
     return isNew && stub.call !== undefined;
@@ -78,9 +78,9 @@ export class Membership {
     const { index } = this.#table;
     this.#askOne(node, (hasAnswered) => {
       if (!hasAnswered) return this.#askNext(others);
-      // While the members change, the Clerk follows without a pause.
+      // Lift the rate limit while the membership is changing.
       if (this.#table.index !== index) this.#mayAskAt = -Infinity;
-      // The cluster may know these nodes by other addresses, which the Clerk can't reach.
+      // Identify the seed addresses too: the cluster may list those nodes under addresses that the Clerk can't reach.
       for (const seed of this.#table.seeds) this.#askOne(seed, () => {});
       this.#ended();
     });

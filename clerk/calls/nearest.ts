@@ -7,7 +7,7 @@ const nearestProbeMs = 60_000;
 /** Minimum interval between probes after the nearest node has failed. */
 const minNearestProbeMs = 1_000;
 
-/** Finds the node that answers fastest, for reads and watches that any node may serve. */
+/** Finds the node with the lowest latency, for reads and watches that any node may serve. */
 export class Nearest {
   readonly #table: NodeTable;
   readonly #environment: ClerkEnvironment;
@@ -23,22 +23,22 @@ export class Nearest {
     this.#fastest = table.all[0]!;
   }
 
-  /** The fastest node, as far as is known. */
+  /** The fastest node according to the latest measurement. */
   get node(): KnownNode {
     if (this.#environment.now() >= this.#measureAt) this.#measured = this.#measure();
     if (!this.#table.all.includes(this.#fastest)) this.#fastest = this.#table.all[0]!;
     return this.#fastest;
   }
 
-  /** As `node`, but waits until a node has answered, if none has yet. */
+  /** Like `node`, but waits for the first response of a pending measurement. */
   async find(): Promise<KnownNode> {
-    // Begins to measure if it is time.
+    // The getter starts a measurement if one is due.
     void this.node;
     await this.#measured;
     return this.node;
   }
 
-  /** `node` gave no useful answer, so the next node in the table is asked until all have been measured again. */
+  /** Records a failure of `node`. The next node in the table is used until the next measurement. */
   failed(node: KnownNode): void {
     if (this.#fastest !== node) return;
     this.#fastest = this.#table.after(node);
@@ -46,7 +46,7 @@ export class Nearest {
     this.#measureAt = Math.min(this.#measureAt, soon);
   }
 
-  /** Settles when the first node has answered, or all have failed. */
+  /** Resolves when the first node has responded, or all have failed. */
   async #measure(): Promise<void> {
     this.#measureAt = this.#environment.now() + nearestProbeMs;
     let fastestMs = Infinity;
@@ -62,9 +62,9 @@ export class Nearest {
   #roundTripMs(node: KnownNode): Promise<number> {
     const { stub } = node;
     return new Promise((resolve, reject) => {
-      // The first answer may have had to wait for the connection. Old nodes can't answer the second question.
+      // Time a second request, because the first may include connection setup. It requires protocol v2.
       this.#probes.ask(node, () => {
-        if (stub.revision !== 2) return reject(new Error("no answer"));
+        if (stub.revision !== 2) return reject(new Error("no response"));
         const askedMs = this.#environment.now();
         const question = { reads: [], stale: true };
         stub.read(question, minNearestProbeMs, (reply, failure) => {

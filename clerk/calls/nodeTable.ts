@@ -2,29 +2,29 @@ import { formatAddress, parseAddress } from "../../lib/address.js";
 import type { Member, Members } from "./members.js";
 import type { ServerNode } from "./serverNode.js";
 
-/** How many earlier addresses of a member are kept. */
+/** Maximum number of previous addresses retained per member. */
 const maxLearned = 8;
-/** The id of a node that is no member. */
+/** Placeholder id for a node that is not a member. */
 const noMember = -1;
 
-/** Where a node can be reached. */
+/** A node's network address. */
 export interface ClerkNode {
   readonly host: string;
   readonly port: number;
 }
 
-/** Makes the stub of one node. `addresses` is asked again before each attempt to connect. */
+/** Creates the stub for one node. `addresses` is called before each connection attempt. */
 type Connect = (addresses: () => readonly ClerkNode[]) => ServerNode;
 
-/** A node of the cluster, with what the Clerk keeps about it. */
+/** The Clerk's state for one cluster node. */
 export class KnownNode {
-  /** Until the cluster has named its members, this is the node's position in the given list. */
+  /** Member id. Until the member list is known, the node's index in the configured addresses. */
   id: number;
   addresses: readonly ClerkNode[];
   readonly stub: ServerNode;
-  /** The size of all requests that the node has not answered. */
+  /** Total size of the in-flight requests to this node. */
   bytesOut = 0;
-  /** How long the last write waited here for its response or its timeout, in ms; 0 while writes are fast. */
+  /** Time until the last write's response or timeout, in ms; 0 while writes are fast. */
   slowWriteMs = 0;
 
   constructor(id: number, addresses: readonly ClerkNode[], connect: Connect) {
@@ -35,24 +35,24 @@ export class KnownNode {
 }
 
 /**
- * The nodes that the Clerk calls. At first they are those that it was given. As soon as the cluster has named
- * its members, they are these, with all their addresses.
+ * The nodes that the Clerk calls: initially the configured addresses, then the cluster's members with all their
+ * addresses once the member list is known.
  *
- * The Clerk may know a node by another address than the cluster does, for example behind a NAT. Each answer
- * to ListMembers says which member the address belongs to. A given address of which nobody has said this yet
- * is taken for an address of the member whose id is its position in the given list.
+ * The Clerk may reach a node at a different address than the cluster advertises, for example behind NAT. Each
+ * ListMembers response identifies the member behind the address that was called. Until then, a configured address is
+ * assumed to belong to the member whose id equals its index.
  */
 export class NodeTable {
   readonly #connect: Connect;
   readonly #accepts: (address: ClerkNode) => boolean;
   readonly #given: readonly ClerkNode[];
-  /** The ids of the members that have answered at given addresses. */
+  /** Maps each configured address to the id of the member that responded there. */
   readonly #answeredAt = new Map<string, number>();
   #all: readonly KnownNode[];
   #seeds: readonly KnownNode[] = [];
   #index = 0;
 
-  /** @param accepts whether the Clerk may connect to an address that it learns from the cluster. */
+  /** @param accepts decides whether the Clerk may connect to a discovered address. */
   constructor(
     given: readonly ClerkNode[],
     connect: Connect,
@@ -70,14 +70,14 @@ export class NodeTable {
   }
 
   /**
-   * Given addresses that belong to no member. They get no calls, but are asked for the members when no member
-   * answers any more.
+   * Configured addresses that belong to no member. They receive no regular calls, but serve as a fallback for member
+   * discovery.
    */
   get seeds(): readonly KnownNode[] {
     return this.#seeds;
   }
 
-  /** The index of the log entry with these members; 0 while they are those of the cluster's node list. */
+  /** Log index of the current member list; 0 for the initial members from the config file. */
   get index(): number {
     return this.#index;
   }
@@ -86,24 +86,24 @@ export class NodeTable {
     return this.#all.find((node) => node.id === id);
   }
 
-  /** The next node in turn; the first one after a node that has left. */
+  /** Returns the next node in round-robin order, or the first node if `node` has been removed. */
   after(node: KnownNode): KnownNode {
     return this.#all[(this.#all.indexOf(node) + 1) % this.#all.length]!;
   }
 
   /**
-   * `from` has named the members. Returns the nodes that the Clerk no longer needs: their calls must move to
-   * other nodes, and their stubs must be closed.
+   * Applies a member list received from `from`. Returns the obsolete nodes: the caller must move their calls to other
+   * nodes and close their stubs.
    */
   update(from: KnownNode, { answeredBy, leader, index, members }: Members): Iterable<KnownNode> {
-    // Only the leader may name an older record: a new cluster may have been started at the same addresses.
+    // Accept an older list only from a leader, since a new cluster may have been started at the same addresses.
     if (index < this.#index && leader !== answeredBy) return [];
     const at = from.stub.address;
     if (this.#given.some((address) => textOf(address) === at)) this.#answeredAt.set(at, answeredBy);
     const owners = this.#ownersOfGiven(members);
     const named = members
       .map(({ id, addresses }) => {
-        // A node that has just started may not have heard yet that another one has moved.
+        // Keep previously learned addresses: a freshly started node may not know yet that a peer has moved.
         const before = index === this.#index ? this.#learned(id) : [];
         const all = new Set([...addresses, ...before]);
         return { id, addresses: this.#addressesOf(id, Array.from(all), owners) };
@@ -126,7 +126,7 @@ export class NodeTable {
     for (const { stub } of [...this.#all, ...this.#seeds]) stub.close();
   }
 
-  /** Takes the node with this id out of `free`, if possible a connected one, or makes a new one. */
+  /** Removes and returns the node with this id from `free`, preferring a connected one, or creates a new node. */
   #take(free: Set<KnownNode>, id: number, addresses: readonly ClerkNode[]): KnownNode {
     const known = Array.from(free).filter((each) => each.id === id);
     const node = known.find(({ stub }) => stub.revision !== 0) ?? known[0];
@@ -136,13 +136,13 @@ export class NodeTable {
     return node;
   }
 
-  /** A node that was a member gets a new stub, because its old one is closed. */
+  /** A former member gets a new stub, because its old one has been closed. */
   #seedAt(address: ClerkNode): KnownNode {
     const known = this.#seeds.find(({ addresses }) => addresses[0] === address);
     return known ?? new KnownNode(noMember, [address], this.#connect);
   }
 
-  /** For each given address the id of its member, or `noMember`. */
+  /** Maps each configured address to its member's id, or to `noMember`. */
   #ownersOfGiven(members: readonly Member[]): ReadonlyMap<string, number> {
     const owners = new Map<string, number>();
     for (const address of this.#given.map(textOf)) {
@@ -159,7 +159,7 @@ export class NodeTable {
     return owners;
   }
 
-  /** The addresses of a member that the cluster has named, the newest first. */
+  /** Returns a member's discovered addresses, newest first. */
   #learned(id: number): readonly string[] {
     const addresses = this.find(id)?.addresses ?? [];
     return addresses
@@ -168,7 +168,7 @@ export class NodeTable {
       .slice(0, maxLearned);
   }
 
-  /** The given addresses of the member come first, because they have probably worked before. */
+  /** Lists a member's configured addresses first, because they are the most likely to work. */
   #addressesOf(
     id: number,
     listed: readonly string[],

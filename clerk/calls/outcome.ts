@@ -3,13 +3,13 @@ import { RpcStatus } from "../../rpc/api/status.js";
 import type { ClerkErrorCode } from "../errors.js";
 import type { AttemptFailure } from "./serverNode.js";
 
-/** What to do after an attempt that ended with a status instead of a reply. */
+/** The action to take after an attempt fails with an RPC status. */
 type Remedy =
   /** Try another node. */
   | "nextNode"
   /** Try again later: the node is overloaded. */
   | "wait"
-  /** Fail with this error, because every node would answer the same. */
+  /** Fail with this error, because every node would return the same status. */
   | ClerkErrorCode;
 
 const errors: ReadonlyMap<Outcome, ClerkErrorCode> = new Map([
@@ -22,12 +22,12 @@ const errors: ReadonlyMap<Outcome, ClerkErrorCode> = new Map([
   [Outcome.tooManyKeys, "TOO_MANY_KEYS"],
 ]);
 
-/** The error that the application gets for this outcome. Undefined: this program does not know the outcome. */
+/** Maps an outcome to its Clerk error code. Returns undefined for outcomes unknown to this version. */
 export function errorOf(outcome: Outcome): ClerkErrorCode | undefined {
   return errors.get(outcome);
 }
 
-/** With one of these statuses the request has not been executed, unless the reply was too large. */
+/** Statuses that guarantee that the request was not executed, except when the reply was too large. */
 const notExecuted: ReadonlySet<RpcStatus> = new Set([
   RpcStatus.INVALID_ARGUMENT,
   RpcStatus.PERMISSION_DENIED,
@@ -44,25 +44,25 @@ const refusals: ReadonlyMap<RpcStatus, ClerkErrorCode> = new Map([
   [RpcStatus.FAILED_PRECONDITION, "NOT_SUPPORTED"],
 ]);
 
-/** RESOURCE_EXHAUSTED means that the text names a limit, or else that the node is overloaded. */
+/** RESOURCE_EXHAUSTED is permanent if its message names one of these limits. Otherwise the node is overloaded. */
 const limits: readonly (readonly [RegExp, ClerkErrorCode])[] = [
   [/max(Request|Reply|Header)Bytes/, "TOO_LARGE"],
   [/maxDataBytes/, "STORE_FULL"],
 ];
 
 export function mayHaveExecuted({ sent, status, text }: AttemptFailure): boolean {
-  // There is a reply only after the request was executed.
+  // An oversized reply implies that the request was executed.
   const isReplyTooLarge = status === RpcStatus.RESOURCE_EXHAUSTED && text.includes("maxReplyBytes");
   return sent && (!notExecuted.has(status) || isReplyTooLarge);
 }
 
 /**
- * A new cluster needs a moment to find out that all its nodes are new enough for all calls. So a refusal for
- * that reason counts only after this many pauses, which take about two seconds together.
+ * A new cluster needs a moment to negotiate its cluster version, so FAILED_PRECONDITION becomes permanent only after
+ * this many backoffs, about two seconds in total.
  */
 const versionPauses = 8;
 
-/** @param pauses How often the call has waited before. */
+/** @param pauses number of backoffs so far. */
 export function remedyFor({ status, text }: AttemptFailure, pauses = 0): Remedy {
   if (status === RpcStatus.FAILED_PRECONDITION && pauses < versionPauses) return "wait";
   if (status !== RpcStatus.RESOURCE_EXHAUSTED) return refusals.get(status) ?? "nextNode";

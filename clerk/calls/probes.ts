@@ -6,7 +6,7 @@ import { CallList, type Call, type NodeReply } from "./call.js";
 import type { KnownNode } from "./nodeTable.js";
 import type { AttemptDone, AttemptFailure } from "./serverNode.js";
 
-/** Calls that wait until their node has shown its revision. */
+/** Calls waiting for their node's protocol version to be detected. */
 interface Probe {
   readonly waiting: CallList;
   isRunning: boolean;
@@ -16,14 +16,14 @@ type Probed = (node: KnownNode, reply: NodeReply | null, failure: AttemptFailure
 
 const leads: NodeReply = { outcome: Outcome.ok, leader: 0 };
 
-/** Finds out which revision a node speaks, by asking it for the empty key. */
+/** Detects a node's protocol version by reading the empty key. */
 export class Probes {
   readonly #plainCalls: PlainCalls;
   readonly #attemptTimeoutMs: number;
   readonly #probed: Probed;
   readonly #probes = new WeakMap<KnownNode, Probe>();
 
-  /** @param probed is called after each probe, and must empty the list of the calls that wait. */
+  /** @param probed called after each probe; must drain the list of waiting calls. */
   constructor(plainCalls: PlainCalls, attemptTimeoutMs: number, probed: Probed) {
     this.#plainCalls = plainCalls;
     this.#attemptTimeoutMs = attemptTimeoutMs;
@@ -34,7 +34,7 @@ export class Probes {
     return this.#of(node).waiting;
   }
 
-  /** Lets `call` wait. Returns true if a probe begins now. */
+  /** Queues `call` behind a probe of `node`. Returns true if this starts a new probe. */
   add(node: KnownNode, call: Call): boolean {
     const probe = this.#of(node);
     probe.waiting.push(call);
@@ -47,10 +47,10 @@ export class Probes {
     return true;
   }
 
-  /** The answer shows the node's revision, and whether it leads. */
+  /** Sends a probe. The reply reveals the node's protocol version and whether it is the leader. */
   ask(node: KnownNode, done: AttemptDone<NodeReply>): void {
     this.#plainCalls.get(node.stub, noBytes, this.#attemptTimeoutMs, (reply, failure) => {
-      // Only the leader says that this user may not read that key.
+      // Only the leader checks permissions, so PERMISSION_DENIED also confirms leadership.
       if (failure?.status === RpcStatus.PERMISSION_DENIED) done(leads, null);
       else done(reply, failure);
     });

@@ -14,14 +14,14 @@ import { convertReplies, type PlainReply } from "./serverReplies.js";
 
 const none: readonly never[] = [];
 
-/** What a Write does. */
+/** The conditions and operations of a Write request. */
 export interface Steps {
   readonly compares?: readonly Init<Compare>[];
   readonly operations: readonly Init<KvOperation>[];
   readonly otherwise?: readonly Init<KvOperation>[];
 }
 
-/** The `resultOf` of a call whose result is the reply itself. */
+/** Identity conversion, for calls whose result is the raw reply. */
 export function wholeReply(reply: KvReply): KvReply {
   return reply;
 }
@@ -47,7 +47,7 @@ export class WriteCall<Result = never> extends Call<Result> {
     return true;
   }
 
-  /** Makes a new request each time: one that was sent must not change, and `firstUnfinished` does. */
+  /** Builds a new request per attempt, because `firstUnfinished` advances and a sent request must not be mutated. */
   override send(node: ServerNode, timeoutMs: number): Attempt {
     const { requestId, compares, operations, otherwise } = this;
     const { clientId, firstUnfinished } = this.session!;
@@ -79,7 +79,7 @@ export class ReadCall<Result = never> extends Call<Result> {
   }
 }
 
-/** Reads the newest value of a key. `kvServerRpc` does this with less work than the service `KeyValue`. */
+/** Reads a key's latest value through `kvServerRpc`, which is cheaper than the `KeyValue` service. */
 export class GetCall<Result = never> extends Call<Result> {
   readonly key: Uint8Array;
 
@@ -102,12 +102,12 @@ export class GetCall<Result = never> extends Call<Result> {
   }
 }
 
-/** Renews leases at the leader. Its result: for how long each lease will certainly live, 0 if it has ended. */
+/** Renews leases on the leader. Resolves to each lease's guaranteed remaining TTL, or 0 if it has expired. */
 export class KeepAliveCall extends Call<readonly number[]> {
   readonly leases: readonly Uint8Array[];
   readonly #look: boolean;
 
-  /** @param look only asks how long the leases will live. */
+  /** @param look only query the remaining TTLs, without renewing. */
   constructor(leases: readonly Uint8Array[], options: CallOptions | undefined, look = false) {
     super("keep-alive", 0, (reply: KeepAliveReply) => reply.ttlMs, options);
     this.leases = leases;
@@ -144,7 +144,7 @@ export class OpenSessionCall extends Call<void> {
   }
 }
 
-/** The bytes of all keys and values. */
+/** Returns the total size of all keys and values, in bytes. */
 function sizeOf(steps: readonly Init<Range & { value: Uint8Array }>[]): number {
   let bytes = 0;
   for (const { key, end, value } of steps)

@@ -1,25 +1,25 @@
 import type { Call } from "./call.js";
 import { type ClerkEnvironment, type Timer, maxTimerMs } from "../../lib/environment.js";
 
-/** Calls that are due in one turn of the event loop; the next turn handles further ones. */
+/** Maximum number of due calls handled per event-loop iteration. */
 const maxDuePerTick = 1_000;
-/** With more calls the timer fires less often, so that looking for due ones takes little of the time. */
+/** The timer interval grows by 1 ms per this many calls, which bounds the share of time spent scanning them. */
 const callsPerMs = 5_000;
 
 /**
- * All unsettled calls, and one timer for them. Most calls leave long before they are due, so they are kept in
- * no order, which costs nothing: when the timer fires, it looks at all of them. When a call leaves, the timer
- * stays as it is and may fire too early.
+ * Tracks all pending calls with a single timer. Most calls settle long before they are due, so they are stored unsorted
+ * for O(1) insertion and removal, and scanned when the timer fires. Removing a call does not rearm the timer, so it may
+ * fire early.
  */
 export class Schedule {
   readonly #environment: ClerkEnvironment;
   readonly #onDue: (call: Call, now: number) => void;
-  /** Each call knows its place. */
+  /** Each call stores its own index in this array. */
   readonly #calls: Call[] = [];
   #armedFor = Infinity;
   #timer: Timer | null = null;
 
-  /** `onDue` must remove the call or give it a later time. */
+  /** `onDue` must remove or reschedule the call. */
   constructor(environment: ClerkEnvironment, onDue: (call: Call, now: number) => void) {
     this.#environment = environment;
     this.#onDue = onDue;
@@ -29,7 +29,7 @@ export class Schedule {
     return this.#calls[0];
   }
 
-  /** A copy, so that calls may leave while it is read. */
+  /** Returns a copy, so that calls can be removed during iteration. */
   calls(): readonly Call[] {
     return this.#calls.slice();
   }
@@ -64,7 +64,7 @@ export class Schedule {
       last.place = call.place;
     }
     call.place = -1;
-    // The timer stays for the next call, but must not keep the process alive without any.
+    // Keep the timer for the next call, but unref it so that an idle Clerk does not keep the process alive.
     if (this.#calls.length === 0) this.#timer?.setRef?.(false);
   }
 
@@ -90,7 +90,7 @@ export class Schedule {
     const due = this.#calls.filter(({ dueAt }) => dueAt <= now);
     due.sort((a, b) => a.dueAt - b.dueAt);
     for (const call of due.slice(0, maxDuePerTick)) {
-      // A call that was due before may have settled this one.
+      // Handling an earlier call may have settled this one.
       if (call.place !== -1 && call.dueAt <= now) this.#onDue(call, now);
     }
     let next = Infinity;

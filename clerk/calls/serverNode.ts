@@ -16,33 +16,33 @@ import type { ServerStatus } from "../../proto/status.js";
 import type { MethodDescriptor } from "../../rpc/api/service.js";
 import type { RpcStatus } from "../../rpc/api/status.js";
 
-/** The revision of the wire format that a node speaks; 0 before the first reply of each connection. */
+/** A node's protocol version; 0 until the first reply on each connection. */
 export type Revision = 0 | 1 | 2;
 
 export type { GetRequest, PutAppendRequest };
 export type { PeerStatus, ServerStatus } from "../../proto/status.js";
 
-/** What the replies to PutAppend, Get and OpenSession have in common. */
+/** Fields common to the PutAppend, Get and OpenSession replies. */
 export interface ServerReply {
   readonly Err: Uint8Array;
   readonly LeaderHint: number;
-  /** Only in the reply to a Get. May be a view of a received chunk, which never changes. */
+  /** Set only for Get. May be a zero-copy view of an immutable receive buffer. */
   readonly Value?: Uint8Array;
 }
 
-/** An attempt that ended without a reply message. */
+/** An attempt that failed without a reply message. */
 export interface AttemptFailure {
   /** Never OK. */
   readonly status: RpcStatus;
   readonly text: string;
-  /** False: the request has certainly not left this process. */
+  /** False guarantees that the request never left this process. */
   readonly sent: boolean;
 }
 
-/** Called exactly once, after the function that it was passed to has returned. */
+/** Called exactly once, and never synchronously. */
 export type AttemptDone<Reply> = (reply: Reply | null, failure: AttemptFailure | null) => void;
 
-/** A running attempt. */
+/** An in-flight attempt. */
 export interface Attempt {
   /** Whether the node may have received the request. */
   readonly sent: boolean;
@@ -50,11 +50,11 @@ export interface Attempt {
   startCancel(): void;
 }
 
-/** The replies of a Watch. The node may send only a little more than was taken from here. */
+/** A flow-controlled stream of Watch replies. */
 export interface WatchStream {
-  /** Rejects with an RpcError when the stream has failed. */
+  /** Rejects with an RpcError if the stream fails. */
   next(): Promise<IteratorResult<WatchReply, undefined>>;
-  /** Ends the stream. A running `next` settles. */
+  /** Cancels the stream. A pending `next` settles. */
   cancel(): void;
 }
 
@@ -66,16 +66,16 @@ type CallMethod = <Request, Reply>(
 ) => Attempt;
 
 /**
- * One node, as the Clerk calls it. Every attempt ends within `timeoutMs`, except that it continues
- * while a reply is arriving.
+ * The Clerk's interface to one node. Every attempt completes within `timeoutMs`, unless its reply is still being
+ * received.
  */
 export interface ServerNode {
-  /** `host:port` of the connection, or of the last attempt to connect. */
+  /** `host:port` of the current connection or the last connection attempt. */
   readonly address: string;
   readonly revision: Revision;
-  /** Whether the node refused, on this connection, to open a session, because C++ nodes share its log. */
+  /** Whether the node rejected OpenSession on this connection, because it runs in C++-compatible mode. */
   readonly refusesSessions: boolean;
-  /** Whether the node has said, on this connection, that it does not know the service `KeyValue`. */
+  /** Whether the node reported on this connection that it does not implement the `KeyValue` service. */
   readonly lacksKeyValue: boolean;
   write(request: Init<WriteRequest>, timeoutMs: number, done: AttemptDone<KvReply>): Attempt;
   read(request: Init<ReadRequest>, timeoutMs: number, done: AttemptDone<KvReply>): Attempt;
@@ -89,7 +89,7 @@ export interface ServerNode {
   putAppend(request: PutAppendRequest, timeoutMs: number, done: AttemptDone<ServerReply>): Attempt;
   get(request: GetRequest, timeoutMs: number, done: AttemptDone<ServerReply>): Attempt;
   status(timeoutMs: number, done: AttemptDone<ServerStatus>, probePeers?: boolean): Attempt;
-  /** Calls a method of any other service. Without this, the Clerk does not notice when the members change. */
+  /** Calls a method of any other service. If absent, the Clerk can't discover membership changes. */
   readonly call?: CallMethod | undefined;
   close(): void;
 }

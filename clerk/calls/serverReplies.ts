@@ -6,7 +6,7 @@ import type { AttemptDone, AttemptFailure, ServerReply } from "./serverNode.js";
 
 const maxErrBytes = 64;
 
-/** `kvServerRpc` counts no revisions: each write has the first one. */
+/** `kvServerRpc` has no MVCC revisions, so every write reports revision 1. */
 const firstRevision = 1;
 const results: KvReply["results"] = [];
 
@@ -18,13 +18,13 @@ const outcomes: Readonly<Record<Err, Outcome>> = {
   [Err.valueTooLarge]: Outcome.valueTooLarge,
 };
 
-/** A reply of `kvServerRpc` in the words of the service `KeyValue`. */
+/** A `kvServerRpc` reply converted to the `KeyValue` reply format. */
 export interface PlainReply extends KvReply {
-  /** What a Get has found. May be a view of a received chunk. */
+  /** The value returned by a Get. May be a zero-copy view of the receive buffer. */
   readonly value: Uint8Array | undefined;
 }
 
-/** Passes the replies of `kvServerRpc` to `done` as if the service `KeyValue` had sent them. */
+/** Wraps `done` so that it receives `kvServerRpc` replies in the `KeyValue` format. */
 export function convertReplies(done: AttemptDone<PlainReply>): AttemptDone<ServerReply> {
   return (reply, failure) => {
     const err = reply === null ? null : readErr(reply.Err);
@@ -40,8 +40,8 @@ function converted({ LeaderHint, Value = noBytes }: ServerReply, err: Err): Plai
 }
 
 function unknownErr(err: Uint8Array): AttemptFailure {
-  // For people, so it is shortened.
+  // Truncated, because it appears only in an error message.
   const text = latin1Of(err.subarray(0, maxErrBytes));
-  const answer = `answered Err=${JSON.stringify(text)}`;
+  const answer = `returned Err=${JSON.stringify(text)}`;
   return { status: RpcStatus.INTERNAL, text: answer, sent: true };
 }

@@ -4,20 +4,20 @@ import { v1ClientId } from "../cpp/v1.js";
 export const sessionIdBytes = 16;
 
 /**
- * Gives out the request ids of one client's writes, and tracks which writes are finished.
+ * Allocates request ids for one client's writes, and tracks which writes have finished.
  *
  *     1 ........ firstUnfinished ........ nextId
- *     finished   some finished, some not  not given out;  the distance is at most maxWindow
+ *     finished   some finished, some not  unallocated;  the window is at most maxWindow wide
  *
- * A write that failed is finished, too: as soon as a write with a higher `firstUnfinished` is
- * applied, late copies of the failed write have no effect.
+ * A failed write also counts as finished: once a write with a higher `firstUnfinished` is applied, delayed duplicates
+ * of the failed write have no effect.
  */
 export class Session {
   readonly clientId: Uint8Array;
-  /** True for servers without sessions, which accept one write of each client at a time. */
+  /** True for servers without sessions, which allow only one in-flight write per client. */
   readonly isV1: boolean;
   readonly #maxWindow: number;
-  /** 1 at `id % maxWindow` if the write is finished, for ids from `firstUnfinished` on. */
+  /** Ring buffer indexed by `id % maxWindow`: 1 if the write has finished. Valid from `firstUnfinished` onward. */
   readonly #finished: Uint8Array;
   #nextId = 1;
   #unfinished = 1;
@@ -29,12 +29,12 @@ export class Session {
     this.#finished = new Uint8Array(maxWindow);
   }
 
-  /** The session that an OpenSession of `clientId` opened. */
+  /** Creates the session after a successful OpenSession for `clientId`. */
   static opened(clientId: Uint8Array, maxWindow: number = replicated.maxSessionWindow): Session {
     return new Session(clientId, false, maxWindow);
   }
 
-  /** For revision-1 nodes, which remember only the last request id of each client. */
+  /** Creates a pseudo-session for protocol v1 nodes, which track only each client's last request id. */
   static ofV1(): Session {
     return new Session(v1ClientId(), true, 1);
   }
@@ -52,7 +52,7 @@ export class Session {
     return this.isV1 ? 0 : this.#unfinished;
   }
 
-  /** Returns the id of the next write. Only when `hasCapacity`. */
+  /** Allocates the next request id. Requires `hasCapacity`. */
   begin(): number {
     const id = this.#nextId++;
     this.#finished[id % this.#maxWindow] = 0;

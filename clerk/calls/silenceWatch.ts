@@ -3,28 +3,27 @@ import { Outcome } from "../../proto/keyValue.js";
 import type { NodeReply } from "./call.js";
 import type { KnownNode, NodeTable } from "./nodeTable.js";
 
-/** What the watch needs of `Attempts`. */
+/** The subset of `Attempts` that `SilenceWatch` depends on. */
 export interface WatchedAttempts {
-  /** The node that the Clerk takes for the leader. */
+  /** The presumed leader. */
   readonly leader: KnownNode;
-  /** Whether an attempt waits for the leader, and the leader is not a revision-1 node. */
+  /** Returns whether an attempt is waiting for the leader. Always false for a protocol v1 leader. */
   isWaiting(): boolean;
-  /** Asks `node` whether it leads. Null: `node` did not answer, or is a revision-1 node. */
+  /** Probes whether `node` is the leader. The reply is null if it did not respond or uses protocol v1. */
   ask(node: KnownNode, done: (reply: NodeReply | null) => void): void;
-  /** `newLeader` leads: the attempts that wait for `silent` must move to it. */
+  /** Called when `newLeader` is confirmed. Attempts waiting for `silent` must move to it. */
   found(silent: KnownNode, newLeader: KnownNode): void;
 }
 
-/** The first pause between two questions, as a share of `silenceMs`. */
+/** Initial interval between probes, as a fraction of `silenceMs`. */
 const firstPauseShare = 1 / 2;
-/** Each pause is longer than the one before, because the leader may just be slow. */
+/** Backoff factor for the probe interval, because the leader may just be slow. */
 const pauseGrowth = 1.25;
 
 /**
- * Finds the new leader when the old one has stopped answering without closing its connections,
- * because its process is frozen or its machine is down. When no answer has come for `silenceMs`,
- * the other nodes are asked, one at a time. The calls go to a node only if it proves, by answering
- * a read, that a majority follows it.
+ * Finds the new leader when the old one stops responding without closing its connections, because its process is paused
+ * or its machine is down. After `silenceMs` without a reply, the other nodes are probed one at a time. Calls move only
+ * to a node that proves its leadership by serving a linearizable read.
  */
 export class SilenceWatch {
   readonly #attempts: WatchedAttempts;
@@ -33,13 +32,13 @@ export class SilenceWatch {
   readonly #silenceMs: number;
   #answers = 0;
   #answersSeen = 0;
-  /** Questions since the last answer. */
+  /** Number of probes since the last reply. */
   #asked = 0;
-  /** Nodes that have been asked and have not answered yet. */
+  /** Nodes with a probe in flight. */
   readonly #pending = new Set<KnownNode>();
   #cancelTimer: (() => void) | null = null;
 
-  /** @param silenceMs `Infinity`: never ask. */
+  /** @param silenceMs `Infinity` disables probing. */
   constructor(
     attempts: WatchedAttempts,
     environment: ClerkEnvironment,
@@ -52,7 +51,7 @@ export class SilenceWatch {
     this.#silenceMs = silenceMs;
   }
 
-  /** An attempt has begun. */
+  /** Called when an attempt starts. */
   began(): void {
     if (this.#cancelTimer !== null || this.#silenceMs === Infinity) return;
     if (this.#table.all.length === 1) return;
@@ -61,7 +60,7 @@ export class SilenceWatch {
     this.#arm(this.#silenceMs);
   }
 
-  /** A node has answered, whatever it said. */
+  /** Called for every reply, regardless of its outcome. */
   answered(): void {
     this.#answers++;
   }
@@ -82,7 +81,7 @@ export class SilenceWatch {
     if (this.#answers !== this.#answersSeen) return this.began();
     this.#arm(this.#silenceMs * firstPauseShare * pauseGrowth ** this.#asked);
     const { leader } = this.#attempts;
-    // Once round, beginning after the leader.
+    // Probe round-robin, starting with the node after the leader.
     const distance = 1 + (this.#asked++ % (all.length - 1));
     this.#ask(leader, all[(all.indexOf(leader) + distance) % all.length]!);
   }

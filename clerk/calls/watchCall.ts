@@ -4,9 +4,9 @@ import { Call, type NodeReply } from "./call.js";
 import type { KnownNode } from "./nodeTable.js";
 import type { Attempt, AttemptFailure, ServerNode } from "./serverNode.js";
 
-/** One stream of a watch, at one node. */
+/** A watch's stream to one node. */
 export interface ReplyStream {
-  /** Rejects with an RpcError when the stream has ended for any reason. */
+  /** Rejects with an RpcError when the stream closes for any reason. */
   next(): Promise<WatchReply>;
   cancel(): void;
 }
@@ -20,7 +20,7 @@ interface FirstReply extends NodeReply {
  * failover, backoff and member discovery with all other requests. It has no deadline.
  */
 export class WatchCall extends Call<WatchReply> {
-  /** Why the previous stream, at `preferredNode`, has ended. It counts as the first failed attempt. */
+  /** The failure of the previous stream to `preferredNode`. It counts as the first failed attempt. */
   readonly interruption: AttemptFailure | null;
   readonly #open: (node: ServerNode) => ReplyStream;
 
@@ -49,7 +49,7 @@ export class WatchCall extends Call<WatchReply> {
     const stream = this.#open(node);
     stream.next().then(
       (reply) => {
-        // The watch itself handles a revision that the node can't serve.
+        // Compacted and future revisions are handled by the watch, so they don't fail the call.
         const { revisionGone, revisionAhead, ok } = Outcome;
         const isHandled = reply.outcome === revisionGone || reply.outcome === revisionAhead;
         const first: FirstReply = { outcome: isHandled ? ok : reply.outcome, leader: 0, reply };
@@ -62,7 +62,7 @@ export class WatchCall extends Call<WatchReply> {
 }
 
 function toFailure({ status, message }: RpcError): AttemptFailure {
-  // A node without the method and a cluster whose version is too low both mean NOT_SUPPORTED.
+  // Both an unimplemented method and an insufficient cluster version map to NOT_SUPPORTED.
   const isTooOld = status === RpcStatus.UNIMPLEMENTED;
   return { status: isTooOld ? RpcStatus.FAILED_PRECONDITION : status, text: message, sent: true };
 }

@@ -6,19 +6,18 @@ import { Session, sessionIdBytes } from "./session.js";
 /** An idle session is replaced shortly before the server expires it: see `replicated.maxSessionIdleMs`. */
 const maxSessionIdleMs = 59 * 60_000;
 
-/** What `WriteSessions` needs of the dispatcher. */
+/** The subset of the dispatcher that `WriteSessions` depends on. */
 interface SessionOwner {
-  /** Sends an OpenSession until it is settled. `expiries`: how many sessions in a row have expired. */
+  /** Submits an OpenSession call. `expiries` is the number of consecutive session expirations. */
   open(call: OpenSessionCall, expiries: number): void;
-  /** A session was opened, so that writes can start. */
+  /** Called when a session has been opened and writes can start. */
   opened(): void;
-  /** The OpenSession has failed. */
   openFailed(error: Error): void;
 }
 
 /**
- * The session from which writes get their ids. It is opened for the first write. While any node of
- * the cluster speaks revision 1 or refuses sessions, writes use a revision-1 session instead.
+ * Manages the session that allocates request ids for writes. It is opened lazily, on the first write. While any node
+ * uses protocol v1 or rejects sessions, writes use a v1 pseudo-session instead.
  */
 export class WriteSessions {
   readonly #table: NodeTable;
@@ -27,9 +26,9 @@ export class WriteSessions {
   #session: Session | null = null;
   #v1: Session | null = null;
   #openingCall: OpenSessionCall | null = null;
-  /** Sessions that have expired since the last successful write. */
+  /** Number of session expirations since the last successful write. */
   #expiries = 0;
-  /** When a write of the session was finished last. */
+  /** Time at which the session last became idle. */
   #usedAt = 0;
 
   constructor(table: NodeTable, environment: ClerkEnvironment, owner: SessionOwner) {
@@ -38,20 +37,20 @@ export class WriteSessions {
     this.#owner = owner;
   }
 
-  /** The running OpenSession. */
+  /** The in-flight OpenSession call. */
   get opening(): OpenSessionCall | null {
     return this.#openingCall;
   }
 
-  /** The session for the next write; null while no write may start. */
+  /** Returns the session for the next write, or null if writes must wait. */
   withRoom(): Session | null {
     const session = this.#current();
     return session?.hasCapacity === true ? session : null;
   }
 
   /**
-   * Leaves a session that the cluster may have forgotten, because no write has used it for about an hour. In such a
-   * session a write has to fail if its first attempt is lost: nobody knows whether that was carried out.
+   * Discards a session that has been idle for about an hour and may have expired. In an expired session, a write whose
+   * first attempt is lost would have to fail with an unknown outcome.
    */
   leaveIdle(): void {
     if (this.#session?.isFinished !== true) return;
@@ -59,7 +58,7 @@ export class WriteSessions {
     if (idleMs >= maxSessionIdleMs) this.#session = null;
   }
 
-  /** The write `id` of `session` has ended, or starts over. */
+  /** Called when write `id` of `session` has settled or is requeued. */
   finished(session: Session, id: number): void {
     session.finish(id);
     if (session.isFinished) this.#usedAt = this.#environment.now();
@@ -69,7 +68,7 @@ export class WriteSessions {
     this.#expiries = 0;
   }
 
-  /** The cluster has forgotten `session`. Its other writes learn that from their own replies. */
+  /** Called when `session` has expired. Its other in-flight writes find out from their own replies. */
   expired(session: Session): void {
     if (session === this.#v1) this.#v1 = null;
     if (session !== this.#session) return;
@@ -89,7 +88,7 @@ export class WriteSessions {
     return false;
   }
 
-  /** Uses a new client id each time, so that late writes of an old session can't reach the new one. */
+  /** Uses a fresh client id each time, so that delayed writes from an old session can't be applied in the new one. */
   #open(): void {
     const call = new OpenSessionCall(this.#environment.randomBytes(sessionIdBytes));
     call.resolve = () => {
@@ -99,7 +98,7 @@ export class WriteSessions {
       this.#owner.opened();
     };
     call.reject = (error) => {
-      // Errors of the waiting writes tell what happened to this call, so it is forgotten after them.
+      // Clear the call only afterwards, because the queued writes' errors are built from it.
       this.#owner.openFailed(error);
       this.#openingCall = null;
     };
@@ -107,7 +106,7 @@ export class WriteSessions {
     this.#owner.open(call, this.#expiries);
   }
 
-  /** The OpenSession was dropped, because no write waits for it. */
+  /** Called when the OpenSession call was dropped because no write is waiting for it. */
   dropped(): void {
     this.#openingCall = null;
   }

@@ -8,13 +8,13 @@ import { convertReplies } from "../calls/serverReplies.js";
 import { V1Reads } from "./v1.js";
 
 /**
- * Calls nodes without the service `KeyValue`. These are C++ nodes, nodes that share their log with C++
- * nodes, and nodes of older versions. They know only plain calls: a single put, append or get.
+ * Calls nodes that lack the `KeyValue` service, such as C++ nodes and nodes in C++-compatible mode. They support only
+ * plain calls: a single put, append or get.
  */
 export class PlainCalls {
   readonly #v1Reads = new V1Reads();
 
-  /** Whether `node` may not get `call` in any other way. It answers a Get whatever its revision is. */
+  /** Returns whether `call` must be sent to `node` as a plain call. Gets work with every protocol version. */
   static areNeeded(node: ServerNode, call: Call): boolean {
     if (call instanceof OpenSessionCall) return false;
     if (node.revision !== 2 || node.lacksKeyValue || node.refusesSessions) return true;
@@ -25,7 +25,7 @@ export class PlainCalls {
     return call instanceof GetCall || (call instanceof WriteCall && isPlainWrite(call));
   }
 
-  /** Only for plain calls. */
+  /** `call` must be a plain call. */
   send(node: ServerNode, call: Call, timeoutMs: number): Attempt {
     if (call instanceof WriteCall) return putAppend(node, call, timeoutMs);
     return this.get(node, (call as GetCall).key, timeoutMs, call.done!);
@@ -50,7 +50,7 @@ function isPlainWrite({ compares, operations, otherwise }: WriteCall): boolean {
   return !Object.values(more).some(isSet);
 }
 
-/** Whether a field differs from its default. */
+/** Returns whether a field has a non-default value. */
 function isSet(field: unknown): boolean {
   return field !== undefined && field !== 0 && field !== false && field !== null;
 }

@@ -1,6 +1,6 @@
 /**
- * What the Clerk needs for revision-1 nodes, such as C++ nodes. They have no sessions, and remember
- * only the last request id of each client.
+ * Support for protocol v1 nodes, such as C++ nodes. They have no sessions, and deduplicate requests using only each
+ * client's last request id.
  */
 import { randomInt } from "node:crypto";
 import type { GetRequest } from "../calls/serverNode.js";
@@ -11,7 +11,7 @@ const maxV1RequestBytes = 60_000;
 
 const idDigits = 39;
 
-/** A random id of decimal digits. Ids of C++ clerks are not random: their generator has no seed. */
+/** Generates a random decimal client id. The C++ clerk's ids are predictable, because its generator is unseeded. */
 export function v1ClientId(): Uint8Array {
   const digits = Array.from({ length: idDigits }, (_, position) =>
     position === 0 ? randomInt(1, 10) : randomInt(10),
@@ -19,12 +19,12 @@ export function v1ClientId(): Uint8Array {
   return Buffer.from(digits.join(""), "latin1");
 }
 
-/** @param bytes The size of key and value together. */
+/** @param bytes combined size of the key and the value. */
 export function isTooLargeForV1(bytes: number): boolean {
   return bytes + clerkLimits.requestOverheadBytes > maxV1RequestBytes;
 }
 
-/** Makes reads with a client id of their own, because a read changes a client's last request id. */
+/** Creates read requests under a separate client id, because reads also advance a client's last request id. */
 export class V1Reads {
   readonly #clientId = v1ClientId();
   #count = 0;

@@ -12,7 +12,7 @@ import { leaseOptionNames, type LeaseOptions } from "./lease.js";
 import { Held } from "./lock.js";
 import type { Queue } from "./queue.js";
 
-/** This process was elected. */
+/** Leadership held by this process after winning an election. */
 export class Leadership extends Held {
   declare readonly [Symbol.asyncDispose]: () => Promise<void>;
 
@@ -22,14 +22,14 @@ export class Leadership extends Held {
     });
   }
 
-  /** As `Lock.release`: the next candidate is elected. */
+  /** Gives up leadership, so that the next candidate is elected. Behaves like `Lock.release`. */
   resign(): Promise<void> {
     return this.end();
   }
 }
 
 /**
- * Elects one of several processes, the one that has been a candidate for longest.
+ * Elects a leader among several processes, in the order in which they started campaigning.
  *
  *     const election = clerk.election("workers");
  *     const leadership = await election.campaign("10.0.0.7:4000", { signal });
@@ -40,27 +40,27 @@ export class Election {
   readonly #queue: Queue;
   readonly #candidates: View<string, string>;
 
-  /** Applications call `Clerk.election`. */
+  /** Internal; use `Clerk.election`. */
   constructor(calls: Calls, queue: Queue, candidates: View<unknown, unknown>) {
     this.#calls = calls;
     this.#queue = queue;
     this.#candidates = candidates.withCodec(text);
   }
 
-  /** Resolves when this process is elected. The others get `value` from `leader` and `observe`. */
+  /** Resolves when this process is elected. `value` is published through `leader` and `observe`. */
   async campaign(value: string, options: LeaseOptions = {}): Promise<Leadership> {
     checkOptions("election.campaign", options, leaseOptionNames);
     return new Leadership(await this.#queue.enter(this.#candidates.encode(value), options));
   }
 
-  /** The value of the process that leads; undefined when none does. */
+  /** Returns the current leader's value, or undefined if there is no leader. */
   async leader(options: CallOptions = {}): Promise<string | undefined> {
     checkOptions("election.leader", options, callOptionNames);
     const { entries } = await readState(this.#calls, [this.#range], options);
     return oldest(entries.map((entry) => this.#candidates.entry(entry)))?.value;
   }
 
-  /** The value of the process that leads, now and after each election; undefined while none does. */
+  /** Yields the leader's value, initially and after each leader change; undefined while there is no leader. */
   observe(options: CallOptions = {}): ItemStream<string | undefined> {
     checkOptions("election.observe", options, callOptionNames);
     const watched = { ...options, initial: true };
@@ -73,11 +73,11 @@ export class Election {
   }
 }
 
-/** Follows the candidates to see who is in front. */
+/** Tracks the set of candidates and reports leader changes. */
 class Leaders implements ItemSource<string | undefined> {
   readonly #events: ItemSource<WatchEvent<string>>;
   readonly #candidates = new Map<string, KeyValue<string>>();
-  /** The token of the last leader that was reported; 0: nobody. */
+  /** Fencing token of the last reported leader; 0 for no leader. */
   #token = -1;
 
   constructor(events: ItemSource<WatchEvent<string>>) {

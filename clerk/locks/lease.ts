@@ -11,44 +11,44 @@ import { ClerkError } from "../errors.js";
 
 export interface LeaseOptions {
   /**
-   * How long the lease lives after this process has died, in milliseconds. A whole number from 1,000 on.
-   * Default: 10,000.
+   * Time to live in milliseconds: how long the lease outlives this process. An integer of at least 1,000. Default:
+   * 10,000.
    */
   readonly ttlMs?: number | undefined;
-  /** Cancels the call. Has no effect any more once the promise has resolved. */
+  /** Cancels the call. Has no effect once the promise has resolved. */
   readonly signal?: AbortSignal | undefined;
 }
 
 export const leaseOptionNames: OptionNames<LeaseOptions> = { ttlMs: true, signal: true };
 
-/** The keys that were put with its id are deleted when the lease ends. Until then the Clerk renews it. */
+/** A lease that the Clerk renews automatically. Attached keys are deleted when it expires or is revoked. */
 export interface Lease {
   readonly [Symbol.asyncDispose]: () => Promise<void>;
-  /** For the `lease` of `put`. */
+  /** Lease id, for the `lease` option of `put`. */
   readonly id: Uint8Array;
   /**
-   * Is aborted before the lease can end, as long as this process runs, and when it has ended. The reason
-   * is a `ClerkError` LEASE_EXPIRED, or CLOSED after the Clerk was closed.
+   * Aborted when the lease is revoked, or before it can expire unless this process is paused. The reason is a
+   * `ClerkError` with code LEASE_EXPIRED, or CLOSED if the Clerk was closed.
    */
   readonly signal: AbortSignal;
   /**
-   * Ends the lease. Resolves when its keys are deleted, or when the cluster can't be reached; then they are
-   * deleted when the time to live has passed. Safe to repeat.
+   * Revokes the lease and resolves once its keys are deleted. Also resolves if the cluster is unreachable, in which
+   * case the keys are deleted when the TTL elapses. Idempotent.
    */
   end(): Promise<void>;
 }
 
-/** The key of a lock, and the revision that created it. */
+/** A lock's key and its create revision. */
 export interface Place {
   readonly key: Uint8Array;
   readonly token: number;
 }
 
-/** What a lease needs of `Leases`. */
+/** The subset of `Leases` that a lease depends on. */
 export interface LeaseKeeper {
-  /** Ends the lease if its time has passed. */
+  /** Expires the lease if its deadline has passed. */
   checkTime(lease: KeptLease): void;
-  /** Deletes the keys of a lease that has ended for this process. */
+  /** Revokes the lease in the cluster, which deletes its keys. */
   revoke(lease: KeptLease): Promise<void>;
 }
 
@@ -56,12 +56,12 @@ export class KeptLease implements Lease, AbortListener {
   declare readonly [Symbol.asyncDispose]: () => Promise<void>;
   readonly id: Uint8Array;
   readonly ttlMs: number;
-  /** Until when the lease lives certainly. */
+  /** Time until which the lease is guaranteed to be alive. */
   endsAt = Infinity;
   renewAt = Infinity;
-  /** If somebody deletes this key, the lease ends, too. */
+  /** The lock key held under this lease. If it is deleted, the lease is revoked too. */
   place: Place | null = null;
-  /** The history in which the others left the queue before `place`; empty if the client did not wait. */
+  /** Id of the history in which this client saw its predecessors leave the queue; empty if it did not wait. */
   wonIn = noBytes;
   readonly #keeper: LeaseKeeper;
   readonly #controller = new AbortController();
@@ -74,7 +74,7 @@ export class KeptLease implements Lease, AbortListener {
     });
   }
 
-  /** @param givingUp ends the lease until `acquired` is called. */
+  /** @param givingUp revokes the lease if it is aborted before `acquired` is called. */
   constructor(
     keeper: LeaseKeeper,
     id: Uint8Array,
@@ -88,13 +88,13 @@ export class KeptLease implements Lease, AbortListener {
     if (givingUp !== undefined) listenToAbort(givingUp, this);
   }
 
-  /** Checks the time, because the timers are late when the process was busy. */
+  /** Checks for expiry on access, because timers fire late when the event loop is blocked. */
   get signal(): AbortSignal {
     this.#keeper.checkTime(this);
     return this.#controller.signal;
   }
 
-  /** The application has what it wanted, so its signal no longer matters. */
+  /** Detaches the caller's abort signal, which applies only during acquisition. */
   acquired(): void {
     if (this.#givingUp !== undefined) stopListeningToAbort(this.#givingUp, this);
     this.#givingUp = undefined;
@@ -102,18 +102,18 @@ export class KeptLease implements Lease, AbortListener {
 
   onAbort(): void {
     const cause = this.#givingUp?.reason as unknown;
-    void this.end(new ClerkError("CANCELLED", "the client has given up", { cause }));
+    void this.end(new ClerkError("CANCELLED", "the acquisition was aborted", { cause }));
   }
 
-  end(reason = leaseEnded("this process has ended it")): Promise<void> {
+  end(reason = leaseEnded("revoked by this process")): Promise<void> {
     if (this.#ended !== null) return this.#ended;
     this.acquired();
-    // Cancels running calls first, so that the nodes ignore those that arrive after the revocation.
+    // Cancel in-flight calls first, so that the nodes ignore any that arrive after the revocation.
     this.#controller.abort(reason);
     return (this.#ended ??= this.#keeper.revoke(this));
   }
 
-  /** Ends the lease because of `error`. Returns what came first: that, or the end of the lease. */
+  /** Revokes the lease after `error`. Returns the abort reason if the lease was already lost, otherwise `error`. */
   abandon(error: unknown): unknown {
     const { aborted, reason } = this.#controller.signal;
     void this.end();
@@ -121,12 +121,12 @@ export class KeptLease implements Lease, AbortListener {
   }
 }
 
-/** Why a lease has ended, for the reason of its signal. */
+/** Creates the abort reason for a lease's signal. */
 export function leaseEnded(explanation: string): ClerkError {
   return withoutStack(() => new ClerkError("LEASE_EXPIRED", explanation));
 }
 
-/** Whether another lease may be tried: the application has not given up, and the cluster refuses nothing. */
+/** Returns whether the failure is an expiry, which a retry with a new lease may fix. */
 export function canTryAgain(failure: unknown): boolean {
   if (!(failure instanceof ClerkError)) return false;
   return failure.code === "LEASE_EXPIRED" || failure.code === "SESSION_EXPIRED";

@@ -22,19 +22,19 @@ export const maxClockDrift = 0.02;
 const maxCloseMs = 1_000;
 
 const leaseIdBytes = 16;
-/** Leases are renewed so much earlier if one call is then enough for several. */
+/** Leases due within this interval are renewed early, so that renewals can be batched. */
 const renewEarlyMs = 100;
 
 /**
- * All leases of a Clerk. Those that are due are renewed together.
+ * Tracks all leases of a Clerk and renews them in batches.
  *
- * The cluster promises with each renewal how long a lease will live. That time begins when the renewal is
- * sent, because nobody knows when it has arrived.
+ * Each renewal guarantees a remaining TTL. The Clerk conservatively counts it from the time the renewal was sent,
+ * because the time of its arrival is unknown.
  */
 export class Leases implements LeaseKeeper {
   readonly #calls: Calls;
   readonly #kept = new Set<KeptLease>();
-  /** Revocations that no node has answered yet. */
+  /** Revocations in flight. */
   readonly #ending = new Set<Promise<void>>();
   #cancelTimer: Timer | null = null;
   #timerAt = Infinity;
@@ -56,8 +56,8 @@ export class Leases implements LeaseKeeper {
   }
 
   /**
-   * Creates a lease in one transaction with other steps, whose results are those from 1 on. If their
-   * compares don't hold, there is no lease.
+   * Grants a lease in the same transaction as other operations, whose results start at index 1. If the comparisons
+   * fail, no lease is granted.
    */
   async grant(
     name: string,
@@ -87,7 +87,7 @@ export class Leases implements LeaseKeeper {
     const timeoutMs = Math.min(lease.ttlMs, this.#calls.options.timeoutMs);
     const revoked = this.#calls
       .run(() => new WriteCall("lease", { operations }, () => {}, { timeoutMs }))
-      // The lease is not renewed any more, so it ends by itself.
+      // Ignore failures: the lease is no longer renewed, so it will expire anyway.
       .catch(() => {})
       .finally(() => this.#ending.delete(revoked));
     this.#ending.add(revoked);
@@ -96,13 +96,13 @@ export class Leases implements LeaseKeeper {
 
   checkTime(lease: KeptLease): void {
     if (this.#calls.environment.now() < lease.endsAt) return;
-    void lease.end(leaseEnded("the cluster has not confirmed it in time"));
+    void lease.end(leaseEnded("it could not be renewed in time"));
   }
 
-  /** Ends all leases, so that others need not wait until their time to live has passed. */
+  /** Revokes all leases, so that other clients need not wait for them to expire. */
   async close(): Promise<void> {
     this.#closed = true;
-    const reason = new ClerkError("CLOSED", "the lease has ended");
+    const reason = new ClerkError("CLOSED", "the lease was revoked");
     for (const lease of this.#kept) void lease.end(reason);
     await new Promise<void>((resolve) => {
       const cancelTimer = this.#calls.environment.setTimer(maxCloseMs, resolve);
@@ -117,9 +117,9 @@ export class Leases implements LeaseKeeper {
 
   #create({ ttlMs = clerkLimits.leaseTtlMs, signal }: LeaseOptions): KeptLease {
     checkWhole(ttlMs, clerkLimits.minLeaseTtlMs, "ttlMs");
-    if (this.#closed) throw new ClerkError("CLOSED", "it grants no leases");
+    if (this.#closed) throw new ClerkError("CLOSED", "can't grant a lease");
     if (signal?.aborted === true)
-      throw new ClerkError("CANCELLED", "the client has given up", { cause: signal.reason });
+      throw new ClerkError("CANCELLED", "the acquisition was aborted", { cause: signal.reason });
     const id = this.#calls.environment.randomBytes(leaseIdBytes);
     const lease = new KeptLease(this, id, ttlMs, signal);
     this.#kept.add(lease);
@@ -157,7 +157,7 @@ export class Leases implements LeaseKeeper {
     const ms = Math.max(0, Math.ceil(time - this.#calls.environment.now()));
     const timerMs = Math.min(maxTimerMs, ms);
     this.#cancelTimer = this.#calls.environment.setTimer(timerMs, () => this.#onTimer());
-    // A lock that the application has forgotten must not keep the process alive.
+    // An unreleased lock must not keep the process alive.
     this.#cancelTimer.setRef?.(false);
   }
 
@@ -184,11 +184,11 @@ export class Leases implements LeaseKeeper {
       const ttls = await this.#calls.run(() => call);
       for (const [i, lease] of leases.entries()) {
         if (ttls[i]! > 0) this.#promised(lease, call.sentAt, ttls[i]!);
-        else void lease.end(leaseEnded("the cluster has ended it"));
+        else void lease.end(leaseEnded("the cluster expired or revoked it"));
       }
       await this.#checkPlaces(leases, timeoutMs);
     } catch {
-      // The leases live on until the time that was promised last.
+      // The leases remain valid until their last guaranteed deadline, so retry later.
       const soon = environment.now() + options.maxBackoffMs;
       for (const lease of leases) if (this.#kept.has(lease)) lease.renewAt = soon;
       if (leases.some((lease) => this.#kept.has(lease))) this.#wakeAt(soon);
@@ -196,8 +196,8 @@ export class Leases implements LeaseKeeper {
   }
 
   /**
-   * A lock is lost when somebody has deleted its key, though its lease lives on. It is also lost when a restore may
-   * have brought back the keys of those who held it before.
+   * Detects lost locks whose leases are still alive: either the lock's key was deleted, or a restore may have brought
+   * back the keys of previous holders.
    */
   async #checkPlaces(leases: readonly KeptLease[], timeoutMs: number): Promise<void> {
     const holders = leases.filter(({ place }) => place !== null);
@@ -210,13 +210,13 @@ export class Leases implements LeaseKeeper {
     for (const [i, lease] of holders.entries()) {
       const result = results[i];
       if (history.length > 0 && lease.wonIn.length > 0 && !equalBytes(history, lease.wonIn)) {
-        void lease.end(leaseEnded("a backup was restored, in which others may hold the lock"));
+        void lease.end(leaseEnded("a backup was restored, so another client may hold the lock"));
         continue;
       }
       if (result?.entries[0]?.createRevision === lease.place!.token) continue;
-      // The key is there, but the reply had no room for it.
+      // The key exists but did not fit into the reply, so check it again.
       if (result?.more === true) unanswered.push(lease);
-      else void lease.end(leaseEnded("somebody has deleted the key of the lock"));
+      else void lease.end(leaseEnded("the lock's key was deleted"));
     }
     await this.#checkPlaces(unanswered, timeoutMs);
   }

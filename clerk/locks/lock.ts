@@ -7,23 +7,23 @@ import type { Member, Queue } from "./queue.js";
 
 export interface LockOptions extends LeaseOptions {
   /**
-   * How many clients may hold the lock at the same time. With more than one it is a semaphore. All clients
-   * must name the same number. Default: 1.
+   * Maximum number of concurrent holders. Above 1, the lock acts as a semaphore. All clients must use the same value.
+   * Default: 1.
    */
   readonly permits?: number | undefined;
 }
 
 const lockOptionNames: OptionNames<LockOptions> = { ...leaseOptionNames, permits: true };
 
-/** A lock or a leadership that this process has won. */
+/** A lock or leadership held by this process. */
 export class Held {
-  /** The fencing token: a number that grows with each holder. */
+  /** Fencing token, which increases with each new holder. */
   readonly token: number;
-  /** Exists for as long as the lock is held. The token is its create revision. */
+  /** The key that exists while the lock is held. `token` is its create revision. */
   readonly key: Uint8Array;
   readonly #lease: KeptLease;
 
-  /** Applications call `lock`, `tryLock` or `campaign`. */
+  /** Internal; use `lock`, `tryLock` or `campaign`. */
   constructor({ lease, key, token }: Member) {
     this.token = token;
     this.key = key;
@@ -31,8 +31,8 @@ export class Held {
   }
 
   /**
-   * Is aborted before anybody else can have the lock, as long as this process runs, and when it was
-   * released. The reason is a `ClerkError` LEASE_EXPIRED, or CLOSED after the Clerk was closed.
+   * Aborted on release, or before another client can acquire the lock unless this process is paused. The reason is a
+   * `ClerkError` with code LEASE_EXPIRED, or CLOSED if the Clerk was closed.
    */
   get signal(): AbortSignal {
     return this.#lease.signal;
@@ -53,15 +53,15 @@ export class Lock extends Held {
   }
 
   /**
-   * Resolves when others can have the lock. If the cluster can't be reached, they can have it when the time
-   * to live has passed. Never rejects. Safe to repeat.
+   * Releases the lock. If the cluster is unreachable, the lock is released when its TTL elapses. Never rejects.
+   * Idempotent.
    */
   release(): Promise<void> {
     return this.end();
   }
 }
 
-/** For people who look at the keys of a lock: who holds it, and who waits. */
+/** Stored as the value of lock keys, so that operators can identify holders and waiters. */
 const owner = Buffer.from(`${hostname()} ${process.pid}`);
 
 export async function lock(queue: Queue, options: LockOptions = {}): Promise<Lock> {

@@ -19,15 +19,15 @@ import { canTryAgain, leaseEnded, type KeptLease, type LeaseOptions } from "./le
 import type { Leases } from "./leases.js";
 
 export interface QueueOptions extends LeaseOptions {
-  /** How many clients may be in front at the same time. */
+  /** Maximum number of concurrent holders. */
   readonly permits?: number | undefined;
 }
 
-/** A client in the queue. */
+/** A client's position in the queue. */
 export interface Member {
   readonly lease: KeptLease;
   readonly key: Uint8Array;
-  /** The revision that created the key. */
+  /** Create revision of the key. */
   readonly token: number;
 }
 
@@ -37,9 +37,9 @@ interface Joined {
 }
 
 /**
- * Clients in the order in which they came. Each has a key below a common prefix, which belongs to a lease of
- * its own. The keys with the lowest create revisions are in front, as many as there are permits. A client
- * that is in front stays there until its key is deleted, because create revisions only grow.
+ * A FIFO queue of clients, which implements locks and elections. Each client creates a key under a common prefix,
+ * attached to its own lease. The `permits` keys with the lowest create revisions are the holders. A holder remains one
+ * until its key is deleted, because create revisions only increase.
  */
 export class Queue {
   readonly #calls: Calls;
@@ -52,7 +52,7 @@ export class Queue {
     this.#keys = { ...prefixRange(prefix), keysOnly: true };
   }
 
-  /** Resolves when the client is in front. Once it has joined the queue, it waits however long the cluster is away. */
+  /** Resolves when the client becomes a holder. Once enqueued, it keeps waiting through cluster outages. */
   async enter(value: Uint8Array, options: QueueOptions): Promise<Member> {
     const permits = permitsOf(options);
     for (let hasJoined = false; ;) {
@@ -63,18 +63,18 @@ export class Queue {
         hasJoined = true;
         return await this.#untilInFront(joined, options, permits);
       } catch (failure) {
-        // If the client has lost its lease while it waited, it goes to the end of the queue.
+        // A client that loses its lease while waiting rejoins at the tail of the queue.
         if (!canTryAgain(failure) && !(hasJoined && isTemporary(failure))) throw failure;
       }
     }
   }
 
-  /** As `enter`, but gives undefined when the client would have to wait. */
+  /** Like `enter`, but returns undefined instead of waiting. */
   async tryEnter(value: Uint8Array, options: QueueOptions): Promise<Member | undefined> {
     const permits = permitsOf(options);
     const isNewer = { target: Target.createRevision, relation: Relation.less };
     for (let revision = 0; ;) {
-      // At `revision` there was room. So there is still room if nobody has come since.
+      // A permit was free at `revision`, so it is still free if no client has joined since.
       const { member, reply } = await this.#join(value, options, {
         compares: [{ ...this.#keys, ...isNewer, number: revision + 1 }],
         operations: [],
@@ -128,8 +128,8 @@ export class Queue {
         const ahead = entries.filter(({ createRevision }) => createRevision < token);
         if (ahead.length < permits) break;
         ahead.sort((a, b) => a.createRevision - b.createRevision);
-        // As long as the last `permits` of them are there, enough clients are ahead. So a release wakes few others.
-        // When one more than these leaves, this client learns that it is next, and need not ask when its turn comes.
+        // Watching only the nearest `permits` predecessors avoids a thundering herd on release. Watching one more tells
+        // this client when it is next, which saves a read when it becomes a holder.
         const watched = ahead.slice(-permits - 1);
         if (departures === undefined || !departures.covers(watched)) {
           departures?.stop();
@@ -150,8 +150,8 @@ export class Queue {
   // --- reading
 
   /**
-   * The queue at `revision`, which the leader shows without asking the others; 0: at the newest. An old revision is
-   * enough, because a client that has left never gets its old place again.
+   * Reads the queue at `revision`, or at the latest revision for 0. The leader serves past revisions without a quorum
+   * check, and they suffice because a departed client never regains its position.
    */
   async #readAt(revision: number, signal: AbortSignal): ReturnType<typeof readState> {
     try {
@@ -163,21 +163,21 @@ export class Queue {
     }
   }
 
-  /** The entries that the step at `index` of a transaction has read. */
+  /** Returns the entries read by the transaction's operation at `index`. */
   async #entriesOf(
     reply: KvReply,
     index: number,
     options: QueueOptions,
   ): Promise<readonly KvEntry[]> {
     const result = reply.results[index];
-    // The reply was lost, and the history no longer has the revision.
+    // The original reply was lost, and its revision has since been compacted.
     if (result === undefined) return (await readState(this.#calls, [this.#keys], options)).entries;
     const rest = await readRest(this.#calls, this.#keys, result, reply.revision, options);
     return [...result.entries, ...rest];
   }
 }
 
-/** A watch on some clients in a queue. */
+/** Watches for specific clients to leave a queue. */
 class Departures {
   readonly #changes: Changes;
   readonly #own: Uint8Array;
@@ -187,9 +187,9 @@ class Departures {
     this.#own = own.key;
     this.#keys = namesOf(others);
     const each = [...others, own].map(({ key }) => ({ key, end: noBytes }));
-    // A semaphore with more permits than a request can have ranges watches the whole queue.
+    // Watch the whole queue if the semaphore has more permits than a request can have ranges.
     const ranges = each.length > replicated.maxRequestItems ? [queue] : each;
-    // The leader knows first that somebody has left.
+    // Watch on the leader, which applies deletions first.
     this.#changes = new Changes(calls, ranges, from, false, own.lease.signal, calls.leader);
   }
 
@@ -197,14 +197,14 @@ class Departures {
     return this.#changes.history;
   }
 
-  /** Whether `oneLeaves` can be called for these clients. */
+  /** Returns whether all of `others` are being watched, as `oneLeaves` requires. */
   covers(others: readonly KvEntry[]): boolean {
     return others.every(({ key }) => this.#keys.has(latin1Of(key)));
   }
 
   /**
-   * Resolves with a revision at which one of `others` has left; 0 when the history does not reach back far enough.
-   * Rejects if this client has left, too: somebody may have deleted the keys of all.
+   * Resolves to a revision at which one of `others` left, or to 0 if that history has been compacted. Rejects if this
+   * client's own key was deleted too, as happens when the whole queue is deleted.
    */
   async oneLeaves(others: readonly KvEntry[]): Promise<number> {
     const keys = namesOf(others);
@@ -217,7 +217,7 @@ class Departures {
       if (left.some(({ entry }) => equalBytes(entry.key, this.#own))) throw hasLeft();
       if (left.some(({ entry }) => keys.has(latin1Of(entry.key)))) return reply.revision;
     }
-    // The watch has missed changes, so it covers nobody any more.
+    // The watch missed events, so it can no longer be reused.
     this.#keys.clear();
     return 0;
   }
@@ -231,7 +231,7 @@ function namesOf(entries: readonly KvEntry[]): Set<string> {
   return new Set(entries.map(({ key }) => latin1Of(key)));
 }
 
-/** The history has lost the revision, or a backup with an older one was restored. */
+/** Errors for a revision that was compacted, or lost when an older backup was restored. */
 const unknownRevision: ReadonlySet<ClerkErrorCode> = new Set(["COMPACTED", "FUTURE_REVISION"]);
 
 function hasLeft(): ClerkError {

@@ -16,36 +16,36 @@ import { ClerkError } from "../errors.js";
 /** A watch fails over after this long without a message. Nodes send progress notifications every few seconds. */
 export const watchSilenceMs = 10_000;
 
-/** The longest silence that a node is granted, as a multiple of `watchSilenceMs`. */
+/** Upper bound of a stream's idle timeout, as a multiple of `watchSilenceMs`. */
 const maxPatience = 64;
 
 /**
- * What changes in some ranges, from one revision on, without a gap or a repetition. When a node fails,
- * falls silent or ends its stream, the next node continues where it stopped.
+ * Streams the changes in a set of ranges from a given revision, without gaps or duplicates. If a node fails, stalls or
+ * closes the stream, the watch resumes on the next node.
  */
 export class Changes implements AbortListener {
-  /** The next reply reports the changes from this revision on. */
+  /** First revision that the next reply will cover. */
   from: number;
   readonly #calls: Calls;
   readonly #ranges: readonly Range[];
   readonly #previous: boolean;
   readonly #signal: AbortSignal | undefined;
-  /** The history to which `from` belongs; empty if that is not known. */
+  /** Id of the history that `from` belongs to; empty if unknown. */
   #history: Uint8Array = noBytes;
-  /** The node that is watched. Most watches begin at a random one, to spread the work. */
+  /** The node that serves the watch. Chosen at random by default, to spread the load. */
   #node: KnownNode;
   #stream: ReplyStream | null = null;
-  /** Why the last stream has ended; null if the watch closed it. */
+  /** The error that terminated the last stream; null if the watch closed it. */
   #interruption: RpcError | null = null;
-  /** Cancels the running `WatchCall`. */
+  /** Cancels the in-flight `WatchCall`. */
   #opening: AbortController | null = null;
-  /** Grows with each silence, because a large reply may take long on a slow link. */
+  /** Idle timeout multiplier. Doubles after each timeout, because a large reply can be slow to transfer. */
   #patience = 1;
-  /** How many times since the last reply a node had not reached `from`. */
+  /** Number of consecutive replies from nodes that had not yet reached `from`. */
   #ahead = 0;
   #stopped = false;
 
-  /** @param node where the watch begins. */
+  /** @param node the node to try first. */
   constructor(
     calls: Calls,
     ranges: readonly Range[],
@@ -64,13 +64,13 @@ export class Changes implements AbortListener {
     if (signal !== undefined) listenToAbort(signal, this);
   }
 
-  /** The history to which the last reply belongs; empty if that is not known. */
+  /** Id of the history that the last reply belongs to; empty if unknown. */
   get history(): Uint8Array {
     return this.#history;
   }
 
   /**
-   * The next reply. Null: the history no longer reaches back to `from`, or not up to it, because an older backup was
+   * Returns the next reply, or null if `from` has been compacted, or is in the future because an older backup was
    * restored.
    */
   async next(): Promise<WatchReply | null> {
@@ -87,20 +87,20 @@ export class Changes implements AbortListener {
     }
   }
 
-  /** Watches at this node from now on. */
+  /** Moves the watch to `node`. */
   moveTo(node: KnownNode): void {
     this.#leave();
     this.#node = node;
   }
 
-  /** Goes on from `revision`. @param history empty: whatever history the nodes have now. */
+  /** Resumes from `revision`. @param history empty to accept the nodes' current history. */
   restart(revision: number, history: Uint8Array = noBytes): void {
     this.#leave();
     this.from = revision;
     this.#history = history;
   }
 
-  /** A running `next` rejects. */
+  /** Stops the watch. A pending `next` rejects. */
   stop(): void {
     this.#stopped = true;
     stopListeningToAbort(this.#calls.closing, this);
@@ -113,7 +113,7 @@ export class Changes implements AbortListener {
     this.#leave();
   }
 
-  // --- one stream
+  // --- stream handling
 
   /** Opens a stream at any node that can serve it, and returns its first reply. */
   async #connect(): Promise<WatchReply> {
@@ -145,7 +145,7 @@ export class Changes implements AbortListener {
   #read(reply: WatchReply): WatchReply | null {
     const { outcome, revision, history } = reply;
     if (outcome === Outcome.revisionAhead) this.#ahead++;
-    // One node may lag behind, but the leader does not.
+    // A single node may simply be lagging. The revision is in the future only if no node has reached it.
     if (outcome === Outcome.revisionGone || this.#ahead >= this.#calls.table.all.length) {
       this.#leave();
       this.#ahead = 0;
@@ -153,7 +153,7 @@ export class Changes implements AbortListener {
       return null;
     }
     if (outcome !== Outcome.ok)
-      throw new RpcError(RpcStatus.UNAVAILABLE, `the node answered with the outcome ${outcome}`);
+      throw new RpcError(RpcStatus.UNAVAILABLE, `unexpected outcome ${outcome} from the node`);
     if (history.length > 0) this.#history = Uint8Array.from(history);
     this.from = revision + 1;
     this.#patience = 1;
@@ -168,7 +168,7 @@ export class Changes implements AbortListener {
   }
 
   #checkAborted(): void {
-    const explanation = "the watch has ended";
+    const explanation = "the watch was stopped";
     if (this.#calls.closing.aborted) throw new ClerkError("CLOSED", explanation);
     if (this.#stopped || this.#signal?.aborted === true)
       throw new ClerkError("CANCELLED", explanation, { cause: this.#signal?.reason });
@@ -180,12 +180,12 @@ interface SilencePolicy {
   onTimeout(): void;
 }
 
-/** Cancels a stream whose node is silent for too long. A healthy node reports progress every few seconds. */
+/** Cancels a stream that has been idle for too long. A healthy node reports progress every few seconds. */
 class TimedStream implements ReplyStream {
   readonly #stream: WatchStream;
   readonly #environment: ClerkEnvironment;
   readonly #silence: SilencePolicy;
-  /** Since when the application has been waiting for the node; `Infinity` while it does not wait. */
+  /** Time at which the pending `next` started; `Infinity` if none is pending. */
   #waitsSince = Infinity;
   #cancelTimer: Timer | null = null;
 
@@ -201,7 +201,7 @@ class TimedStream implements ReplyStream {
     try {
       const { value } = await this.#stream.next();
       if (value !== undefined) return value;
-      throw new RpcError(RpcStatus.UNAVAILABLE, "the node has ended the watch");
+      throw new RpcError(RpcStatus.UNAVAILABLE, "the node closed the watch stream");
     } finally {
       this.#waitsSince = Infinity;
     }

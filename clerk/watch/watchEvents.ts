@@ -13,14 +13,14 @@ import { newestRevision, readState, type ReadSource } from "../list.js";
 import { withError, type KeyValue, type View } from "../view.js";
 import { Changes } from "./changes.js";
 
-/** A key was put, appended to or added to. */
+/** A key was written by a put, append or add. */
 export interface PutEvent<Value> extends KeyValue<Value> {
   readonly type: "put";
-  /** The key as it was before, if the watch asked for it. Undefined for a new key. */
+  /** The previous entry, if the watch has the `previous` option. Undefined for a new key. */
   readonly previous: KeyValue<Value> | undefined;
 }
 
-/** A key was deleted, or its time to live has passed. */
+/** A key was deleted or has expired. */
 export interface DeleteEvent<Value> {
   readonly type: "delete";
   readonly key: string;
@@ -29,13 +29,13 @@ export interface DeleteEvent<Value> {
   readonly error?: undefined;
   /** The revision that deleted the key. */
   readonly revision: number;
-  /** The key as it was before, if the watch asked for it. */
+  /** The previous entry, if the watch has the `previous` option. */
   readonly previous: KeyValue<Value> | undefined;
 }
 
 /**
- * Everything in the watched ranges at `revision`. It replaces what the application knows of them: keys
- * that are not in `entries` don't exist. Later events continue from there.
+ * A snapshot of the watched ranges at `revision`. It replaces the application's cached state: keys that are not in
+ * `entries` do not exist. Later events continue from this revision.
  */
 export interface ResetEvent<Value> {
   readonly type: "reset";
@@ -46,14 +46,11 @@ export interface ResetEvent<Value> {
 export type WatchEvent<Value> = PutEvent<Value> | DeleteEvent<Value> | ResetEvent<Value>;
 
 export interface WatchOptions extends CallOptions, Pick<ReadSource, "nearest"> {
-  /**
-   * The first revision to report, such as the last one that you have seen, plus 1. Default: the next
-   * revision.
-   */
+  /** First revision to report, typically the last one seen plus 1. Default: the next revision. */
   readonly fromRevision?: number | undefined;
-  /** Begins with a reset event, which has the present state. Excludes `fromRevision`. */
+  /** Start with a reset event that holds the current state. Mutually exclusive with `fromRevision`. */
   readonly initial?: boolean | undefined;
-  /** Events have the entry as it was before. */
+  /** Include the previous entry in each event. */
   readonly previous?: boolean | undefined;
 }
 
@@ -83,9 +80,12 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
   ) {
     const { fromRevision = 0, initial = false, previous = false, signal } = options;
     if (initial && fromRevision !== 0)
-      throw new ClerkError("INVALID_ARGUMENT", "`initial` and `fromRevision` exclude each other");
+      throw new ClerkError(
+        "INVALID_ARGUMENT",
+        "`initial` and `fromRevision` are mutually exclusive",
+      );
     if (ranges.length === 0)
-      throw new ClerkError("INVALID_ARGUMENT", "a watch needs a key or range");
+      throw new ClerkError("INVALID_ARGUMENT", "a watch requires a key or range");
     checkWhole(fromRevision, 0, "fromRevision");
     this.#calls = calls;
     this.#view = view;
@@ -115,7 +115,7 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
     this.#changes.stop();
   }
 
-  /** Asks the leader which revision is next, so that the watch misses nothing on its way to a node. */
+  /** Fetches the current revision from the leader, so that no change is missed while the stream is being opened. */
   async #begin(): Promise<void> {
     const { revision, history } = await newestRevision(
       this.#calls,
@@ -124,12 +124,12 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
     );
     const { from } = this.#changes;
     if (from > revision + 1)
-      throw new ClerkError("FUTURE_REVISION", `the newest revision is ${revision}`);
+      throw new ClerkError("FUTURE_REVISION", `the current revision is ${revision}`);
     this.#changes.restart(from === 0 ? revision + 1 : from, history);
     this.#hasBegun = true;
   }
 
-  /** Null: try again. */
+  /** Reads a snapshot of the watched ranges. Returns null if the caller should retry. */
   async #reset(): Promise<ResetEvent<Out> | null> {
     try {
       const { revision, history, entries } = await readState(
@@ -152,7 +152,7 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
       };
     } catch (error) {
       if (!(error instanceof ClerkError)) throw error;
-      // So much has changed during the read that the history no longer reaches back to its beginning.
+      // The revision was compacted while its pages were being read.
       if (error.code === "COMPACTED") return null;
       if (this.#hasBegun && isTemporary(error)) return null;
       throw error;
@@ -160,8 +160,8 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
   }
 
   /**
-   * In a new cluster, and until all nodes have been updated, keys change without a new revision. The first
-   * reply to a watch shows that this time is over.
+   * Waits for the first watch reply. Until the cluster version supports revisions, keys change without incrementing the
+   * revision.
    */
   async #untilCounting(): Promise<void> {
     this.#changes.restart(0);
@@ -177,7 +177,7 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
   }
 }
 
-/** Names each field, because `...entry` would take as long as all else that is done for an event. */
+/** Copies each field explicitly, because spreading `entry` would double the cost of an event. */
 function putEventOf<Value>(
   entry: KeyValue<Value>,
   previous: KeyValue<Value> | undefined,
@@ -198,7 +198,7 @@ function putEventOf<Value>(
   return error === undefined ? event : withError(event, error);
 }
 
-/** Several ranges may have the same key. */
+/** Overlapping ranges can return the same key more than once. */
 function withoutRepetitions(entries: readonly StoredEntry[]): StoredEntry[] {
   return [...new Map(entries.map((entry) => [latin1Of(entry.key), entry])).values()];
 }

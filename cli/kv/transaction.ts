@@ -97,7 +97,9 @@ function parse(json: string): unknown {
   try {
     return JSON.parse(json);
   } catch (error) {
-    throw new UsageError(`the transaction is not valid JSON: ${messageOf(error)}`, { cause: error });
+    throw new UsageError(`the transaction is not valid JSON: ${messageOf(error)}`, {
+      cause: error,
+    });
   }
 }
 
