@@ -22,7 +22,7 @@ export const clerkErrorCodes = {
   /** A lease with this id already exists. Nothing was changed. */
   LEASE_EXISTS: "lease already exists",
   /** A lock or lease has expired or was revoked, or may expire soon because it could not be renewed in time. */
-  LEASE_EXPIRED: "lease expired",
+  LEASE_EXPIRED: "the lease is no longer valid",
   /** The requested revision is older than the retained history. */
   COMPACTED: "the revision has been compacted",
   /** The requested revision is newer than the store's current revision. */

@@ -226,7 +226,7 @@ function withoutLeader(answers: readonly PromiseSettledResult<Members>[]): Membe
   const [newest] = given.sort((a, b) => b.index - a.index);
   if (newest === undefined) throw answers.find((each) => each.status === "rejected")?.reason;
   const up = new Set(given.map(({ answeredBy }) => answeredBy));
-  const members = newest.members.map((member) => ({ ...member, answers: up.has(member.id) }));
+  const members = newest.members.map((member) => ({ ...member, reachable: up.has(member.id) }));
   return { ...newest, leader: undefined, members };
 }
 

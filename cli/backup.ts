@@ -105,8 +105,8 @@ function sources({ leader, members }: Members, { node }: Values<typeof flags>): 
     if (named.length === 0) throw new Error(`node ${id} is not a member of the cluster`);
     return named;
   }
-  const rank = ({ id, role, answers }: Member): number =>
-    (answers === true ? 0 : 10) + (id === leader ? 2 : role === "learner" ? 0 : 1);
+  const rank = ({ id, role, reachable }: Member): number =>
+    (reachable === true ? 0 : 10) + (id === leader ? 2 : role === "learner" ? 0 : 1);
   return members.toSorted((a, b) => rank(a) - rank(b));
 }
 

@@ -105,11 +105,11 @@ async function list({ clerk, values, terminal }: Given): Promise<number> {
 }
 
 function formatMembers({ leader, members }: Members): string {
-  const rows = members.map(({ id, role, addresses, answers, behind }) => [
+  const rows = members.map(({ id, role, addresses, reachable, behind }) => [
     String(id),
     role,
     addresses.join(","),
-    answers === true ? "yes" : "no",
+    reachable === true ? "yes" : "no",
     behind === undefined ? "" : String(behind),
   ]);
   const notes = members.map((member) => (member.id === leader ? "leader" : planOf(member)));
@@ -209,7 +209,7 @@ async function completion(given: Given, id: number | null): Promise<string> {
     }
     const member = now?.members.find((each) => each.id === id);
     const isChanging = now === null || now.leader === undefined || now.oldVoters.length > 0;
-    if (!isChanging && member?.answers === false) return startText(given, member, now);
+    if (!isChanging && member?.reachable === false) return startText(given, member, now);
     if (!isChanging && member?.becomesVoter !== true)
       return `${summaryOf(await fetchClusterState(clerk, {}, now))}\n`;
     if (terminal.stderrIsTty && member !== undefined)
@@ -225,7 +225,9 @@ function startText(
   { id, addresses }: Member,
   { members }: Members,
 ): string {
-  const seeds = members.filter(({ answers }) => answers === true).map((each) => each.addresses[0]);
+  const seeds = members
+    .filter(({ reachable }) => reachable === true)
+    .map((each) => each.addresses[0]);
   const join = `mprpc server --join ${seeds.join(",")} --listen ${addresses[0]}`;
   const certs = certsOf(values, terminal.env) === undefined ? "" : " --certs DIR";
   return (

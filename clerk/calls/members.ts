@@ -16,7 +16,7 @@ export interface Member {
   /** Id of the voter that is removed when this learner is promoted. */
   readonly replaces: number | undefined;
   /** Whether the member has recently responded to the leader. Undefined unless the leader reported it. */
-  readonly answers: boolean | undefined;
+  readonly reachable: boolean | undefined;
   /** Replication lag, in log entries. Undefined unless the leader reported it. */
   readonly behind: number | undefined;
 }
@@ -59,7 +59,7 @@ export function readMembers(sent: mprpc.cluster.v1.MemberList.$Properties): Memb
       addresses: member.addresses,
       becomesVoter: member.becomes_voter,
       replaces: optional(member.replaces),
-      answers: isFromLeader ? member.answers : undefined,
+      reachable: isFromLeader ? member.answers : undefined,
       behind: isFromLeader ? member.behind : undefined,
     };
   });

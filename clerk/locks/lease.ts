@@ -105,7 +105,7 @@ export class KeptLease implements Lease, AbortListener {
     void this.end(new ClerkError("CANCELLED", "the acquisition was aborted", { cause }));
   }
 
-  end(reason = leaseEnded("revoked by this process")): Promise<void> {
+  end(reason = leaseEnded("it was revoked by this process")): Promise<void> {
     if (this.#ended !== null) return this.#ended;
     this.acquired();
     // Cancel in-flight calls first, so that the nodes ignore any that arrive after the revocation.

@@ -28,7 +28,7 @@ export async function fetchClusterState(
   const leader = reachability.nodes.find(({ cppRole }) => cppRole === "leader")?.id;
   const members = list.members.map((each) => ({
     ...each,
-    answers: reachability.isRunning(each.id),
+    reachable: reachability.isRunning(each.id),
   }));
   return { list: { ...list, leader, members }, reachability };
 }
@@ -40,7 +40,7 @@ function getVoters({ members }: Members): number[] {
 function getFaultTolerance(state: ClusterState, { adds, removes }: Change = {}): FaultTolerance {
   const { list, reachability } = state;
   const isSilent = (id: number): boolean =>
-    list.members.some((member) => member.id === id && member.answers === false);
+    list.members.some((member) => member.id === id && member.reachable === false);
   // A learner is promoted only once it has caught up, so one that is down now counts as a new node.
   const promoted = list.members
     .filter(({ id, role }) => id === adds && role === "learner" && !isSilent(id))
@@ -57,11 +57,11 @@ function getFaultTolerance(state: ClusterState, { adds, removes }: Change = {}):
 /** Returns a summary such as "2 of 3 voters are reachable: the cluster tolerates no further failure." */
 export function summaryOf(state: ClusterState): string {
   const voters = state.list.members.filter(({ role }) => role === "voter");
-  const up = voters.filter(({ answers }) => answers === true).map(({ id }) => id);
+  const up = voters.filter(({ reachable }) => reachable === true).map(({ id }) => id);
   const isPartitioned = state.reachability.brokenLinks.some(
     ({ from, to }) => up.includes(from) && up.includes(to),
   );
-  const but = isPartitioned ? ', but some can\'t reach each other (see "mprpc doctor")' : "";
+  const but = isPartitioned ? ', but some cannot reach each other (see "mprpc doctor")' : "";
   const outlook = describe(getFaultTolerance(state), up.length < voters.length);
   return `${up.length} of ${voters.length} voters are reachable${but}: the cluster ${outlook}.`;
 }

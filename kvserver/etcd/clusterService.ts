@@ -92,14 +92,14 @@ export class ClusterService extends Cluster {
     };
   }
 
-  #describe({ id, role, addresses, answers }: Member): etcdserverpb.Member.$Properties {
+  #describe({ id, role, addresses, reachable }: Member): etcdserverpb.Member.$Properties {
     const member = {
       ID: memberIdOf(id),
       peerURLs: addresses.map((address) => `http://${address}`),
       isLearner: role === "learner",
     };
     // As with etcd, clients don't try to reach a new member that has not started.
-    if (role === "learner" && answers !== true) return member;
+    if (role === "learner" && reachable !== true) return member;
     const clientURLs = addresses.map((address) => this.#store.clientUrlOf(address));
     return { ...member, name: `node${id}`, clientURLs };
   }

@@ -80,6 +80,6 @@ describe("KeyvClerk", () => {
     const cache = new Keyv({ store: store(), throwOnErrors: true });
     cache.serialize = undefined;
     cache.on("error", () => {});
-    await expect(cache.set("x", 1)).rejects.toThrow("stores strings only");
+    await expect(cache.set("x", 1)).rejects.toThrow("stores only strings");
   });
 });

@@ -333,7 +333,7 @@ describe("the node list", () => {
     expect(() => new Clerk([{ host: "h", port: 65_536 }])).toThrow(/h:65536/);
     expect(() => new Clerk([{ host: "h", port: "7788" as never }])).toThrow(/h:"7788"/);
     // As process.env.KV_NODES is, if nobody has set it.
-    expect(() => new Clerk(undefined as never)).toThrow("the node list is missing");
+    expect(() => new Clerk(undefined as never)).toThrow("no nodes were specified");
   });
 
   it("may be a text, with spaces", async () => {

@@ -20,6 +20,6 @@ it("a deletion in steps says that something has happened when only a later step 
     };
     const failure = await failureOf(deleteAll(clerk, { prefix: "" }));
     expect(failure).toMatchObject({ code: "PERMISSION_DENIED", mayHaveHappened: true });
-    expect(failure.message).toContain("5000 keys were deleted, but not all");
+    expect(failure.message).toContain("only partially deleted (5000 keys)");
     expect(model.store.size).toBe(1);
   }));

@@ -153,7 +153,7 @@ describe("clerk.members", () => {
     const { members } = cluster.clerk([1, 2]);
     const list = await whileTimePasses(cluster.clock, () => members.list());
     expect(list.leader).toBeUndefined();
-    expect(list.members.map(({ answers }) => answers)).toEqual([true, false]);
+    expect(list.members.map(({ reachable }) => reachable)).toEqual([true, false]);
   });
 
   it("sends each change to the leader", async () => {
@@ -182,7 +182,7 @@ describe("clerk.members", () => {
     const text = "node 1 is the last voter: add another one first";
     cluster.refusal = { status: RpcStatus.FAILED_PRECONDITION, text, sent: true };
     const failure = await whileTimePasses(cluster.clock, () => failureOf(members.remove(1)));
-    expect(failure).toMatchObject({ code: "REJECTED", message: `the node refused: ${text}` });
+    expect(failure).toMatchObject({ code: "REJECTED", message: `request rejected: ${text}` });
   });
 
   it("says that a change may have happened when its answer is lost", async () => {

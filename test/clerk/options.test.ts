@@ -92,8 +92,8 @@ it.each([
   ["lock", { timeoutMs: 5 }, "its options are ttlMs, signal, permits"],
   ["put", 500, "must be an object, not 500"],
   ["members.remove", { force: "false" }, 'must be true or false, not "false"'],
-  ["get", { revision: 1.5 }, "revision must be a whole number"],
-  ["ClerkStore", { ttlMs: "1d" }, "ttlMs must be a whole number"],
+  ["get", { revision: 1.5 }, "revision must be an integer"],
+  ["ClerkStore", { ttlMs: "1d" }, "ttlMs must be an integer"],
 ])("%s with %j says: %s", async (name, options, text) => {
   expect(await rejectionOf(clerkCalls[name]!, options)).toContain(text);
 });

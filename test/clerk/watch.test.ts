@@ -213,7 +213,7 @@ describe("a watch", () => {
       const stream = streams.at(-1)!;
       controller.abort();
       expect((await cancelled).code).toBe("CANCELLED");
-      await expect(stream.next()).rejects.toThrow("the watch has ended");
+      await expect(stream.next()).rejects.toThrow("the watch was stopped");
       const closed = failureOf(clerk.watch("a").next());
       await clock.advance(10);
       await clerk.close();
@@ -283,7 +283,7 @@ describe("a watch", () => {
 
   it("without a range is refused", () =>
     withWatches(async ({ clerk, nodes }) => {
-      expect(() => clerk.watch([])).toThrow("a watch needs a key or range");
+      expect(() => clerk.watch([])).toThrow("a watch requires a key or range");
       expect(nodes.flatMap(({ requests }) => requests)).toEqual([]);
     }));
 

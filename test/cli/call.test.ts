@@ -266,10 +266,10 @@ message Order {
     ["a method that is not there", ["Shop.Sell"], 1, "shop.v1.Shop has no method Sell"],
     ["a service that is not there", ["Bank.Pay"], 1, "Bank"],
     ["what no schema declares", ["describe", "shop.v1.Bank"], 1, "declares shop.v1.Bank"],
-    ["no JSON", ["Shop.Buy", "{"], 2, "the request is not JSON"],
+    ["no JSON", ["Shop.Buy", "{"], 2, "the request is not valid JSON"],
     ["no method", [], 2, "give HOST:PORT"],
-    ["bad metadata", ["Shop.Buy", "--metadata", "A=b"], 2, "--metadata is KEY=VALUE"],
-    ["half an identity", ["Shop.Buy", "--cert", "x"], 2, "--cert and --key belong together"],
+    ["bad metadata", ["Shop.Buy", "--metadata", "A=b"], 2, "--metadata must be KEY=VALUE"],
+    ["half an identity", ["Shop.Buy", "--cert", "x"], 2, "--cert and --key must be used together"],
   ])("has an exit code for %s", async (_name, args, code, text) => {
     const result = await call(...args);
     expect(result.err).toContain(text);

@@ -118,9 +118,11 @@ describe("mprpc cert", () => {
 
   it("refuses a host that is none, or that the node list has already", async () => {
     await cert("init", folder);
-    expect(await errorOf("node", folder, "--new", "a", "--host", "b c")).toContain("no host name");
+    expect(await errorOf("node", folder, "--new", "a", "--host", "b c")).toContain(
+      "not a valid host name",
+    );
     expect(await errorOf("node", folder, "-f", nodeList, "--host", "b")).toContain(
-      "only for --new",
+      "--host requires --new",
     );
   });
 
@@ -177,6 +179,6 @@ describe("mprpc cert", () => {
       "there is no node 2",
     );
     for (const name of ["node1", "../alice", ".", "", "a b", "x".repeat(65)])
-      expect(await errorOf("client", folder, name)).toContain("the name has letters");
+      expect(await errorOf("client", folder, name)).toContain("invalid name");
   });
 });

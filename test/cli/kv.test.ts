@@ -90,7 +90,7 @@ describe("put, append, get", () => {
 
   it("say so when there is no such key", async () => {
     const ran = await new FakeCluster().kv(["get", "x"]);
-    expect(ran).toEqual({ code: 1, out: "", err: "mprpc: there is no such key\n" });
+    expect(ran).toEqual({ code: 1, out: "", err: "mprpc: key not found\n" });
   });
 
   it("read a value from standard input", async () => {
@@ -112,12 +112,12 @@ describe("put, append, get", () => {
     [["get", "a", "b"], /but got 2/],
     [["put", "k", "v", "--timeout", "0"], /--timeout must be an integer/],
     [["put", "k", "v", "--ttl", "1.5"], /--ttl must be an integer/],
-    [["get", "k", "--ttl", "5"], /get takes no --ttl/],
+    [["get", "k", "--ttl", "5"], /get does not accept --ttl/],
     [["put", "k", "v", "--timeout", "1e3"], /--timeout/],
     [["put", "xy", "00", "--hex"], /"xy" is not hexadecimal/],
     [["get", "0", "--hex"], /"0" is not hexadecimal/],
     [["get", "--escaped", "a\\b"], /write it as \\x5c/],
-    [["get", "--escaped", "--hex", "00"], /exclude each other/],
+    [["get", "--escaped", "--hex", "00"], /mutually exclusive/],
     // Node.js reads each byte that is not UTF-8 as this character.
     [["put", "k", "a\ufffd"], /not UTF-8.*--escaped/],
   ])("refuse %j", async (args, message) => {
@@ -130,7 +130,7 @@ describe("put, append, get", () => {
     const cluster = new FakeCluster();
     expect((await cluster.kv(["-f", "none.conf", "get", "x"])).err).toContain("none.conf: no such");
     cluster.env = {};
-    expect((await cluster.kv(["get", "x"])).err).toContain("-f FILE or in KV_NODES");
+    expect((await cluster.kv(["get", "x"])).err).toContain("-f FILE or KV_NODES");
   });
 });
 
@@ -141,7 +141,7 @@ describe("a failure", () => {
     const ran = await cluster.kv(["put", "x", "1", "--timeout", "100"]);
     expect(ran).toMatchObject({ code: 1, out: "" });
     expect(ran.err).toMatch(
-      /^mprpc: no node could be reached before the deadline: the put did not happen; .*connection refused\n$/,
+      /^mprpc: no node could be reached before the deadline: the put was not applied; .*connection refused\n$/,
     );
   });
 
@@ -158,7 +158,7 @@ describe("a failure", () => {
     };
     const ran = await cluster.kv(["put", "x", "1", "--timeout", "100"]);
     expect(ran).toMatchObject({ code: 3 });
-    expect(ran.err).toContain("may have happened");
+    expect(ran.err).toContain("may have been applied");
   });
 });
 
@@ -211,7 +211,7 @@ describe("bench", () => {
     };
     const ran = await cluster.run(benchCommand, ["-n", "4", "--key-count", "2"]);
     expect(ran.code).toBe(1);
-    expect(ran.out).toMatch(/2 failed; the first: .*not that key/);
+    expect(ran.out).toMatch(/2 failed; first error: .*not that key/);
   });
 
   it.each([

@@ -130,7 +130,7 @@ describe("list, count and del", () => {
     const put = await kv(["put", "by mistake", "1", "--lease", ""]);
     expect(put).toMatchObject({
       code: 2,
-      err: expect.stringContaining("lease is empty") as string,
+      err: expect.stringContaining("lease id is empty") as string,
     });
     expect(await clerk.get("by mistake")).toBeUndefined();
   });
@@ -165,7 +165,11 @@ describe("txn", () => {
 
   it("carries out what the JSON says", async () => {
     const refused = await kv(["txn"], swap);
-    expect(refused).toEqual({ code: 1, out: "", err: "mprpc: a condition does not hold\n" });
+    expect(refused).toEqual({
+      code: 1,
+      out: "",
+      err: "mprpc: a transaction condition was not met\n",
+    });
     await clerk.put("txn/a", "1");
     await writeFile(path.join(folder, "swap.json"), swap);
     const [done] = await jsonOf(["txn", path.join(folder, "swap.json")]);
@@ -189,7 +193,7 @@ describe("txn", () => {
     const ran = await kv(["txn", "--json"], JSON.stringify({ do: steps }));
     expect(await clerk.get("txn/once")).toBeDefined();
     expect(ran).toMatchObject({ code: 3, out: "" });
-    expect(ran.err).toMatch(/was carried out, .*\\xff is not UTF-8; use --hex or --escaped/);
+    expect(ran.err).toMatch(/was applied, .*\\xff is not UTF-8; use --hex or --escaped/);
   });
 
   it.each([
@@ -259,7 +263,7 @@ describe("lock, elect and lease", () => {
     await first.prints("runs with locks/job/");
     expect(await clerk.tryLock("job")).toBeUndefined();
     const busy = await kv(["lock", "job", "--try", "--", "true"]);
-    expect(busy).toEqual({ code: 1, out: "", err: "mprpc: somebody else holds the lock\n" });
+    expect(busy).toEqual({ code: 1, out: "", err: "mprpc: the lock is held by another client\n" });
     const late = await kv(["lock", "job", "--timeout", "3000", "--", "true"]);
     expect(late).toEqual(busy);
     const second = new Running(["lock", "job", "--", "echo", "my turn"]);
@@ -278,7 +282,7 @@ describe("lock, elect and lease", () => {
       const unreachable = ["-f", "127.0.0.1:1", "--timeout", "100"];
       const ran = await kv([...line.split(" "), ...unreachable, "--", "true"]);
       expect(ran).toMatchObject({ code: 1, out: "" });
-      expect(ran.err).toContain("did not happen");
+      expect(ran.err).toContain("was not applied");
     },
   );
 
@@ -291,7 +295,7 @@ describe("lock, elect and lease", () => {
 
     const lock = await app.lock("mig");
     const busy = await kv(["lock", "mig", ...inApp, "--try", "--", "true"]);
-    expect(busy).toMatchObject({ code: 1, err: "mprpc: somebody else holds the lock\n" });
+    expect(busy).toMatchObject({ code: 1, err: "mprpc: the lock is held by another client\n" });
     await lock.release();
 
     const running = new Running(["elect", "boss", "me", ...inApp, "--json"]);
@@ -316,7 +320,7 @@ describe("lock, elect and lease", () => {
   it("an empty --namespace selects a lock with a slash in its name", async () => {
     const lock = await clerk.lock("jobs/nightly");
     const ran = await kv(["lock", "jobs/nightly", "--namespace", "", "--try", "--", "true"]);
-    expect(ran).toMatchObject({ code: 1, err: "mprpc: somebody else holds the lock\n" });
+    expect(ran).toMatchObject({ code: 1, err: "mprpc: the lock is held by another client\n" });
     await lock.release();
   });
 
@@ -326,7 +330,7 @@ describe("lock, elect and lease", () => {
     await clerk.delete({ prefix: "locks/lost/" });
     expect(await running.exitCode()).toBe(75);
     expect(running.out).toContain("got SIGTERM");
-    expect(running.err).toContain("the lease has ended");
+    expect(running.err).toContain("the lease is no longer valid");
   });
 
   it("a leader is known to others, until Ctrl-C when there is no command", async () => {

@@ -38,12 +38,12 @@ describe("member list", () => {
     cluster.cutOff(29018);
     cluster.details = { 2: { behind: 7 }, 3: { role: 1, becomes_voter: true, replaces: 3 } };
     const { out } = await run(cluster, ["list"]);
-    expect(out).toBe(`2 of 3 voters answer: the cluster survives no further failure.
-id  role     address     answers  behind
-0   voter    node:29016  yes      0       leads
-1   voter    node:29017  yes      0
-2   voter    node:29018  no       7
-3   learner  node:4      yes      0       will replace node 2
+    expect(out).toBe(`2 of 3 voters are reachable: the cluster tolerates no further failure.
+id  role     address     reachable  lag
+0   voter    node:29016  yes        0    leader
+1   voter    node:29017  yes        0
+2   voter    node:29018  no         7
+3   learner  node:4      yes        0    will replace node 2
 `);
   });
 
@@ -51,10 +51,10 @@ id  role     address     answers  behind
     const cluster = threeNodes();
     cluster.brokenLinks = [[1, 2]];
     expect((await run(cluster, ["list"])).out).toContain(
-      '3 of 3 voters answer, but some do not reach each other (see "mprpc doctor"): the cluster survives no failure.\n',
+      '3 of 3 voters are reachable, but some cannot reach each other (see "mprpc doctor"): the cluster tolerates no failure.\n',
     );
     expect((await run(cluster, ["remove", "0"], { answers: ["n"] })).out).toContain(
-      "The cluster survives no failure now, and has no connected quorum afterwards.",
+      "The cluster tolerates no failure now, and has no connected quorum afterwards.",
     );
   });
 
@@ -75,8 +75,8 @@ describe("a change", () => {
     cluster.nextId = 3;
     const { out, code } = await run(cluster, ["add", "node:4"]);
     expect(code).toBe(0);
-    expect(out).toBe(`The cluster survives 1 failure now, and 1 afterwards.
-Node 3 has its place in the cluster. Start it on its machine:
+    expect(out).toBe(`The cluster tolerates 1 failure now, and 1 afterwards.
+Node 3 was added to the cluster. Start it on its machine:
   mprpc server --join node:29016,node:29017,node:29018 --listen node:4 --data-dir DIR --cluster-key FILE
 `);
   });
@@ -90,9 +90,9 @@ Node 3 has its place in the cluster. Start it on its machine:
   it("asks first if the cluster survives fewer failures afterwards", async () => {
     const cluster = threeNodes();
     const no = await run(cluster, ["remove", "2"], { answers: ["n"] });
-    expect(no).toMatchObject({ code: 1, err: "Go on? [y/N] n\n" });
+    expect(no).toMatchObject({ code: 1, err: "Continue? [y/N] n\n" });
     expect(no.out).toBe(
-      "The cluster survives 1 failure now, and none afterwards.\nNothing was changed.\n",
+      "The cluster tolerates 1 failure now, and none afterwards.\nNothing was changed.\n",
     );
     expect(await run(cluster, ["remove", "2"])).toMatchObject({ code: 2 });
     expect(cluster.changes).toEqual([]);
@@ -109,15 +109,15 @@ Node 3 has its place in the cluster. Start it on its machine:
     const text = "there is no node 7";
     cluster.refusal = { status: RpcStatus.NOT_FOUND, text, sent: true };
     const { code, err } = await run(cluster, ["promote", "7"]);
-    expect({ code, err }).toEqual({ code: 1, err: `mprpc: the node refused: ${text}\n` });
+    expect({ code, err }).toEqual({ code: 1, err: `mprpc: request rejected: ${text}\n` });
   });
 
   it("promises nothing about a node that is not there", async () => {
     const { code, err, out } = await run(threeNodes(), ["remove", "7", "--yes"]);
-    const text = 'there is no node 7: see "mprpc member list"';
+    const text = 'node 7 is not a member of the cluster: see "mprpc member list"';
     expect({ code, err, out }).toEqual({
       code: 1,
-      err: `mprpc: the node refused: ${text}\n`,
+      err: `mprpc: request rejected: ${text}\n`,
       out: "",
     });
   });
@@ -135,7 +135,7 @@ Node 3 has its place in the cluster. Start it on its machine:
     const { code, err } = await ran;
     clearInterval(passing);
     expect(code).toBe(1);
-    expect(err).toContain("the change has begun, but the cluster has had no leader for 300 ms");
+    expect(err).toContain("the change has started, but the cluster has had no leader for 300 ms");
   });
 
   it("replaces a node by a new one, or by a learner", async () => {

@@ -89,7 +89,7 @@ it("make users, give them rights and take them away", async () => {
   await output(user, 'set ada --role ""', root);
   expect((await run(kv, "put a/x 1", ada)).err).toContain("permission denied");
   await output(user, `revoke ada ${id.exec(users)![1]}`, root);
-  expect((await run(kv, "put a/x 1", ada)).err).toContain("login failed");
+  expect((await run(kv, "put a/x 1", ada)).err).toContain("authentication failed");
   await output(user, "remove ada", root);
   await output(role, "remove writer", root);
   expect(await output(user, "list", root)).toBe("root --admin --password\n");
@@ -135,7 +135,7 @@ it("change nothing when the second password differs from the first", async () =>
     env: { KV_NODES: nodeList, KV_USER: "root", KV_PASSWORD: "new" },
     secrets: ["newer", "never"],
   });
-  expect(err).toContain("the two passwords differ");
+  expect(err).toContain("the passwords do not match");
 });
 
 it("don't show a password that is typed on a terminal", async () => {
@@ -149,5 +149,5 @@ it("don't show a password that is typed on a terminal", async () => {
     if (/(password|more): $/.test(shown)) child.stdin.write("sesame\r");
   });
   expect(await once(child, "close")).toEqual([0, null]);
-  expect(shown).toBe("New password: \r\nOnce more: \r\n");
+  expect(shown).toBe("New password: \r\nConfirm password: \r\n");
 });

@@ -44,7 +44,7 @@ it("a mixed cluster under a C++ leader is healthy, and a paused C++ node is not 
     member,
     ["list"],
     0,
-    "3 of 3 voters answer: the cluster survives at most 1 failure.",
+    "3 of 3 voters are reachable: the cluster tolerates at most 1 failure.",
   );
 
   const leader = await cluster.leader();

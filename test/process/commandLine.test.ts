@@ -183,7 +183,7 @@ describe("a wrong command line", () => {
     expect(await ends(run(mprpcScript, "frob"))).toEqual({
       code: 2,
       out: "",
-      err: 'mprpc: there is no command "frob" (see mprpc --help)\n',
+      err: 'mprpc: unknown command "frob" (see mprpc --help)\n',
     });
   });
 });

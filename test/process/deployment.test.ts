@@ -225,7 +225,7 @@ class Pods {
     const isDone = (output: string): boolean => {
       const { members } = JSON.parse(output) as Awaited<ReturnType<ClusterMembers["list"]>>;
       const ready = members.filter(
-        ({ role, answers, behind }) => role === "voter" && answers && behind === 0,
+        ({ role, reachable, behind }) => role === "voter" && reachable && behind === 0,
       );
       return ready.length === count;
     };

@@ -44,23 +44,25 @@ async function votersBecome(...ids: readonly number[]): Promise<void> {
 test("a node takes the place that was kept for it", async () => {
   const address = `127.0.0.1:${(await freePorts(1))[0]}`;
   const out = await member("replace", "2", address);
-  expect(out).toContain(
-    "The cluster survives 1 failure now, and 1 afterwards.\nNode 3 has its place",
-  );
+  expect(out).toContain("The cluster tolerates 1 failure now, and 1 afterwards.\nNode 3 was added");
   expect(out).toContain(`--listen ${address} --data-dir DIR --cluster-key FILE\n`);
   await cluster.join(3, ["--listen", address]);
   await votersBecome(0, 1, 3);
-  expect(await member("list")).toContain("3 of 3 voters answer: the cluster survives 1 failure.\n");
+  expect(await member("list")).toContain(
+    "3 of 3 voters are reachable: the cluster tolerates 1 failure.\n",
+  );
 });
 
 test("a learner votes when it is promoted, and the command waits for that", async () => {
   await cluster.join(3, ["--learner"]);
   await eventually("the learner answers", async () =>
-    (await clerk.members.list()).members.some(({ id, answers }) => id === 3 && answers === true),
+    (await clerk.members.list()).members.some(
+      ({ id, reachable }) => id === 3 && reachable === true,
+    ),
   );
   expect(await member("promote", "3")).toBe(
-    "The cluster survives 1 failure now, and 1 afterwards.\n" +
-      "4 of 4 voters answer: the cluster survives 1 failure.\n",
+    "The cluster tolerates 1 failure now, and 1 afterwards.\n" +
+      "4 of 4 voters are reachable: the cluster tolerates 1 failure.\n",
   );
-  expect(await member("remove", "0")).toContain("3 of 3 voters answer");
+  expect(await member("remove", "0")).toContain("3 of 3 voters are reachable");
 });

@@ -13,7 +13,7 @@ function memberAt(id: number, at: number): Member {
     addresses: [`node:${at}`],
     becomesVoter: false,
     replaces: undefined,
-    answers: undefined,
+    reachable: undefined,
     behind: undefined,
   };
 }

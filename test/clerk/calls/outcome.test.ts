@@ -14,7 +14,7 @@ describe("mayHaveHappened", () => {
     await clock.advance(300);
     const error = await failure;
     expect(error).toMatchObject({ code: "UNREACHABLE", mayHaveHappened: false });
-    expect(error.message).toMatch(/did not happen; node [01] \(node:[12]\): connection refused$/);
+    expect(error.message).toMatch(/was not applied; node [01] \(node:[12]\): connection refused$/);
     expect(error.cause).toBeInstanceOf(Error);
   });
 
@@ -36,7 +36,7 @@ describe("mayHaveHappened", () => {
     const failure = failureOf(clerk.put("x", "1", { timeoutMs: 300 }));
     await clock.advance(300);
     expect(await failure).toMatchObject({ code: "TIMEOUT", mayHaveHappened: false });
-    expect((await failure).message).toContain("does not lead");
+    expect((await failure).message).toContain("not the leader");
   });
 
   it("is true when an attempt is running at the deadline", async () => {
@@ -44,7 +44,7 @@ describe("mayHaveHappened", () => {
     const failure = failureOf(clerk.put("x", "1", { timeoutMs: 300 }));
     await clock.advance(300);
     expect(await failure).toMatchObject({ code: "TIMEOUT", mayHaveHappened: true });
-    expect((await failure).message).toContain("may have happened");
+    expect((await failure).message).toContain("may have been applied");
     expect(nodes[0]!.requests[0]!.cancelled).toBe(true);
   });
 
@@ -76,7 +76,7 @@ describe("mayHaveHappened", () => {
     const failure = failureOf(clerk.put("x", "1", { timeoutMs: 300 }));
     await clock.advance(300);
     expect(await failure).toMatchObject({ code: "TIMEOUT", mayHaveHappened: true });
-    expect((await failure).message).toContain("answered with the outcome 99");
+    expect((await failure).message).toContain("returned the unknown outcome 99");
   });
 
   it("does not matter when a repetition with the same id succeeds", async () => {
@@ -118,7 +118,7 @@ describe("mayHaveHappened", () => {
     const failure = failureOf(clerk.get("x", { timeoutMs: 300 }));
     await clock.advance(300);
     expect(await failure).toMatchObject({ code: "TIMEOUT", mayHaveHappened: false });
-    expect((await failure).message).toContain("the get has no answer");
+    expect((await failure).message).toContain("the get received no response");
   });
 });
 

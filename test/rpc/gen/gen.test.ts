@@ -191,7 +191,7 @@ describe("mprpc gen", () => {
 
   test.each([
     ["no --out", ["a.proto"], 2, "--out DIR is missing"],
-    ["no file", ["--out", "x"], 2, "name a .proto file"],
+    ["no file", ["--out", "x"], 2, "specify at least one .proto file"],
     ["an unknown flag", ["--frobnicate"], 2, "frobnicate"],
     ["a missing file", ["--out", "x", "missing.proto"], 1, "missing.proto"],
   ])("rejects bad arguments: %s", async (_name, args, code, text) => {

@@ -183,5 +183,5 @@ describe("maps", () => {
 test("--int64 accepts only number or bigint", async () => {
   const { code, err } = await protos.generate("no", "--int64", "long", protos.path("wide.proto"));
   expect(code).toBe(2);
-  expect(err).toContain("--int64 is number or bigint, not long");
+  expect(err).toContain("--int64 must be number or bigint, not long");
 });
