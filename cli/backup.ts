@@ -27,9 +27,9 @@ const help = `Usage: mprpc backup FILE [options]
 
 Writes a point-in-time backup of a running cluster: all keys, values, leases,
 sessions, users and roles. It includes every write that was acknowledged before
-the command started. The data is streamed from a learner or follower if possible,
-with failover to other nodes. FILE is created atomically, after the data has been
-synced to disk and verified.
+the command started. The data is streamed from a learner or follower if
+possible, with failover to other nodes. FILE is created atomically, after the
+data has been synced to disk and verified.
 
 Use "mprpc restore" to create a new cluster from a backup. If authentication is
 enabled, backups require administrator permissions.

@@ -14,8 +14,8 @@ const help = `Usage: mprpc status [options]
 Prints each node's role, term, log position, revision, key count, data size,
 session count, software version and cluster version, followed by a health
 summary. A version of "1 of 2" means that the node supports cluster version 2
-and is waiting for the other nodes to be upgraded. "tls" shows the days until the
-node's certificate and its CA certificate expire, and "plain" if the node
+and is waiting for the other nodes to be upgraded. "tls" shows the days until
+the node's certificate and its CA certificate expire, and "plain" if the node
 accepts connections without TLS. "-" marks a value that the node did not report.
 Run "mprpc doctor" for a detailed diagnosis.
 

@@ -373,7 +373,7 @@ describe("status", () => {
       status: null,
       problem: "connection refused",
     });
-    expect(second!.problem).toContain("revision 1");
+    expect(second!.problem).toContain("protocol v1");
     expect(third!.problem).toContain("100 ms");
   });
 

@@ -147,7 +147,7 @@ describe("over TCP, with a revision-1 server", () => {
       const failure = await failureOf(clerk.put("x", new Uint8Array(60_001)));
       expect(failure).toMatchObject({ code: "TOO_LARGE", mayHaveHappened: false });
       const [status] = await clerk.status();
-      expect(status!.problem).toContain("revision 1");
+      expect(status!.problem).toContain("protocol v1");
     } finally {
       await clerk.close();
       server.stop();

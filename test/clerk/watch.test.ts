@@ -213,7 +213,7 @@ describe("a watch", () => {
       const stream = streams.at(-1)!;
       controller.abort();
       expect((await cancelled).code).toBe("CANCELLED");
-      await expect(stream.next()).rejects.toThrow("the watch was stopped");
+      await expect(stream.next()).rejects.toThrow("the watch has ended");
       const closed = failureOf(clerk.watch("a").next());
       await clock.advance(10);
       await clerk.close();

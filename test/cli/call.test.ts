@@ -265,9 +265,9 @@ message Order {
     ["a field that no message has", ["Shop.Buy", '{"price":1}'], 67, "INVALID_ARGUMENT"],
     ["a method that is not there", ["Shop.Sell"], 1, "shop.v1.Shop has no method Sell"],
     ["a service that is not there", ["Bank.Pay"], 1, "Bank"],
-    ["what no schema declares", ["describe", "shop.v1.Bank"], 1, "declares shop.v1.Bank"],
+    ["what no schema declares", ["describe", "shop.v1.Bank"], 1, "shop.v1.Bank is not declared"],
     ["no JSON", ["Shop.Buy", "{"], 2, "the request is not valid JSON"],
-    ["no method", [], 2, "give HOST:PORT"],
+    ["no method", [], 2, "expected HOST:PORT"],
     ["bad metadata", ["Shop.Buy", "--metadata", "A=b"], 2, "--metadata must be KEY=VALUE"],
     ["half an identity", ["Shop.Buy", "--cert", "x"], 2, "--cert and --key must be used together"],
   ])("has an exit code for %s", async (_name, args, code, text) => {

@@ -173,7 +173,7 @@ describe("mprpc cert", () => {
   it("says what is wrong, and what to do", async () => {
     expect(await errorOf("client", folder, "alice")).toContain(`run "mprpc cert init ${folder}"`);
     await cert("init", folder);
-    expect(await errorOf("init", folder)).toContain("ca.crt exists already");
+    expect(await errorOf("init", folder)).toContain("ca.crt already exists");
     expect(await errorOf("node", folder)).toContain("-f FILE is missing");
     expect(await errorOf("node", folder, "-f", nodeList, "-i", "2")).toContain(
       "there is no node 2",

@@ -119,7 +119,7 @@ describe("put, append, get", () => {
     [["get", "--escaped", "a\\b"], /write it as \\x5c/],
     [["get", "--escaped", "--hex", "00"], /mutually exclusive/],
     // Node.js reads each byte that is not UTF-8 as this character.
-    [["put", "k", "a\ufffd"], /not UTF-8.*--escaped/],
+    [["put", "k", "a\ufffd"], /invalid UTF-8.*--escaped/],
   ])("refuse %j", async (args, message) => {
     const ran = await new FakeCluster().kv(args);
     expect(ran).toMatchObject({ code: 2, out: "" });

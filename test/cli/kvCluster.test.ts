@@ -197,7 +197,7 @@ describe("txn", () => {
   });
 
   it.each([
-    ["{", /not JSON/],
+    ["{", /not valid JSON/],
     ["[]", /is not an object with if, do, else/],
     ['{"then": []}', /is not an object/],
     ['{"do": [["put", "a"]]}', /nothing is not a string/],

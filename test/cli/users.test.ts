@@ -146,7 +146,7 @@ it("don't show a password that is typed on a terminal", async () => {
   let shown = "";
   child.stdout.on("data", (chunk: Buffer) => {
     shown += chunk.toString();
-    if (/(password|more): $/.test(shown)) child.stdin.write("sesame\r");
+    if (/password: $/.test(shown)) child.stdin.write("sesame\r");
   });
   expect(await once(child, "close")).toEqual([0, null]);
   expect(shown).toBe("New password: \r\nConfirm password: \r\n");
