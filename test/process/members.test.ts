@@ -79,7 +79,7 @@ test("a learner never votes, and one that does not start costs nothing", async (
   const learner = await cluster.join(3, ["--learner"]);
   await eventually("the learner has all data", async () =>
     (await membersAt(cluster.nodes)).members.some(
-      ({ id, reachable, behind }) => id === 3 && reachable && !behind,
+      ({ id, answers, behind }) => id === 3 && answers && !behind,
     ),
   );
   const { port } = await deadAddress();
@@ -195,7 +195,7 @@ test("a new node with a longer node list does not stop the only node that has da
 /** Whether the leader hears from a member. */
 async function isHeard(member: number): Promise<boolean> {
   const { members: all } = await membersAt(cluster.nodes);
-  return all.some(({ id, reachable }) => id === member && reachable === true);
+  return all.some(({ id, answers }) => id === member && answers === true);
 }
 
 /** An address at which nobody listens. */

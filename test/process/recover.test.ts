@@ -17,7 +17,7 @@ test("a cluster that has lost two of three nodes goes on with new ones", async (
   for (const value of ["1;", "2;", "3;"]) await clerk.append("log", value);
   await clerk.close();
   await eventually("all nodes have all data", async () =>
-    (await membersAt(cluster.nodes)).members.every(({ reachable, behind }) => reachable && !behind),
+    (await membersAt(cluster.nodes)).members.every(({ answers, behind }) => answers && !behind),
   );
   await cluster.stopAll("SIGKILL");
 
