@@ -1,13 +1,13 @@
 import { BlockList, isIP, isIPv4, isIPv6 } from "node:net";
 
-/** A node can listen at these addresses, but other machines can't reach it there. */
+/** Wildcard addresses: valid for listening, but not for connecting from another machine. */
 export const everywhere = ["0.0.0.0", "::"];
 
 const maxHostNameChars = 253;
 const hostNameLabel = /^[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?$/i;
 
 /**
- * The host of a node in the form for a socket: an IPv6 address without its brackets. Null when `text`
+ * Parses a host for use with a socket, stripping the brackets of an IPv6 address. Returns null if `text`
  * is neither an address nor a host name.
  */
 export function parseHost(text: string): string | null {
@@ -19,14 +19,14 @@ export function parseHost(text: string): string | null {
   return isHostName(text) ? text : null;
 }
 
-/** A port from 1 to 65535, or null. */
+/** Parses a port from 1 to 65535. Returns null if `text` is invalid. */
 export function parsePort(text: string): number | null {
   if (!/^[0-9]{1,5}$/.test(text)) return null;
   const port = Number(text);
   return port >= 1 && port <= 65_535 ? port : null;
 }
 
-/** Reads what `formatAddress` writes. Null when `text` is no such address. */
+/** Parses `host:port`, the inverse of `formatAddress`. Returns null if `text` is malformed. */
 export function parseAddress(text: string): { host: string; port: number } | null {
   const [, hostText = "", portText = ""] = /^(\[[^\]]*\]|[^:]*):([^:]*)$/.exec(text) ?? [];
   const host = parseHost(hostText);
@@ -55,13 +55,13 @@ export function formatAddress(host: string, port: number): string {
   return isIPv6(host) ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
-/** The same text for all ways to write an address. */
+/** Normalizes an address, so that equivalent spellings compare equal. */
 export function canonicalAddress(host: string, port: number): string {
   return formatAddress(isIPv6(host) ? canonicalIPv6(host) : host.toLowerCase(), port);
 }
 
 function canonicalIPv6(host: string): string {
-  // A URL can't have a zone ("fe80::1%eth0"), so the zone is left out and added again.
+  // A URL can't have a zone ("fe80::1%eth0"), so strip the zone and append it afterwards.
   const [address = "", zone] = host.split("%");
   const canonical = new URL(`http://[${address}]`).hostname.slice(1, -1);
   return zone === undefined ? canonical : `${canonical}%${zone}`;
@@ -74,7 +74,7 @@ function isHostName(text: string): boolean {
   return text.length <= maxHostNameChars && labels.every((label) => hostNameLabel.test(label));
 }
 
-/** The host of a peer's address, such as that of a call: `::1` of `::1:29016`. */
+/** Strips the port from a peer address: `::1:29016` becomes `::1`. */
 export function hostOf(peer: string): string {
   return peer.slice(0, peer.lastIndexOf(":"));
 }

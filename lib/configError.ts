@@ -1,6 +1,6 @@
 /**
- * A mistake in a node list or in a setting. The message begins with its place (`nodes.conf:7: ...`) and
- * ends with what to do.
+ * An invalid config file or setting. The message starts with the location (`nodes.conf:7: ...`) and
+ * explains how to fix the error.
  */
 export class ConfigError extends Error {
   override readonly name = "ConfigError";

@@ -352,7 +352,7 @@ describe("requests", () => {
       );
     for (const attempt of [write(51, 0), write(0, 50)]) {
       expect(attempt).toThrow(RpcError);
-      expect(attempt).toThrow(/Max/);
+      expect(attempt).toThrow(/max(Request|Header)Bytes is 50/);
       expect(writer.finish().toString()).toBe("before");
     }
     write(50, 1)();
