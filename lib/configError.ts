@@ -5,9 +5,9 @@
 export class ConfigError extends Error {
   override readonly name = "ConfigError";
   readonly code = "ERR_CONFIG";
-  /** The name of a file, of an environment variable or of a flag. */
+  /** The file name, environment variable or flag that contains the error. */
   readonly source: string;
-  /** Counted from 1; 0 when the mistake is not in one line. */
+  /** 1-based line number; 0 if the error is not tied to a line. */
   readonly line: number;
 
   constructor(source: string, line: number, problem: string, options?: ErrorOptions) {

@@ -141,7 +141,7 @@ describe.runIf(noOpenssl === "")("TLS", () => {
       { credentials: { cert } },
       /credentials.cert also requires credentials.key/,
     );
-    await expectRefused({ credentials: { key } }, /credentials.key needs credentials.cert/);
+    await expectRefused({ credentials: { key } }, /credentials.key also requires credentials.cert/);
     await expectRefused(
       { credentials: { cert, key: pki.alice.key } },
       /credentials.key is not the key of credentials.cert/,
