@@ -16,44 +16,6 @@ export interface ChildExit {
 const errorBytesKept = 4096;
 
 /**
- * Flags of Node.js for a node. Sizes of memory are in MiB.
- *
- * - The young generation has two halves of 4; the default is up to 16. A collection copies the objects
- *   that survive, so larger halves mean longer pauses and more memory.
- * - The old generation is first collected at 64. By default it is collected each time it has grown by
- *   16, buffers included: with values of 1 MiB that was after every third put.
- * - With a maximum of 1000, V8 lets the old generation grow less between two collections than it does with
- *   the default. A node needs about 20: its data is outside of V8's heap.
- * - V8 compiles a function together with the small ones that it calls, up to 920 bytes of bytecode. With 3,000,
- *   single gets are 6 % faster, and most other calls a little.
- */
-export const nodeFlags = [
-  "--min-semi-space-size=4",
-  "--max-semi-space-size=4",
-  "--initial-old-space-size=64",
-  "--max-old-space-size=1000",
-  "--max-inlined-bytecode-size-cumulative=3000",
-];
-
-/**
- * Variables for the allocator of the C library, as glibc names them. The store takes its memory in pieces of 256 KiB.
- * By default, glibc soon serves such pieces from a heap that can hardly shrink. With these settings it maps each
- * piece from the kernel, and returns it when it is freed.
- */
-export const allocatorSettings = {
-  MALLOC_MMAP_THRESHOLD_: "262144",
-  /** Without it, the heap would shrink and grow all the time. */
-  MALLOC_TRIM_THRESHOLD_: "16777216",
-  /**
-   * The allocator maps at most this many pieces and takes any more from the heap, because the kernel allows a process
-   * only 65,530 memory mappings in all.
-   */
-  MALLOC_MMAP_MAX_: "16384",
-  /** By default each of V8's threads gets a heap of its own, and keeps there what it has freed: 20 MiB together. */
-  MALLOC_ARENA_MAX: "1",
-};
-
-/**
  * One node as a child process. Its output goes to a log file. The node leads a process group of its
  * own, so that Ctrl-C reaches only the launcher, which then stops the nodes in good order.
  */
@@ -72,11 +34,7 @@ export class ChildNode {
     this.id = id;
     this.logFile = logFile;
     this.#log = openSync(logFile, "a");
-    // Does not override sizes that the operator has chosen.
-    const isChosen = (process.env["NODE_OPTIONS"] ?? "").includes("-space-size");
-    const flags = nodeFlags.filter((flag) => !isChosen || !flag.includes("-space-size"));
-    this.#child = spawn(process.execPath, [...flags, ...script], {
-      env: { ...allocatorSettings, ...process.env },
+    this.#child = spawn(process.execPath, script, {
       detached: true,
       // On Windows a detached process would get a console window of its own.
       windowsHide: true,

@@ -21,7 +21,6 @@ import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { clientTlsOf } from "../../rpc/tls/tlsFolder.js";
 import { defaultNodePort } from "../options.js";
 import { describeSettings, readSettings } from "../settings.js";
-import { allocatorSettings, nodeFlags } from "./childNode.js";
 import { writeConfigWithFreePorts } from "./freeNodeList.js";
 import { launch, type LaunchedStatus, type SignalSource } from "./launcher.js";
 import type { NewNode } from "./node.js";
@@ -79,14 +78,6 @@ With --join it adds a new node to a cluster that runs.
   --set KEY=VALUE    override a setting of the node list; may be repeated
   -h, --help
   -v, --version
-
-Without -i each node gets variables and flags that make it smaller and faster.
-With -i or --join, give them yourself:
-  env ${Object.entries(allocatorSettings)
-    .map((setting) => setting.join("="))
-    .join(" \\\n    ")} \\
-  node ${nodeFlags.join(" \\\n    ")} \\
-    node_modules/mprpc-raft/dist/kvserver/main.js -f FILE -i N
 
 The environment variables KV_DATA_DIR, KV_CLUSTER_KEY, KV_CERTS and
 KV_LOG_LEVEL stand for the options of the same name.

@@ -9,7 +9,6 @@ import { promisify } from "node:util";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { parseAllDocuments } from "yaml";
 import type { ClusterMembers } from "../../clerk/index.js";
-import { allocatorSettings, nodeFlags } from "../../kvserver/process/childNode.js";
 import { freePorts } from "../support/freePorts.js";
 import { eventually } from "../support/eventually.js";
 import { mprpcScript, ProcessCluster, root, temporaryFolder } from "../support/processCluster.js";
@@ -52,13 +51,6 @@ beforeEach(async () => {
 
 afterEach(async () => {
   await rm(dir, { recursive: true, force: true });
-});
-
-test("nodes start with the variables and flags that make them smaller and faster", async () => {
-  const script = await readFile(path.join(deploy, "mprpc-node"), "utf8");
-  const variables = Object.entries(allocatorSettings).map(([name, value]) => `${name}=${value}`);
-  expect(script).toContain(`export ${variables.join(" ")}\n`);
-  expect(script).toContain(`exec node ${nodeFlags.join(" ")} `);
 });
 
 test("a node that can't start yet stops in good order, also as the first process of a container", async () => {
@@ -104,7 +96,7 @@ test("systemd accepts the unit", async ({ skip }) => {
   if (exists === null) skip("there is no systemd-analyze here");
   const text = await readFile(path.join(deploy, "mprpc.service"), "utf8");
   const unit = path.join(dir, "mprpc.service");
-  await writeFile(unit, text.replace("/usr/local/bin", deploy));
+  await writeFile(unit, text.replace("/opt/mprpc/node_modules/.bin/mprpc", mprpcScript));
   const { stdout, stderr } = await run("systemd-analyze", ["verify", "--man=no", unit]);
   // Other units of this machine may have problems of their own.
   const about = `${stdout}${stderr}`.split("\n").filter((line) => line.includes("mprpc"));
@@ -124,8 +116,7 @@ class Pods {
     const names = pathToFileURL(path.join(root, "test/process/podNames.mjs"));
     this.#env = {
       ...process.env,
-      PATH: `${path.join(dir, "bin")}:${deploy}:${process.env["PATH"]}`,
-      MPRPC_HOME: dir,
+      PATH: `${path.join(dir, "bin")}:${process.env["PATH"]}`,
       NODE_OPTIONS: `--import ${names.href}`,
       POD_ADDRESSES: path.join(dir, "addresses.json"),
     };
@@ -135,8 +126,8 @@ class Pods {
     const all = await manifests();
     const set = all.find(({ kind }) => kind === "StatefulSet") as StatefulSet;
     const pods = new Pods((await freePorts(1))[0]!, set);
-    for (const folder of ["bin", "node_modules"]) await mkdir(path.join(dir, folder));
-    await symlink(root, path.join(dir, "node_modules/mprpc-raft"));
+    await mkdir(path.join(dir, "bin"));
+    await symlink(mprpcScript, path.join(dir, "bin/mprpc"));
     const npx = `#!/bin/sh\nshift\nexec node ${mprpcScript} "$@"\n`;
     await writeFile(path.join(dir, "bin/npx"), npx, { mode: 0o755 });
     await pods.move(0);

@@ -5,7 +5,6 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import type { Clerk } from "../../clerk/index.js";
-import { allocatorSettings, nodeFlags } from "../../kvserver/process/childNode.js";
 import { freePorts } from "./freePorts.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { eventually } from "./eventually.js";
@@ -129,13 +128,18 @@ export class ProcessCluster {
     wrapper: readonly string[] = [],
   ): NodeProcess {
     const bundle = this.script === mainScript ? process.env["NODE_BUNDLE"] : undefined;
-    // With any flag of V8, Node.js compiles its own modules at each start.
-    const program = bundle === undefined ? [...nodeFlags, this.script] : [bundle];
-    const node = [process.execPath, ...this.nodeFlags, ...program, ...args, "--log-level", "info"];
+    const node = [
+      process.execPath,
+      ...this.nodeFlags,
+      bundle ?? this.script,
+      ...args,
+      "--log-level",
+      "info",
+    ];
     const shelled = shell === "" ? node : ["bash", "-c", `${shell}; exec "$@"`, "bash", ...node];
     const [command, ...rest] = [...wrapper, ...shelled];
     // By default the admin page takes the port 1000 above the node's, which may be that of another node.
-    const env = { ...allocatorSettings, ...process.env, KV_ADMIN_PORT: "0" };
+    const env = { ...process.env, KV_ADMIN_PORT: "0" };
     const child = spawn(command!, rest, { env, stdio: ["ignore", "pipe", "pipe"] });
     const exited = new Promise<{ code: number | null; signal: NodeJS.Signals | null }>((resolve) =>
       child.once("close", (code, signal) => resolve({ code, signal })),
