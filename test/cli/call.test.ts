@@ -16,7 +16,7 @@ import {
 } from "../../rpc/index.js";
 import { ReflectionService } from "../../rpc/services/index.js";
 import { codecOf, encode, Protos, type AnyMessage } from "../rpc/gen/support.js";
-import { noOpenssl, TestPki } from "../support/certificates.js";
+import { hasOpenssl, TestPki } from "../support/certificates.js";
 import { mprpcScript } from "../support/processCluster.js";
 import { runInTerminal, type Ran } from "../support/terminal.js";
 
@@ -321,9 +321,7 @@ message Order {
   });
 });
 
-if (noOpenssl !== "") console.log(`skipped: mprpc call over TLS: ${noOpenssl}`);
-
-describe.runIf(noOpenssl === "")("mprpc call over TLS", () => {
+describe.runIf(hasOpenssl)("mprpc call over TLS", () => {
   it("trusts only the given authority, and presents its certificate", async () => {
     const pki = new TestPki();
     const secure = await start({ tls: pki.mutualTls() });

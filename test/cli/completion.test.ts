@@ -3,6 +3,7 @@ import { promisify } from "node:util";
 import { expect, test } from "vitest";
 import { command } from "../../cli/completion.js";
 import { runInTerminal } from "../support/terminal.js";
+import { hasTool } from "../support/tools.js";
 
 const execute = promisify(execFile);
 
@@ -26,30 +27,19 @@ test.each([
   expect(stdout).toBe(`${completed}\n`);
 });
 
-test("fish completes a command and its options", async () => {
+test.runIf(hasTool("fish"))("fish completes a command and its options", async () => {
   const script = await scriptFor("fish");
   const complete = (line: string): Promise<{ stdout: string }> =>
     execute("fish", ["--no-config", "-c", `${script}\ncomplete -C "${line}"`]);
-  try {
-    expect((await complete("mprpc doc")).stdout).toMatch(/^doctor\t/);
-    expect((await complete("mprpc backup --st")).stdout).toMatch(/^--stale/);
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== "ENOENT") throw error;
-    console.log("not tried: there is no fish here");
-  }
+  expect((await complete("mprpc doc")).stdout).toMatch(/^doctor\t/);
+  expect((await complete("mprpc backup --st")).stdout).toMatch(/^--stale/);
 });
 
-test("zsh completes the options of a command", async () => {
+test.runIf(hasTool("zsh"))("zsh completes the options of a command", async () => {
   const script = await scriptFor("zsh");
   // Stands for what only works while somebody types.
   const typed = `compadd() { print -- "\${(P)2}" }; words=(mprpc backup --st); CURRENT=3; PREFIX=--st`;
   const lines = ["autoload -U compinit; compinit -D", script, typed, "_mprpc"];
-  const { stdout } = await execute("zsh", ["-f", "-c", lines.join("\n")]).catch(
-    (error: unknown) => {
-      if ((error as NodeJS.ErrnoException).code !== "ENOENT") throw error;
-      console.log("not tried: there is no zsh here");
-      return { stdout: "--stale" };
-    },
-  );
+  const { stdout } = await execute("zsh", ["-f", "-c", lines.join("\n")]);
   expect(stdout).toContain("--stale");
 });

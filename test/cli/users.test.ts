@@ -17,6 +17,7 @@ import { endOfKeys } from "../../proto/keyValue.js";
 import { startTestCluster, type TestCluster } from "../../testing/index.js";
 import { mprpcScript } from "../support/processCluster.js";
 import { runInTerminal, type Ran, type TestTerminal } from "../support/terminal.js";
+import { hasTool } from "../support/tools.js";
 
 const folder = mkdtempSync(join(tmpdir(), "mprpc-users-"));
 const nodeList = join(folder, "nodes.conf");
@@ -138,7 +139,7 @@ it("change nothing when the second password differs from the first", async () =>
   expect(err).toContain("the passwords do not match");
 });
 
-it("don't show a password that is typed on a terminal", async () => {
+it.runIf(hasTool("script"))("don't show a password that is typed on a terminal", async () => {
   const line = `${process.execPath} ${mprpcScript} user set root --password`;
   const env = { ...process.env, KV_NODES: nodeList, KV_USER: "root", KV_PASSWORD: "new" };
   // `script` gives the command a terminal.

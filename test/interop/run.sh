@@ -1,12 +1,12 @@
 #!/bin/sh
-# Builds the C++ peer and runs the tests with it. Where it can't be built they are skipped, and the
-# reason is printed. Arguments go to vitest.
+# Builds the C++ peer and runs the interop tests. If a prerequisite is missing, the tests are skipped, or fail with
+# CI=true. Arguments are passed to vitest.
 set -eu
 cd "$(dirname "$0")/../.."
 
 skip() {
-  echo "interop tests skipped: $1"
-  exit 0
+  echo "cannot run the interop tests: $1"
+  if [ "${CI:-}" = true ]; then exit 1; else exit 0; fi
 }
 
 for tool in make g++ protoc; do

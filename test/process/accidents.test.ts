@@ -42,9 +42,7 @@ afterAll(() => browser?.close());
 
 async function start(accident: AccidentName): Promise<DoomedCluster | null> {
   cluster = await DoomedCluster.start(accident);
-  if (typeof cluster !== "string") return cluster;
-  console.log(`not tried: ${cluster}`);
-  return null;
+  return typeof cluster === "string" ? null : cluster;
 }
 
 /** @param leader whose page is read. */

@@ -25,7 +25,7 @@ test.skipIf(!hasPromtool)(
     const disks: FailingDisk[] = [];
     for (const [id, port] of ports.entries()) {
       const disk = await FailingDisk.make(cluster.dir, id);
-      if (typeof disk === "string") return console.log(`not tried: ${disk}`);
+      if (typeof disk === "string") return;
       cluster.start(id, ["--set", `adminPort=${port}`], disk.shell);
       disks.push(disk);
     }

@@ -1,14 +1,14 @@
 /** Asks `promtool` which alerts of docs/alerts.yml fire. */
-import { execFile, spawnSync } from "node:child_process";
+import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { expect } from "vitest";
 import { eventually } from "../support/eventually.js";
+import { hasTool } from "../support/tools.js";
 
-export const hasPromtool = spawnSync("promtool", ["--version"]).status === 0;
-if (!hasPromtool) console.log("The alerts are not tried: promtool is not on the PATH.");
+export const hasPromtool = hasTool("promtool");
 
 const rules = new URL("../../docs/alerts.yml", import.meta.url).pathname;
 const rulesText = readFileSync(rules, "utf8");

@@ -1,4 +1,4 @@
-import { execFile, spawn, spawnSync } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdir, mkdtemp, readFile, rm, symlink, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -9,6 +9,7 @@ import { build } from "esbuild";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { patienceMs } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";
+import { hasTool } from "../support/tools.js";
 
 /** A project that has installed only this package: the commands and the generated code work there. */
 
@@ -203,7 +204,7 @@ describe("the client and the test cluster", () => {
     ["jest.test.cjs", requires, ""],
     ["jest.test.mjs", imports, "--experimental-vm-modules"],
   ] as const)("work under Jest in %s", async ([file, header, nodeOptions], { skip }) => {
-    skip(spawnSync("jest", ["--version"]).status !== 0, "jest is not on the PATH");
+    skip(!hasTool("jest"));
     const command = ["jest", "--testRegex=jest.test", "--runTestsByPath"];
     expect(await runTestFile(file, header, command, nodeOptions)).toContain("1 passed");
   });

@@ -12,6 +12,7 @@ import type { ClusterMembers } from "../../clerk/index.js";
 import { freePorts } from "../support/freePorts.js";
 import { eventually } from "../support/eventually.js";
 import { mprpcScript, ProcessCluster, root, temporaryFolder } from "../support/processCluster.js";
+import { hasTool } from "../support/tools.js";
 
 const run = promisify(execFile);
 const deploy = path.join(root, "deploy");
@@ -91,9 +92,7 @@ test("the manifests have only fields that Kubernetes knows, with values of their
   }
 });
 
-test("systemd accepts the unit", async ({ skip }) => {
-  const exists = await run("systemd-analyze", ["--version"]).catch(() => null);
-  if (exists === null) skip("there is no systemd-analyze here");
+test.runIf(hasTool("systemd-analyze"))("systemd accepts the unit", async () => {
   const text = await readFile(path.join(deploy, "mprpc.service"), "utf8");
   const unit = path.join(dir, "mprpc.service");
   await writeFile(unit, text.replace("/opt/mprpc/node_modules/.bin/mprpc", mprpcScript));

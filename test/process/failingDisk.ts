@@ -5,6 +5,7 @@ import { constants } from "node:os";
 import path from "node:path";
 import { promisify } from "node:util";
 import { root } from "../support/processCluster.js";
+import { reportMissing } from "../support/tools.js";
 
 const execute = promisify(execFile);
 const source = path.join(root, "test/process/failingDisk.c");
@@ -25,14 +26,14 @@ export class FailingDisk {
 
   /** For node `id`, with files in `folder`. Returns the reason if that is impossible here. */
   static async make(folder: string, id: number): Promise<FailingDisk | string> {
-    if (process.platform !== "linux") return `no LD_PRELOAD on ${process.platform}`;
+    if (process.platform !== "linux") return reportMissing(`no LD_PRELOAD on ${process.platform}`);
     const library = path.join(folder, "failingDisk.so");
     try {
       await access(library).catch(() =>
         execute("gcc", ["-shared", "-fPIC", "-O1", "-o", library, source, "-ldl"]),
       );
     } catch (error) {
-      return `gcc: ${(error as Error).message.split("\n")[0]}`;
+      return reportMissing(`gcc: ${(error as Error).message.split("\n")[0]}`);
     }
     return new FailingDisk(id, library, path.join(folder, `order-${id}`));
   }

@@ -152,7 +152,7 @@ describe("a disk that fails", () => {
     await createCluster();
     for (const id of [0, 1, 2]) {
       const disk = await FailingDisk.make(cluster.dir, id);
-      if (typeof disk === "string") return console.log(`skipped: ${disk}`);
+      if (typeof disk === "string") return;
       disks.push(disk);
     }
   });
@@ -215,7 +215,7 @@ describe("a disk that is full", () => {
     for (const id of [0, 1, 2]) {
       await mkdir(folder(id), { recursive: true });
       const mounted = await Tmpfs.mount(folder(id), 4_096);
-      if (typeof mounted === "string") return console.log(`skipped: ${mounted}`);
+      if (typeof mounted === "string") return;
       disks.push(mounted);
     }
     cluster.startAll();

@@ -1,4 +1,4 @@
-import { execFile, spawn, spawnSync, type ChildProcess } from "node:child_process";
+import { execFile, spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import path from "node:path";
 import { createInterface } from "node:readline";
@@ -6,6 +6,7 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { afterEach, beforeEach, expect, it } from "vitest";
 import { patienceMs } from "../support/eventually.js";
+import { hasTool } from "../support/tools.js";
 
 /** Runs examples/friend as its README says. */
 
@@ -65,8 +66,7 @@ it("the callee stops when it is told to, and then the caller says so", async () 
   expect(stderr).toMatch(/^UNAVAILABLE: .*ECONNREFUSED/);
 });
 
-const hasPython = spawnSync("python3", ["--version"]).status === 0;
-if (!hasPython) console.log("skipped: the caller in Python: no python3 on the PATH");
+const hasPython = hasTool("python3");
 
 it.runIf(hasPython)("a caller in Python gets the same", async () => {
   const { stdout } = await execute("python3", ["-B", "friends.py", "1000", port], {

@@ -145,10 +145,7 @@ test("a backup on a full disk fails, and leaves nothing", async () => {
   const folder = path.join(cluster.dir, "small");
   await mkdir(folder);
   const disk = await Tmpfs.mount(folder, 1_024);
-  if (typeof disk === "string") {
-    console.log(`not tried: ${disk}`);
-    return;
-  }
+  if (typeof disk === "string") return;
   undo.push(() => disk.unmount());
   const ran = await runInTerminal(backup, [
     path.join(folder, "x"),

@@ -2,7 +2,7 @@ import { execFile } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { noOpenssl, TestPki } from "../support/certificates.js";
+import { hasOpenssl, TestPki } from "../support/certificates.js";
 
 /** Every owner of a web site has a certificate from an authority that Node.js trusts. */
 
@@ -11,7 +11,7 @@ const dist = new URL("../../dist/", import.meta.url);
 
 let pki: TestPki;
 beforeAll(() => {
-  if (noOpenssl === "") pki = new TestPki();
+  if (hasOpenssl) pki = new TestPki();
 });
 afterAll(() => pki?.remove());
 
@@ -35,7 +35,7 @@ const script = `
   await provider.close();
 `;
 
-test.runIf(noOpenssl === "")(
+test.runIf(hasOpenssl)(
   "a provider without authorities of its own takes nobody's word for a caller",
   async () => {
     const { certPath, keyPath } = pki.server;

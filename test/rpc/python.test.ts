@@ -1,4 +1,4 @@
-import { execFile, spawnSync } from "node:child_process";
+import { execFile } from "node:child_process";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -6,15 +6,12 @@ import { promisify } from "node:util";
 import { afterEach, describe, expect, test } from "vitest";
 import type { GetReply } from "../../proto/index.js";
 import { RpcError, RpcStatus, type MprpcController } from "../../rpc/index.js";
+import { hasTool } from "../support/tools.js";
 import { bytes, closeAll, closeLater, settled, text, until } from "./support.js";
 import { endless, startFeed, texts } from "./streamSupport.js";
 import { patienceMs } from "../support/eventually.js";
 
 /** A Python client, written solely from docs/reference/wire.md, calls a provider. */
-
-const noPython =
-  spawnSync("python3", ["--version"]).status === 0 ? "" : "python3 not found on PATH";
-if (noPython !== "") console.log(`skipping the Python client tests: ${noPython}`);
 
 const execute = promisify(execFile);
 const detail = { type: "shop.v1.Gone", value: Uint8Array.of(8, 7) };
@@ -34,7 +31,7 @@ async function runScenario(port: number): Promise<unknown> {
 
 const metadata = (key: string, value: string) => ({ key, value: Buffer.from(value) });
 
-describe.runIf(noPython === "")("a Python client", () => {
+describe.runIf(hasTool("python3"))("a Python client", () => {
   test("calls, cancels, streams and drains as specified in docs/reference/wire.md", async () => {
     const { provider, feed, port, errors } = await startFeed();
     const canceled: MprpcController[] = [];

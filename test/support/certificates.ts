@@ -1,12 +1,11 @@
-import { execFileSync, spawnSync } from "node:child_process";
+import { execFileSync } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { ClientTlsOptions, ServerTlsOptions } from "../../rpc/index.js";
+import { hasTool } from "./tools.js";
 
-/** Why no certificate can be made here, or an empty string. */
-export const noOpenssl =
-  spawnSync("openssl", ["version"]).status === 0 ? "" : "openssl is not on the PATH";
+export const hasOpenssl = hasTool("openssl", "version");
 
 export interface Identity {
   readonly certPath: string;

@@ -1,6 +1,7 @@
 import { execFile } from "node:child_process";
 import { mkdir } from "node:fs/promises";
 import { promisify } from "node:util";
+import { reportMissing } from "./tools.js";
 
 /** A small real file system that a test can fill. Only root can mount one. */
 
@@ -15,16 +16,16 @@ export class Tmpfs {
 
   /**
    * Mounts a file system of `kibibytes` at `path`. Returns the reason if that is not possible, so
-   * that the test can print it and skip.
+   * that the test can skip.
    */
   static async mount(path: string, kibibytes: number): Promise<Tmpfs | string> {
-    if (process.getuid?.() !== 0) return "only root can mount a file system";
+    if (process.getuid?.() !== 0) return reportMissing("only root can mount a file system");
     await mkdir(path, { recursive: true });
     try {
       await execute("mount", ["-t", "tmpfs", "-o", `size=${kibibytes}k`, "tmpfs", path]);
       return new Tmpfs(path);
     } catch (error) {
-      return `mount was refused: ${(error as Error).message.trim()}`;
+      return reportMissing(`mount was refused: ${(error as Error).message.trim()}`);
     }
   }
 

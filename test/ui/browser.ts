@@ -1,6 +1,7 @@
 import { accessSync, constants } from "node:fs";
 import path from "node:path";
 import { type Browser, type BrowserContextOptions, chromium, type Page } from "playwright-core";
+import { reportMissing } from "../support/tools.js";
 
 const names = ["chromium", "chromium-browser", "google-chrome"];
 
@@ -11,8 +12,7 @@ export const chromiumPath =
     .flatMap((folder) => names.map((name) => path.join(folder, name)))
     .find(isExecutable) ?? null;
 
-if (chromiumPath === null)
-  console.log(`The tests of the page are skipped: none of ${names.join(", ")} is in PATH.`);
+if (chromiumPath === null) reportMissing(`none of ${names.join(", ")} is on the PATH`);
 
 function isExecutable(file: string): boolean {
   try {

@@ -3,7 +3,7 @@ import { request } from "node:https";
 import { expect, test } from "vitest";
 import { AdminServer, type AdminServerConfig } from "../../../kvserver/admin/adminServer.js";
 import { TlsFiles } from "../../../rpc/tls/tlsFiles.js";
-import { noOpenssl, TestPki } from "../../support/certificates.js";
+import { hasOpenssl, TestPki } from "../../support/certificates.js";
 
 function get(port: number, ca: Buffer): Promise<number | undefined> {
   return new Promise((resolve, reject) => {
@@ -16,7 +16,7 @@ function get(port: number, ca: Buffer): Promise<number | undefined> {
   });
 }
 
-test.skipIf(noOpenssl !== "")(
+test.runIf(hasOpenssl)(
   "the admin server keeps its certificate when the new one is broken",
   async () => {
     const pki = new TestPki();

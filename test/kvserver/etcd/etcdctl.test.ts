@@ -5,8 +5,9 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { SecuredCluster } from "../../support/securedCluster.js";
 import { eventually } from "../../support/eventually.js";
 import { freePorts } from "../../support/freePorts.js";
+import { hasTool } from "../../support/tools.js";
 import { startEtcdPorts, type EtcdCluster } from "./etcdPorts.js";
-import { hasProgram, RealEtcd } from "./realEtcd.js";
+import { RealEtcd } from "./realEtcd.js";
 
 const run = promisify(execFile);
 
@@ -31,7 +32,7 @@ async function etcdctl(endpoints: string, command: string): Promise<string> {
   return lines.filter((line) => !line.startsWith("{")).join("\n");
 }
 
-describe.skipIf(!hasProgram("etcdctl") || !hasProgram("etcd"))("etcdctl", () => {
+describe.skipIf(!hasTool("etcdctl", "version") || !hasTool("etcd"))("etcdctl", () => {
   let etcd: RealEtcd;
   let ports: EtcdCluster;
 
@@ -116,7 +117,7 @@ describe.skipIf(!hasProgram("etcdctl") || !hasProgram("etcd"))("etcdctl", () => 
   });
 });
 
-describe.skipIf(!hasProgram("etcdctl"))("etcdctl over TLS", () => {
+describe.skipIf(!hasTool("etcdctl", "version"))("etcdctl over TLS", () => {
   let cluster: SecuredCluster;
   let endpoint: string;
 

@@ -8,15 +8,16 @@ import {
   WatchDescriptor,
 } from "../../../kvserver/etcd/gen/services.js";
 import { Prng } from "../../support/prng.js";
+import { hasTool } from "../../support/tools.js";
 import { Caller, type Outcome, type Stream } from "./caller.js";
 import { startEtcdPorts, type EtcdCluster } from "./etcdPorts.js";
 import { RandomRequests } from "./randomRequests.js";
-import { hasProgram, RealEtcd } from "./realEtcd.js";
+import { RealEtcd } from "./realEtcd.js";
 
 const seed = Number(process.env.ETCD_SEED ?? 1);
 const requestCount = Number(process.env.ETCD_REQUESTS ?? 300);
 
-describe.skipIf(!hasProgram("etcd"))("clients of etcd", () => {
+describe.skipIf(!hasTool("etcd"))("clients of etcd", () => {
   let etcd: RealEtcd;
   let ports: EtcdCluster;
   let callers: Caller[];

@@ -1,16 +1,9 @@
-import { spawn, spawnSync } from "node:child_process";
+import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { freePorts } from "../../support/freePorts.js";
-
-/** Whether Debian's package `etcd-server`, or another etcd, is installed. */
-export function hasProgram(name: "etcd" | "etcdctl"): boolean {
-  const { error } = spawnSync(name, [name === "etcd" ? "--version" : "version"]);
-  if (error !== undefined) console.log(`skipped: there is no program "${name}"`);
-  return error === undefined;
-}
 
 /** etcd itself, with one member and a new data directory. */
 export class RealEtcd {

@@ -2,6 +2,7 @@ import { spawn, spawnSync } from "node:child_process";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect, it } from "vitest";
+import { reportMissing } from "../../support/tools.js";
 
 /** Runs `network.netns.ts`, which needs root and the commands `unshare`, `ip` and `nsenter`. */
 
@@ -15,7 +16,9 @@ const { status, stderr } = spawnSync("unshare", ["--net", "bash", "-c", attempt]
 const isPossible = status === 0;
 if (!isPossible) {
   const why = stderr?.toString().trim().split("\n").at(-1) ?? "";
-  console.log(`skipped: no network namespaces here: ${why === "" ? "no unshare" : why}`);
+  reportMissing(
+    `cannot create network namespaces: ${why === "" ? "unshare is not on the PATH" : why}`,
+  );
 }
 
 it.runIf(isPossible)(

@@ -1,16 +1,14 @@
-import { execFile, spawnSync } from "node:child_process";
+import { execFile } from "node:child_process";
 import { promisify } from "node:util";
 import { afterEach, describe, expect, test } from "vitest";
 import { GrpcReflection } from "../../../rpc/grpc/index.js";
 import { HealthService, ServingStatus } from "../../../rpc/services/index.js";
 import { patienceMs } from "../../support/eventually.js";
 import { closeAll } from "../support.js";
+import { hasTool } from "../../support/tools.js";
 import { startGrpc } from "./support.js";
 
 /** grpcurl discovers and calls services through reflection alone. */
-
-const missing = spawnSync("grpcurl", ["--version"]).status === 0 ? "" : "grpcurl not found on PATH";
-if (missing !== "") console.log(`skipped: ${missing}`);
 
 const execute = promisify(execFile);
 
@@ -29,7 +27,7 @@ async function start() {
   return { health, address: `127.0.0.1:${port}` };
 }
 
-describe.runIf(missing === "")("grpcurl", () => {
+describe.runIf(hasTool("grpcurl"))("grpcurl", () => {
   test("lists and describes the services", async () => {
     const { address } = await start();
     expect(await run(address, "list")).toBe(

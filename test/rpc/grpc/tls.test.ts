@@ -2,14 +2,12 @@ import { credentials, status } from "@grpc/grpc-js";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { kvServerRpcMethods } from "../../../proto/index.js";
 import type { PeerIdentity, ServerTlsOptions } from "../../../rpc/index.js";
-import { noOpenssl, TestPki, type Identity } from "../../support/certificates.js";
+import { hasOpenssl, TestPki, type Identity } from "../../support/certificates.js";
 import { closeAll } from "../support.js";
 import { GrpcClient, startGrpc } from "./support.js";
 
 const { Get } = kvServerRpcMethods;
 const service = "raftKVRpcProctoc.kvServerRpc";
-
-if (noOpenssl !== "") console.log(`skipped: ${noOpenssl}`);
 
 /** Starts a server that records the identities of its clients. */
 async function start(tls: ServerTlsOptions) {
@@ -22,7 +20,7 @@ async function start(tls: ServerTlsOptions) {
   return { ...running, identities };
 }
 
-describe.skipIf(noOpenssl !== "")("TLS", () => {
+describe.runIf(hasOpenssl)("TLS", () => {
   let pki: TestPki;
 
   beforeAll(() => {

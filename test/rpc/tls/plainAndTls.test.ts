@@ -2,7 +2,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import type { CallOrigin } from "../../../rpc/index.js";
 import { tlsHandshakesPerTick } from "../../../rpc/tls/tlsAcceptor.js";
-import { noOpenssl, TestPki } from "../../support/certificates.js";
+import { hasOpenssl, TestPki } from "../../support/certificates.js";
 import { eventually } from "../../support/eventually.js";
 import {
   bytes,
@@ -22,14 +22,14 @@ import { kvFrame } from "../wireFrames.js";
 let pki: TestPki;
 
 beforeAll(() => {
-  if (noOpenssl === "") pki = new TestPki();
+  if (hasOpenssl) pki = new TestPki();
 });
 afterAll(() => pki?.remove());
 afterEach(closeAll);
 
 const clientHelloBegin = Buffer.from("160301", "hex");
 
-describe.runIf(noOpenssl === "")("a port with allowPlain", () => {
+describe.runIf(hasOpenssl)("a port with allowPlain", () => {
   test("serves both kinds of clients, and handlers can distinguish them", async () => {
     const { port, service } = await startProvider({ tls: pki.serverTls({ allowPlain: true }) });
     const origins: CallOrigin[] = [];
@@ -92,7 +92,7 @@ async function manyClients(count: number) {
   return { port, clients, handshakes };
 }
 
-describe.runIf(noOpenssl === "")("when many clients start a handshake concurrently", () => {
+describe.runIf(hasOpenssl)("when many clients start a handshake concurrently", () => {
   test("only a few handshakes are started per tick", async () => {
     const { clients, handshakes } = await manyClients(200);
     for (const client of clients) client.send(clientHelloBegin);
@@ -124,7 +124,7 @@ describe.runIf(noOpenssl === "")("when many clients start a handshake concurrent
   });
 });
 
-describe.runIf(noOpenssl === "")("a channel with allowPlain", () => {
+describe.runIf(hasOpenssl)("a channel with allowPlain", () => {
   const backoff = { minBackoffMs: 1, maxBackoffMs: 1 };
 
   test("reaches a server before and after it has enabled TLS", async () => {
@@ -163,7 +163,7 @@ describe.runIf(noOpenssl === "")("a channel with allowPlain", () => {
   });
 });
 
-test.runIf(noOpenssl === "")(
+test.runIf(hasOpenssl)(
   "servername may be a function, which is called for each connection",
   async () => {
     const { port } = await startProvider({ tls: pki.serverTls() });

@@ -9,7 +9,7 @@ import {
   type ServerTlsOptions,
 } from "../../../rpc/index.js";
 import { splitAltNames } from "../../../rpc/api/peerIdentity.js";
-import { noOpenssl, TestCa, TestPki } from "../../support/certificates.js";
+import { hasOpenssl, TestCa, TestPki } from "../../support/certificates.js";
 import { eventually, patienceMs } from "../../support/eventually.js";
 import {
   bytes,
@@ -22,12 +22,10 @@ import {
   until,
 } from "../support.js";
 
-if (noOpenssl !== "") console.log(`skipping the TLS tests: ${noOpenssl}`);
-
 let pki: TestPki;
 
 beforeAll(() => {
-  if (noOpenssl === "") pki = new TestPki();
+  if (hasOpenssl) pki = new TestPki();
 });
 afterAll(() => pki?.remove());
 afterEach(closeAll);
@@ -40,7 +38,7 @@ function openStub(port: number, tls?: ClientTlsOptions): kvServerRpc_Stub {
   return new kvServerRpc_Stub(openChannel(port, tls === undefined ? {} : { tls }));
 }
 
-describe.runIf(noOpenssl === "")("TLS", () => {
+describe.runIf(hasOpenssl)("TLS", () => {
   test("calls succeed, and the channel learns the protocol version", async () => {
     const { port, service } = await startProvider({ tls: pki.serverTls() });
     let origin: CallOrigin | undefined;
@@ -170,7 +168,7 @@ async function withUnfinished(tlsHandshakeTimeoutMs: number) {
   return { ...running, client };
 }
 
-describe.runIf(noOpenssl === "")("peers without TLS, or with an unfinished handshake", () => {
+describe.runIf(hasOpenssl)("peers without TLS, or with an unfinished handshake", () => {
   test("calls from a plaintext channel to a TLS port fail with a hint, and the provider keeps serving", async () => {
     const { port, errors } = await startProvider({ tls: pki.serverTls() });
     await expect(openStub(port).Get({})).rejects.toMatchObject({
@@ -258,7 +256,7 @@ describe.runIf(noOpenssl === "")("peers without TLS, or with an unfinished hands
   });
 });
 
-describe.runIf(noOpenssl === "")("output over TLS", () => {
+describe.runIf(hasOpenssl)("output over TLS", () => {
   test("reusing output buffers does not change what was sent before", async () => {
     const { port, service } = await startProvider({ tls: pki.serverTls() });
     const sizes = [1, 100, 3_000, 70_000, 1_500_000];

@@ -3,7 +3,7 @@ import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import { RpcProvider, TlsFiles, type TlsCredentials, type TlsSource } from "../../../rpc/index.js";
-import { noOpenssl, TestCa, TestPki } from "../../support/certificates.js";
+import { hasOpenssl, TestCa, TestPki } from "../../support/certificates.js";
 import { closeAll, openChannel, rawClient, startProvider, until } from "../support.js";
 
 /** The errors that a provider and a channel report for invalid credentials. */
@@ -11,7 +11,7 @@ import { closeAll, openChannel, rawClient, startProvider, until } from "../suppo
 let pki: TestPki;
 
 beforeAll(() => {
-  if (noOpenssl === "") pki = new TestPki();
+  if (hasOpenssl) pki = new TestPki();
 });
 afterAll(() => pki?.remove());
 afterEach(closeAll);
@@ -29,7 +29,7 @@ function changing(first: TlsCredentials) {
   };
 }
 
-describe.runIf(noOpenssl === "")("credentials", () => {
+describe.runIf(hasOpenssl)("credentials", () => {
   test.each(["", "garbage", "-----BEGIN CERTIFICATE-----\n"])(
     "rejects a ca without a certificate: %j",
     (ca) => {
@@ -118,7 +118,7 @@ describe.runIf(noOpenssl === "")("credentials", () => {
   });
 });
 
-describe.runIf(noOpenssl === "")("rejected clients", () => {
+describe.runIf(hasOpenssl)("rejected clients", () => {
   test.each(["TLSv1.2", "TLSv1.3"] as const)(
     "the provider reports the address and why it rejected the certificate: %s",
     async (version) => {

@@ -11,7 +11,7 @@ import {
   tlsFolder,
   type PeerIdentity,
 } from "../../../rpc/index.js";
-import { noOpenssl, TestCa, type Identity } from "../../support/certificates.js";
+import { hasOpenssl, TestCa, type Identity } from "../../support/certificates.js";
 import { closeAll, openChannel, startProvider } from "../support.js";
 
 const id = "0123456789abcdef0123456789abcdef";
@@ -22,12 +22,12 @@ let node: Identity;
 let folder: string;
 
 beforeAll(() => {
-  if (noOpenssl !== "") return;
+  if (!hasOpenssl) return;
   authority = new TestCa();
   node = authority.issue("", `DNS:${nodeNameOf(id)},DNS:${anyNodeName}`);
 });
 beforeEach(() => {
-  if (noOpenssl !== "") return;
+  if (!hasOpenssl) return;
   folder = mkdtempSync(join(authority.directory, "folder-"));
   copyFileSync(authority.root.certPath, join(folder, "ca.crt"));
 });
@@ -41,7 +41,7 @@ function own({ certPath, keyPath }: Identity): void {
 
 const inDays = (ms: number): number => Math.round((ms - Date.now()) / dayMs);
 
-describe.runIf(noOpenssl === "")("a certificate directory", () => {
+describe.runIf(hasOpenssl)("a certificate directory", () => {
   test("configures a node, and clients with and without their own certificate", async () => {
     const clientTls = clientTlsOf(folder);
     own(node);

@@ -4,13 +4,13 @@ import { connect as connectTls } from "node:tls";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import { TlsFiles } from "../../../rpc/index.js";
-import { noOpenssl, TestPki, type Identity } from "../../support/certificates.js";
+import { hasOpenssl, TestPki, type Identity } from "../../support/certificates.js";
 import { hold, bytes, closeAll, openChannel, startProvider, text, until } from "../support.js";
 
 let pki: TestPki;
 
 beforeAll(() => {
-  if (noOpenssl === "") pki = new TestPki();
+  if (hasOpenssl) pki = new TestPki();
 });
 afterAll(() => pki?.remove());
 afterEach(closeAll);
@@ -39,7 +39,7 @@ function shown(port: number): Promise<string> {
   });
 }
 
-describe.runIf(noOpenssl === "")("certificate rotation", () => {
+describe.runIf(hasOpenssl)("certificate rotation", () => {
   test("the provider uses the new certificate for new connections, and running calls continue", async () => {
     const next = pki.authority.issue("next", "DNS:localhost,IP:127.0.0.1");
     const { source, use } = files(pki.server);

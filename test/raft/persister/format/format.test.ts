@@ -1,5 +1,5 @@
 /** A Python reader, written solely from docs/reference/storage.md, must agree with the production code. */
-import { execFile, spawnSync } from "node:child_process";
+import { execFile } from "node:child_process";
 import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { cp, mkdtemp, readdir, readFile, rm, writeFile } from "node:fs/promises";
@@ -11,9 +11,9 @@ import { WalPersister } from "../../../../raft/persister/walPersister.js";
 import { Prng } from "../../../support/prng.js";
 import { sampleOf } from "../../../support/thorough.js";
 import { entries, entry, save, writeSnapshot } from "../support.js";
+import { hasTool } from "../../../support/tools.js";
 
-const hasPython = spawnSync("python3", ["--version"]).status === 0;
-if (!hasPython) console.log("skipping the Python log reader tests: python3 not found on PATH");
+const hasPython = hasTool("python3");
 
 const reader = path.join(import.meta.dirname, "reader.py");
 const segmentBytes = 4096;

@@ -55,10 +55,7 @@ test.each([true, false])(
     let full = 0;
     for (let pages = 1; pages < maxPages; pages++) {
       const disk = await Tmpfs.mount(folder, pages * pageKibibytes);
-      if (typeof disk === "string") {
-        console.log(`skipped: ${disk}`);
-        return;
-      }
+      if (typeof disk === "string") return;
       try {
         if (await tryOn(disk, waits)) break;
         full++;

@@ -1,0 +1,21 @@
+import { spawnSync } from "node:child_process";
+
+/**
+ * Call this before skipping tests because a prerequisite is missing. Returns `reason`.
+ * @throws Error with CI=true, where every test must run.
+ */
+export function reportMissing(reason: string): string {
+  if (process.env["CI"] === "true")
+    throw new Error(
+      `${reason}. Tests are not skipped with CI=true: see .ci/run for the prerequisites.`,
+    );
+  console.log(`skipping tests: ${reason}`);
+  return reason;
+}
+
+/** Whether the program `name` is installed. If not, calls `reportMissing`. */
+export function hasTool(name: string, versionArgument = "--version"): boolean {
+  const isInstalled = spawnSync(name, [versionArgument]).status === 0;
+  if (!isInstalled) reportMissing(`${name} is not on the PATH`);
+  return isInstalled;
+}
