@@ -66,6 +66,8 @@ function copyGenerated(target) {
       fs.cpSync(out, `${target}/${out}`, { recursive: true });
 }
 
+const holdsTypes = (file) => file.endsWith(".d.ts") || fs.statSync(file).isDirectory();
+
 /**
  * Builds dist/cjs, which Node.js and Jest load for both `import` and `require`, so that `instanceof ClerkError` holds
  * in a program that mixes them. Bundlers use the ES modules in dist instead, through the "module" export condition.
@@ -97,9 +99,8 @@ async function buildEntryPoints() {
   fs.writeFileSync("dist/cjs/package.json", '{ "type": "commonjs" }\n');
 
   // Below that package.json, TypeScript reads the same declarations as CommonJS.
-  const filter = (file) => file.endsWith(".d.ts") || fs.statSync(file).isDirectory();
   for (const folder of libraries)
-    fs.cpSync(`dist/${folder}`, `dist/cjs/${folder}`, { recursive: true, filter });
+    fs.cpSync(`dist/${folder}`, `dist/cjs/${folder}`, { recursive: true, filter: holdsTypes });
 
   // An ES module can import only the names that Node.js finds in the text of a CommonJS file.
   const load = createRequire(import.meta.url)(bundle);
