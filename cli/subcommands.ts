@@ -23,7 +23,7 @@ export function findSubcommand<T extends Subcommand>(
   const subcommand = Object.hasOwn(subcommands, name) ? subcommands[name] : undefined;
   if (subcommand === undefined) {
     const names = Object.keys(subcommands).join(", ");
-    throw new UsageError(`${command} takes ${names}, not ${JSON.stringify(name)}`);
+    throw new UsageError(`${command} expects one of ${names}, not ${JSON.stringify(name)}`);
   }
   const { takes, flags = [] } = subcommand;
   const required = takes.filter((operand) => !operand.startsWith("["));

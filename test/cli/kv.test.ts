@@ -106,7 +106,7 @@ describe("put, append, get", () => {
   });
 
   it.each([
-    [[], /kv takes put, append, .*, not ""/],
+    [[], /kv expects one of put, append, .*, not ""/],
     [["pot", "k", "v"], /not "pot"/],
     [["put", "k"], /put expects KEY VALUE, but got 1/],
     [["get", "a", "b"], /but got 2/],
