@@ -1,152 +1,116 @@
 import type { Prng } from "../support/prng.js";
-import type { VirtualClock } from "../support/virtualClock.js";
-import type { NetworkTuning, SimNetwork } from "./network.js";
-import type { NodeClock } from "./nodeClock.js";
-import type { Trace } from "./trace.js";
+import type { NetworkTuning } from "./network.js";
+import type { ClusterParts, SimNode } from "./nodeKind.js";
 
-/** How often faults begin, how long they last, and which there are. */
-export interface FaultTuning<Kind> {
-  readonly maxIntervalMs: number;
-  readonly maxDurationMs: number;
-  /** The least time between two faults, so that a cluster can settle now and then. */
-  readonly minStableMs: number;
-  /** A name that stands here several times is more likely. */
-  readonly kinds: readonly Kind[];
+const storm: Partial<NetworkTuning> = {
+  lossChance: 0.3,
+  duplicateChance: 0.3,
+  slowChance: 0.5,
+  maxSlowMs: 300,
+  inOrder: false,
+};
+
+/** Draws a random subset of `kinds`, because some mixes of faults hide bugs. */
+export function drawFaults(
+  prng: Prng,
+  kinds: readonly string[],
+  chance: number,
+  readMode: string,
+): string[] {
+  // A clock that leaps violates the drift bound that leases rely on.
+  const allowed = kinds.filter((kind) => readMode !== "lease" || kind !== "clock leap");
+  const drawn = allowed.filter(() => prng.chance(chance));
+  return drawn.length > 0 ? drawn : [prng.pick(allowed)];
 }
 
-export interface FaultyNode {
-  readonly id: number;
-  readonly core: { readonly role: string } | null;
-  readonly clock: NodeClock;
-  pause(): void;
-  resume(): void;
-  drift(): void;
-  transfer(target: number): void;
-}
-
-/** Begins faults at random moments, and ends each of them some time later. */
-export abstract class Faults<Kind extends string, Node extends FaultyNode> {
-  /** How many faults of each kind have begun. */
-  readonly counts: Partial<Record<Kind, number>> = {};
-  protected readonly nodes: readonly Node[];
-  protected readonly prng: Prng;
-  protected readonly tuning: FaultTuning<Kind>;
-  readonly #clock: VirtualClock;
-  readonly #trace: Trace;
-  readonly #network: SimNetwork;
-  readonly #usualNetwork: NetworkTuning;
-  readonly #clientPlaces: readonly number[];
+/** Injects faults at random moments, and ends each of them some time later. */
+export class Faults {
+  /** How many faults of each kind were injected. */
+  readonly counts: Record<string, number> = {};
+  readonly prng: Prng;
+  readonly #cluster: ClusterParts;
   #isStopped = false;
 
-  /** @param clientPlaces the places of clients in the network, if there are any. */
-  constructor(
-    world: { readonly clock: VirtualClock; readonly trace: Trace },
-    nodes: readonly Node[],
-    network: SimNetwork,
-    prng: Prng,
-    tuning: FaultTuning<Kind>,
-    clientPlaces: readonly number[] = [],
-  ) {
-    this.#clock = world.clock;
-    this.#trace = world.trace;
-    this.nodes = nodes;
-    this.#network = network;
-    this.#usualNetwork = network.tuning;
+  constructor(cluster: ClusterParts, prng: Prng) {
+    this.#cluster = cluster;
     this.prng = prng;
-    this.tuning = tuning;
-    this.#clientPlaces = clientPlaces;
   }
 
   start(): void {
-    const { minStableMs, maxIntervalMs, kinds } = this.tuning;
-    this.#clock.after(minStableMs + this.prng.between(0, maxIntervalMs), () => {
+    const { clock, nodes, tuning } = this.#cluster;
+    const { minStableMs, maxIntervalMs, kinds } = tuning.faults;
+    clock.after(minStableMs + this.prng.between(0, maxIntervalMs), () => {
       if (this.#isStopped) return;
-      this.#strike(this.prng.pick(kinds), this.prng.pick(this.nodes));
+      this.#inject(this.prng.pick(kinds), this.prng.pick(nodes));
       this.start();
     });
   }
 
-  /** Begins no more faults, and ends none: the simulation repairs everything at once. */
+  /** Injects no more faults, and ends none: the cluster repairs everything at once. */
   stop(): void {
     this.#isStopped = true;
   }
 
   duration(): number {
-    return this.prng.between(0, this.tuning.maxDurationMs);
+    return this.prng.between(0, this.#cluster.tuning.faults.maxDurationMs);
   }
 
-  protected abstract mayStrike(kind: Kind, node: Node, leader: Node): boolean;
-
-  /** Begins a fault that this class doesn't know. */
-  protected abstract strikeOwn(kind: Kind, node: Node, leader: Node): void;
-
   /** Ends a fault after a random time. */
-  protected later(end: () => void): void {
-    this.#clock.after(this.duration(), () => {
+  later(end: () => void): void {
+    this.#cluster.clock.after(this.duration(), () => {
       if (!this.#isStopped) end();
     });
   }
 
-  protected storm(storm: Partial<NetworkTuning>): void {
-    this.#network.tuning = { ...this.#usualNetwork, ...storm };
-    this.later(() => {
-      this.#network.tuning = this.#usualNetwork;
-    });
+  #inject(kind: string, node: SimNode): void {
+    const { nodes, clock, trace, memberChanges } = this.#cluster;
+    const leader = nodes.find(({ core }) => core?.role === "leader") ?? node;
+    const target = kind.endsWith(" leader") || kind === "transfer" ? leader : node;
+    const name = kind.replace(/ (leader|all)$/, "");
+    if (name === "wipe" && !memberChanges.mayLoseDisk(target)) return;
+    this.counts[kind] = (this.counts[kind] ?? 0) + 1;
+    trace.add(clock.now, "fault", kind, node.id, leader.id);
+    for (const each of kind.endsWith(" all") ? nodes : [target]) this.#apply(name, each);
   }
 
-  #strike(kind: Kind, node: Node): void {
-    const leader = this.nodes.find(({ core }) => core?.role === "leader") ?? node;
-    if (!this.mayStrike(kind, node, leader)) return;
-    this.counts[kind] = (this.counts[kind] ?? 0) + 1;
-    this.#trace.add(this.#clock.now, "fault", kind, node.id, leader.id);
-    switch (kind) {
+  #apply(name: string, node: SimNode): void {
+    const { nodes, network, tuning, kind } = this.#cluster;
+    switch (name) {
       case "pause":
-        return this.#pause(node);
-      case "pause leader":
-        return this.#pause(leader);
+        node.pause();
+        return this.later(() => node.resume());
       case "isolate":
-        return this.#partition(new Set([node.id]));
-      case "isolate leader":
-        return this.#partition(new Set([leader.id]));
+        return this.#partition([node.id]);
       case "split":
-        return this.#partition(this.#someNodes());
+        return this.#partition(this.#drawIds());
       case "one-way":
-        return this.#blockOneWay();
+        for (const from of this.#drawIds())
+          for (const to of this.#drawIds()) network.block(from, to);
+        return this.later(() => network.heal());
       case "cut links":
-        return this.#cutLinks();
+        network.cutLinks(nodes.length, () => this.prng.chance(0.5));
+        return this.later(() => network.heal());
+      case "storm":
+        network.tuning = { ...tuning.network, ...storm };
+        return this.later(() => (network.tuning = tuning.network));
       case "clock drift":
         return node.drift();
       case "transfer":
-        return leader.transfer(this.prng.int(-1, this.nodes.length - 1));
+        return node.transfer(this.prng.int(-1, nodes.length - 1));
       default:
-        return this.strikeOwn(kind, node, leader);
+        return kind.injectFault(name, node);
     }
   }
 
-  #pause(node: Node): void {
-    node.pause();
-    this.later(() => node.resume());
+  /** Some clients stay with `group`, where an isolated leader could give them a stale response. */
+  #partition(group: readonly number[]): void {
+    const { network, kind } = this.#cluster;
+    const clients = kind.clientEndpoints.filter(() => this.prng.chance(0.5));
+    network.split(new Set([...group, ...clients]));
+    this.later(() => network.heal());
   }
 
-  /** Some clients stay with `group`: they would see a stale answer of a leader that is cut off. */
-  #partition(group: ReadonlySet<number>): void {
-    const clients = this.#clientPlaces.filter(() => this.prng.chance(0.5));
-    this.#network.split(new Set([...group, ...clients]));
-    this.later(() => this.#network.heal());
-  }
-
-  #blockOneWay(): void {
-    for (const from of this.#someNodes())
-      for (const to of this.#someNodes()) this.#network.block(from, to);
-    this.later(() => this.#network.heal());
-  }
-
-  #cutLinks(): void {
-    this.#network.cutLinks(this.nodes.length, () => this.prng.chance(0.5));
-    this.later(() => this.#network.heal());
-  }
-
-  #someNodes(): Set<number> {
-    return new Set(this.nodes.map(({ id }) => id).filter(() => this.prng.chance(0.5)));
+  #drawIds(): number[] {
+    return this.#cluster.nodes.map(({ id }) => id).filter(() => this.prng.chance(0.5));
   }
 }

@@ -4,8 +4,9 @@
  */
 import { setImmediate } from "node:timers/promises";
 import { parseArgs } from "node:util";
-import { CoreSimulation, type CoreRunResult } from "./core/coreSimulation.js";
-import { ServerSimulation, type ServerRunResult } from "./servers/serverSimulation.js";
+import { Cores } from "./core/cores.js";
+import { Servers } from "./servers/servers.js";
+import { SimCluster } from "./simCluster.js";
 import { Totals } from "./totals.js";
 
 /** Between two progress lines. */
@@ -73,11 +74,6 @@ function planOrEnd(args: string[]): Plan {
 const { first, last, maxMs, core, printTrace } = planOrEnd(process.argv.slice(2));
 const totals = new Totals();
 
-function run(seed: number): ServerRunResult | CoreRunResult | Promise<ServerRunResult> {
-  const options = { printTrace };
-  return core ? new CoreSimulation(seed, options).run() : new ServerSimulation(seed, options).run();
-}
-
 const stopping = new AbortController();
 for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => stopping.abort());
 
@@ -87,7 +83,10 @@ for (let seed = first; seed <= last && totals.simulatedMs < maxMs; seed++) {
   await setImmediate();
   if (stopping.signal.aborted) break;
   try {
-    const result = await run(seed);
+    const cluster = core
+      ? new SimCluster(Cores, seed, { printTrace })
+      : new SimCluster(Servers, seed, { printTrace });
+    const result = await cluster.run();
     totals.add(result);
     if (first === last) console.log(`seed ${seed}, trace hash ${result.traceHash}`);
   } catch (error) {

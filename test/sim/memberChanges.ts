@@ -1,65 +1,28 @@
 import { firstMembers, type Member, type Members } from "../../raft/core/index.js";
 import type { Prng } from "../support/prng.js";
-import type { VirtualClock } from "../support/virtualClock.js";
-import type { Invariants, NodeView } from "./invariants.js";
-
-export interface MemberTuning {
-  /** Infinity: the members never change. */
-  readonly maxIntervalMs: number;
-  readonly maxVoters: number;
-  /** The ids of all members are below this, or those of the first members. */
-  readonly maxIds: number;
-}
+import type { ClusterParts, MemberTuning, SimNode } from "./nodeKind.js";
 
 export const sameMembers: MemberTuning = { maxIntervalMs: Infinity, maxVoters: 7, maxIds: 0 };
-
-/** What operators do with a node. */
-export interface ManagedNode extends Pick<NodeView, "id" | "core"> {
-  /** Whether the node has no vote yet, because its disk is new. */
-  readonly isJoining: boolean;
-  changeMembers(next: Members): void;
-  start(): void;
-  crash(): void;
-  update(): void;
-  /** Ends the node for good. */
-  retire(): void;
-}
-
-interface Cluster {
-  readonly clock: VirtualClock;
-  readonly invariants: Invariants;
-  readonly nodes: readonly ManagedNode[];
-  readonly tuning: MemberTuning;
-  /**
-   * Makes the node of a new member, which has not started yet.
-   * @param told the members that the node knows of.
-   * @param isNew whether it may vote at once, because it has forgotten nothing for certain.
-   */
-  readonly addNode: (id: number, told: Members, isNew: boolean) => ManagedNode;
-  readonly addressesOf: (id: number) => readonly string[];
-  /** Whether all clients still find the cluster if it has only these members. */
-  readonly clientsFind: (ids: readonly number[]) => boolean;
-}
 
 /**
  * The operators of a cluster: they add, promote, replace and remove members at any time, start the new nodes,
  * and end some of those that were removed.
  */
 export class MemberChanges {
-  readonly #cluster: Cluster;
+  isStopped = false;
+  readonly #cluster: ClusterParts;
   readonly #prng: Prng;
-  #isStopped = false;
 
-  constructor(cluster: Cluster, prng: Prng) {
+  constructor(cluster: ClusterParts, prng: Prng) {
     this.#cluster = cluster;
     this.#prng = prng;
   }
 
   start(): void {
-    const { clock, tuning } = this.#cluster;
-    if (tuning.maxIntervalMs === Infinity) return;
-    clock.after(this.#prng.between(0, tuning.maxIntervalMs), () => {
-      if (this.#isStopped) return;
+    const { clock, tuning, hasMemberChanges } = this.#cluster;
+    if (!hasMemberChanges) return;
+    clock.after(this.#prng.between(0, tuning.members.maxIntervalMs), () => {
+      if (this.isStopped) return;
       this.#manageNodes();
       this.#change();
       this.start();
@@ -68,7 +31,7 @@ export class MemberChanges {
 
   /** Begins no more changes. */
   stop(): void {
-    this.#isStopped = true;
+    this.isStopped = true;
   }
 
   /** Whether nobody waits for a change any more. */
@@ -83,7 +46,7 @@ export class MemberChanges {
   }
 
   /** Whether those that are left can still elect a leader, also after the changes that are under way. */
-  mayLoseDisk(lost: ManagedNode): boolean {
+  mayLoseDisk(lost: SimNode): boolean {
     const { committed, inUse } = this.#cluster.invariants.members;
     // Nobody replaces the disk of a node that was removed.
     if (!committed.members.some(({ id }) => id === lost.id)) return false;
@@ -98,9 +61,9 @@ export class MemberChanges {
   }
 
   /** Whether a majority of `voters` can vote. A node that lost its disk can't yet. */
-  #canVote(voters: readonly number[], lost?: ManagedNode): boolean {
+  #canVote(voters: readonly number[], lost?: SimNode): boolean {
     const able = voters.filter((id) => {
-      const node = this.#cluster.nodes.find((each) => each.id === id);
+      const node = this.#cluster.node(id);
       return node !== undefined && node !== lost && !node.isJoining;
     });
     return able.length * 2 > voters.length;
@@ -119,14 +82,15 @@ export class MemberChanges {
   }
 
   #startMember(id: number): void {
-    const { nodes, addNode, invariants } = this.#cluster;
+    const { nodes, kind, operatorPrng, invariants } = this.#cluster;
     if (nodes.some((node) => node.id === id)) return;
     // What the cluster tells a node that joins, or nothing.
     const told = { ...invariants.members.committed, index: 0 };
     const record = this.#prng.chance(0.7) ? told : firstMembers([]);
-    const node = addNode(id, record, !this.#prng.chance(0.5));
+    const node = kind.createNode(id, operatorPrng.fork(), record, !this.#prng.chance(0.5));
+    nodes.push(node);
     node.start();
-    if (this.#isStopped) node.update();
+    if (this.isStopped) node.update();
   }
 
   #change(): void {
@@ -141,7 +105,7 @@ export class MemberChanges {
   }
 
   /** Often between the two records of a change. */
-  #crashSoon(leader: ManagedNode): void {
+  #crashSoon(leader: SimNode): void {
     const { clock } = this.#cluster;
     clock.after(this.#prng.between(0, 50), () => leader.crash());
     clock.after(this.#prng.between(50, 500), () => leader.start());
@@ -150,9 +114,11 @@ export class MemberChanges {
   /** No operator removes those without whom nobody can be elected. */
   #staysAlive({ members }: Members): boolean {
     const voters = votersOf(members, false);
-    const { tuning, clientsFind } = this.#cluster;
+    const { tuning, kind } = this.#cluster;
     return (
-      voters.length <= tuning.maxVoters && this.#canVote(voters) && clientsFind(stayingIn(members))
+      voters.length <= tuning.members.maxVoters &&
+      this.#canVote(voters) &&
+      kind.canClientsReach(stayingIn(members))
     );
   }
 
@@ -179,14 +145,14 @@ export class MemberChanges {
   }
 
   #add(now: Members, members: readonly Member[], how: Partial<Member>): Members {
-    if (now.nextId >= this.#cluster.tuning.maxIds) return { ...now, members };
-    const addresses = this.#cluster.addressesOf(now.nextId);
+    if (now.nextId >= this.#cluster.tuning.members.maxIds) return { ...now, members };
+    const addresses = this.#cluster.kind.getAddresses(now.nextId);
     const member: Member = { id: now.nextId, role: "learner", addresses, ...how };
     return { ...now, members: [...members, member], nextId: now.nextId + 1 };
   }
 
   #withAddresses(member: Member): Member {
-    return { ...member, addresses: this.#cluster.addressesOf(member.id) };
+    return { ...member, addresses: this.#cluster.kind.getAddresses(member.id) };
   }
 
   /** Learners become voters at once, although they may lack most of the log, and voters become learners. */

@@ -45,6 +45,8 @@ export class SimNetwork {
   tuning: NetworkTuning;
   /** How many messages were lost by chance. */
   lostCount = 0;
+  /** Endpoints that can neither send nor receive. */
+  readonly disconnected = new Set<number>();
   readonly #clock: VirtualClock;
   readonly #prng: Prng;
   readonly #size: number;
@@ -78,6 +80,7 @@ export class SimNetwork {
   }
 
   isBlocked(from: number, to: number): boolean {
+    if (this.disconnected.has(from) || this.disconnected.has(to)) return true;
     return this.#blocked[from * this.#size + to] ?? false;
   }
 
@@ -102,6 +105,7 @@ export class SimNetwork {
 
   heal(): void {
     this.#blocked.fill(false);
+    this.disconnected.clear();
   }
 
   /** A message is also lost if the direction is blocked while the message is on its way. */

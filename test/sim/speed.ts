@@ -2,8 +2,9 @@
  *     npm run bench -- sim   how many seconds of a usual cluster are simulated in one real second
  */
 import { calmNetwork } from "./network.js";
-import { ServerSimulation } from "./servers/serverSimulation.js";
-import { calmDisk, type ServerTuning } from "./servers/serverTuning.js";
+import { Servers } from "./servers/servers.js";
+import { SimCluster } from "./simCluster.js";
+import { calmDisk, plainClients, type ServerTuning } from "./servers/serverTuning.js";
 
 const runs = 10;
 const runMs = 60_000;
@@ -27,18 +28,7 @@ const usual: Partial<ServerTuning> = {
     minStableMs: 500,
     kinds: ["crash", "crash leader", "isolate leader", "split", "pause", "stall disk"],
   },
-  client: {
-    clients: 3,
-    maxThinkMs: 200,
-    keys: 3,
-    readChance: 0.5,
-    appendChance: 0.2,
-    maxValueBytes: 8,
-    largeChance: 0,
-    storeChance: 0,
-    locks: false,
-    timeoutMs: 3_000,
-  },
+  client: { ...plainClients, appendChance: 0.2 },
 };
 
 /** Simulated seconds in one second of real time, and in one second of processor time. */
@@ -50,9 +40,7 @@ interface Rates {
 async function measure(seed: number): Promise<Rates> {
   const startedAt = performance.now();
   const before = process.cpuUsage();
-  const { simulatedMs, events, operations } = await new ServerSimulation(seed, {
-    tuning: usual,
-  }).run();
+  const { simulatedMs, events, operations } = await new SimCluster(Servers, seed, usual).run();
   const { user, system } = process.cpuUsage(before);
   const rates = {
     real: simulatedMs / (performance.now() - startedAt),

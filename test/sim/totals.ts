@@ -1,6 +1,5 @@
-import type { CoreRunResult } from "./core/coreSimulation.js";
-import type { FaultKind } from "./servers/serverTuning.js";
-import type { ServerRunResult } from "./servers/serverSimulation.js";
+import type { Servers } from "./servers/servers.js";
+import type { RunResult } from "./simCluster.js";
 
 /** The totals of many runs. */
 export class Totals {
@@ -13,10 +12,10 @@ export class Totals {
   #locked = 0;
   #events = 0;
   readonly #members = { changes: 0, removals: 0, jointCrashes: 0 };
-  readonly #faults = new Map<FaultKind, number>();
+  readonly #faults = new Map<string, number>();
   readonly #startedAt = performance.now();
 
-  add(run: ServerRunResult | CoreRunResult): void {
+  add(run: RunResult & Partial<Servers["counters"]>): void {
     this.#seeds++;
     this.simulatedMs += run.simulatedMs;
     this.#committed += run.committed;
@@ -24,11 +23,10 @@ export class Totals {
     this.#members.changes += run.members.changes;
     this.#members.removals += run.members.removals;
     this.#members.jointCrashes += run.members.jointCrashes;
-    if (!("operations" in run)) return;
-    this.#operations += run.operations;
-    this.#answered += run.answered;
-    this.#locked += run.locked;
-    for (const [kind, count] of Object.entries(run.faults) as [FaultKind, number][])
+    this.#operations += run.operations ?? 0;
+    this.#answered += run.answered ?? 0;
+    this.#locked += run.locked ?? 0;
+    for (const [kind, count] of Object.entries(run.faults))
       this.#faults.set(kind, (this.#faults.get(kind) ?? 0) + count);
   }
 

@@ -7,7 +7,6 @@ import {
   type LeaseRead,
   type OutgoingReply,
   type OutgoingRequest,
-  type ProposeResult,
   type Ready,
   type Reply,
 } from "../../../raft/core/index.js";
@@ -15,13 +14,12 @@ import { ChainMachine } from "./chainMachine.js";
 import { CoreSnapshots } from "./coreSnapshots.js";
 import type { CoreTuning } from "./coreTuning.js";
 import { DurableState, type SnapshotImage } from "../durableState.js";
-import type { Invariants, NodeView } from "../invariants.js";
+import type { NodeKind, SimNode } from "../nodeKind.js";
+import type { SimCluster } from "../simCluster.js";
 import { NodeClock } from "../nodeClock.js";
 import type { Prng } from "../../support/prng.js";
 import { SimDisk } from "./simDisk.js";
 import type { Served, SimRpc } from "./simRpc.js";
-import type { Trace } from "../trace.js";
-import type { VirtualClock } from "../../support/virtualClock.js";
 
 /** The newest version of the cluster that any program knows. */
 export const newestProgram = 4;
@@ -29,18 +27,7 @@ export const newestProgram = 4;
 /** What the disk of a node holds that may have lost its data, or has just been added. */
 export const newDirectory: HardState = { term: 0, votedFor: -1, joining: true };
 
-/** What the nodes of a simulation share. */
-export interface World {
-  readonly clock: VirtualClock;
-  readonly rpc: SimRpc;
-  readonly trace: Trace;
-  readonly invariants: Invariants;
-  readonly tuning: CoreTuning;
-  /** Undefined before the node's first start. */
-  readonly node: (id: number) => CoreNode | undefined;
-  readonly onRequest: (out: OutgoingRequest) => void;
-}
-
+type Cluster = SimCluster<CoreNode, CoreTuning, NodeKind<CoreNode> & { readonly rpc: SimRpc }>;
 type CoreRequest = OutgoingRequest["request"];
 
 interface PendingReply {
@@ -66,7 +53,7 @@ interface PendingRead {
  * Drives a `RaftCore` with a simulated clock, disk, network and state machine, as `raft/raft.ts`
  * does with the real ones. A node can be up, paused (its inputs wait) or down.
  */
-export class CoreNode implements NodeView {
+export class CoreNode implements SimNode {
   readonly id: number;
   durable: DurableState;
   disk: SimDisk;
@@ -81,7 +68,7 @@ export class CoreNode implements NodeView {
   configuration: Configuration;
   /** True when the process has ended for good. */
   isGone = false;
-  readonly #world: World;
+  readonly #cluster: Cluster;
   readonly #prng: Prng;
   #isPaused = false;
   #inbox: (() => void)[] = [];
@@ -95,25 +82,25 @@ export class CoreNode implements NodeView {
   /** How many snapshots of a leader have replaced this node's log. */
   installedSnapshots = 0;
 
-  constructor(id: number, world: World, prng: Prng, configuration: Configuration) {
-    const { tuning, clock, invariants } = world;
+  constructor(id: number, cluster: Cluster, prng: Prng, configuration: Configuration) {
+    const { tuning, clock, invariants } = cluster;
     this.id = id;
     this.configuration = configuration;
     this.knownVersion = tuning.programs[id] ?? newestProgram;
-    this.#world = world;
+    this.#cluster = cluster;
     this.#prng = prng;
     this.clock = new NodeClock(clock, prng.between(0, 1_000_000), 1);
     this.drift();
     this.durable = new DurableState(id, invariants);
     this.disk = new SimDisk(this.durable, clock, prng.fork(), tuning.disk);
-    this.#snapshots = new CoreSnapshots(this, world, 0);
+    this.#snapshots = new CoreSnapshots(this, cluster, 0);
   }
 
   // --- up and down
 
   start(): void {
     if (this.core !== null || this.isGone) return;
-    const { tuning, invariants } = this.#world;
+    const { tuning, invariants } = this.#cluster;
     const recovered = this.durable.recover();
     this.core = new RaftCore(
       this.id,
@@ -128,7 +115,7 @@ export class CoreNode implements NodeView {
     );
     this.event("start", this.core.term, this.core.log.commitIndex, this.core.log.lastIndex);
     this.machine = new ChainMachine();
-    this.#snapshots = new CoreSnapshots(this, this.#world, recovered.snapshot.index);
+    this.#snapshots = new CoreSnapshots(this, this.#cluster, recovered.snapshot.index);
     invariants.afterStep(this);
     if (this.durable.snapshot !== null) this.#restore(this.durable.snapshot);
     this.drain();
@@ -136,7 +123,7 @@ export class CoreNode implements NodeView {
 
   crash(): void {
     if (this.core === null) return;
-    this.#world.invariants.members.crashes(this);
+    this.#cluster.invariants.members.crashes(this);
     this.event("crash");
     this.core = null;
     this.disk.crash();
@@ -147,8 +134,8 @@ export class CoreNode implements NodeView {
     this.#saves = [];
     this.#reads = [];
     this.#replies = new Map();
-    this.#world.invariants.afterStep(this);
-    this.#world.invariants.majorityHolds(this.#world.invariants.commitIndex);
+    this.#cluster.invariants.afterStep(this);
+    this.#cluster.invariants.majorityHolds(this.#cluster.invariants.commitIndex);
   }
 
   retire(): void {
@@ -161,8 +148,8 @@ export class CoreNode implements NodeView {
   }
 
   /** The disk is lost with all that it held, and the next process begins with an empty one. */
-  replaceDisk(): void {
-    const { clock, tuning, invariants } = this.#world;
+  wipe(): void {
+    const { clock, tuning, invariants } = this.#cluster;
     this.crash();
     this.event("new disk");
     invariants.wiped(this);
@@ -188,13 +175,13 @@ export class CoreNode implements NodeView {
     this.input("force version", (core) => {
       const before = core.log.lastIndex;
       core.raiseClusterVersion();
-      if (core.log.lastIndex > before) this.#world.invariants.versions.isForced = true;
+      if (core.log.lastIndex > before) this.#cluster.invariants.versions.isForced = true;
     });
   }
 
   /** Changes the rate of the clock, within the conditions of the run. */
   drift(): void {
-    this.clock.runAt(1 + this.#prng.between(-1, 1) * this.#world.tuning.node.maxClockDrift);
+    this.clock.runAt(1 + this.#prng.between(-1, 1) * this.#cluster.tuning.node.maxClockDrift);
   }
 
   pause(): void {
@@ -220,34 +207,44 @@ export class CoreNode implements NodeView {
     return this.#reads.length;
   }
 
-  propose(commands: readonly Uint8Array[]): ProposeResult | null {
-    let result: ProposeResult | null = null;
+  get lastApplied(): number {
+    return this.machine.index;
+  }
+
+  /** Returns the index of the last command, or 0 if the node is down, paused or rejects them. */
+  propose(commands: readonly Uint8Array[]): number {
+    let lastIndex = 0;
     this.input("propose", (core) => {
-      result = core.propose(commands);
+      const result = core.propose(commands);
+      if (result.outcome !== "accepted") return;
+      ({ lastIndex } = result);
+      const first = lastIndex - commands.length + 1;
+      for (const [at, command] of commands.entries())
+        this.#cluster.invariants.proposalAccepted(first + at, result.term, command);
     });
-    return result;
+    return lastIndex;
   }
 
   read(): void {
     this.input("read", (core) => {
-      const commitWhenAsked = this.#world.invariants.commitIndex;
+      const commitWhenAsked = this.#cluster.invariants.commitIndex;
       const lease = core.leaseRead(this.clock.now);
       if (lease === null) return this.#readByRound(core, commitWhenAsked);
-      const { maxLeaseReadMs } = this.#world.tuning.node;
+      const { maxLeaseReadMs } = this.#cluster.tuning.node;
       if (maxLeaseReadMs === 0) return this.#readUnderLease(core, lease, commitWhenAsked);
       // The state machine may be behind, so the value is read some time after the check of the
       // lease.
       const later = (): Served =>
         this.input("read value", () => this.#readUnderLease(core, lease, commitWhenAsked));
-      this.#world.clock.after(this.#prng.between(0, maxLeaseReadMs), this.inThisLife(later));
+      this.#cluster.clock.after(this.#prng.between(0, maxLeaseReadMs), this.inThisLife(later));
     });
   }
 
   #readUnderLease(core: RaftCore, lease: LeaseRead, commitWhenAsked: number): void {
     if (!core.leaseHolds(lease, this.clock.now)) return this.#readByRound(core, commitWhenAsked);
     this.readsConfirmed++;
-    this.#world.invariants.leaseIsHeld(this, lease.term);
-    this.#world.invariants.readConfirmed(this.id, lease.index, commitWhenAsked);
+    this.#cluster.invariants.leaseIsHeld(this, lease.term);
+    this.#cluster.invariants.readConfirmed(this.id, lease.index, commitWhenAsked);
   }
 
   #readByRound(core: RaftCore, commitWhenAsked: number): void {
@@ -276,7 +273,7 @@ export class CoreNode implements NodeView {
     this.event(what, ...details);
     core.tick(this.clock.now);
     apply(core);
-    this.#world.invariants.afterStep(this);
+    this.#cluster.invariants.afterStep(this);
     this.#scheduleDrain();
     return "served";
   }
@@ -290,7 +287,7 @@ export class CoreNode implements NodeView {
   }
 
   #scheduleDrain(): void {
-    const { maxTickMs, promptTurnChance } = this.#world.tuning.node;
+    const { maxTickMs, promptTurnChance } = this.#cluster.tuning.node;
     if (this.#isDrainDue) return;
     if (this.#prng.chance(promptTurnChance)) {
       this.drain();
@@ -298,7 +295,7 @@ export class CoreNode implements NodeView {
     }
     this.#isDrainDue = true;
     const delay = this.#prng.between(0, maxTickMs);
-    this.#world.clock.after(
+    this.#cluster.clock.after(
       delay,
       this.inThisLife(() => this.drain()),
     );
@@ -315,16 +312,16 @@ export class CoreNode implements NodeView {
     }
     core.tick(this.clock.now);
     for (let ready = core.ready(); ready !== null; ready = core.ready()) this.#carryOut(ready);
-    this.#world.invariants.afterStep(this);
+    this.#cluster.invariants.afterStep(this);
     this.#applyCommitted(core);
     this.#armTimer(core);
   }
 
   #armTimer(core: RaftCore): void {
-    const { maxTimerLateMs } = this.#world.tuning.node;
+    const { maxTimerLateMs } = this.#cluster.tuning.node;
     this.#cancelTimer();
     const wait = this.clock.lasts(Math.max(0, core.nextDeadline - this.clock.now));
-    this.#cancelTimer = this.#world.clock.after(
+    this.#cancelTimer = this.#cluster.clock.after(
       wait + 0.001 + this.#prng.between(0, maxTimerLateMs),
       this.inThisLife(() => this.drain()),
     );
@@ -375,7 +372,7 @@ export class CoreNode implements NodeView {
 
   #saved(saveId: number): void {
     const isNewest = this.#saves.at(-1)?.id === saveId;
-    if (!isNewest && this.#prng.chance(this.#world.tuning.node.lateReportChance)) return;
+    if (!isNewest && this.#prng.chance(this.#cluster.tuning.node.lateReportChance)) return;
     this.input("saved", (core) => {
       while (this.#saves.length > 0 && this.#saves[0]!.id <= saveId) {
         const { requests, replies } = this.#saves.shift()!;
@@ -390,12 +387,12 @@ export class CoreNode implements NodeView {
 
   #send(out: OutgoingRequest): void {
     const { to, request } = out;
-    this.#world.invariants.requestLeaves(this, request);
-    this.#world.onRequest(out);
+    this.#cluster.invariants.requestLeaves(this, request);
+    this.#cluster.tuning.onRequest?.(out);
     const { core } = this;
-    const receiver = this.#world.node(to);
+    const receiver = this.#cluster.node(to);
     let knownVersion = 0;
-    this.#world.rpc.call<Reply>({
+    this.#cluster.kind.rpc.call<Reply>({
       from: this.id,
       to,
       mayRepeat: true,
@@ -421,7 +418,8 @@ export class CoreNode implements NodeView {
       if (request.type === "AppendEntries") core.appendEntries(request, token);
       else if (request.type === "RequestVote") core.requestVote(request, token);
       else core.timeoutNow(request, token);
-      if (before !== null) this.#world.invariants.staleRequestServed(this, before, describe(core));
+      if (before !== null)
+        this.#cluster.invariants.staleRequestServed(this, before, describe(core));
     };
     return this.input(request.type, take, request.from, request.term, ...extentOf(request));
   }
@@ -436,7 +434,7 @@ export class CoreNode implements NodeView {
     const pending = this.#replies.get(replyTo);
     if (pending === undefined) throw new Error(`node ${this.id} answers ${replyTo} twice`);
     this.#replies.delete(replyTo);
-    const { invariants, tuning } = this.#world;
+    const { invariants, tuning } = this.#cluster;
     invariants.replyLeaves(this, pending.request, reply);
     if (tuning.node.readMode === "lease") {
       const { minElectionTimeoutMs } = tuning.node;
@@ -464,7 +462,7 @@ export class CoreNode implements NodeView {
     for (const read of waiting) {
       if (read.round > round) continue;
       this.readsConfirmed++;
-      this.#world.invariants.readConfirmed(this.id, index, read.commitWhenAsked);
+      this.#cluster.invariants.readConfirmed(this.id, index, read.commitWhenAsked);
     }
   }
 
@@ -472,18 +470,18 @@ export class CoreNode implements NodeView {
     const before = this.machine.index;
     while (this.machine.index < core.log.commitIndex) {
       this.machine.apply(core.log.entry(this.machine.index + 1));
-      this.#world.invariants.applied(this, this.machine.index, this.machine.hash);
+      this.#cluster.invariants.applied(this, this.machine.index, this.machine.hash);
     }
     if (this.machine.index !== before) this.#snapshots.applied(this.machine);
   }
 
   #restore(image: SnapshotImage): void {
     this.machine.restore(image);
-    this.#world.invariants.applied(this, this.machine.index, this.machine.hash);
+    this.#cluster.invariants.applied(this, this.machine.index, this.machine.hash);
   }
 
   event(what: string, ...values: number[]): void {
-    this.#world.trace.add(this.#world.clock.now, this.id, what, ...values);
+    this.#cluster.trace.add(this.#cluster.clock.now, this.id, what, ...values);
   }
 }
 

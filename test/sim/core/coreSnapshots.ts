@@ -25,7 +25,7 @@ export interface SnapshotNode {
 }
 
 interface SnapshotWorld {
-  readonly rpc: SimRpc;
+  readonly kind: { readonly rpc: SimRpc };
   readonly tuning: CoreTuning;
   readonly node: (id: number) => SnapshotNode | undefined;
 }
@@ -100,7 +100,7 @@ export class CoreSnapshots {
     if (this.#node.core !== core || core.term !== term || core.role !== "leader") return;
     const isLast = chunk >= this.#world.tuning.node.snapshotChunks;
     const request = chunkOf(image, term, this.#node.id, isLast);
-    this.#world.rpc.call<Reply>({
+    this.#world.kind.rpc.call<Reply>({
       from: this.#node.id,
       to,
       mayRepeat: false,

@@ -1,7 +1,9 @@
-import type { FaultTuning } from "../faults.js";
-import { sameMembers, type MemberTuning } from "../memberChanges.js";
+import type { OutgoingRequest } from "../../../raft/core/index.js";
+import { drawFaults } from "../faults.js";
+import { sameMembers } from "../memberChanges.js";
 import { calmNetwork, type NetworkTuning } from "../network.js";
 import { tightBoundPpm } from "../nodeClock.js";
+import type { ClusterTuning } from "../nodeKind.js";
 import type { Prng } from "../../support/prng.js";
 import type { DiskTuning } from "./simDisk.js";
 import type { RpcTuning } from "./simRpc.js";
@@ -18,13 +20,11 @@ const faultKinds = [
   "one-way",
   "cut links",
   "stall disk",
-  "lose disk",
+  "wipe",
   "clock leap",
   "clock drift",
   "transfer",
-] as const;
-
-export type FaultKind = (typeof faultKinds)[number];
+];
 
 export interface NodeTuning {
   readonly heartbeatMs: number;
@@ -62,8 +62,7 @@ export interface WorkloadTuning {
 }
 
 /** The conditions of one run. Each run has others, because some mixes of faults hide bugs. */
-export interface CoreTuning {
-  readonly clusterSize: number;
+export interface CoreTuning extends ClusterTuning {
   /**
    * The version of the cluster that the program of each node knows at the beginning, in the order of the
    * nodes; further nodes have the newest program. Each node is updated during the run.
@@ -71,24 +70,23 @@ export interface CoreTuning {
   readonly programs: readonly number[];
   /** An operator may raise the version although a node is gone. */
   readonly versionIsForced: boolean;
-  readonly members: MemberTuning;
-  readonly runMs: number;
   readonly node: NodeTuning;
-  readonly network: NetworkTuning;
   readonly rpc: RpcTuning;
   readonly disk: DiskTuning;
-  readonly faults: FaultTuning<FaultKind>;
   readonly workload: WorkloadTuning;
+  /** Is called for each request that a core sends. */
+  readonly onRequest?: ((out: OutgoingRequest) => void) | undefined;
 }
 
-/** The conditions after the faults, under which a cluster must recover. */
-export const calm = {
-  network: calmNetwork,
-  disk: { minSyncMs: 0.1, maxSyncMs: 1, groupCommitChance: 0.5, maxSnapshotMs: 5 },
-} as const;
+export const calmDisk: DiskTuning = {
+  minSyncMs: 0.1,
+  maxSyncMs: 1,
+  groupCommitChance: 0.5,
+  maxSnapshotMs: 5,
+};
 
 /** For scenarios: a cluster in a data centre, with the defaults of `raft/options.ts`. */
-export const steadyTuning: Omit<CoreTuning, "clusterSize"> = {
+export const steadyTuning: Omit<CoreTuning, "nodes"> = {
   // Scenarios count the entries of the log, so that no raising of the version must be among them.
   programs: Array.from({ length: 7 }, () => 1),
   versionIsForced: false,
@@ -115,9 +113,9 @@ export const steadyTuning: Omit<CoreTuning, "clusterSize"> = {
     snapshotChunks: 2,
     lateReportChance: 0,
   },
-  network: calm.network,
+  network: calmNetwork,
   rpc: { timeoutMs: 1000, refusalChance: 1, repeatsReplies: false },
-  disk: calm.disk,
+  disk: calmDisk,
   faults: { maxIntervalMs: 1, maxDurationMs: 1, minStableMs: 0, kinds: ["crash"] },
   workload: { maxIntervalMs: 1, maxBatch: 1, maxCommandBytes: 8, readChance: 0 },
 };
@@ -127,28 +125,22 @@ export const steadyTuning: Omit<CoreTuning, "clusterSize"> = {
  * terms when a leader is elected, and new leaders are soon cut off.
  */
 export const leaseTuning: Partial<CoreTuning> = {
-  clusterSize: 3,
+  nodes: 3,
   runMs: 15_000,
   node: {
+    ...steadyTuning.node,
     heartbeatMs: 10,
     minElectionTimeoutMs: 120,
     maxElectionTimeoutMs: 140,
-    maxAppendEntries: 100,
-    maxAppendBytes: 100_000,
-    maxInflightAppends: 64,
-    maxInflightBytes: 1_000_000,
-    maxUncommittedBytes: 1_000_000,
     readMode: "lease",
     maxLeaseClockDriftPpm: tightBoundPpm(0.5),
     maxLeaseReadMs: 500,
     maxClockDrift: 0.5,
-    maxTickMs: 1,
     promptTurnChance: 0.8,
     maxTimerLateMs: 0,
     snapshotEntries: 200,
     trailingEntries: 50,
     snapshotChunks: 1,
-    lateReportChance: 0,
   },
   network: {
     minDelayMs: 0,
@@ -187,7 +179,7 @@ export const memberTuning: Partial<CoreTuning> = {
 export function drawTuning(prng: Prng): CoreTuning {
   const node = drawNode(prng);
   return {
-    clusterSize: prng.pick([1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 7]),
+    nodes: prng.pick([1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 7]),
     runMs: 40 * node.maxElectionTimeoutMs,
     node,
     network: drawNetwork(prng),
@@ -201,7 +193,7 @@ export function drawTuning(prng: Prng): CoreTuning {
       maxIntervalMs: prng.pick([100, 300, 1000]),
       maxDurationMs: prng.pick([50, 300, 1000, 2000]),
       minStableMs: 0,
-      kinds: drawKinds(prng, node.readMode),
+      kinds: drawFaults(prng, faultKinds, 0.5, node.readMode),
     },
     workload: {
       maxIntervalMs: prng.pick([5, 20, 50]),
@@ -269,11 +261,4 @@ function drawDisk(prng: Prng): DiskTuning {
     groupCommitChance: prng.pick([0, 0.5, 1]),
     maxSnapshotMs: prng.pick([1, 20, 200]),
   };
-}
-
-function drawKinds(prng: Prng, readMode: NodeTuning["readMode"]): FaultKind[] {
-  // A clock that leaps breaks the bound that leases rely on.
-  const allowed = faultKinds.filter((kind) => readMode !== "lease" || kind !== "clock leap");
-  const kinds = allowed.filter(() => prng.chance(0.5));
-  return kinds.length > 0 ? kinds : [prng.pick(allowed)];
 }

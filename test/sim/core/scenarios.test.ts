@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { CoreSimulation } from "./coreSimulation.js";
+import { startCores, type CoreCluster } from "./cores.js";
 import type { CoreNode } from "./coreNode.js";
 import { steadyTuning } from "./coreTuning.js";
 
@@ -8,9 +8,8 @@ import { steadyTuning } from "./coreTuning.js";
 const { maxElectionTimeoutMs } = steadyTuning.node;
 
 /** Starts a cluster, and waits for a leader that all nodes follow. */
-function settled(seed: number, clusterSize: number): { cluster: CoreSimulation; leader: CoreNode } {
-  const cluster = new CoreSimulation(seed, { tuning: { ...steadyTuning, clusterSize } });
-  cluster.start();
+function settled(seed: number, clusterSize: number): { cluster: CoreCluster; leader: CoreNode } {
+  const cluster = startCores(clusterSize, seed);
   const isSettled = (): boolean =>
     cluster.leader !== undefined &&
     cluster.nodes.every(({ core }) => core?.currentLeader === cluster.leader?.id);
@@ -19,11 +18,12 @@ function settled(seed: number, clusterSize: number): { cluster: CoreSimulation; 
 }
 
 /** Proposes a command, and returns whether it was committed in time. */
-function commits(cluster: CoreSimulation, withinMs: number, except?: CoreNode): boolean {
+function commits(cluster: CoreCluster, withinMs: number, except?: CoreNode): boolean {
   let index = 0;
   return cluster.runFor(withinMs, () => {
     const { leader } = cluster;
-    if (leader !== undefined && leader !== except && index === 0) index = cluster.propose(leader);
+    if (leader !== undefined && leader !== except && index === 0)
+      index = cluster.kind.propose(leader);
     return index !== 0 && cluster.invariants.commitIndex >= index;
   });
 }
@@ -44,7 +44,7 @@ describe.each([1, 2, 3, 4, 5])("seed %s", (seed) => {
   test("a leader whose disk stalls steps down", () => {
     const { cluster, leader } = settled(seed, 3);
     leader.disk.stallFor(1_000_000);
-    cluster.propose(leader);
+    cluster.kind.propose(leader);
     expect(commits(cluster, 6 * maxElectionTimeoutMs, leader)).toBe(true);
     expect(cluster.leader).not.toBe(leader);
   });
@@ -99,7 +99,7 @@ describe.each([1, 2, 3, 4, 5])("seed %s", (seed) => {
     for (const { disk } of cluster.nodes)
       if (disk !== leader.disk) disk.tuning = { ...disk.tuning, ...slow };
     const load = (): void => {
-      cluster.propose(leader);
+      cluster.kind.propose(leader);
       cluster.clock.after(100, load);
     };
     load();

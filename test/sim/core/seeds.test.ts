@@ -1,18 +1,22 @@
 import { describe, expect, test } from "vitest";
-import { CoreSimulation } from "./coreSimulation.js";
-import { leaseTuning, memberTuning } from "./coreTuning.js";
+import { SimCluster } from "../simCluster.js";
+import { Cores } from "./cores.js";
+import { leaseTuning, memberTuning, type CoreTuning } from "./coreTuning.js";
 import { sampleOf } from "../../support/thorough.js";
 
 /** `npm run sim -- --core` runs more. */
 const maxSeeds = sampleOf(100);
 const seedsPerTest = 10;
 
+const run = (seed: number, tuning?: Partial<CoreTuning>) =>
+  new SimCluster(Cores, seed, tuning).run();
+
 describe("clusters of cores under faults keep Raft's invariants, and recover", () => {
   for (let first = 1; first <= maxSeeds; first += seedsPerTest) {
     const last = first + seedsPerTest - 1;
-    test(`seeds ${first} to ${last}`, () => {
+    test(`seeds ${first} to ${last}`, async () => {
       for (let seed = first; seed <= last; seed++) {
-        expect(new CoreSimulation(seed).run().committed).toBeGreaterThan(0);
+        expect((await run(seed)).committed).toBeGreaterThan(0);
       }
     });
   }
@@ -21,9 +25,9 @@ describe("clusters of cores under faults keep Raft's invariants, and recover", (
 /** Most bugs of leases show within the first ten seeds. */
 const maxLeaseSeeds = sampleOf(50);
 
-test("no other leader is elected during a lease", () => {
+test("no other leader is elected during a lease", async () => {
   for (let seed = 1; seed <= maxLeaseSeeds; seed++) {
-    const { readsConfirmed } = new CoreSimulation(seed, { tuning: leaseTuning }).run();
+    const { readsConfirmed } = await run(seed, leaseTuning);
     expect(readsConfirmed).toBeGreaterThan(0);
   }
 });
@@ -31,11 +35,11 @@ test("no other leader is elected during a lease", () => {
 /** Most bugs of changes show within the first ten seeds. */
 const maxMemberSeeds = sampleOf(50);
 
-test("members come and go while leaders crash, and no committed entry is lost", () => {
+test("members come and go while leaders crash, and no committed entry is lost", async () => {
   let removals = 0;
   let jointCrashes = 0;
   for (let seed = 1; seed <= maxMemberSeeds; seed++) {
-    const { members } = new CoreSimulation(seed, { tuning: memberTuning }).run();
+    const { members } = await run(seed, memberTuning);
     removals += members.removals;
     jointCrashes += members.jointCrashes;
   }
@@ -44,13 +48,13 @@ test("members come and go while leaders crash, and no committed entry is lost", 
 });
 
 describe("a run is determined by its seed", () => {
-  test("the same seed gives the same run", () => {
-    const first = new CoreSimulation(7).run();
-    expect(new CoreSimulation(7).run()).toEqual(first);
+  test("the same seed gives the same run", async () => {
+    const first = await run(7);
+    expect(await run(7)).toEqual(first);
     expect(first.events).toBeGreaterThan(1000);
   });
 
-  test("another seed gives another run", () => {
-    expect(new CoreSimulation(8).run().traceHash).not.toBe(new CoreSimulation(7).run().traceHash);
+  test("another seed gives another run", async () => {
+    expect((await run(8)).traceHash).not.toBe((await run(7)).traceHash);
   });
 });

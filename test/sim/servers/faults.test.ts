@@ -1,35 +1,28 @@
 import { describe, expect, test } from "vitest";
 import { faultKinds } from "./serverTuning.js";
 import { sameMembers } from "../memberChanges.js";
-import { ServerSimulation } from "./serverSimulation.js";
+import { SimCluster } from "../simCluster.js";
+import { Servers } from "./servers.js";
 
 /* Each kind of fault alone: it must occur several times, and the cluster must recover. */
 
-const timeoutMs = 60_000;
-
 describe("a cluster of whole servers survives", () => {
-  test.each(faultKinds)(
-    "%s",
-    async (kind) => {
-      let count = 0;
-      for (let seed = 1; count <= 3; seed++) {
-        expect(seed).toBeLessThan(5);
-        const cluster = new ServerSimulation(seed, {
-          tuning: {
-            nodes: 3,
-            runMs: 5_000,
-            // Shorter than the defaults, because lost messages are noticed only by timeouts here.
-            raft: { snapshotChunkTimeoutMs: 300, snapshotInstallTimeoutMs: 1_000 },
-            maxClockDrift: 0.1,
-            members: sameMembers,
-            faults: { maxIntervalMs: 800, maxDurationMs: 400, minStableMs: 200, kinds: [kind] },
-          },
-        });
-        const { faults, committed } = await cluster.run();
-        expect(committed).toBeGreaterThan(10);
-        count += faults[kind]!;
-      }
-    },
-    timeoutMs,
-  );
+  test.each(faultKinds)("%s", async (kind) => {
+    let count = 0;
+    for (let seed = 1; count <= 3; seed++) {
+      expect(seed).toBeLessThan(5);
+      const cluster = new SimCluster(Servers, seed, {
+        nodes: 3,
+        runMs: 5_000,
+        // Shorter than the defaults, because lost messages are noticed only by timeouts here.
+        raft: { snapshotChunkTimeoutMs: 300, snapshotInstallTimeoutMs: 1_000 },
+        maxClockDrift: 0.1,
+        members: sameMembers,
+        faults: { maxIntervalMs: 800, maxDurationMs: 400, minStableMs: 200, kinds: [kind] },
+      });
+      const { faults, committed } = await cluster.run();
+      expect(committed).toBeGreaterThan(10);
+      count += faults[kind]!;
+    }
+  });
 });

@@ -4,8 +4,9 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { calmNetwork } from "../network.js";
 import { tightBoundPpm } from "../nodeClock.js";
-import { ServerSimulation } from "./serverSimulation.js";
-import { calmDisk } from "./serverTuning.js";
+import { SimCluster } from "../simCluster.js";
+import { Servers } from "./servers.js";
+import { calmDisk, plainClients } from "./serverTuning.js";
 
 /*
  * Reads under leases (thesis §6.4.1). Leaders are cut off together with some clients until the
@@ -17,47 +18,40 @@ const maxDrift = 0.8;
 /** Earlier seeds show no old value. */
 const firstSeed = 3;
 const maxSeeds = 20;
-const timeoutMs = 120_000;
 const drawTo = join(tmpdir(), `lease-test-${process.pid}`);
 
 async function verdict(seed: number, maxLeaseClockDriftPpm: number): Promise<string> {
-  const cluster = new ServerSimulation(seed, {
+  const cluster = new SimCluster(Servers, seed, {
     drawTo,
     // Only the history of the clients decides.
-    readsGoUnwatched: true,
-    tuning: {
-      nodes: 3,
-      oldPrograms: 0,
-      runMs: 15_000,
-      raft: {
-        readMode: "lease",
-        maxLeaseClockDriftPpm,
-        minElectionTimeoutMs: 600,
-        maxElectionTimeoutMs: 650,
-      },
-      network: calmNetwork,
-      disk: calmDisk,
-      maxClockDrift: maxDrift,
-      maxTickMs: 0,
-      minorityLostChance: 0,
-      faults: {
-        maxIntervalMs: 3_000,
-        maxDurationMs: 4_000,
-        minStableMs: 500,
-        kinds: ["isolate leader", "isolate leader", "clock drift"],
-      },
-      client: {
-        clients: 8,
-        maxThinkMs: 20,
-        keys: 1,
-        readChance: 0.9,
-        appendChance: 0.5,
-        maxValueBytes: 8,
-        largeChance: 0,
-        storeChance: 0,
-        locks: false,
-        timeoutMs: 500,
-      },
+    checksReads: false,
+    nodes: 3,
+    oldPrograms: 0,
+    runMs: 15_000,
+    raft: {
+      readMode: "lease",
+      maxLeaseClockDriftPpm,
+      minElectionTimeoutMs: 600,
+      maxElectionTimeoutMs: 650,
+    },
+    network: calmNetwork,
+    disk: calmDisk,
+    maxClockDrift: maxDrift,
+    maxTickMs: 0,
+    minorityLostChance: 0,
+    faults: {
+      maxIntervalMs: 3_000,
+      maxDurationMs: 4_000,
+      minStableMs: 500,
+      kinds: ["isolate leader", "isolate leader", "clock drift"],
+    },
+    client: {
+      ...plainClients,
+      clients: 8,
+      maxThinkMs: 20,
+      keys: 1,
+      readChance: 0.9,
+      timeoutMs: 500,
     },
   });
   try {
@@ -70,17 +64,13 @@ async function verdict(seed: number, maxLeaseClockDriftPpm: number): Promise<str
   }
 }
 
-test(
-  "lease reads are linearizable if the clocks keep to the bound, and else the test notices",
-  async () => {
-    for (let seed = firstSeed; seed <= maxSeeds; seed++) {
-      const unbounded = await verdict(seed, 0);
-      if (unbounded === "legal") continue;
-      expect(unbounded).toMatch(/illegal history|not strictly serializable/);
-      expect(await verdict(seed, tightBoundPpm(maxDrift))).toBe("legal");
-      return;
-    }
-    expect.unreachable("no seed shows an old value");
-  },
-  timeoutMs,
-);
+test("lease reads are linearizable if the clocks keep to the bound, and else the test notices", async () => {
+  for (let seed = firstSeed; seed <= maxSeeds; seed++) {
+    const unbounded = await verdict(seed, 0);
+    if (unbounded === "legal") continue;
+    expect(unbounded).toMatch(/illegal history|not strictly serializable/);
+    expect(await verdict(seed, tightBoundPpm(maxDrift))).toBe("legal");
+    return;
+  }
+  expect.unreachable("no seed shows an old value");
+});

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
-import type { MemberTuning } from "../memberChanges.js";
-import { ServerSimulation } from "./serverSimulation.js";
+import type { MemberTuning } from "../nodeKind.js";
+import { SimCluster } from "../simCluster.js";
+import { Servers } from "./servers.js";
 import { sampleOf } from "../../support/thorough.js";
 
 const seeds = Array.from({ length: sampleOf(15) }, (_, at) => at + 1);
@@ -10,9 +11,9 @@ test("servers join, move and leave while clients work", async () => {
   let removals = 0;
   for (const seed of seeds) {
     const tuning = { members, nodes: 3, oldPrograms: 0, links: null, kv: {} };
-    const result = await new ServerSimulation(seed, { tuning }).run();
+    const result = await new SimCluster(Servers, seed, tuning).run();
     expect(result.answered).toBeGreaterThan(0);
     removals += result.members.removals;
   }
   expect(removals).toBeGreaterThan(seeds.length);
-}, 120_000);
+});

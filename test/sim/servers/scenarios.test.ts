@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { rpcDefaults } from "../../../rpc/options.js";
-import { KvLab } from "../labs/kv/kvLab.js";
-import type { LinkTuning } from "../sockets/simTcp.js";
+import { createLinks, runScenario, waitForLeader } from "../labs/kv/helpers.js";
+import type { ServerCluster } from "./servers.js";
 import { isTooLarge, type SimClient } from "./simClient.js";
 import type { SimServer } from "./simServer.js";
 
@@ -11,17 +11,12 @@ import type { SimServer } from "./simServer.js";
  */
 
 const seeds = [1];
-const timeoutMs = 120_000;
 /** In simulated time. */
-const maxStoryMs = 60_000;
+const maxMs = 60_000;
 
-function links(mbits: number, latencyMs: number): LinkTuning {
-  return { minMbits: mbits, maxMbits: mbits, latencyMs, maxSocketBytes: 4 * 1024 * 1024 };
-}
-
-async function settledLeader(lab: KvLab): Promise<SimServer> {
-  await lab.sleep(2_000);
-  return lab.leader();
+async function settledLeader(cluster: ServerCluster): Promise<SimServer> {
+  await cluster.sleep(2_000);
+  return waitForLeader(cluster);
 }
 
 /** Puts the largest value that the servers take. */
@@ -36,94 +31,86 @@ async function putLargest(client: SimClient): Promise<void> {
 }
 
 describe.each(seeds)("seed %s", (seed) => {
-  test(
-    "the largest value that a server takes does not stop a cluster with a node down",
-    async () => {
-      const lab = new KvLab(seed, { servers: 3, clients: 1, links: links(1_000, 0.2), maxStoryMs });
-      const [client] = lab.clients;
-      await lab.play(async () => {
-        const leader = await settledLeader(lab);
+  test("the largest value that a server takes does not stop a cluster with a node down", async () => {
+    await runScenario(
+      seed,
+      { clients: 1, links: createLinks(1_000, 0.2), maxMs },
+      async (cluster, [client]) => {
+        const leader = await settledLeader(cluster);
         const { term } = leader.core!;
-        lab.servers.find((server) => server !== leader)!.holdDown();
+        cluster.nodes.find((server) => server !== leader)!.holdDown();
         await putLargest(client!);
         await client!.put("a", "A");
-        await lab.sleep(2_000);
+        await cluster.sleep(2_000);
         expect([leader.core?.role, leader.core?.term]).toEqual(["leader", term]);
-      });
-    },
-    timeoutMs,
-  );
+      },
+    );
+  });
 
-  test(
-    "a value whose transfer takes longer than an election timeout doesn't change the leader",
-    async () => {
-      const lab = new KvLab(seed, { servers: 3, clients: 2, links: links(20, 5), maxStoryMs });
-      const [client, other] = lab.clients;
-      await lab.play(async () => {
-        const leader = await settledLeader(lab);
+  test("a value whose transfer takes longer than an election timeout doesn't change the leader", async () => {
+    await runScenario(
+      seed,
+      { clients: 2, links: createLinks(20, 5), maxMs },
+      async (cluster, [client, other]) => {
+        const leader = await settledLeader(cluster);
         const { term } = leader.core!;
         await Promise.all([
           client!.put("large", "0123;".repeat(300_000)),
-          lab.sleep(100).then(() => other!.put("a", "A")),
+          cluster.sleep(100).then(() => other!.put("a", "A")),
         ]);
         expect([leader.core?.role, leader.core?.term]).toEqual(["leader", term]);
-      });
-    },
-    timeoutMs,
-  );
+      },
+    );
+  });
 
-  test(
-    "a follower that needs a snapshot catches up over a slow link under load",
-    async () => {
-      const lab = new KvLab(seed, {
-        servers: 3,
+  test("a follower that needs a snapshot catches up over a slow link under load", async () => {
+    await runScenario(
+      seed,
+      {
         clients: 4,
         snapshotLogBytes: 20_000,
         // Small in proportion to the state, as the default is for a state of 40 MB.
         raft: { snapshotChunkBytes: 1_000 },
-        links: links(100, 25),
-        maxStoryMs,
-      });
-      await lab.play(async () => {
-        const leader = await settledLeader(lab);
-        const away = lab.servers.find((server) => server !== leader)!;
+        links: createLinks(100, 25),
+        maxMs,
+      },
+      async (cluster) => {
+        const leader = await settledLeader(cluster);
+        const away = cluster.nodes.find((server) => server !== leader)!;
         away.holdDown();
-        const { clock } = lab.cluster;
+        const { clock } = cluster;
         const loadEnd = clock.now + 16_000;
         const write = async (client: SimClient, at: number): Promise<void> => {
           for (let round = 0; clock.now < loadEnd; round++)
             await client.put(`${at}.${round % 5}`, `${round};`.padEnd(3_000));
         };
-        const load = Promise.all(lab.clients.map(write));
-        await lab.sleep(5_000);
+        const load = Promise.all(cluster.kind.clients.map(write));
+        await cluster.sleep(5_000);
         away.letUp();
-        await lab.sleep(10_000);
-        const committed = lab.cluster.invariants.commitIndex;
+        await cluster.sleep(10_000);
+        const committed = cluster.invariants.commitIndex;
         await load;
         expect(away.lastApplied).toBeGreaterThanOrEqual(committed);
-      });
-    },
-    timeoutMs,
-  );
+      },
+    );
+  });
 
-  test(
-    "a node that lost its disk doesn't help to overwrite an acknowledged write",
-    async () => {
-      const lab = new KvLab(seed, { servers: 3, clients: 1, links: links(1_000, 0.2), maxStoryMs });
-      const [client] = lab.clients;
-      await lab.play(async () => {
-        const leader = await settledLeader(lab);
-        const [apart, loser] = lab.servers.filter((server) => server !== leader);
-        lab.split([apart!]);
+  test("a node that lost its disk doesn't help to overwrite an acknowledged write", async () => {
+    await runScenario(
+      seed,
+      { clients: 1, links: createLinks(1_000, 0.2), maxMs },
+      async (cluster, [client]) => {
+        const leader = await settledLeader(cluster);
+        const [apart, loser] = cluster.nodes.filter((server) => server !== leader);
+        cluster.partition([apart!]);
         await client!.put("a", "A");
         loser!.wipe();
-        lab.split([leader]);
-        await lab.sleep(10_000);
-        lab.heal();
+        cluster.partition([leader]);
+        await cluster.sleep(10_000);
+        cluster.network.heal();
         await client!.put("b", "B");
         expect(await client!.get("a")).toBe("A");
-      });
-    },
-    timeoutMs,
-  );
+      },
+    );
+  });
 });

@@ -1,10 +1,11 @@
 import type { KvOptions } from "../../../kvserver/options.js";
 import { replicated } from "../../../proto/limits.js";
 import { raftDefaults, type RaftOptions } from "../../../raft/options.js";
-import { sameMembers, type MemberTuning } from "../memberChanges.js";
+import { sameMembers } from "../memberChanges.js";
 import type { NetworkTuning } from "../network.js";
 import { tightBoundPpm } from "../nodeClock.js";
-import type { FaultTuning } from "../faults.js";
+import { drawFaults } from "../faults.js";
+import type { ClusterTuning, MemberTuning } from "../nodeKind.js";
 import type { Prng } from "../../support/prng.js";
 import type { LinkTuning } from "../sockets/simTcp.js";
 
@@ -37,9 +38,7 @@ export const faultKinds = [
   "clock leap",
   "clock drift",
   "transfer",
-] as const;
-
-export type FaultKind = (typeof faultKinds)[number];
+];
 
 export interface DiskTuning {
   readonly minSyncMs: number;
@@ -82,11 +81,9 @@ export interface SteadyTuning {
 }
 
 /** The conditions of one run. Each run has others, because some mixes of faults hide bugs. */
-export interface ServerTuning {
-  readonly nodes: number;
+export interface ServerTuning extends ClusterTuning {
   /** So many nodes begin with an old program, and are updated during the run. */
   readonly oldPrograms: number;
-  readonly runMs: number;
   readonly raft: Partial<RaftOptions>;
   readonly kv: Partial<KvOptions>;
   /** In place of `replicated.maxHistoryBytes`. */
@@ -94,10 +91,9 @@ export interface ServerTuning {
   readonly segmentBytes: number;
   /** Whether new nodes start as with `--new-cluster`. A node that lost its disk always joins. */
   readonly newNodesVote: boolean;
-  readonly network: NetworkTuning;
   /**
    * Nodes and Clerks use the real RPC layer over these links. If null, `SimChannel` replaces the
-   * RPC layer: this is faster, and messages can be lost and reordered.
+   * RPC layer: this is faster, and messages can be lost and reordered, and the members can change.
    */
   readonly links: LinkTuning | null;
   readonly disk: DiskTuning;
@@ -105,17 +101,32 @@ export interface ServerTuning {
   readonly maxClockDrift: number;
   /** How long a node may be busy before it handles an event. */
   readonly maxTickMs: number;
-  readonly faults: FaultTuning<FaultKind>;
   /** The chance that a minority of the servers stays down for a while after the faults. */
   readonly minorityLostChance: number;
   /** Whether there are users, whose rights change: see `AccessWork`. Not with `links`. */
   readonly users: boolean;
-  /** Not with `links`. */
-  readonly members: MemberTuning;
   /** A last phase without faults, or null. */
   readonly steady: SteadyTuning | null;
   readonly client: ClientTuning;
+  /** False: only the clients' history reveals stale reads. By default a stale read fails the run at once. */
+  readonly checksReads?: boolean;
+  /** The folder for the drawing of a history that is not linearizable. */
+  readonly drawTo?: string;
 }
+
+/** Clients that only get, put and append small values. */
+export const plainClients: ClientTuning = {
+  clients: 3,
+  maxThinkMs: 200,
+  keys: 3,
+  readChance: 0.5,
+  appendChance: 0.5,
+  maxValueBytes: 8,
+  largeChance: 0,
+  storeChance: 0,
+  locks: false,
+  timeoutMs: 3_000,
+};
 
 export const calmDisk: DiskTuning = {
   minSyncMs: 0.1,
@@ -210,7 +221,7 @@ function drawRough(prng: Prng): ServerTuning {
       maxIntervalMs: prng.pick([300, 1_000, 3_000]),
       maxDurationMs: prng.pick([100, 500, 2_000]),
       minStableMs: prng.pick([0, 0, 500]),
-      kinds: drawKinds(prng, readMode),
+      kinds: drawFaults(prng, faultKinds, 0.4, readMode),
     },
     minorityLostChance: prng.pick([0, 0.5]),
     client: drawClient(prng),
@@ -278,11 +289,4 @@ function drawClient(prng: Prng): ClientTuning {
     locks: prng.chance(0.5),
     timeoutMs: prng.pick([500, 3_000]),
   };
-}
-
-function drawKinds(prng: Prng, readMode: RaftOptions["readMode"]): readonly FaultKind[] {
-  // A lease rests on clocks that keep to their bound: one that leaps breaks the promise.
-  const allowed = faultKinds.filter((kind) => readMode !== "lease" || kind !== "clock leap");
-  const kinds = allowed.filter(() => prng.chance(0.4));
-  return kinds.length > 0 ? kinds : [prng.pick(allowed)];
 }

@@ -1,5 +1,8 @@
 import { isThorough } from "../../../support/thorough.js";
-import { electionMs, KvLab } from "./kvLab.js";
+import { runScenario, waitForApplied, waitForLeader } from "./helpers.js";
+import { electionMs } from "../seeds.js";
+import type { ServerCluster } from "../../servers/servers.js";
+import { calmNetwork } from "../../network.js";
 
 export interface AppendsOptions {
   readonly seed: number;
@@ -25,64 +28,66 @@ const randomKeyCount = 10;
 /** The log may be so many times as long as `snapshotLogBytes`, as in the course. */
 export const logBytesFactor = 8;
 
-/** Clients write, and read what they wrote, while servers fail. Returns the number of writes. */
-export async function checkAppends(options: AppendsOptions): Promise<number> {
+/** Clients write, and read what they wrote, while servers fail. Each client completes at least `minWrites` operations a round. */
+export async function checkAppends(options: AppendsOptions): Promise<void> {
   const { seed, clients, servers = 5, unreliable = false, snapshotLogBytes } = options;
-  const log = snapshotLogBytes === undefined ? {} : { snapshotLogBytes };
-  const lab = new KvLab(seed, { servers, clients, unreliable, ...log });
-  let writes = 0;
-  await lab.play(async () => {
-    for (let round = 0; round < rounds; round++) {
-      let isOver = false;
-      const work = lab.clients.map((_, client) => write(lab, client, round, () => isOver, options));
-      if (options.partitions === true) await partition(lab);
-      else await lab.sleep(roundMs);
-      lab.heal();
-      if (options.crashes === true) await restart(lab);
-      isOver = true;
-      const counts = await Promise.all(work);
-      writes += counts.reduce((sum, count) => sum + count, 0);
-      if (snapshotLogBytes !== undefined) await checkLogs(lab, snapshotLogBytes);
-    }
-    lab.setReliable();
-    await lab.allApplied();
-  });
-  return writes;
+  await runScenario(
+    seed,
+    { nodes: servers, clients, unreliable, snapshotLogBytes },
+    async (cluster) => {
+      for (let round = 0; round < rounds; round++) {
+        let isOver = false;
+        const work = cluster.kind.clients.map((_, client) =>
+          write(cluster, client, round, () => isOver, options),
+        );
+        if (options.partitions === true) await partition(cluster);
+        else await cluster.sleep(roundMs);
+        cluster.network.heal();
+        if (options.crashes === true) await restart(cluster);
+        isOver = true;
+        await Promise.all(work);
+        if (snapshotLogBytes !== undefined) await checkLogs(cluster, snapshotLogBytes);
+      }
+      cluster.network.tuning = calmNetwork;
+      await waitForApplied(cluster);
+    },
+  );
 }
 
 /** Splits the servers again and again for a round. The first split deposes the leader; the others are random. */
-async function partition(lab: KvLab): Promise<void> {
+async function partition(cluster: ServerCluster): Promise<void> {
   // Nodes that have not been admitted yet could not elect another leader.
-  do await lab.sleep(2 * maxPauseMs);
-  while (lab.servers.some(({ isJoining }) => isJoining));
-  const deadline = lab.cluster.clock.now + roundMs;
-  const leader = await lab.leader();
+  do await cluster.sleep(2 * maxPauseMs);
+  while (cluster.nodes.some(({ isJoining }) => isJoining));
+  const deadline = cluster.clock.now + roundMs;
+  const leader = await waitForLeader(cluster);
   const { term } = leader.core!;
-  lab.split([leader]);
-  while ((await lab.leader()).core!.term === term) await lab.sleep(maxPauseMs);
-  while (lab.cluster.clock.now < deadline) {
-    lab.split(lab.servers.filter(() => lab.prng.chance(0.5)));
-    await lab.sleep(electionMs + lab.prng.between(0, 200));
+  cluster.partition([leader]);
+  while ((await waitForLeader(cluster)).core!.term === term) await cluster.sleep(maxPauseMs);
+  while (cluster.clock.now < deadline) {
+    cluster.partition(cluster.nodes.filter(() => cluster.operatorPrng.chance(0.5)));
+    await cluster.sleep(electionMs + cluster.operatorPrng.between(0, 200));
   }
 }
 
 /** Restarts all servers while requests are under way. */
-async function restart(lab: KvLab): Promise<void> {
-  while (!lab.clients.some((client) => client.hasPendingOperation)) await lab.sleep(0.5);
-  lab.crashAll();
-  await lab.sleep(electionMs / 2);
-  lab.startAll();
+async function restart(cluster: ServerCluster): Promise<void> {
+  while (!cluster.kind.clients.some((client) => client.hasPendingOperation))
+    await cluster.sleep(0.5);
+  for (const server of cluster.nodes) server.holdDown();
+  await cluster.sleep(electionMs / 2);
+  for (const server of cluster.nodes) server.letUp();
 }
 
-/** One round of one client; returns the number of writes. */
+/** One round of one client. */
 async function write(
-  lab: KvLab,
+  cluster: ServerCluster,
   client: number,
   round: number,
   isOver: () => boolean,
   { randomKeys = false }: AppendsOptions,
-): Promise<number> {
-  const clerk = lab.clients[client]!;
+): Promise<void> {
+  const clerk = cluster.kind.clients[client]!;
   const own = `of ${client} in ${round}`;
   let expected = "";
   let done = 0;
@@ -90,32 +95,31 @@ async function write(
   while (done < minWrites || !isOver()) {
     const value = `x ${client} ${round} ${done} y`;
     if (randomKeys) {
-      const key = `shared ${lab.prng.int(1, randomKeyCount)}`;
-      const kind = lab.prng.pick(["put", "append", "get"] as const);
+      const key = `shared ${cluster.operatorPrng.int(1, randomKeyCount)}`;
+      const kind = cluster.operatorPrng.pick(["put", "append", "get"] as const);
       if (kind === "get") await clerk.get(key);
       else await clerk[kind](key, value);
-    } else if (lab.prng.chance(0.5)) {
+    } else if (cluster.operatorPrng.chance(0.5)) {
       await clerk.append(own, value);
       expected += value;
     } else {
       mustEqual(await clerk.get(own), expected);
     }
     done++;
-    await lab.sleep(lab.prng.between(0, maxPauseMs));
+    await cluster.sleep(cluster.operatorPrng.between(0, maxPauseMs));
   }
   mustEqual(await clerk.get(own), expected);
-  return done;
 }
 
 function mustEqual(found: string | undefined, expected: string): void {
   if (found !== expected) throw new Error(`a client finds ${found}, not ${expected}`);
 }
 
-async function checkLogs(lab: KvLab, snapshotLogBytes: number): Promise<void> {
-  await lab.sleep(electionMs / 2);
-  if (lab.servers.every(({ snapshotBytes }) => snapshotBytes === 0))
+async function checkLogs(cluster: ServerCluster, snapshotLogBytes: number): Promise<void> {
+  await cluster.sleep(electionMs / 2);
+  if (cluster.nodes.every(({ snapshotBytes }) => snapshotBytes === 0))
     throw new Error("no server has taken a snapshot");
-  const { logBytes } = lab;
+  const logBytes = Math.max(...cluster.nodes.map((server) => server.logBytes));
   if (logBytes > logBytesFactor * snapshotLogBytes)
     throw new Error(`a log of ${logBytes} bytes, though snapshots come every ${snapshotLogBytes}`);
 }

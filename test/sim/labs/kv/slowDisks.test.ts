@@ -3,45 +3,42 @@ import { clerkDefaults } from "../../../../clerk/options.js";
 import { maxSyncMs } from "../../../../raft/core/coreOptions.js";
 import { raftDefaults } from "../../../../raft/options.js";
 import { sampleOf } from "../../../support/thorough.js";
-import { calmDisk } from "../../servers/serverTuning.js";
+import { calmDisk, type DiskTuning } from "../../servers/serverTuning.js";
 import type { SimServer } from "../../servers/simServer.js";
-import { KvLab, type KvLabOptions } from "./kvLab.js";
+import { createLinks, runScenario, waitForApplied, waitForLeader } from "./helpers.js";
+import type { ServerCluster } from "../../servers/servers.js";
 
 /* Whole servers and Clerks with the real RPC layer and default timeouts, on slow disks or slow links. */
 
 const seeds = Array.from({ length: sampleOf(5) }, (_, at) => at + 1);
-const timeoutMs = 120_000;
 
-function createLab(seed: number, options: Partial<KvLabOptions> = {}, latencyMs = 0.2): KvLab {
-  const links = { minMbits: 1_000, maxMbits: 1_000, latencyMs, maxSocketBytes: 4 * 1024 * 1024 };
-  const raft = { ...raftDefaults, ...options.raft };
-  return new KvLab(seed, { servers: 3, clients: 3, links, ...options, raft });
+/** Three clients, the real RPC layer, and the default timeouts. */
+const defaults = { clients: 3, links: createLinks(1_000, 0.2), raft: raftDefaults };
+
+function createSlowDisk(minSyncMs: number, slowestSyncMs = minSyncMs): DiskTuning {
+  return { ...calmDisk, minSyncMs, maxSyncMs: slowestSyncMs, waitChance: 0 };
 }
 
-function slowDown(
-  servers: readonly SimServer[],
-  minSyncMs: number,
-  slowestSyncMs = minSyncMs,
-): void {
+function slowDown(servers: readonly SimServer[], minSyncMs: number, slowestSyncMs?: number): void {
   for (const { diskFaults } of servers)
-    diskFaults.tuning = { ...calmDisk, minSyncMs, maxSyncMs: slowestSyncMs, waitChance: 0 };
+    diskFaults.tuning = createSlowDisk(minSyncMs, slowestSyncMs);
 }
 
 /** Returns how long `action` takes, in simulated ms. */
-async function measure(lab: KvLab, action: () => Promise<unknown>): Promise<number> {
-  const start = lab.cluster.clock.now;
+async function measure(cluster: ServerCluster, action: () => Promise<unknown>): Promise<number> {
+  const start = cluster.clock.now;
   await action();
-  return lab.cluster.clock.now - start;
+  return cluster.clock.now - start;
 }
 
 /** All clients write, out of step with each other. Each write must wait for a sync, and the leader must stay. */
-async function expectStableWrites(lab: KvLab, minSyncMs: number): Promise<void> {
-  const leader = await lab.leader();
+async function expectStableWrites(cluster: ServerCluster, minSyncMs: number): Promise<void> {
+  const leader = await waitForLeader(cluster);
   const { term } = leader.core!;
-  const writers = lab.clients.map(async (client, at) => {
+  const writers = cluster.kind.clients.map(async (client, at) => {
     for (let round = 0; round < 3; round++) {
-      await lab.sleep(lab.prng.between(0, minSyncMs));
-      const ms = await measure(lab, () => client.append(`key${at}`, `${round};`));
+      await cluster.sleep(cluster.operatorPrng.between(0, minSyncMs));
+      const ms = await measure(cluster, () => client.append(`key${at}`, `${round};`));
       expect(ms).toBeGreaterThanOrEqual(minSyncMs);
     }
   });
@@ -50,15 +47,15 @@ async function expectStableWrites(lab: KvLab, minSyncMs: number): Promise<void> 
 }
 
 /** Crashes the leader after a write, and returns the other servers. */
-async function crashLeader(lab: KvLab): Promise<SimServer[]> {
-  await lab.clients[0]!.put("first", "");
-  await lab.allApplied(lab.servers, 10 * maxSyncMs);
-  const leader = await lab.leader();
+async function crashLeader(cluster: ServerCluster): Promise<SimServer[]> {
+  await cluster.kind.clients[0]!.put("first", "");
+  await waitForApplied(cluster, 10 * maxSyncMs);
+  const leader = await waitForLeader(cluster);
   leader.holdDown();
-  return lab.servers.filter((server) => server !== leader);
+  return cluster.nodes.filter((server) => server !== leader);
 }
 
-describe.each(seeds)("seed %s", { timeout: timeoutMs }, (seed) => {
+describe.each(seeds)("seed %s", (seed) => {
   test.each([
     { servers: 3, down: 0, slow: 2, min: 1_000, max: 1_000 },
     { servers: 3, down: 0, slow: 2, min: maxSyncMs, max: maxSyncMs },
@@ -69,53 +66,50 @@ describe.each(seeds)("seed %s", { timeout: timeoutMs }, (seed) => {
   ])(
     "failover succeeds with $servers nodes, of which $slow sync in $min to $max ms",
     async ({ servers, down, slow, min, max }) => {
-      const lab = createLab(seed, { servers });
-      await lab.play(async () => {
-        const others = await crashLeader(lab);
+      await runScenario(seed, { ...defaults, nodes: servers }, async (cluster) => {
+        const others = await crashLeader(cluster);
         for (const server of others.splice(0, down)) server.holdDown();
         slowDown(others.slice(0, slow), min, max);
-        const electionMs = await measure(lab, () => lab.leader());
+        const electionMs = await measure(cluster, () => waitForLeader(cluster));
         expect(electionMs).toBeGreaterThan(min);
         // A sync that is under way, the candidate's vote, and the other votes. Uneven disks may need a second election.
         const maxElectionMs = 3 * max + 2 * raftDefaults.maxElectionTimeoutMs;
         expect(electionMs).toBeLessThan((min === max ? 1 : 2) * maxElectionMs);
-        await expectStableWrites(lab, min);
+        await expectStableWrites(cluster, min);
       });
     },
   );
 
   test("a new cluster starts on slow disks", async () => {
-    const lab = createLab(seed);
-    slowDown(lab.servers, 0.9 * maxSyncMs, maxSyncMs);
-    await lab.play(() => expectStableWrites(lab, 0.9 * maxSyncMs));
+    const disk = createSlowDisk(0.9 * maxSyncMs, maxSyncMs);
+    await runScenario(seed, { ...defaults, disk }, (cluster) =>
+      expectStableWrites(cluster, disk.minSyncMs),
+    );
   });
 
   test("the leader stays when all disks become slow, and failover is fast once they recover", async () => {
-    const lab = createLab(seed);
-    await lab.play(async () => {
-      await lab.clients[0]!.put("first", "");
-      slowDown(lab.servers, 1_000, maxSyncMs);
-      await expectStableWrites(lab, 1_000);
-      (await lab.leader()).crash();
-      await lab.clients[0]!.put("slow", "");
-      for (const { diskFaults } of lab.servers) diskFaults.mend(calmDisk);
-      await lab.sleep(2 * maxSyncMs);
-      await crashLeader(lab);
-      const failoverMs = await measure(lab, () => lab.clients[0]!.put("fast", ""));
+    await runScenario(seed, defaults, async (cluster) => {
+      await cluster.kind.clients[0]!.put("first", "");
+      slowDown(cluster.nodes, 1_000, maxSyncMs);
+      await expectStableWrites(cluster, 1_000);
+      (await waitForLeader(cluster)).crash();
+      await cluster.kind.clients[0]!.put("slow", "");
+      for (const { diskFaults } of cluster.nodes) diskFaults.mend(calmDisk);
+      await cluster.sleep(2 * maxSyncMs);
+      await crashLeader(cluster);
+      const failoverMs = await measure(cluster, () => cluster.kind.clients[0]!.put("fast", ""));
       expect(failoverMs).toBeLessThan(2 * raftDefaults.maxElectionTimeoutMs);
     });
   });
 
   test("the first write of a Clerk succeeds within its default timeout on busy, slow disks", async () => {
-    const lab = createLab(seed);
-    const [busy, ...fresh] = lab.clients;
-    await lab.play(async () => {
+    await runScenario(seed, defaults, async (cluster, [busy, ...fresh]) => {
       await busy!.put("first", "");
-      slowDown(lab.servers, maxSyncMs);
+      slowDown(cluster.nodes, maxSyncMs);
       for (const client of fresh) {
         const load = busy!.put("load", "");
-        await lab.sleep(100);
-        const ms = await measure(lab, () => client.put("key", ""));
+        await cluster.sleep(100);
+        const ms = await measure(cluster, () => client.put("key", ""));
         expect(ms).toBeGreaterThan(2 * maxSyncMs);
         expect(ms).toBeLessThan(clerkDefaults.timeoutMs);
         await load;
@@ -124,44 +118,45 @@ describe.each(seeds)("seed %s", { timeout: timeoutMs }, (seed) => {
   });
 
   test("leadership is transferred under load on slow disks", async () => {
-    const lab = createLab(seed);
-    await lab.play(async () => {
-      await lab.clients[0]!.put("first", "");
-      slowDown(lab.servers, maxSyncMs);
-      await lab.clients[0]!.put("slow", "");
-      const leader = await lab.leader();
-      const target = lab.servers.find((server) => server !== leader)!;
-      const writes = lab.clients.map((client) => client.put("pending", ""));
-      await lab.sleep(100);
+    await runScenario(seed, defaults, async (cluster) => {
+      await cluster.kind.clients[0]!.put("first", "");
+      slowDown(cluster.nodes, maxSyncMs);
+      await cluster.kind.clients[0]!.put("slow", "");
+      const leader = await waitForLeader(cluster);
+      const target = cluster.nodes.find((server) => server !== leader)!;
+      const writes = cluster.kind.clients.map((client) => client.put("pending", ""));
+      await cluster.sleep(100);
       leader.transfer(target.id);
       await Promise.all(writes);
-      await lab.sleep(3 * maxSyncMs);
-      expect((await lab.leader()).id).toBe(target.id);
+      await cluster.sleep(3 * maxSyncMs);
+      expect((await waitForLeader(cluster)).id).toBe(target.id);
     });
   });
 
   test("a node that lost its data rejoins by snapshot on slow disks", async () => {
-    const lab = createLab(seed, { snapshotLogBytes: 1_000 });
-    await lab.play(async () => {
-      for (let i = 0; i < 30; i++) await lab.clients[0]!.put(`key${i}`, "v".repeat(100));
-      await lab.sleep(1_000);
-      const leader = await lab.leader();
+    await runScenario(seed, { ...defaults, snapshotLogBytes: 1_000 }, async (cluster) => {
+      for (let i = 0; i < 30; i++) await cluster.kind.clients[0]!.put(`key${i}`, "v".repeat(100));
+      await cluster.sleep(1_000);
+      const leader = await waitForLeader(cluster);
       expect(leader.core!.log.firstIndex).toBeGreaterThan(1);
-      const wiped = lab.servers.find((server) => server !== leader)!;
-      slowDown(lab.servers, maxSyncMs);
+      const wiped = cluster.nodes.find((server) => server !== leader)!;
+      slowDown(cluster.nodes, maxSyncMs);
       wiped.wipe();
       expect(wiped.isJoining).toBe(true);
-      while (wiped.isJoining) await lab.clients[0]!.put("load", "");
-      await expectStableWrites(lab, maxSyncMs);
+      while (wiped.isJoining) await cluster.kind.clients[0]!.put("load", "");
+      await expectStableWrites(cluster, maxSyncMs);
     });
   });
 
   test("a longer election timeout is enough for a round trip of 1.2 s", async () => {
     const raft = { heartbeatMs: 250, minElectionTimeoutMs: 3_000, maxElectionTimeoutMs: 5_000 };
-    const lab = createLab(seed, { raft }, 600);
-    await lab.play(async () => {
-      await crashLeader(lab);
-      await expectStableWrites(lab, 1_200);
-    });
+    await runScenario(
+      seed,
+      { ...defaults, raft: { ...raftDefaults, ...raft }, links: createLinks(1_000, 600) },
+      async (cluster) => {
+        await crashLeader(cluster);
+        await expectStableWrites(cluster, 1_200);
+      },
+    );
   });
 });

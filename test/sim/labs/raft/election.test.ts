@@ -1,48 +1,48 @@
 import { describe, expect, test } from "vitest";
-import { seedsOf } from "../seeds.js";
-import { electionMs, RaftLab } from "./raftLab.js";
+import { electionMs, seedsOf } from "../seeds.js";
+import { getCommonTerm, nodeAfter, startLab, waitForLeader } from "./helpers.js";
 
 /* The Raft lab of MIT 6.5840, part A: elections. Each test has its name there. */
 
 describe.each(seedsOf(2))("seed %s", (seed) => {
   test("TestInitialElection3A: one leader, and no election while nothing fails", () => {
-    const lab = new RaftLab(3, seed);
-    lab.oneLeader();
-    lab.sleep(50);
-    const term = lab.oneTerm();
+    const cluster = startLab(3, seed);
+    waitForLeader(cluster);
+    cluster.runFor(50);
+    const term = getCommonTerm(cluster);
     expect(term).toBeGreaterThan(0);
-    lab.sleep(2 * electionMs);
-    expect(lab.oneTerm()).toBe(term);
-    lab.oneLeader();
+    cluster.runFor(2 * electionMs);
+    expect(getCommonTerm(cluster)).toBe(term);
+    waitForLeader(cluster);
   });
 
   test("TestReElection3A: a lost leader is replaced, and returns as a follower", () => {
-    const lab = new RaftLab(3, seed);
-    const first = lab.oneLeader();
-    lab.disconnect(first);
-    const second = lab.oneLeader();
-    lab.connect(first);
-    expect(lab.oneLeader()).toBe(second);
+    const cluster = startLab(3, seed);
+    const first = waitForLeader(cluster);
+    cluster.disconnect(first);
+    const second = waitForLeader(cluster);
+    cluster.connect(first);
+    expect(waitForLeader(cluster)).toBe(second);
 
-    const other = lab.after(second, 1);
-    lab.disconnect(second, other);
-    lab.sleep(2 * electionMs);
-    lab.noLeader();
-    lab.connect(other);
-    const third = lab.oneLeader();
-    lab.connect(second);
-    expect(lab.oneLeader()).toBe(third);
+    const other = nodeAfter(cluster, second, 1);
+    cluster.disconnect(second, other);
+    cluster.runFor(2 * electionMs);
+    expect(cluster.leader).toBeUndefined();
+    cluster.connect(other);
+    const third = waitForLeader(cluster);
+    cluster.connect(second);
+    expect(waitForLeader(cluster)).toBe(third);
   });
 
   test("TestManyElections3A: a majority of seven, whichever, always has a leader", () => {
-    const lab = new RaftLab(7, seed);
-    lab.oneLeader();
+    const cluster = startLab(7, seed);
+    waitForLeader(cluster);
     for (let round = 0; round < 10; round++) {
-      const lost = new Set([0, 1, 2].map(() => lab.prng.pick(lab.nodes)));
-      lab.disconnect(...lost);
-      expect(lost).not.toContain(lab.oneLeader());
-      lab.connect(...lost);
+      const lost = new Set([0, 1, 2].map(() => cluster.operatorPrng.pick(cluster.nodes)));
+      cluster.disconnect(...lost);
+      expect(lost).not.toContain(waitForLeader(cluster));
+      cluster.connect(...lost);
     }
-    lab.oneLeader();
+    waitForLeader(cluster);
   });
 });

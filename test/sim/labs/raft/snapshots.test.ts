@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
-import { seedsOf } from "../seeds.js";
-import { electionMs, RaftLab } from "./raftLab.js";
+import { electionMs, seedsOf } from "../seeds.js";
+import { agree, nodeAfter, propose, startLab, waitForLeader } from "./helpers.js";
 
 /* The Raft lab of MIT 6.5840, part D: snapshots. Each test has its name there. */
 
@@ -11,30 +11,32 @@ type Loss = "none" | "disconnect" | "crash";
 
 /** Again and again a server misses more than the log keeps, and catches up by a snapshot. */
 function checkCatchingUp(seed: number, loss: Loss, unreliable: boolean): void {
-  const lab = new RaftLab(3, seed, { snapshotEntries, unreliable });
-  lab.one(3);
-  let leader = lab.oneLeader();
+  const cluster = startLab(3, seed, { snapshotEntries, unreliable });
+  agree(cluster, 3);
+  let leader = waitForLeader(cluster);
   for (let round = 0; round < rounds; round++) {
     const [victim, sender] =
-      round % 3 === 1 ? [leader, lab.after(leader, 1)] : [lab.after(leader, 1), leader];
-    if (loss === "disconnect") lab.disconnect(victim);
-    if (loss === "crash") lab.crash(victim);
-    if (loss !== "none") lab.one(2);
-    lab.proposeMany(sender, lab.prng.int(snapshotEntries / 2, 1.5 * snapshotEntries));
-    lab.one(loss === "none" ? 3 : 2);
-    lab.one(loss === "none" ? 3 : 2);
-    lab.sleep(50);
-    for (const { core } of lab.reachable())
+      round % 3 === 1
+        ? [leader, nodeAfter(cluster, leader, 1)]
+        : [nodeAfter(cluster, leader, 1), leader];
+    if (loss === "disconnect") cluster.disconnect(victim);
+    if (loss === "crash") cluster.crash(victim);
+    if (loss !== "none") agree(cluster, 2);
+    propose(cluster, sender, cluster.operatorPrng.int(snapshotEntries / 2, 1.5 * snapshotEntries));
+    agree(cluster, loss === "none" ? 3 : 2);
+    agree(cluster, loss === "none" ? 3 : 2);
+    cluster.runFor(50);
+    for (const { core } of cluster.reachable)
       expect(core!.log.lastIndex - core!.log.firstIndex).toBeLessThan(3 * snapshotEntries);
-    lab.start(victim);
-    lab.connect(victim);
-    if (loss !== "none") lab.one(3);
-    leader = lab.oneLeader();
+    cluster.restart(victim);
+    cluster.connect(victim);
+    if (loss !== "none") agree(cluster, 3);
+    leader = waitForLeader(cluster);
   }
-  const hasInstalled = lab.nodes.some((node) => node.installedSnapshots > 0);
+  const hasInstalled = cluster.nodes.some((node) => node.installedSnapshots > 0);
   expect(hasInstalled || loss === "none", "a snapshot was installed").toBe(true);
-  expect(lab.cluster.network.lostCount > 0).toBe(unreliable);
-  const compacted = lab.nodes.map(({ core }) => core!.log.firstIndex);
+  expect(cluster.network.lostCount > 0).toBe(unreliable);
+  const compacted = cluster.nodes.map(({ core }) => core!.log.firstIndex);
   expect(Math.min(...compacted)).toBeGreaterThan(rounds * (snapshotEntries / 2));
 }
 
@@ -60,32 +62,32 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
   });
 
   test("TestSnapshotAllCrash3D: all servers start from their snapshots", () => {
-    const lab = new RaftLab(3, seed, { snapshotEntries });
-    let index = lab.one(3);
+    const cluster = startLab(3, seed, { snapshotEntries });
+    let index = agree(cluster, 3);
     for (let round = 0; round < 5; round++) {
-      lab.proposeMany(lab.oneLeader(), lab.prng.int(1, 2 * snapshotEntries));
-      const before = lab.one(3);
+      propose(cluster, waitForLeader(cluster), cluster.operatorPrng.int(1, 2 * snapshotEntries));
+      const before = agree(cluster, 3);
       expect(before).toBeGreaterThan(index);
-      lab.crash(...lab.nodes);
-      lab.start(...lab.nodes);
-      index = lab.one(3);
+      cluster.crash(...cluster.nodes);
+      cluster.restart(...cluster.nodes);
+      index = agree(cluster, 3);
       expect(index).toBeGreaterThan(before);
     }
   });
 
   test("TestSnapshotInit3D: a second start still knows the snapshot of the first", () => {
-    const lab = new RaftLab(3, seed, { snapshotEntries });
-    for (let done = 0; done < snapshotEntries + 2; done++) lab.one(3);
-    lab.sleep(electionMs);
-    const bases = lab.nodes.map(({ core }) => core!.log.firstIndex);
+    const cluster = startLab(3, seed, { snapshotEntries });
+    for (let done = 0; done < snapshotEntries + 2; done++) agree(cluster, 3);
+    cluster.runFor(electionMs);
+    const bases = cluster.nodes.map(({ core }) => core!.log.firstIndex);
     expect(Math.min(...bases)).toBeGreaterThan(1);
     for (let restart = 0; restart < 3; restart++) {
-      lab.crash(...lab.nodes);
-      lab.start(...lab.nodes);
-      for (const { core, id } of lab.nodes)
+      cluster.crash(...cluster.nodes);
+      cluster.restart(...cluster.nodes);
+      for (const { core, id } of cluster.nodes)
         expect(core!.log.firstIndex).toBeGreaterThanOrEqual(bases[id]!);
       // One command puts something in the log; the state behind it is checked at every index.
-      lab.one(3);
+      agree(cluster, 3);
     }
   });
 });

@@ -1,0 +1,106 @@
+/** The operations of the course's KV lab. */
+import { raftDefaults } from "../../../../raft/options.js";
+import { sameMembers } from "../../memberChanges.js";
+import { calmNetwork, unreliableNetwork } from "../../network.js";
+import { tightBoundPpm } from "../../nodeClock.js";
+import { Servers, type ServerCluster } from "../../servers/servers.js";
+import { calmDisk, plainClients, type ServerTuning } from "../../servers/serverTuning.js";
+import type { SimClient } from "../../servers/simClient.js";
+import type { SimServer } from "../../servers/simServer.js";
+import { SimCluster } from "../../simCluster.js";
+import type { LinkTuning } from "../../sockets/simTcp.js";
+import { electionMs } from "../seeds.js";
+
+const maxClockDrift = 0.01;
+
+export interface ScenarioOptions extends Partial<ServerTuning> {
+  readonly clients: number;
+  readonly unreliable?: boolean;
+  /** A server takes a snapshot after this many bytes of log; by default never. */
+  readonly snapshotLogBytes?: number | undefined;
+  /** The limit on the simulated time of the scenario. */
+  readonly maxMs?: number;
+}
+
+/**
+ * Runs `scenario` on a cluster of 3 servers, or of `options.nodes`, without random faults or load.
+ * Then checks the invariants, and that the clients' history is linearizable.
+ */
+export async function runScenario(
+  seed: number,
+  options: ScenarioOptions,
+  scenario: (cluster: ServerCluster, clients: readonly SimClient[]) => Promise<void>,
+): Promise<void> {
+  const { clients, unreliable, snapshotLogBytes = -1, maxMs = 300_000, raft, ...rest } = options;
+  const cluster = new SimCluster(Servers, seed, {
+    nodes: 3,
+    oldPrograms: 0,
+    raft: {
+      readMode: "readIndex",
+      maxLeaseClockDriftPpm: tightBoundPpm(maxClockDrift),
+      // Shorter than the defaults, because only timeouts reveal lost messages here.
+      snapshotChunkTimeoutMs: 300,
+      snapshotInstallTimeoutMs: 1_000,
+      ...raft,
+    },
+    kv: { snapshotLogBytes, trailingEntries: 0, commandCodec: "compact" },
+    // Small, so that compaction drops whole segments soon.
+    segmentBytes: 4_096,
+    links: null,
+    users: false,
+    members: sameMembers,
+    network: unreliable === true ? unreliableNetwork : calmNetwork,
+    disk: { ...calmDisk, keepChance: 0 },
+    maxClockDrift,
+    maxTickMs: 0.2,
+    client: { ...plainClients, clients, timeoutMs: maxMs },
+    ...rest,
+  });
+  let isOver = false;
+  cluster.start();
+  try {
+    scenario(cluster, cluster.kind.clients).then(
+      () => (isOver = true),
+      (error: unknown) => cluster.kind.fail(error as Error),
+    );
+    await cluster.mustReach(`the scenario takes more than ${maxMs} ms`, maxMs, () => isOver);
+    if (unreliable === true && cluster.network.lostCount === 0)
+      throw new Error("no message was lost");
+    cluster.invariants.checkAll();
+    cluster.kind.checkClients();
+  } finally {
+    await cluster.kind.tearDown();
+  }
+}
+
+/** Links of one rate, over which the nodes use the real RPC layer. */
+export function createLinks(mbits: number, latencyMs: number): LinkTuning {
+  return { minMbits: mbits, maxMbits: mbits, latencyMs, maxSocketBytes: 4 * 1024 * 1024 };
+}
+
+export async function waitForLeader(cluster: ServerCluster): Promise<SimServer> {
+  while (cluster.leader === undefined) await cluster.sleep(raftDefaults.heartbeatMs);
+  return cluster.leader;
+}
+
+/** Waits until all servers have applied all committed entries. @throws Error after `maxMs`. */
+export async function waitForApplied(
+  cluster: ServerCluster,
+  maxMs = 5 * electionMs,
+): Promise<void> {
+  const { clock, nodes, invariants } = cluster;
+  const deadline = clock.now + maxMs;
+  while (nodes.some(({ lastApplied }) => lastApplied < invariants.commitIndex)) {
+    if (clock.now > deadline) throw new Error("a server does not catch up");
+    await cluster.sleep(raftDefaults.heartbeatMs);
+  }
+}
+
+/** From now on, the client with this index reaches only the servers in `group`. */
+export function confine(cluster: ServerCluster, client: number, group: readonly SimServer[]): void {
+  const endpoint = cluster.kind.clientEndpoints[client]!;
+  for (const { id } of cluster.nodes.filter((server) => !group.includes(server))) {
+    cluster.network.block(endpoint, id);
+    cluster.network.block(id, endpoint);
+  }
+}

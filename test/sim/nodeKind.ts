@@ -1,0 +1,108 @@
+/** The interfaces between a `SimCluster`, its faults and its nodes. */
+import type { Members } from "../../raft/core/index.js";
+import type { Prng } from "../support/prng.js";
+import type { VirtualClock } from "../support/virtualClock.js";
+import type { Invariants, NodeView } from "./invariants.js";
+import type { NetworkTuning, SimNetwork } from "./network.js";
+import type { Trace } from "./trace.js";
+
+/** How often faults begin, how long they last, and which there are. */
+export interface FaultTuning {
+  readonly maxIntervalMs: number;
+  readonly maxDurationMs: number;
+  /** The minimum time between two faults, so that a cluster can settle now and then. */
+  readonly minStableMs: number;
+  /**
+   * The names in `Faults` or in `NodeKind.injectFault`. A fault hits a random node, unless its name ends
+   * in " leader" or " all". Repeat a name to make it more likely.
+   */
+  readonly kinds: readonly string[];
+}
+
+export interface MemberTuning {
+  /** Infinity: the members never change. */
+  readonly maxIntervalMs: number;
+  readonly maxVoters: number;
+  /** The ids of all members are below this, or those of the first members. */
+  readonly maxIds: number;
+}
+
+/** The options of every simulated cluster. Each kind of node adds its own. */
+export interface ClusterTuning {
+  /** The initial number of nodes. */
+  readonly nodes: number;
+  /** How long `run` injects faults. */
+  readonly runMs: number;
+  readonly network: NetworkTuning;
+  readonly faults: FaultTuning;
+  readonly members: MemberTuning;
+  /** Writes every event to stderr. */
+  readonly printTrace?: boolean;
+}
+
+/** What faults and operators can do to a node of any kind. */
+export interface SimNode extends NodeView {
+  /** Whether the node can't vote yet, because its disk is new. */
+  readonly isJoining: boolean;
+  readonly lastApplied: number;
+  start(): void;
+  crash(): void;
+  pause(): void;
+  resume(): void;
+  /** Changes the rate of the node's clock. */
+  drift(): void;
+  transfer(target: number): void;
+  changeMembers(next: Members): void;
+  /** Restarts the node with the newest version. */
+  update(): void;
+  /** Stops the node permanently. */
+  retire(): void;
+}
+
+/** Everything that depends on what a node is. The constructor adds the initial nodes to the cluster. */
+export interface NodeKind<Node> {
+  /** The command that replays a run, without its seed. */
+  readonly replayCommand: string;
+  /** A run with more events is in an endless loop. */
+  readonly maxEvents: number;
+  /** Set if the nodes use promises, which must settle between two events. */
+  readonly asyncHooks?: {
+    /** Runs pending I/O callbacks; returns whether there were any. */
+    flush(): boolean;
+    /** Checks the effects of an event. An error fails the run. */
+    check(): void;
+  };
+  /** The network endpoints of the clients. */
+  readonly clientEndpoints: readonly number[];
+  /** Is merged into the result of a run. */
+  readonly counters: object;
+  /** Creates the node of a new member, which knows `members` and may vote at once if `isNew`. */
+  createNode(id: number, prng: Prng, members: Members, isNew: boolean): Node;
+  getAddresses(id: number): readonly string[];
+  /** Whether all clients would still find the cluster if it had only these members. */
+  canClientsReach(ids: readonly number[]): boolean;
+  /** Injects a fault that `Faults` leaves to the kind. */
+  injectFault(name: string, node: Node): void;
+  setUp?(): void;
+  tearDown?(): Promise<void>;
+  startLoad(): void;
+  /** Stops the load, and clears the faults that are specific to this kind. */
+  stopLoad(): void;
+  /** Checks liveness after the faults have ended, and then the clients' results. */
+  checkRecovery(): void | Promise<void>;
+}
+
+/** The part of a `SimCluster` that faults and membership changes act on. */
+export interface ClusterParts {
+  readonly tuning: ClusterTuning;
+  readonly kind: NodeKind<SimNode>;
+  readonly nodes: SimNode[];
+  readonly clock: VirtualClock;
+  readonly network: SimNetwork;
+  readonly trace: Trace;
+  readonly invariants: Invariants;
+  readonly operatorPrng: Prng;
+  readonly hasMemberChanges: boolean;
+  readonly memberChanges: { mayLoseDisk(node: SimNode): boolean };
+  node(id: number): SimNode | undefined;
+}

@@ -1,0 +1,252 @@
+import { mkdirSync } from "node:fs";
+import { join } from "node:path";
+import { maxClockDrift } from "../../../clerk/locks/leases.js";
+import { formatAddress } from "../../../lib/address.js";
+import { replicated } from "../../../proto/limits.js";
+import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
+import { firstMembers, type Members } from "../../../raft/core/index.js";
+import {
+  checkHistory,
+  drawVerdict,
+  explain,
+  HistoryRecorder,
+} from "../../linearizability/index.js";
+import { CallRecorder } from "../../linearizability/revisions/callRecorder.js";
+import { ChangeLog } from "../../linearizability/revisions/changeLog.js";
+import { checkExclusion, fencedSpans } from "../../linearizability/revisions/exclusion.js";
+import { checkTransactions } from "../../linearizability/revisions/transactions.js";
+import type { Prng } from "../../support/prng.js";
+import type { NodeKind } from "../nodeKind.js";
+import type { SimCluster } from "../simCluster.js";
+import { addressOf, port, SimTcp } from "../sockets/simTcp.js";
+import { VirtualNode } from "../sockets/virtualNode.js";
+import { AccessWork, watchedUser } from "./accessWork.js";
+import { HistoryFloors } from "./historyFloors.js";
+import { LockReferee } from "./lockWork.js";
+import { startMoves } from "./moves.js";
+import { checkLeasesExpire, checkMembersSettle, checkServesAgain } from "./recovery.js";
+import { calmDisk, drawTuning, type ServerTuning } from "./serverTuning.js";
+import { SimClient } from "./simClient.js";
+import { SimServer, type ServerWorld } from "./simServer.js";
+import type { SimWatcher } from "./simWatcher.js";
+import { checkSteadyLoad } from "./steadyLoad.js";
+
+/** A watcher notices that its server has crashed after 10 or 20 seconds of silence. */
+const maxWatcherMs = 60_000;
+/** The share of the slowest link that all clients use together. */
+const loadShare = 0.25;
+/** Limits the load so that the simulation stays fast. */
+const maxLoadBytesPerMs = 500;
+/** The last leap is long enough for sessions to expire. */
+const leapsMs = [100, 3_000, 10_000_000];
+/** Disk space may be low this many times as long as other faults last, so that servers notice it. */
+const lowDiskDurations = 4;
+/** A crash during a write happens within this many disk operations. */
+const maxOperationsToCrash = 20;
+const { maxHistoryBytes } = replicated;
+
+/** Sets the limit for all nodes. It is not a setting, because all replicas must compact alike. */
+function setMaxHistoryBytes(bytes: number): void {
+  (replicated as { maxHistoryBytes: number }).maxHistoryBytes = bytes;
+}
+
+export type ServerCluster = SimCluster<SimServer, ServerTuning, Servers>;
+
+/** The nodes are whole servers, and the clients are real Clerks whose history must be linearizable. */
+export class Servers implements NodeKind<SimServer> {
+  static readonly drawTuning = drawTuning;
+  readonly replayCommand = "npm run sim --";
+  readonly maxEvents = 20_000_000;
+  readonly clients: readonly SimClient[];
+  readonly clientEndpoints: readonly number[];
+  readonly #cluster: ServerCluster;
+  readonly #world: ServerWorld;
+  readonly #recorder: HistoryRecorder;
+  readonly #changes = new ChangeLog();
+  /** The client of `#access`. */
+  readonly #watched: SimClient | null = null;
+  readonly #access: AccessWork | null = null;
+  /** In bytes per ms. */
+  readonly #slowestLink: number;
+  readonly #touched = new Set<SimServer>();
+  #watcher: SimWatcher | null = null;
+  #failure: Error | null = null;
+
+  readonly asyncHooks = {
+    flush: (): boolean => this.#world.sockets?.settle() ?? false,
+    check: (): void => {
+      for (const server of this.#touched) this.#cluster.invariants.afterStep(server);
+      this.#touched.clear();
+      if (this.#failure !== null) throw this.#failure;
+    },
+  };
+
+  constructor(cluster: ServerCluster) {
+    const { clock, network, trace, invariants, prng, tuning, nodes } = cluster;
+    const { links } = tuning;
+    this.#cluster = cluster;
+    const hasUsers = tuning.users && links === null && this.#hasWatches;
+    const firstClient = Math.max(tuning.nodes, tuning.members.maxIds);
+    const endpoints = firstClient + tuning.client.clients + (hasUsers ? 1 : 0);
+    const tcp = links && new SimTcp(clock, network, prng.fork(), endpoints, links);
+    const sockets = tcp && new VirtualNode(clock, tcp, prng.fork());
+    this.#slowestLink = tcp?.slowestOf(endpoints) ?? Infinity;
+    this.#recorder = new HistoryRecorder({ now: () => clock.now });
+    const world: ServerWorld = {
+      clock,
+      network,
+      sockets,
+      trace,
+      invariants,
+      tuning,
+      floors: new HistoryFloors(),
+      server: (id) => cluster.node(id),
+      members: () => cluster.members,
+      serverAt: (host) => nodes.find((server) => server.host === host),
+      touched: (server) => this.#touched.add(server),
+      clientBytesPerMs:
+        Math.min(this.#slowestLink * loadShare, maxLoadBytesPerMs) / tuning.client.clients,
+      applied: (machine) => this.#applied(machine),
+      calls: new CallRecorder(() => clock.now, 1 + tuning.maxClockDrift, links === null),
+      referee: new LockReferee(tuning.maxClockDrift <= maxClockDrift),
+      readsAreWatched: tuning.checksReads ?? true,
+      downMs: () => cluster.faults.duration(),
+      failed: (error) => this.fail(error),
+    };
+    this.#world = world;
+    const ids = Array.from({ length: tuning.nodes }, (_, id) => id);
+    const first = firstMembers(ids.map((id) => ({ id, addresses: this.getAddresses(id) })));
+    for (const id of ids)
+      nodes.push(
+        new SimServer(id, world, prng.fork(), cluster.hasMemberChanges ? first : undefined),
+      );
+    this.clientEndpoints = Array.from(
+      { length: tuning.client.clients },
+      (_, at) => firstClient + at,
+    );
+    this.clients = this.clientEndpoints.map(
+      (endpoint) => new SimClient(endpoint, world, this.#recorder, prng.fork()),
+    );
+    if (!hasUsers) return;
+    this.#watched = new SimClient(endpoints - 1, world, this.#recorder, prng.fork(), watchedUser);
+    this.#access = new AccessWork(world, endpoints - 1, this.#watched, prng.fork());
+  }
+
+  createNode(id: number, prng: Prng, members: Members, isNew: boolean): SimServer {
+    return new SimServer(id, this.#world, prng, members, { isNew });
+  }
+
+  getAddresses(id: number): readonly string[] {
+    return this.#cluster.node(id)?.addresses ?? [formatAddress(addressOf(id), port)];
+  }
+
+  canClientsReach(ids: readonly number[]): boolean {
+    return this.clients.every((client) => client.finds(ids));
+  }
+
+  injectFault(name: string, server: SimServer): void {
+    const { faults, tuning } = this.#cluster;
+    const { diskFaults: disk } = server;
+    const inject = {
+      crash: () => server.crash(),
+      "crash in a write": () => server.crashAtOperation(faults.prng.int(1, maxOperationsToCrash)),
+      wipe: () => server.wipe(),
+      "stall disk": () => disk.stall(faults.duration()),
+      "slow disk": () => disk.slowDown(faults.duration()),
+      "fill disk": () => disk.fill(faults.duration()),
+      "break disk": () => disk.break(faults.duration()),
+      "low disk": () =>
+        disk.runLow(faults.prng.int(1, lowDiskDurations) * tuning.faults.maxDurationMs),
+      "clock leap": () => server.clock.leap(faults.prng.pick(leapsMs)),
+    }[name];
+    if (inject === undefined) throw new Error(`unknown fault: ${name}`);
+    inject();
+  }
+
+  get counters(): Readonly<Record<"operations" | "answered" | "locked", number>> {
+    return {
+      operations: this.#recorder.operations().length,
+      answered: this.clients.reduce((sum, { answered }) => sum + answered, 0),
+      locked: this.#world.referee.turns,
+    };
+  }
+
+  /** Fails the run after the current event. */
+  fail(error: Error): void {
+    this.#failure ??= error;
+  }
+
+  setUp(): void {
+    this.#world.sockets?.install();
+    setMaxHistoryBytes(this.#cluster.tuning.maxHistoryBytes);
+  }
+
+  async tearDown(): Promise<void> {
+    const settle = (): Promise<void> => new Promise((resolve) => this.#cluster.settle(resolve));
+    const open = new Set(this.#watched === null ? this.clients : [...this.clients, this.#watched]);
+    for (const client of open) void client.close().then(() => open.delete(client));
+    // A Clerk waits until its leases are revoked, which takes time.
+    while (open.size > 0 && this.#cluster.clock.step(Infinity)) await settle();
+    // Let the clients finish before the real timers and sockets return.
+    await settle();
+    this.#world.sockets?.uninstall();
+    setMaxHistoryBytes(maxHistoryBytes);
+  }
+
+  startLoad(): void {
+    for (const client of this.clients) client.start();
+    this.#access?.start();
+    if (this.#hasWatches) this.#watcher = this.clients[0]!.watch();
+    if (this.#cluster.hasMemberChanges) startMoves(this.#cluster);
+  }
+
+  stopLoad(): void {
+    for (const client of this.clients) client.stop();
+    this.#access?.stop();
+    for (const server of this.#cluster.nodes) {
+      server.diskFaults.mend(calmDisk);
+      server.crashAtOperation(0);
+    }
+  }
+
+  async checkRecovery(): Promise<void> {
+    const cluster = this.#cluster;
+    const watcher = this.#watcher;
+    if (cluster.hasMemberChanges) await checkMembersSettle(cluster);
+    await checkServesAgain(cluster);
+    if (cluster.tuning.steady !== null) await checkSteadyLoad(cluster, this.#slowestLink);
+    await checkLeasesExpire(cluster);
+    if (watcher !== null) {
+      await cluster.runForAsync(maxWatcherMs, () => watcher.revision === this.#changes.revision);
+      watcher.check(this.#changes);
+    }
+    this.checkClients();
+  }
+
+  /** Checks that the clients' history is linearizable. */
+  checkClients(): void {
+    checkTransactions(this.#changes, this.#world.calls.calls);
+    checkExclusion(fencedSpans(this.#world.referee.writes));
+    const verdict = checkHistory(this.#recorder.operations());
+    if (verdict.verdict === "legal") return;
+    const { drawTo = "sim-failures" } = this.#cluster.tuning;
+    mkdirSync(drawTo, { recursive: true });
+    const file = join(drawTo, `seed-${this.#cluster.seed}.html`);
+    drawVerdict(file, verdict);
+    throw new Error(`${verdict.verdict} history: ${explain(verdict)}; drawn in ${file}`);
+  }
+
+  get #hasWatches(): boolean {
+    return this.#cluster.tuning.kv.commandCodec !== "boost";
+  }
+
+  #applied(machine: KvStateMachine): void {
+    this.#access?.applied(machine);
+    const before = this.#changes.revision;
+    this.#changes.follow(machine);
+    for (let revision = before + 1; revision <= this.#changes.revision; revision++) {
+      const changes = this.#changes.changesOf(revision);
+      for (const client of this.clients) client.changed(changes);
+    }
+  }
+}
