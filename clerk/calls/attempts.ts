@@ -32,8 +32,11 @@ interface AttemptOwner {
   sessionExpired(call: Call): void;
 }
 
-/** Upper bound of the attempt timeout for a slow node, as a multiple of `attemptTimeoutMs`. */
-const maxAttemptTimeouts = 16;
+/**
+ * An attempt at a slow node lasts at most this many times `attemptTimeoutMs`. By default that covers two syncs of 5 s,
+ * the current one and the write's own. A partition also looks like a slow node, so a higher cap delays recovery.
+ */
+const maxAttemptTimeouts = 6;
 
 const doesNotLead: AttemptFailure = {
   status: RpcStatus.FAILED_PRECONDITION,
