@@ -125,7 +125,7 @@ it("the package has what users need, and no sources, tests or examples", () => {
   const parts = new Set(names.map((name) => name.split("/").slice(0, 2).join("/")));
   const others = [...parts].filter((part) => !/^proto\/\w+\.proto$/.test(part));
   const files = ["CHANGELOG.md", "LICENSE", "README.md", "config/nodes.conf", "package.json"];
-  const folders = "adapters cjs cli clerk config kvserver lib page proto raft rpc testing".split(
+  const folders = "adapters cjs cli clerk config kvserver lib proto raft rpc testing ui".split(
     " ",
   );
   const expected = [...files, ...folders.map((name) => `dist/${name}`)];
