@@ -147,7 +147,7 @@ it.runIf(hasTool("script"))("don't show a password that is typed on a terminal",
   let shown = "";
   child.stdout.on("data", (chunk: Buffer) => {
     shown += chunk.toString();
-    if (/password: $/.test(shown)) child.stdin.write("sesame\r");
+    if (shown.endsWith("password: ")) child.stdin.write("sesame\r");
   });
   expect(await once(child, "close")).toEqual([0, null]);
   expect(shown).toBe("New password: \r\nConfirm password: \r\n");
