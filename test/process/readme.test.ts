@@ -73,8 +73,8 @@ it("the Clerk", async () => {
   await cluster.destroy();
 });
 
-it("a service of your own", async () => {
-  const start = readme.indexOf("## A service of your own");
+it("the RPC service example", async () => {
+  const start = readme.indexOf("## Writing an RPC service");
   const section = readme.slice(start, readme.indexOf("\n## ", start + 1));
   const [port] = await freePorts(1);
   const [server, client] = [...section.matchAll(/^```ts\n(.*?)^```$/gms)].map(([, code]) =>
