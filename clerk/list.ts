@@ -65,7 +65,6 @@ export function newestRevision(
   return calls.run(() => new ReadCall("watch", request, momentOf, options));
 }
 
-/** Older nodes do not report a history id. */
 function momentOf({ revision, history = noBytes }: KvReply): Moment {
   return { revision, history: Uint8Array.from(history) };
 }

@@ -21,7 +21,6 @@ const refusals: ReadonlyMap<RpcStatus, ClerkErrorCode> = new Map([
   [RpcStatus.INVALID_ARGUMENT, "REJECTED"],
   [RpcStatus.NOT_FOUND, "REJECTED"],
   [RpcStatus.FAILED_PRECONDITION, "REJECTED"],
-  [RpcStatus.UNIMPLEMENTED, "NOT_SUPPORTED"],
 ]);
 
 export interface AddOptions extends CallOptions {
@@ -237,7 +236,6 @@ function checkAddress(address: string): string {
 
 function failureOf({ address }: ServerNode, failure: AttemptFailure): ClerkError {
   const remedy = remedyFor(failure);
-  if (failure.status === RpcStatus.UNIMPLEMENTED) return notSupported();
   const code = remedy === "nextNode" || remedy === "wait" ? "UNREACHABLE" : remedy;
   return new ClerkError(code, `${address}: ${failure.text}`);
 }

@@ -1,4 +1,4 @@
-import { KeyValueDescriptor, kvServerRpcMethods } from "../proto/index.js";
+import { kvServerRpcMethods } from "../proto/index.js";
 import { toStatus, type ServerStatus } from "../proto/status.js";
 import type {
   KeepAliveReply,
@@ -46,7 +46,6 @@ export class RaftServerRpcUtil implements ServerNode {
   readonly #address: string | (() => string);
   readonly #channel: ServerChannel;
   refusesSessions = false;
-  lacksKeyValue = false;
 
   /** @param address `host:port`; a function for a channel with several addresses. */
   constructor(address: string | (() => string), channel: ServerChannel) {
@@ -55,7 +54,6 @@ export class RaftServerRpcUtil implements ServerNode {
     // The node may have been upgraded or reconfigured since the previous connection.
     channel.onConnected = () => {
       this.refusesSessions = false;
-      this.lacksKeyValue = false;
     };
   }
 
@@ -126,8 +124,6 @@ export class RaftServerRpcUtil implements ServerNode {
     this.#channel.callMethod(method, controller, request, (reply) => {
       if (reply !== null) return done(reply, null);
       const { status, sent } = controller;
-      if (status === RpcStatus.UNIMPLEMENTED && method.serviceName === KeyValueDescriptor.name)
-        this.lacksKeyValue = true;
       return done(null, { status, text: controller.errorText(), sent });
     });
     return controller;

@@ -60,7 +60,6 @@ const windowBytes = 1024 * 1024;
 const elsewhere: ReadonlySet<RpcStatus> = new Set([
   RpcStatus.UNAVAILABLE,
   RpcStatus.DEADLINE_EXCEEDED,
-  RpcStatus.UNIMPLEMENTED,
 ]);
 
 export const command = backupCommand();

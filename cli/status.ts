@@ -128,7 +128,5 @@ function daysUntil(ms: number): number {
 }
 
 function versionOf({ ClusterVersion, KnownVersion }: ServerStatus): string {
-  // Older versions report neither field.
-  const version = Math.max(1, ClusterVersion);
-  return KnownVersion > version ? `${version} of ${KnownVersion}` : String(version);
+  return KnownVersion > ClusterVersion ? `${ClusterVersion} of ${KnownVersion}` : String(ClusterVersion);
 }

@@ -77,8 +77,6 @@ interface KindOfOperation {
   /** A service refuses other fields, because they would have no effect. */
   readonly fields: number;
   readonly needed?: number;
-  /** The first version of the cluster in which all nodes know this kind. Default: the first one with transactions. */
-  readonly since?: number;
   /** A store that is full refuses this kind. `DataLimit` itself decides about puts and adds. */
   readonly addsData?: boolean;
 }
@@ -106,13 +104,8 @@ export const operationKinds: Readonly<Record<OperationKind, KindOfOperation>> = 
     addsData: true,
   },
   [OperationKind.revoke]: { name: "REVOKE", fields: field.lease, needed: field.lease },
-  [OperationKind.forget]: { name: "COMPACT", fields: field.number, needed: field.number, since: 6 },
+  [OperationKind.forget]: { name: "COMPACT", fields: field.number, needed: field.number },
 };
-
-/** From this version of the cluster on, all nodes know all kinds of operations. */
-export const versionWithAllKinds = Math.max(
-  ...Object.values(operationKinds).map(({ since = 0 }) => since),
-);
 
 export interface RangeRead extends Range {
   readonly limit: number;

@@ -25,7 +25,7 @@ export type ServerStatus = Omit<
 > & {
   readonly Peers: readonly PeerStatus[];
   readonly Links: readonly Fields<raftKVRpcProctoc.LinkStatus.$Properties>[];
-  /** Null when the node's program is older, or this client may not read everything. */
+  /** Null when this client may not read everything. */
   readonly Load: LoadStatus | null;
   readonly Voters: readonly number[];
   readonly DifferingNodes: readonly number[];
@@ -85,9 +85,8 @@ export const briefFields = [
  * Whether the node has sent only `briefFields`, because this client may not read all keys. The other fields then hold
  * protobuf defaults (0, "", false), which say nothing about the node.
  */
-export function isBrief({ KnownVersion, LastLogIndex }: ServerStatus): boolean {
-  // Programs that don't know the first field send the second one.
-  return KnownVersion === 0 && LastLogIndex === 0;
+export function isBrief({ KnownVersion }: ServerStatus): boolean {
+  return KnownVersion === 0;
 }
 
 /** The reply as a plain object. */

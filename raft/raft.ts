@@ -286,7 +286,7 @@ export class Raft {
   }
 
   /**
-   * The version of the cluster, which tells what its log may hold. It is 1 at first, and rises when an
+   * The version of the cluster, which tells what its log may hold. It is 1 until an
    * entry that says so is committed: see `CommandMsg.clusterVersion`.
    */
   get clusterVersion(): number {

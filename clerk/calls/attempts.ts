@@ -374,7 +374,7 @@ export class Attempts {
   #failed(call: Call, failure: AttemptFailure): void {
     this.#remember(call, failure);
     if (mayHaveExecuted(failure)) this.#becomeAmbiguous(call);
-    const remedy = remedyFor(failure, call.rounds);
+    const remedy = remedyFor(failure);
     // Another node may have capacity for a watch.
     if (remedy === "wait" && call.preferredNode !== null) this.#nodeFailed(call, call.node!);
     if (remedy === "wait") return this.#sleep(call);

@@ -1,6 +1,5 @@
 import type { ClerkEnvironment, Timer } from "../../lib/environment.js";
 import { ClusterMethods } from "../../proto/index.js";
-import { RpcStatus } from "../../rpc/api/status.js";
 import type { ClerkOptions } from "../options.js";
 import { readMembers, type Members } from "./members.js";
 import type { KnownNode, NodeTable } from "./nodeTable.js";
@@ -31,8 +30,6 @@ export class Membership {
   #mayAskAt = -Infinity;
   #isAsking = false;
   #isStopped = false;
-  /** Whether polling can succeed: some node has not rejected the method as unknown. */
-  #isSupported = false;
   #timer: Timer | null = null;
 
   constructor(
@@ -88,9 +85,8 @@ export class Membership {
 
   #askOne(node: KnownNode, done: (hasAnswered: boolean) => void): void {
     const { attemptTimeoutMs } = this.#options;
-    node.stub.call!(ClusterMethods.ListMembers, {}, attemptTimeoutMs, (list, failure) => {
+    node.stub.call!(ClusterMethods.ListMembers, {}, attemptTimeoutMs, (list) => {
       if (this.#isStopped) return;
-      if (failure?.status !== RpcStatus.UNIMPLEMENTED) this.#isSupported = true;
       if (list !== null) this.#owner.named(node, readMembers(list));
       done(list !== null);
     });
@@ -98,7 +94,7 @@ export class Membership {
 
   #ended(): void {
     this.#isAsking = false;
-    if (this.#isSupported) this.#askIn(memberRefreshMs);
+    this.#askIn(memberRefreshMs);
   }
 
   #askIn(ms: number): void {

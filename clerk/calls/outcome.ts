@@ -56,15 +56,7 @@ export function mayHaveExecuted({ sent, status, text }: AttemptFailure): boolean
   return sent && (!notExecuted.has(status) || isReplyTooLarge);
 }
 
-/**
- * A new cluster needs a moment to negotiate its cluster version, so FAILED_PRECONDITION becomes permanent only after
- * this many backoffs, about two seconds in total.
- */
-const versionPauses = 8;
-
-/** @param pauses number of backoffs so far. */
-export function remedyFor({ status, text }: AttemptFailure, pauses = 0): Remedy {
-  if (status === RpcStatus.FAILED_PRECONDITION && pauses < versionPauses) return "wait";
+export function remedyFor({ status, text }: AttemptFailure): Remedy {
   if (status !== RpcStatus.RESOURCE_EXHAUSTED) return refusals.get(status) ?? "nextNode";
   return limits.find(([name]) => name.test(text))?.[1] ?? "wait";
 }

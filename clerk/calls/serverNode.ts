@@ -75,8 +75,6 @@ export interface ServerNode {
   readonly revision: Revision;
   /** Whether the node rejected OpenSession on this connection, because it runs in C++-compatible mode. */
   readonly refusesSessions: boolean;
-  /** Whether the node reported on this connection that it does not implement the `KeyValue` service. */
-  readonly lacksKeyValue: boolean;
   write(request: Init<WriteRequest>, timeoutMs: number, done: AttemptDone<KvReply>): Attempt;
   read(request: Init<ReadRequest>, timeoutMs: number, done: AttemptDone<KvReply>): Attempt;
   keepAlive(

@@ -1,5 +1,5 @@
 import { Outcome, type WatchReply } from "../../proto/keyValue.js";
-import { RpcStatus, type RpcError } from "../../rpc/api/status.js";
+import type { RpcError } from "../../rpc/api/status.js";
 import { Call, type NodeReply } from "./call.js";
 import type { KnownNode } from "./nodeTable.js";
 import type { Attempt, AttemptFailure, ServerNode } from "./serverNode.js";
@@ -62,7 +62,5 @@ export class WatchCall extends Call<WatchReply> {
 }
 
 function toFailure({ status, message }: RpcError): AttemptFailure {
-  // Both an unimplemented method and an insufficient cluster version map to NOT_SUPPORTED.
-  const isTooOld = status === RpcStatus.UNIMPLEMENTED;
-  return { status: isTooOld ? RpcStatus.FAILED_PRECONDITION : status, text: message, sent: true };
+  return { status, text: message, sent: true };
 }

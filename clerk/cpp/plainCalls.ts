@@ -8,8 +8,8 @@ import { convertReplies } from "../calls/serverReplies.js";
 import { V1Reads } from "./v1.js";
 
 /**
- * Calls nodes that lack the `KeyValue` service, such as C++ nodes and nodes in C++-compatible mode. They support only
- * plain calls: a single put, append or get.
+ * Calls C++ nodes, and nodes that share their log with them. They support only plain calls: a single put, append or
+ * get.
  */
 export class PlainCalls {
   readonly #v1Reads = new V1Reads();
@@ -17,7 +17,7 @@ export class PlainCalls {
   /** Returns whether `call` must be sent to `node` as a plain call. Gets work with every protocol version. */
   static areNeeded(node: ServerNode, call: Call): boolean {
     if (call instanceof OpenSessionCall) return false;
-    if (node.revision !== 2 || node.lacksKeyValue || node.refusesSessions) return true;
+    if (node.revision !== 2 || node.refusesSessions) return true;
     return call.session?.isV1 === true;
   }
 

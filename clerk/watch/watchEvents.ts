@@ -70,7 +70,6 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
   readonly #changes: Changes;
   #hasBegun = false;
   #needsReset: boolean;
-  #countsRevisions = false;
 
   constructor(
     calls: Calls,
@@ -137,10 +136,6 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
         this.#ranges,
         this.#options,
       );
-      if (revision === 1 && !this.#countsRevisions) {
-        await this.#untilCounting();
-        return null;
-      }
       this.#changes.restart(revision + 1, history);
       this.#needsReset = false;
       this.#hasBegun = true;
@@ -157,16 +152,6 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
       if (this.#hasBegun && isTemporary(error)) return null;
       throw error;
     }
-  }
-
-  /**
-   * Waits for the first watch reply. Until the cluster version supports revisions, keys change without incrementing the
-   * revision.
-   */
-  async #untilCounting(): Promise<void> {
-    this.#changes.restart(0);
-    await this.#changes.next();
-    this.#countsRevisions = true;
   }
 
   #eventOf({ entry, previous }: StoredEvent): WatchEvent<Out> {

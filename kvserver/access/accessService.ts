@@ -3,7 +3,7 @@ import { Outcome } from "../../proto/keyValue.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { encodeAccess } from "../op/entries.js";
-import { versionWithUsers } from "../service/newLeader.js";
+import { nativeVersion } from "../../raft/core/clusterVersions.js";
 import { PendingWrite } from "../service/proposals.js";
 import type { ServiceParts } from "../service/serviceParts.js";
 import { outcomeOf, type PackedOutcome } from "../state/packedOutcome.js";
@@ -55,8 +55,8 @@ export class AccessService extends Access {
     const request = message as ChangeRequest;
     const { raft, passwords, audit, access, state } = this.#config;
     await admitAdministrator(this.#config, "Change", controller);
-    if (raft.clusterVersion < versionWithUsers)
-      throw impossible("there are no users until all nodes of the cluster have been updated");
+    if (raft.clusterVersion < nativeVersion)
+      throw impossible("users are not supported in C++-compatible mode");
     const { add_secret: added } = request;
     const secret = added && (await passwords.secretOf(added.id, added.password, added.is_token));
     const { name: user } = access.userOf(controller);

@@ -1,4 +1,4 @@
-import type { NodeAnswer } from "../../proto/status.js";
+import { isBrief, type NodeAnswer } from "../../proto/status.js";
 import type { Finding, Severity } from "./api/types.js";
 
 const dayMs = 24 * 3600 * 1000;
@@ -19,11 +19,8 @@ export function expired(node: number): Finding {
 }
 
 export function certificateFindings({ id, status }: NodeAnswer, nowMs: number): Finding[] {
-  const { CertificateExpiresAtMs, CaExpiresAtMs, Insecure, Load } = status;
-  if (CertificateExpiresAtMs === 0) {
-    // Older versions that report no load may not report these fields either.
-    return Insecure || Load === null ? [] : [unreadable(id)];
-  }
+  const { CertificateExpiresAtMs, CaExpiresAtMs, Insecure } = status;
+  if (CertificateExpiresAtMs === 0) return Insecure || isBrief(status) ? [] : [unreadable(id)];
   const isOwn = CertificateExpiresAtMs <= CaExpiresAtMs;
   const days = (Math.min(CertificateExpiresAtMs, CaExpiresAtMs) - nowMs) / dayMs;
   if (days >= 30) return [];

@@ -49,7 +49,7 @@ export function diagnose(nodes: readonly NodeStatus[], nowMs: number): Verdict {
     (best, { status }) => (best === null || status.CommitIndex > best.CommitIndex ? status : best),
     null,
   );
-  // Older versions don't report the voters.
+  // A brief status has no voters.
   const voters = newest?.Voters.length ? newest.Voters : nodes.map(({ id }) => id);
   const reachability = new Reachability(nodes);
   const tolerance = reachability.getFaultTolerance(voters);

@@ -4,12 +4,13 @@
  *
  *     header (64) | blocks: length (4), crc (4), payload | trailer (64)
  *
- * The payloads together are the state as in a snapshot, without its history. Before version 4 they had only the
- * users and the pairs. Each checksum continues the one before it, so that a lost, doubled or moved block is noticed.
+ * The payloads together are the state as in a snapshot, without its history. Each checksum continues the one
+ * before it, so that a lost, doubled or moved block is noticed.
  */
 import type { SnapshotMeta } from "../../raft/core/types.js";
 import { getU32, getU64, putU32, putU64 } from "../../lib/bytes.js";
 import { crc32c } from "../../lib/crc32c.js";
+import { describeUnsupportedFormat, fileFormat } from "../../raft/persister/fileFormat.js";
 import { storageIdBytes } from "../../raft/persister/identity.js";
 
 export const backupHeaderBytes = 64;
@@ -20,8 +21,6 @@ const digestBytes = 32;
 
 const MAGIC = Buffer.from("KVBACKUP", "latin1");
 const END_MAGIC = Buffer.from("KVBKEND\0", "latin1");
-/** The version that this program writes. It reads the older ones, too. */
-const VERSION = 4;
 const REVISION_AT = 52;
 const HEADER_CRC_AT = 60;
 const throughLogFlag = 1;
@@ -65,7 +64,7 @@ export function encodeBackupHeader(header: BackupHeader): Uint8Array {
   const { meta, storageId, throughLog, revision } = header;
   const bytes = new Uint8Array(backupHeaderBytes);
   bytes.set(MAGIC);
-  putU32(bytes, 8, VERSION);
+  putU32(bytes, 8, fileFormat);
   putU32(bytes, 12, maxBlockPayloadBytes);
   bytes.set(storageId, 16);
   putU64(bytes, 32, meta.index);
@@ -85,26 +84,24 @@ export function headerCrc(header: Uint8Array): number {
 export function decodeBackupHeader(
   bytes: Uint8Array,
   file: string,
-): BackupHeader & { readonly version: number } {
+): BackupHeader {
   if (Buffer.compare(bytes.subarray(0, MAGIC.length), MAGIC) !== 0) {
     throw new BackupError("the file is no backup", file, 0, "name one that export has written");
   }
   const isWhole =
     bytes.length === backupHeaderBytes && headerCrc(bytes) === crc32c(bytes, 0, HEADER_CRC_AT);
   if (!isWhole) throw new BackupError("the header has a wrong checksum", file, 0);
-  const version = getU32(bytes, 8);
-  if (version > VERSION) {
-    const explanation = `the backup has version ${version}, this program knows ${VERSION}`;
-    throw new BackupError(explanation, file, 8, "use the version that wrote it, or a later one");
-  }
+  const format = getU32(bytes, 8);
+  if (format !== fileFormat)
+    throw new BackupError("unsupported backup format", file, 8, describeUnsupportedFormat(format));
   const meta = { index: getU64(bytes, 32), term: getU64(bytes, 40) };
-  const revision = version === 1 ? 1 : getU64(bytes, REVISION_AT);
+  const revision = getU64(bytes, REVISION_AT);
   if (![meta.index, meta.term, revision].every((number) => Number.isSafeInteger(number))) {
     throw new BackupError("an index, term or revision is above 2^53", file, 32);
   }
   const storageId = bytes.slice(16, 16 + storageIdBytes);
   const throughLog = (getU32(bytes, 48) & throughLogFlag) !== 0;
-  return { meta, storageId, throughLog, revision, version };
+  return { meta, storageId, throughLog, revision };
 }
 
 /** Fills in the head of a block that has its payload. Returns the checksum. */

@@ -12,12 +12,13 @@ import {
   decodeBackupHeader,
   decodeBackupTrailer,
   headerCrc,
+  type BackupHeader,
   type BackupTrailer,
 } from "./backupFormat.js";
 
 /** Reads a backup, and verifies every byte. */
 export class BackupReader {
-  readonly header: ReturnType<typeof decodeBackupHeader>;
+  readonly header: BackupHeader;
   /** Not verified before `payloads` has come to its end. */
   readonly trailer: BackupTrailer;
   readonly fileBytes: number;

@@ -16,7 +16,7 @@ export interface Damage {
 
 const advices: { readonly [Code in StorageErrorCode]?: string } = {
   FOREIGN: "files of two directories were mixed: put each back where it came from",
-  NEWER_FORMAT: "a newer version wrote this: use that version",
+  UNSUPPORTED_FORMAT: "use the binary that wrote this directory",
   IO: "the disk can't read it: copy what can be read to another disk, and verify the copy",
   UNUSABLE: "check the owner and the mode of the file",
 };

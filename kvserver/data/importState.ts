@@ -5,11 +5,11 @@
 import { MprpcConfig } from "../../config/index.js";
 import { readSettings } from "../settings.js";
 import { listens } from "./listens.js";
-import { firstVersion } from "../../raft/core/clusterVersions.js";
+import { firstVersion, nativeVersion } from "../../raft/core/clusterVersions.js";
 import type { SnapshotMeta } from "../../raft/core/types.js";
 import type { WalPersisterOptions } from "../../raft/persister/walPersister.js";
 import { withFile } from "../../raft/persister/disk/storageFs.js";
-import { encodeHeader, SnapshotFormatError } from "../state/snapshotRecords.js";
+import { SnapshotFormatError } from "../state/snapshotRecords.js";
 import { StateParser } from "../state/stateParser.js";
 import { BackupError, backupHeaderBytes } from "./backupFormat.js";
 import { BackupReader } from "./backupReader.js";
@@ -23,7 +23,7 @@ import {
   type NewDirectory,
 } from "./newDirectory.js";
 import { Progress } from "./progress.js";
-import { firstHistory, withoutHistory } from "./readState.js";
+import { withoutHistory } from "./readState.js";
 import { DataError, type DataWorld } from "./world.js";
 
 export interface ImportCommand {
@@ -45,8 +45,10 @@ export async function importState(command: ImportCommand, world: DataWorld): Pro
     const why = "C++ nodes can't load a snapshot";
     world.writeErr(`mprpc: ${why}, so none can join this cluster\n`);
   }
+  // Without an id: the first leader logs a random one, so that two restores of one backup differ.
+  const mode = kv.commandCodec === "boost" ? {} : { clusterVersion: { ...firstVersion, version: nativeVersion } };
   const beginnings = await moveWhenWritten(targets, (target) =>
-    make(command.file, target, storage, world),
+    make(command.file, target, mode, storage, world),
   );
   for (const [at, { directory }] of targets.entries()) {
     const { index, term } = beginnings[at]!;
@@ -79,6 +81,7 @@ async function othersMustBeStopped(id: number, { nodes }: MprpcConfig): Promise<
 async function make(
   file: string,
   target: NewDirectory,
+  mode: Pick<SnapshotMeta, "clusterVersion">,
   storage: Partial<WalPersisterOptions>,
   world: DataWorld,
 ): Promise<SnapshotMeta> {
@@ -87,7 +90,7 @@ async function make(
   const backup = await BackupReader.open(progress.watch(world.fs), file);
   try {
     const beginning = beginningOf(backup.header.meta, backup.trailer.digest);
-    await writeDirectory(target, beginning, stateOf(backup, file), storage);
+    await writeDirectory(target, { ...beginning, ...mode }, stateOf(backup, file), storage);
     return beginning;
   } finally {
     progress.clear();
@@ -98,7 +101,7 @@ async function make(
 /**
  * The state of the backup, at a revision after all that clients of the old cluster may have seen.
  *
- * The version of the new cluster is 1 at first. Its leader raises it, and so gives the history a new id.
+ * The first entry of the new cluster's log gives the state its version, and the history a new id.
  */
 async function* stateOf(
   backup: BackupReader,
@@ -108,11 +111,10 @@ async function* stateOf(
   const beginning = { clusterVersion: firstVersion, revision, floor: revision };
   let state: Uint8Array[] = [];
   const visitor = withoutHistory(
-    (header) => ({ ...header, history: { ...header.history, ...beginning } }),
+    (header) => ({ ...header, ...beginning }),
     (record) => state.push(record),
   );
   const parser = new StateParser(visitor);
-  if (backup.header.version < 4) parser.push(missingHeaderOf(backup));
   let at = backupHeaderBytes;
   try {
     for await (const payload of backup.payloads()) {
@@ -127,10 +129,4 @@ async function* stateOf(
     throw new BackupError(error.message, file, at);
   }
   yield Buffer.concat(state);
-}
-
-/** The payload of an older backup has only users and pairs, whose times to live count from 0. */
-function missingHeaderOf({ header: { version }, trailer }: BackupReader): Uint8Array {
-  const history = version === 1 ? null : { ...firstHistory, hasAccess: version === 3 };
-  return encodeHeader({ logTimeMs: 0, sessionCount: 0, keyCount: trailer.keys, history });
 }

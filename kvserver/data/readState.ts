@@ -1,5 +1,4 @@
 /** Reads the key-value state in a snapshot file, with only a chunk of it in memory at a time. */
-import { firstVersion } from "../../raft/core/clusterVersions.js";
 import { damaged } from "../../raft/persister/disk/storageError.js";
 import type { StorageFs } from "../../raft/persister/disk/storageFs.js";
 import type { SnapshotReport } from "../../raft/persister/inspection.js";
@@ -12,7 +11,6 @@ import {
   encodeSession,
   encodeVersion,
   SnapshotFormatError,
-  type HistoryHeader,
   type SnapshotHeader,
 } from "../state/snapshotRecords.js";
 import { StateParser, type StateVisitor } from "../state/stateParser.js";
@@ -59,35 +57,18 @@ export async function readState(
   }
 }
 
-/** The header of a state in format 2 or 3. */
-type FullHeader = SnapshotHeader & { readonly history: HistoryHeader };
-
-/** What a state in format 1 has instead of a `HistoryHeader`. */
-export const firstHistory: HistoryHeader = {
-  hasAccess: false,
-  clusterVersion: firstVersion,
-  revision: 1,
-  floor: 1,
-  leaseCount: 0,
-  changeCount: 0,
-};
-
 /**
- * A visitor that encodes the state again, in format 2 or 3, and leaves out the changes of the history.
+ * A visitor that encodes the state again, and leaves out the changes of the history.
  * @param begin gets the header, and returns the one to write.
  * @param write gets each record, and may keep it.
  */
 export function withoutHistory(
-  begin: (header: FullHeader) => FullHeader,
+  begin: (header: SnapshotHeader) => SnapshotHeader,
   write: (record: Uint8Array) => void,
 ): StateVisitor {
   const order = new KeyOrder();
   return {
-    header(header) {
-      const old = header.history ?? firstHistory;
-      const history = { ...old, floor: old.revision, changeCount: 0 };
-      write(encodeHeader(begin({ ...header, history })));
-    },
+    header: (header) => write(encodeHeader(begin({ ...header, floor: header.revision, changeCount: 0 }))),
     access: (record) => write(encodeAccessRecord(record)),
     lease: (lease) => write(encodeLease(lease)),
     session: (session) => write(encodeSession(session)),

@@ -16,9 +16,7 @@ import { formatTable } from "../../lib/table.js";
 import {
   decodeHeader,
   encodeHeader,
-  formatOf,
   headerBytes,
-  historyHeaderBytes,
 } from "../state/snapshotRecords.js";
 import { captureState } from "../state/stateSnapshot.js";
 import { inspectAll, membersAfter, whileLocked } from "./directory.js";
@@ -201,11 +199,7 @@ function* withLaterRevision(state: Iterable<Uint8Array>): Generator<Uint8Array> 
 
 /** @param state begins with the header. */
 function raiseRevision(state: Uint8Array): void {
-  // Format 1 has no revision.
-  if (formatOf(state) === 1) return;
-  const bytes = state.subarray(0, headerBytes + historyHeaderBytes);
-  const header = decodeHeader(bytes);
-  const history = header.history!;
-  const revision = revisionAfter(history.revision);
-  bytes.set(encodeHeader({ ...header, history: { ...history, revision, floor: revision } }));
+  const header = decodeHeader(state.subarray(0, headerBytes));
+  const revision = revisionAfter(header.revision);
+  state.set(encodeHeader({ ...header, revision, floor: revision }));
 }

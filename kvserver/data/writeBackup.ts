@@ -60,7 +60,7 @@ async function write(
     let keys = 0;
     const visitor = withoutHistory(
       (header) => {
-        writer.begin({ meta, storageId, throughLog, revision: header.history.revision });
+        writer.begin({ meta, storageId, throughLog, revision: header.revision });
         keys = header.keyCount;
         return header;
       },

@@ -1,4 +1,4 @@
-import { endOfKeys, type Range } from "../../proto/keyValue.js";
+import { endOfKeys } from "../../proto/keyValue.js";
 import type { StreamOutput, StreamSource } from "../../rpc/api/service.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
@@ -154,8 +154,8 @@ export class WatchStream implements StreamSource, WatchOwner {
     const id = request.watch_id === 0n ? this.#newId() : request.watch_id;
     let watch: Watch;
     try {
-      if (request.start_revision === 1n && (await this.#wasEmpty(range)))
-        request.start_revision = 2n;
+      // Revision 1 is the empty store.
+      if (request.start_revision === 1n) request.start_revision = 2n;
       if (this.#isBehind(request))
         await this.#store.catchUp(this.#controller, watchLimits.maxBeginMs);
       if (this.#hasEnded) return;
@@ -169,16 +169,6 @@ export class WatchStream implements StreamSource, WatchOwner {
     this.#watches.set(id, watch);
     this.#answer({ header: this.#store.header(), watch_id: id, created: true });
     watch.start();
-  }
-
-  /**
-   * Whether the range had no keys at revision 1. Then a watch from there is the same as one from revision 2, the first
-   * that has changes. Only clusters that are older than revisions had keys then.
-   */
-  async #wasEmpty(range: Range): Promise<boolean> {
-    const request = { reads: [{ ...range, keysOnly: true, limit: 1 }], revision: 1, stale: true };
-    const reply = await this.#store.read(request, this.#controller).catch(() => null);
-    return reply?.results[0]!.entries.length === 0;
   }
 
   /** Whether this node may lack changes that a watch must not miss, or does not need. */

@@ -1,5 +1,6 @@
 import { Cluster, type mprpc } from "../../proto/index.js";
-import { membersBusy, versionWithMembers } from "../../raft/core/leader.js";
+import { nativeVersion } from "../../raft/core/clusterVersions.js";
+import { membersBusy } from "../../raft/core/leader.js";
 import {
   encodeMembers,
   votersOf,
@@ -188,6 +189,6 @@ function refused(why: string): RpcError {
  */
 function isSettled({ members, committedMembers, knownVersion, hasSettledLeader }: Raft): boolean {
   if (!hasSettledLeader) return false;
-  if (members.index === 0) return knownVersion < versionWithMembers;
+  if (members.index === 0) return knownVersion < nativeVersion;
   return members.oldVoters.length === 0 && members.index === committedMembers.index;
 }

@@ -1,7 +1,7 @@
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ConfigError, formatAddress, type Logger } from "../../config/index.js";
-import { versionWithAllKinds } from "../../proto/keyValue.js";
+import { nativeVersion } from "../../raft/core/clusterVersions.js";
 import { WalPersister } from "../../raft/persister/walPersister.js";
 import type { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { complaintsOfCalls } from "../../raft/transport/complaints.js";
@@ -70,11 +70,8 @@ export interface NodeConfig {
   readonly connect?: (node: number, options: RaftRpcUtilOptions) => RaftPeer;
 }
 
-/**
- * The newest version of the cluster that this program knows: see `RaftConfig.knownVersion`. A new kind of operation
- * raises it by its `since`, and any other change of what replicas do needs a higher number here.
- */
-export const knownVersion = Math.max(7, versionWithAllKinds);
+/** The newest cluster version that this binary supports. docs/upgrading.md says when to increase it. */
+export const knownVersion: number = nativeVersion;
 /** A leader that stops waits at most this long for another node to take over. */
 const maxHandoverMs = 500;
 /** C++ nodes send all entries that a follower lacks in one request. */

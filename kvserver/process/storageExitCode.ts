@@ -39,7 +39,7 @@ const ofCode: Readonly<Record<StorageErrorCode, number>> = {
   CORRUPT: exitCodes.damaged,
   MISSING: exitCodes.damaged,
   FOREIGN: exitCodes.damaged,
-  NEWER_FORMAT: exitCodes.damaged,
+  UNSUPPORTED_FORMAT: exitCodes.damaged,
   DISK_FULL: exitCodes.diskFull,
   IO: exitCodes.diskFailed,
   CLOSED: exitCodes.broken,

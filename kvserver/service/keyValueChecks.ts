@@ -11,7 +11,6 @@ import {
   operationKinds,
   Relation,
   Target,
-  versionWithAllKinds,
   type Compare,
   type KeepAliveRequest,
   type KvOperation,
@@ -34,16 +33,6 @@ export function checkWrite(request: WriteRequest, maxKeyBytes: number): string |
     checkOperations("operations", operations, maxKeyBytes) ??
     checkOperations("otherwise", otherwise, maxKeyBytes)
   );
-}
-
-/** Whether all nodes of a cluster of this version know the operations of a request that has passed `checkWrite`. */
-export function checkVersion(request: WriteRequest, clusterVersion: number): string | null {
-  if (clusterVersion >= versionWithAllKinds) return null;
-  const tooNew = [...request.operations, ...request.otherwise]
-    .map(({ kind }) => operationKinds[kind])
-    .find(({ since = 0 }) => since > clusterVersion);
-  if (tooNew === undefined) return null;
-  return `there is no ${tooNew.name} until all nodes of the cluster have been updated`;
 }
 
 export function checkRead(request: ReadRequest, maxKeyBytes: number): string | null {

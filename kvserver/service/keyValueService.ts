@@ -17,6 +17,7 @@ import {
   type KvReplyInit,
   type ReceivedWrite,
 } from "../../proto/keyValueCodecs.js";
+import { nativeVersion } from "../../raft/core/clusterVersions.js";
 import {
   withMethods,
   type MethodDescriptor,
@@ -38,7 +39,6 @@ import type { KeepAlives } from "./keepAlives.js";
 import {
   checkKeepAlive,
   checkRead,
-  checkVersion,
   checkWatch,
   checkWrite,
 } from "./keyValueChecks.js";
@@ -51,7 +51,7 @@ export interface KeyValueServiceConfig extends ServiceParts {
   readonly slicedReads: SlicedReads;
   readonly keepAlives: KeepAlives;
   readonly watches: WatchHub;
-  /** Logs a put or append in the form that nodes of the cluster's version 1 know. */
+  /** Logs a put or append as an `Op`, for the C++-compatible mode. */
   readonly writeOp: (op: Op, write: PendingWrite) => void;
 }
 
@@ -128,9 +128,7 @@ export class KeyValueService implements RpcService {
     if (refusal !== null) return refuse(controller, done, refusal.status, refusal.text);
     this.#config.busyKeys.add("writes", request.operations);
     const write = new PendingTransaction(controller, done, this.#answerTo(request, controller));
-    if (raft.clusterVersion < 2) return this.#writeOp(request, write);
-    const tooNew = checkVersion(request, raft.clusterVersion);
-    if (tooNew !== null) return write.refuse(RpcStatus.FAILED_PRECONDITION, tooNew);
+    if (raft.clusterVersion < nativeVersion) return this.#writeOp(request, write);
     const { clientId, requestId, firstUnfinished } = request;
     const known = state.machine.sessions.lookup(clientId, requestId, firstUnfinished);
     if (known !== null) return write.applied(known);
@@ -159,16 +157,13 @@ export class KeyValueService implements RpcService {
     };
   }
 
-  /** Nodes of the cluster's version 1 know no transactions. */
+  /** A C++-compatible log has no transactions. */
   #writeOp(request: WriteRequest, write: PendingWrite): void {
-    const { options, clock, writeOp } = this.#config;
+    const { clock, writeOp } = this.#config;
     const op = opOf(request, clock.timeMs);
     if (op !== null) return writeOp(op, write);
-    const when =
-      options.commandCodec === "boost"
-        ? "a cluster with C++ nodes (commandCodec=boost) takes"
-        : "until all nodes of the cluster have been updated, it takes";
-    const text = `${when} only single puts and appends, without leases and times to live`;
+    const text =
+      "a cluster in C++-compatible mode (a node has commandCodec=boost) accepts only single puts and appends, without leases or TTLs";
     write.refuse(RpcStatus.FAILED_PRECONDITION, text);
   }
 
@@ -181,11 +176,10 @@ export class KeyValueService implements RpcService {
     if (wrong !== null) return refuse(controller, done, RpcStatus.INVALID_ARGUMENT, wrong);
     // The state is empty until the first entry, also while a snapshot is being installed.
     if (request.stale) return state.whenApplied(1, () => this.#read(request, controller, done));
-    // What a node has applied of the past never changes, so this needs no other node. But until the store counts
-    // revisions, all changes belong to revision 1, and this node may lack some of them.
+    // What a node has applied of the past never changes, so this needs no other node.
     const { revision } = request;
-    const { data, countsRevisions } = state.machine;
-    const isPast = revision > 0 && revision <= data.revision && countsRevisions;
+    const { data } = state.machine;
+    const isPast = revision > 0 && revision <= data.revision;
     if (isPast && (isForAnyNode || raft.getState().isLeader))
       return this.#read(request, controller, done);
     if (isForAnyNode) {
@@ -242,8 +236,7 @@ export class KeyValueService implements RpcService {
     const answer = (results: ByteWriter | null): void => {
       if (results === null) return done(replyOf(Outcome.revisionGone, machine.data.floor));
       access.replied(results.length, controller);
-      // Before the cluster's version 2 there are no watches, and the id is to come.
-      const history = machine.countsRevisions ? machine.clusterVersion.id : noBytes;
+      const history = machine.isNative ? machine.clusterVersion.id : noBytes;
       done({ outcome: Outcome.ok, revision, results, history } satisfies KvReplyInit);
     };
     // One key takes less time than measuring how long it takes.

@@ -1,8 +1,6 @@
+import { nativeVersion } from "../../raft/core/clusterVersions.js";
 import type { Raft } from "../../raft/raft.js";
 import type { AppliedState } from "./appliedState.js";
-
-/** From this version of the cluster on, every node checks the rights of users. */
-export const versionWithUsers = 3;
 
 /**
  * A new leader has all committed entries in its log, but may not have applied the last change of users yet. So
@@ -28,7 +26,7 @@ export class NewLeader {
   isReady(term: number): boolean {
     if (term !== this.#term) {
       this.#term = term;
-      const hasUsers = this.#raft.knownVersion >= versionWithUsers;
+      const hasUsers = this.#raft.knownVersion >= nativeVersion;
       this.#index = hasUsers ? this.#raft.status().lastLogIndex : 0;
     }
     return this.#state.lastApplied >= this.#index;

@@ -2,6 +2,7 @@ import type { Environment } from "../../lib/environment.js";
 import type { Logger } from "../../lib/logger.js";
 import { noBytes } from "../../lib/bytes.js";
 import { MaintenanceMethods, type mprpc } from "../../proto/index.js";
+import { nativeVersion } from "../../raft/core/clusterVersions.js";
 import { votersOf } from "../../raft/core/members.js";
 import type { Raft } from "../../raft/raft.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
@@ -31,8 +32,6 @@ export interface StateChecksConfig {
   readonly everyMs: number;
 }
 
-/** From this version of the cluster on, every node understands a Check. */
-const versionWithChecks = 5;
 /** Hashes that a node keeps. A follower that is further behind is compared when it applies the results. */
 const hashesKept = 64;
 
@@ -140,7 +139,7 @@ export class StateChecks {
   #look(): void {
     this.#lookLater();
     const { raft, state } = this.#config;
-    if (raft.clusterVersion < versionWithChecks || this.#proposed > state.lastApplied) return;
+    if (raft.clusterVersion < nativeVersion || this.#proposed > state.lastApplied) return;
     const voters = votersOf(raft.committedMembers);
     const isDone = this.#last === null || this.#last.index === this.#agreedIndex;
     if (voters.length < 2 || (isDone && !this.#hasMore())) return;

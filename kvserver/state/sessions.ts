@@ -136,7 +136,7 @@ export class Sessions {
     if (later?.span === 0) table.setLaterOutcomes(slot, null);
   }
 
-  /** Call this after `record`, once all replicas have this limit. */
+  /** Call this after `record`. */
   dropExcess(): void {
     const { maxSessionOutcomes, maxSessionDropsPerCommand } = this.#limits;
     for (let drops = 0; drops < maxSessionDropsPerCommand; drops++) {

@@ -1,8 +1,9 @@
-/** The records of a snapshot. `stateSnapshot.ts` describes the format, `snapshotFormat1.ts` the older one. */
+/** The records of a snapshot. `stateSnapshot.ts` describes the format. */
 import { getU32, joinHalves, putU32 } from "../../lib/bytes.js";
 import { replicated } from "../../proto/limits.js";
 import { clusterIdBytes } from "../../raft/core/clusterVersions.js";
 import type { ClusterVersion } from "../../raft/core/index.js";
+import { describeUnsupportedFormat, fileFormat } from "../../raft/persister/fileFormat.js";
 import { freshBytes } from "../store/freshBytes.js";
 import type { Version } from "../store/versionedStore.js";
 import type { AccessRecord } from "./accessRecord.js";
@@ -19,13 +20,7 @@ export interface SnapshotHeader {
   readonly logTimeMs: number;
   readonly sessionCount: number;
   readonly keyCount: number;
-  /** Null in format 1. */
-  readonly history: HistoryHeader | null;
-}
-
-/** What format 1 does not have. */
-export interface HistoryHeader {
-  /** The users and roles come first. Only format 3 has them. */
+  /** Whether a record with the users and roles follows the header. */
   readonly hasAccess: boolean;
   readonly clusterVersion: ClusterVersion;
   readonly revision: number;
@@ -43,8 +38,7 @@ export interface VersionRecord extends Omit<Version, "lease"> {
   readonly reference: number;
 }
 
-export const headerBytes = 40;
-export const historyHeaderBytes = 56;
+export const headerBytes = 96;
 export const accessHeadBytes = 16;
 export const leaseBytes = 40;
 export const sessionHeadBytes = 28;
@@ -54,60 +48,47 @@ const magic = new TextEncoder().encode("KVSTATE\n");
 const two32 = 2 ** 32;
 
 export function encodeHeader(header: SnapshotHeader): Uint8Array {
-  const { history } = header;
-  const bytes = new Uint8Array(headerBytes + (history === null ? 0 : historyHeaderBytes));
+  const bytes = new Uint8Array(headerBytes);
   bytes.set(magic);
-  putU32(bytes, 8, history === null ? 1 : history.hasAccess ? 3 : 2);
+  putU32(bytes, 8, fileFormat);
+  putU32(bytes, 12, header.hasAccess ? 1 : 0);
   setInt64(bytes, 16, header.logTimeMs);
   setInt64(bytes, 24, header.sessionCount);
   setInt64(bytes, 32, header.keyCount);
-  if (history !== null) writeHistoryHeader(bytes, history);
+  bytes.set(header.clusterVersion.id, 40);
+  setInt64(bytes, 56, header.clusterVersion.version);
+  setInt64(bytes, 64, header.revision);
+  setInt64(bytes, 72, header.floor);
+  setInt64(bytes, 80, header.leaseCount);
+  setInt64(bytes, 88, header.changeCount);
   return bytes;
 }
 
-/** The format of the snapshot that begins with these bytes. */
-export function formatOf(header: Uint8Array): 1 | 2 | 3 {
-  if (Buffer.compare(header.subarray(0, magic.length), magic) !== 0)
-    throw new SnapshotFormatError("this is not a snapshot of a key-value state");
-  const format = getU32(header, 8);
-  if (format === 1 || format === 2 || format === 3) return format;
-  throw new SnapshotFormatError(
-    `the snapshot has format ${format}; this program reads the formats 1 to 3`,
-  );
-}
-
-/** Reads a whole header, with the part that format 1 does not have. */
+/** @throws SnapshotFormatError */
 export function decodeHeader(bytes: Uint8Array): SnapshotHeader {
-  const sessionCount = getInt64(bytes, 24);
-  const keyCount = getInt64(bytes, 32);
+  if (Buffer.compare(bytes.subarray(0, magic.length), magic) !== 0)
+    throw new SnapshotFormatError("this is not a snapshot of a key-value state");
+  const format = getU32(bytes, 8);
+  if (format !== fileFormat) throw new SnapshotFormatError(describeUnsupportedFormat(format));
+  const id = Uint8Array.from(bytes.subarray(40, 40 + clusterIdBytes));
+  const header = {
+    hasAccess: getU32(bytes, 12) === 1,
+    logTimeMs: getInt64(bytes, 16),
+    sessionCount: getInt64(bytes, 24),
+    keyCount: getInt64(bytes, 32),
+    clusterVersion: { version: getInt64(bytes, 56), id },
+    revision: getInt64(bytes, 64),
+    floor: getInt64(bytes, 72),
+    leaseCount: getInt64(bytes, 80),
+    changeCount: getInt64(bytes, 88),
+  };
+  const { sessionCount, floor } = header;
   check(sessionCount >= 0 && sessionCount <= replicated.maxSessions, "its count of sessions");
-  check(keyCount >= 0, "its count of keys");
-  const history = bytes.length === headerBytes ? null : readHistoryHeader(bytes);
-  return { logTimeMs: getInt64(bytes, 16), sessionCount, keyCount, history };
-}
-
-function writeHistoryHeader(into: Uint8Array, history: HistoryHeader): void {
-  const { clusterVersion } = history;
-  into.set(clusterVersion.id, headerBytes);
-  setInt64(into, headerBytes + 16, clusterVersion.version);
-  setInt64(into, headerBytes + 24, history.revision);
-  setInt64(into, headerBytes + 32, history.floor);
-  setInt64(into, headerBytes + 40, history.leaseCount);
-  setInt64(into, headerBytes + 48, history.changeCount);
-}
-
-function readHistoryHeader(bytes: Uint8Array): HistoryHeader {
-  const id = bytes.slice(headerBytes, headerBytes + clusterIdBytes);
-  const version = getInt64(bytes, headerBytes + 16);
-  const revision = getInt64(bytes, headerBytes + 24);
-  const floor = getInt64(bytes, headerBytes + 32);
-  const leaseCount = getInt64(bytes, headerBytes + 40);
-  const changeCount = getInt64(bytes, headerBytes + 48);
-  check(version > 0, "the cluster's version");
-  check(floor > 0 && revision >= floor, "its revision");
-  check(leaseCount >= 0 && changeCount >= 0, "a count");
-  const hasAccess = formatOf(bytes) === 3;
-  return { hasAccess, clusterVersion: { version, id }, revision, floor, leaseCount, changeCount };
+  check(header.keyCount >= 0, "its count of keys");
+  check(header.clusterVersion.version > 0, "the cluster's version");
+  check(floor > 0 && header.revision >= floor, "its revision");
+  check(header.leaseCount >= 0 && header.changeCount >= 0, "a count");
+  return header;
 }
 
 // --- users and roles
@@ -176,7 +157,7 @@ export function encodeSession(session: SessionRecord): Uint8Array {
 export function sessionBodyBytes(bytes: Uint8Array, at: number): number {
   const idBytes = getU32(bytes, at);
   const outcomes = getU32(bytes, at + 4);
-  checkClientId(idBytes);
+  check(idBytes > 0 && idBytes <= replicated.maxSessionNameBytes, "a client id's length");
   check(outcomes <= replicated.maxSessionWindow, "a session's count of requests");
   return idBytes + 8 * outcomes;
 }
@@ -241,21 +222,17 @@ export function readVersion(bytes: Uint8Array, at: number): VersionRecord {
 
 // --- numbers
 
-export function checkClientId(bytes: number): void {
-  check(bytes > 0 && bytes <= replicated.maxSessionNameBytes, "a client id's length");
-}
-
 export function check(holds: boolean, what: string): void {
   if (!holds) throw new SnapshotFormatError(`the snapshot is damaged: ${what} is out of range`);
 }
 
-export function setInt64(bytes: Uint8Array, at: number, value: number): void {
+function setInt64(bytes: Uint8Array, at: number, value: number): void {
   const high = Math.floor(value / two32);
   putU32(bytes, at, value - high * two32);
   putU32(bytes, at + 4, high);
 }
 
-export function getInt64(bytes: Uint8Array, at: number): number {
+function getInt64(bytes: Uint8Array, at: number): number {
   const value = joinHalves(getU32(bytes, at + 4) | 0, getU32(bytes, at));
   check(Number.isSafeInteger(value), "a number");
   return value;

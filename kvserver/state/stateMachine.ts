@@ -1,6 +1,6 @@
 import { Outcome, type WriteRequest } from "../../proto/keyValue.js";
 import { applyWrite, type Write } from "../../proto/operations.js";
-import { firstVersion } from "../../raft/core/clusterVersions.js";
+import { firstVersion, nativeVersion } from "../../raft/core/clusterVersions.js";
 import type { ClusterVersion } from "../../raft/core/index.js";
 import { CppLeaderOps, isFromCppLeader } from "../cpp/cppLeaderOps.js";
 import { toSessionRequestId } from "../cpp/incarnations.js";
@@ -48,6 +48,10 @@ export class KvStateMachine {
   #clusterVersion = firstVersion;
   #hasSkipped = false;
 
+  constructor() {
+    this.data.countRevisions();
+  }
+
   get keyCount(): number {
     return this.data.size;
   }
@@ -80,15 +84,14 @@ export class KvStateMachine {
     return this.#clusterVersion;
   }
 
-  /** False until the cluster has version 2. Until then, all changes belong to revision 1. */
-  get countsRevisions(): boolean {
-    return this.#clusterVersion.version > 1;
+  /** False in C++-compatible mode, in which the history has no id. */
+  get isNative(): boolean {
+    return this.#clusterVersion.version >= nativeVersion;
   }
 
   /** Applies an entry that raises the version. */
   raiseVersion(clusterVersion: ClusterVersion): void {
     this.#clusterVersion = clusterVersion;
-    if (this.countsRevisions) this.data.countRevisions();
   }
 
   /**
@@ -176,8 +179,7 @@ export class KvStateMachine {
     const revision = this.data.commit();
     const packed = packOutcome(outcome, revision, revision > before);
     this.sessions.record(packed);
-    // Nodes of version 1 don't know this limit.
-    if (this.#clusterVersion.version > 1) this.sessions.dropExcess();
+    this.sessions.dropExcess();
     return packed;
   }
 

@@ -4,22 +4,13 @@ import type { AccessRecord } from "./accessRecord.js";
 import type { SharedLease } from "./sharedLeases.js";
 import type { SessionRecord } from "./sessionTable.js";
 import {
-  decodeSession1,
-  pairHeadBytes1,
-  readPair1,
-  sessionBodyBytes1,
-  sessionHeadBytes1,
-} from "./snapshotFormat1.js";
-import {
   accessBodyBytes,
   accessHeadBytes,
   decodeAccessRecord,
   decodeHeader,
   decodeLease,
   decodeSession,
-  formatOf,
   headerBytes,
-  historyHeaderBytes,
   leaseBytes,
   readVersion,
   sessionBodyBytes,
@@ -75,7 +66,7 @@ export class StateParser {
       {
         left: 1,
         headBytes: headerBytes,
-        bodyBytes: (bytes) => (formatOf(bytes) === 1 ? 0 : historyHeaderBytes),
+        bodyBytes: () => 0,
         take: (bytes, at, end) => this.#begin(decodeHeader(bytes.subarray(at, end))),
       },
     ];
@@ -127,18 +118,14 @@ export class StateParser {
   }
 
   #begin(header: SnapshotHeader): void {
-    const { sessionCount, keyCount, history } = header;
+    const { sessionCount, keyCount } = header;
     this.#visitor.header(header);
-    if (history === null) {
-      this.#sections = [this.#pairs1(keyCount), this.#sessions1(sessionCount)];
-      return;
-    }
     this.#sections = [
       this.#versions(keyCount, (pair) => this.#visitor.pair(pair)),
-      this.#versions(history.changeCount, (change) => this.#visitor.change(change)),
+      this.#versions(header.changeCount, (change) => this.#visitor.change(change)),
       this.#sessions(sessionCount),
-      this.#leases(history.leaseCount),
-      this.#access(history.hasAccess ? 1 : 0),
+      this.#leases(header.leaseCount),
+      this.#access(header.hasAccess ? 1 : 0),
     ];
   }
 
@@ -175,24 +162,6 @@ export class StateParser {
       headBytes: versionHeadBytes,
       bodyBytes: versionBodyBytes,
       take: (bytes, at) => visit(readVersion(bytes, at)),
-    };
-  }
-
-  #sessions1(left: number): Section {
-    return {
-      left,
-      headBytes: sessionHeadBytes1,
-      bodyBytes: sessionBodyBytes1,
-      take: (bytes, at, end) => this.#visitor.session(decodeSession1(bytes.subarray(at, end))),
-    };
-  }
-
-  #pairs1(left: number): Section {
-    return {
-      left,
-      headBytes: pairHeadBytes1,
-      bodyBytes: versionBodyBytes,
-      take: (bytes, at) => this.#visitor.pair(readPair1(bytes, at)),
     };
   }
 }

@@ -44,12 +44,11 @@ export async function restoreState(
   return machine;
 }
 
-function begin(machine: KvStateMachine, { logTimeMs, history }: SnapshotHeader): void {
+function begin(machine: KvStateMachine, header: SnapshotHeader): void {
   // Before there are sessions: this call drops idle ones, which other replicas may still have.
-  machine.sessions.advanceClock(logTimeMs);
-  if (history === null) return;
-  machine.data.restoreHistory(history.floor, history.revision);
-  machine.raiseVersion(history.clusterVersion);
+  machine.sessions.advanceClock(header.logTimeMs);
+  machine.data.restoreHistory(header.floor, header.revision);
+  machine.raiseVersion(header.clusterVersion);
 }
 
 function changeOf({ reference, ...before }: VersionRecord): Change {

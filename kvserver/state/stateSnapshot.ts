@@ -2,11 +2,12 @@
  * The state as bytes: the content of a snapshot file, and what a leader streams to a follower. The
  * persister adds a checksum.
  *
- * All numbers are little-endian; an i64 is always a safe integer. Format 2:
+ * All numbers are little-endian; an i64 is always a safe integer.
  *
- *     header    magic "KVSTATE\n" | u32 format = 2 | u32 0 | i64 log time in ms | i64 sessions | i64 keys
- *               | 16 bytes id of the history | i64 cluster version | i64 revision | i64 floor
- *               | i64 leases | i64 changes
+ *     header    magic "KVSTATE\n" | u32 format | u32 1 with an access record, else 0 | i64 log time in ms
+ *               | i64 sessions | i64 keys | 16 bytes id of the history | i64 cluster version | i64 revision
+ *               | i64 floor | i64 leases | i64 changes
+ *     access    i64 revision | u32 bytes of the document | u32 0 | document
  *     lease     u32 bytes of the id | u32 0 | 16 bytes id | i64 time to live in ms | i64 deadline in ms
  *     session   u32 bytes of the client id | u32 count of outcomes | u32 1 if opened, else 0
  *               | i64 floor | i64 last active in ms | client id | i64 each: outcome (see packedOutcome.ts)
@@ -14,15 +15,8 @@
  *               | i64 version | i64 revision of the change | key | value
  *     pair      as a change, with a lease instead of the revision of the change
  *
- * Format 3 is written once there were users. It is format 2 with one more record, right after the header:
- *
- *     access    i64 revision | u32 bytes of the document | u32 0 | document
- *
  * A change holds the version that it replaced; its version is 0 when there was none, and the revision of a
  * deletion is negative. `VersionRecord.reference` explains the lease.
- *
- * Format 1 has only the first 40 bytes of the header, and sessions and pairs as in `snapshotFormat1.ts`. It
- * is written as long as the store does not count revisions: nodes of older versions read no other.
  *
  * Leases come in the order in which they were granted, sessions least recently active first, changes in
  * their order and pairs in the order of the keys, so equal states give equal bytes.
@@ -34,7 +28,6 @@ import type { Change, Cursor, StoreCapture, Version } from "../store/versionedSt
 import type { AccessRecord } from "./accessRecord.js";
 import type { LeasesCapture } from "./leases.js";
 import type { SessionRecord } from "./sessionTable.js";
-import { encodeSession1, pairHeadBytes1, writePairHead1 } from "./snapshotFormat1.js";
 import {
   encodeAccessRecord,
   encodeHeader,
@@ -83,7 +76,6 @@ export function snapshotBytes(machine: KvStateMachine, withHistory = true): numb
 
 export class StateCapture implements Iterable<Uint8Array> {
   readonly #header: Uint8Array;
-  readonly #isFormat1: boolean;
   readonly #access: AccessRecord;
   readonly #leases: LeasesCapture;
   readonly #sessions: Iterable<SessionRecord>;
@@ -98,11 +90,8 @@ export class StateCapture implements Iterable<Uint8Array> {
     this.#sessions = machine.sessions.capture();
     const { revision, floor, changeCount, pairCount: keyCount } = this.#data;
     const hasAccess = this.#access.revision > 0;
-    this.#isFormat1 = clusterVersion.version === 1 && revision === 1 && !hasAccess;
     const leaseCount = this.#leases.sharedCount;
-    const history = { hasAccess, clusterVersion, revision, floor, leaseCount, changeCount };
-    const common = { logTimeMs, sessionCount, keyCount };
-    this.#header = encodeHeader({ ...common, history: this.#isFormat1 ? null : history });
+    this.#header = encodeHeader({ logTimeMs, sessionCount, keyCount, hasAccess, clusterVersion, revision, floor, leaseCount, changeCount });
   }
 
   /**
@@ -111,12 +100,11 @@ export class StateCapture implements Iterable<Uint8Array> {
    */
   *[Symbol.iterator](): Generator<Uint8Array, void, undefined> {
     try {
-      const chunk = new ChunkBuffer(this.#isFormat1);
+      const chunk = new ChunkBuffer();
       chunk.write(this.#header);
       if (this.#access.revision > 0) yield* records([this.#access], encodeAccessRecord, chunk);
-      if (!this.#isFormat1) yield* records(this.#leases.shared, encodeLease, chunk);
-      const encode = this.#isFormat1 ? encodeSession1 : encodeSession;
-      yield* records(this.#sessions, encode, chunk);
+      yield* records(this.#leases.shared, encodeLease, chunk);
+      yield* records(this.#sessions, encodeSession, chunk);
       yield* versions(this.#data.changes, recordOfChange, chunk);
       yield* versions(this.#data.pairs, (pair) => this.#recordOfPair(pair), chunk);
       yield chunk.take();
@@ -212,17 +200,10 @@ function* unchangingBytes(
 
 /** Gathers records into chunks of `chunkBytes`. */
 class ChunkBuffer {
-  readonly #isFormat1: boolean;
-  readonly #headBytes: number;
   #bytes = allocateBytes(chunkBytes);
   /** The last chunk, which is still being read while the next one is filled. */
   #spare = allocateBytes(chunkBytes);
   #used = 0;
-
-  constructor(isFormat1: boolean) {
-    this.#isFormat1 = isFormat1;
-    this.#headBytes = isFormat1 ? pairHeadBytes1 : versionHeadBytes;
-  }
 
   get room(): number {
     return chunkBytes - this.#used;
@@ -234,19 +215,19 @@ class ChunkBuffer {
   }
 
   hasRoomFor({ key, value }: VersionRecord): boolean {
-    return this.#headBytes + key.length + value.length <= this.room;
+    return versionHeadBytes + key.length + value.length <= this.room;
   }
 
   writeVersion(record: VersionRecord): void {
-    this.#writeHead(this.#bytes, this.#used, record);
-    this.#used += this.#headBytes;
+    writeVersionHead(this.#bytes, this.#used, record);
+    this.#used += versionHeadBytes;
     this.write(record.key);
     this.write(record.value);
   }
 
   headOf(record: VersionRecord): Uint8Array {
-    const head = new Uint8Array(this.#headBytes);
-    this.#writeHead(head, 0, record);
+    const head = new Uint8Array(versionHeadBytes);
+    writeVersionHead(head, 0, record);
     return head;
   }
 
@@ -258,10 +239,5 @@ class ChunkBuffer {
     this.#spare = full;
     this.#used = 0;
     return chunk;
-  }
-
-  #writeHead(into: Uint8Array, at: number, record: VersionRecord): void {
-    if (this.#isFormat1) writePairHead1(into, at, record);
-    else writeVersionHead(into, at, record);
   }
 }

@@ -23,11 +23,7 @@ export interface WritableState {
   readonly data: VersionedStore;
   readonly leases: Leases;
   readonly logTimeMs: number;
-  readonly clusterVersion: { readonly version: number };
 }
-
-/** Before this version of the cluster, an Add rounded a value beyond 2^53 if the sum was below that. */
-const versionWithExactAdd = 7;
 
 const noLeases: readonly number[] = [];
 const decimalInteger = /^(0|-?[1-9][0-9]{0,15})$/;
@@ -148,8 +144,7 @@ export class Transactions {
   }
 
   #canAdd(stored: number, amount: number): boolean {
-    const mayRound = this.#state.clusterVersion.version < versionWithExactAdd;
-    return Number.isSafeInteger(stored + amount) && (mayRound || Number.isSafeInteger(stored));
+    return Number.isSafeInteger(stored + amount) && Number.isSafeInteger(stored);
   }
 
   /** The number of the lease that the key will belong to after the operation, unless that is a new one. */

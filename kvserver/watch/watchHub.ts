@@ -42,7 +42,7 @@ export interface WatchHubConfig {
       readonly data: Pick<VersionedStore, "revision" | "floor" | "changesFloor" | "changes">;
       readonly leases: WatchedState["leases"];
       readonly clusterVersion: ClusterVersion;
-      readonly countsRevisions: boolean;
+      readonly isNative: boolean;
       readonly access: AccessRecord;
     };
     /** 0 while a snapshot is being installed. */
@@ -210,11 +210,11 @@ export class WatchHub implements WatcherOwner {
   /** Begins a watch if that is possible now. */
   #begin(watcher: Watcher): void {
     if (!this.#canRead || !hasLeader(this.#raft)) return;
-    const { data, clusterVersion, countsRevisions } = this.#state.machine;
+    const { data, clusterVersion, isNative } = this.#state.machine;
     const { from, history } = watcher.request;
     if (from === 0 && !this.#reads.hasCaughtUp) return this.#awaitLog();
     const isOtherHistory = history.length > 0 && !equalBytes(history, clusterVersion.id);
-    if (!countsRevisions || (from > data.revision + 1 && !isOtherHistory)) return;
+    if (!isNative || (from > data.revision + 1 && !isOtherHistory)) return;
     this.#waiting.delete(watcher);
     this.#distribute();
     const reached = from === 0 ? this.#revision : from - 1;
@@ -407,10 +407,10 @@ export class WatchHub implements WatcherOwner {
 
   /** Says why a watch could not begin. */
   #refuse(watcher: Watcher): void {
-    const { data, countsRevisions } = this.#state.machine;
+    const { data, isNative } = this.#state.machine;
     if (!this.canBegin)
       watcher.fail(RpcStatus.UNAVAILABLE, "the node has no leader, or is loading its state");
-    else if (countsRevisions) watcher.end(Outcome.revisionAhead, data.revision);
+    else if (isNative) watcher.end(Outcome.revisionAhead, data.revision);
     else if (this.#raft.status().role === "leader" && watcher.request.history.length === 0)
       watcher.fail(RpcStatus.FAILED_PRECONDITION, noWatchesText);
     // The cluster's version may have been raised in entries that this node does not have yet.
@@ -432,4 +432,4 @@ export class WatchHub implements WatcherOwner {
 }
 
 const noWatchesText =
-  "there are no watches until all nodes of the cluster have been updated (see docs/guides/cluster.md)";
+  "watches are not supported in C++-compatible mode (see docs/guides/migrating-from-cpp.md)";

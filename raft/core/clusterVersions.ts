@@ -12,8 +12,16 @@ export const EntryType = {
 
 export const clusterIdBytes = 16;
 
-/** The version of a cluster before the first raising. */
+/** C++-compatible mode: the log holds only commands, and the cluster has no id. */
 export const firstVersion: ClusterVersion = { version: 1, id: new Uint8Array(clusterIdBytes) };
+
+/** Native mode: the log can also hold the typed entries. Later versions are for rolling upgrades. */
+export const nativeVersion = 2;
+
+/** The id is all zeros until a leader has logged one: in C++-compatible mode, and right after a restore. */
+export function hasClusterId({ id }: ClusterVersion): boolean {
+  return id.some((byte) => byte !== 0);
+}
 
 /** The cluster uses something that this program does not know, so that it must not run. */
 export class UnknownVersionError extends Error {

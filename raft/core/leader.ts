@@ -1,4 +1,4 @@
-import { EntryType, firstVersion, versionEntry } from "./clusterVersions.js";
+import { EntryType, firstVersion, hasClusterId, nativeVersion, versionEntry } from "./clusterVersions.js";
 import { Configuration } from "./configuration.js";
 import { maxSyncMs, type CoreOptions, type ProposeRejection } from "./coreOptions.js";
 import {
@@ -67,9 +67,6 @@ const timeoutsUntilGone = 4;
  * far away or has a slow disk could never catch up while others write.
  */
 const catchUpTimeouts = 2;
-
-/** From this version of the cluster on, its log names the members, so that they can change. */
-export const versionWithMembers = 4;
 
 /** Why the members can't change at the moment: the same request can succeed soon. */
 export const membersBusy = {
@@ -146,7 +143,22 @@ export class Leader {
     this.termStartIndex = log.lastIndex + 1;
     this.#caughtUpIndex = this.termStartIndex;
     this.#catchUpSince = now;
-    log.append([{ index: this.termStartIndex, term, command: options.noop }]);
+    log.append([this.#createOpeningEntry()]);
+  }
+
+  /**
+   * A term opens with a no-op. The first leader of a new or restored cluster logs the version and the id instead, so
+   * that no command precedes them. It waits for no member, because no binary has used this log before.
+   */
+  #createOpeningEntry(): LogEntry {
+    const { newest } = this.#log.versions;
+    const isRestored = newest.version >= nativeVersion && !hasClusterId(newest);
+    if (this.#log.lastIndex === 0 || isRestored) {
+      const supported = Math.min(this.#maxVersion, ...this.#knownVersions.values());
+      const version = Math.max(supported, newest.version);
+      if (version >= nativeVersion) return this.#createVersionEntry(version);
+    }
+    return { index: this.termStartIndex, term: this.term, command: this.#options.noop };
   }
 
   // --- time
@@ -249,12 +261,15 @@ export class Leader {
 
   #logVersion(version: number): boolean {
     if (this.#transfer !== null || this.#diskIsLow) return false;
-    const { random } = this.#options;
-    const { version: before, id: present } = this.#log.versions.newest;
-    const isFirst = before === firstVersion.version;
-    const id = isFirst ? present.map(() => Math.floor(random() * 256)) : present;
-    this.#append(versionEntry(this.#log.lastIndex + 1, this.term, { version, id }));
+    this.#append(this.#createVersionEntry(version));
     return true;
+  }
+
+  #createVersionEntry(version: number): LogEntry {
+    const { random } = this.#options;
+    const { newest } = this.#log.versions;
+    const id = hasClusterId(newest) ? newest.id : newest.id.map(() => Math.floor(random() * 256));
+    return versionEntry(this.#log.lastIndex + 1, this.term, { version, id });
   }
 
   #logNoop(): void {
@@ -271,10 +286,8 @@ export class Leader {
 
   /** See `RaftCore.changeMembers`. */
   changeMembers(next: Members, now: number): number | string {
-    if (this.#maxVersion < versionWithMembers)
-      return "the members of a cluster can't change while C++ nodes may take part";
-    if (this.#log.versions.newest.version < versionWithMembers)
-      return "the members can't change until all nodes of the cluster have been updated";
+    if (this.#log.versions.newest.version < nativeVersion)
+      return "the members can't change while the cluster is in C++-compatible mode";
     if (this.#isChanging) return membersBusy.isChanging;
     if (!this.#takesEntries) return membersBusy.takesNoEntries;
     const { record } = this.#configuration;
@@ -300,9 +313,9 @@ export class Leader {
    */
   continueChange(now: number): void {
     const { record, isJoint, hasCandidates } = this.#configuration;
-    const isFirst = record.index === 0 && this.#maxVersion >= versionWithMembers;
+    const isFirst = record.index === 0;
     if (!isJoint && !hasCandidates && !isFirst) return;
-    if (this.#log.versions.newest.version < versionWithMembers || !this.#takesEntries) return;
+    if (this.#log.versions.newest.version < nativeVersion || !this.#takesEntries) return;
     if (record.index > this.#log.commitIndex || this.#log.commitIndex < this.termStartIndex) return;
     if (isFirst) this.#logMembers(record, now);
     else if (!isJoint) this.#promoteLearners(now);

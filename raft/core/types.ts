@@ -16,13 +16,12 @@ export interface LogEntry {
 
 /**
  * What the nodes of a cluster may write into its log: a node uses something new only once all members
- * know it. Version 1 is that of a new cluster, and never has an entry.
+ * know it. Version 1 is the C++-compatible mode, and never has an entry.
  */
 export interface ClusterVersion {
   readonly version: number;
   /**
-   * 16 random bytes, chosen by the leader that raised the version for the first time. Later raisings keep
-   * them, so they tell this cluster from others.
+   * 16 random bytes that distinguish this cluster from others. The first version entry sets them.
    */
   readonly id: Uint8Array;
 }

@@ -4,12 +4,12 @@ import { getU32, putU32 } from "../../lib/bytes.js";
 import { crc32c } from "../../lib/crc32c.js";
 import { damageAdvice, damaged, StorageError } from "./disk/storageError.js";
 import { readPart, replaceFile, type StorageFs, withFile } from "./disk/storageFs.js";
+import { checkFileFormat, fileFormat } from "./fileFormat.js";
 
 export const storageIdBytes = 16;
 
 const FILE = "identity";
 const MAGIC = Buffer.from("RAFTNODE", "latin1");
-const VERSION = 1;
 const BYTES = 64;
 const CRC_AT = 60;
 
@@ -24,7 +24,7 @@ export interface Identity {
 function encodeIdentity(identity: Identity): Uint8Array {
   const bytes = new Uint8Array(BYTES);
   bytes.set(MAGIC);
-  putU32(bytes, 8, VERSION);
+  putU32(bytes, 8, fileFormat);
   putU32(bytes, 12, identity.nodeId);
   bytes.set(identity.storageId, 16);
   putU32(bytes, 32, identity.initialised ? 1 : 0);
@@ -39,11 +39,7 @@ function decodeIdentity(bytes: Uint8Array, file: string): Identity {
   if (getU32(bytes, CRC_AT) !== crc32c(bytes, 0, CRC_AT)) {
     throw damaged("the identity has a wrong checksum", file, 0);
   }
-  const version = getU32(bytes, 8);
-  if (version > VERSION) {
-    const explanation = `the directory has version ${version}, this program knows ${VERSION}`;
-    throw new StorageError("NEWER_FORMAT", explanation, { file, offset: 8 });
-  }
+  checkFileFormat(getU32(bytes, 8), file);
   return {
     nodeId: getU32(bytes, 12),
     storageId: bytes.slice(16, 16 + storageIdBytes),

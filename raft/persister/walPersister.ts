@@ -101,7 +101,7 @@ export class WalPersister implements Persister {
 
   /**
    * Opens a node's data directory, or creates it, and recovers what it holds.
-   * @throws StorageError LOCKED, UNUSABLE, WRONG_NODE, CORRUPT, MISSING, FOREIGN, NEWER_FORMAT,
+   * @throws StorageError LOCKED, UNUSABLE, WRONG_NODE, CORRUPT, MISSING, FOREIGN, UNSUPPORTED_FORMAT,
    *   DISK_FULL or IO.
    */
   static async open(directory: string, options: WalPersisterOptions): Promise<WalPersister> {

@@ -10,7 +10,6 @@ import {
   checkVersion,
   encodeHello,
   keyOf,
-  knownVersionOf,
   noIntroduction,
   type NodeHandshakeOptions,
 } from "./nodeHello.js";
@@ -62,7 +61,7 @@ export class NodeCredentials implements ChannelCredentials {
     const tooOld = checkVersion("server", hello, this.#options);
     if (tooOld !== null) throw refusal(tooOld);
     // Raft requests use this connection only after the handshake, so this version applies to all of them.
-    raft?.memberKnows(member, knownVersionOf(hello));
+    raft?.memberKnows(member, hello.KnownVersion);
     if (hello.MaxDataBytes > 0) dataLimit?.memberHas(member, hello.MaxDataBytes);
     const proof = key.prove("client", key.keyId, hellos);
     const introduction = await callUnary(

@@ -9,7 +9,7 @@ import type { Introduction, PeerDirectory } from "./peerDirectory.js";
 
 export type NodeHello = raftRpcProctoc.NodeHello;
 
-export const protocolVersion = 1;
+export const protocolVersion = 2;
 export const randomBytesCount = 32;
 
 export interface NodeHandshakeOptions {
@@ -39,17 +39,13 @@ export function keyOf({ key }: NodeHandshakeOptions): ClusterKey {
   return typeof key === "function" ? key() : key;
 }
 
-export function knownVersionOf({ KnownVersion }: NodeHello): number {
-  return Math.max(1, KnownVersion);
-}
-
 /** Returns an error message if the peer's binary does not support the cluster version; otherwise null. */
 export function checkVersion(
   who: "client" | "server",
   hello: NodeHello,
   { raft }: NodeHandshakeOptions,
 ): string | null {
-  const known = knownVersionOf(hello);
+  const known = hello.KnownVersion;
   const version = raft?.clusterVersion ?? 1;
   if (known >= version) return null;
   return `the cluster version is ${version}, but the ${who} supports only up to ${known}: upgrade its binary`;
@@ -70,8 +66,7 @@ export function encodeHello(
     Random: randomBytes(randomBytesCount),
     Version: version ?? "",
     KeyId: keyId ?? noBytes,
-    // An absent field means version 1.
-    ...(raft !== undefined && raft.knownVersion > 1 && { KnownVersion: raft.knownVersion }),
+    KnownVersion: raft?.knownVersion ?? 1,
     ...(dataLimit !== undefined && { MaxDataBytes: dataLimit.maxOwnBytes }),
   };
   NodeHelloCodec.encode(hello, writer);

@@ -44,7 +44,7 @@ export function fromReflection(channel: MprpcChannel, timeoutMs: number | undefi
       const { file_descriptor_set, name } = await askReflection(
         stub.GetSchema({ service }, { timeoutMs }),
       );
-      return { root: parse(file_descriptor_set), serviceName: name || undefined };
+      return { root: parse(file_descriptor_set), serviceName: name };
     },
   };
 }

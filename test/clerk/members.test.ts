@@ -88,22 +88,6 @@ describe("a Clerk", () => {
     expect(cluster.takeAsked()).toBeLessThanOrEqual(11);
   });
 
-  it("keeps its list when the nodes don't name their members", async () => {
-    const cluster = new ChangingCluster({ 0: 1, 1: 2 }, 1);
-    const clerk = cluster.clerk([1, 2]);
-    for (const port of [1, 2])
-      cluster.node(port).call = (_method, _request, _timeoutMs, done) => {
-        const failure = { status: RpcStatus.UNIMPLEMENTED, text: "no such service", sent: true };
-        cluster.clock.setTimer(0, () => done(null, failure));
-        return { sent: true, startCancel: () => {} };
-      };
-    expect(await valueOf(cluster, clerk)).toBe("from 1");
-    cluster.change({ 0: 1, 1: 2 }, 0);
-    expect(await valueOf(cluster, clerk)).toBe("from 0");
-    await cluster.clock.advance(memberRefreshMs);
-    expect(cluster.clock.timerCount).toBe(0);
-  });
-
   it("never sends a password to another machine without encryption", async () => {
     const cluster = new ChangingCluster({ 0: 1, 1: 2 }, 1);
     const clerk = new Clerk([{ host: "localhost", port: 1 }], {
@@ -201,7 +185,7 @@ describe("clerk.members", () => {
     expect((await failureOf(members.add("node"))).code).toBe("INVALID_ARGUMENT");
   });
 
-  it("says when the nodes are too old", async () => {
+  it("fails with NOT_SUPPORTED at C++ nodes", async () => {
     const { clerk } = knownHarness(1);
     expect((await failureOf(clerk.members.list())).code).toBe("NOT_SUPPORTED");
     expect((await failureOf(clerk.members.remove(0))).code).toBe("NOT_SUPPORTED");

@@ -14,9 +14,8 @@ test("what a node lacks is forgotten when it has restarted, perhaps with another
     close: () => {},
   };
   const node = new RaftServerRpcUtil("10.0.0.1:1", channel);
-  node.read({ reads: [] }, 100, () => {});
   node.openSession(new Uint8Array(16), 100, () => {});
-  expect([node.lacksKeyValue, node.refusesSessions]).toEqual([true, true]);
+  expect(node.refusesSessions).toBe(true);
   channel.onConnected();
-  expect([node.lacksKeyValue, node.refusesSessions]).toEqual([false, false]);
+  expect(node.refusesSessions).toBe(false);
 });

@@ -181,18 +181,11 @@ describe("a transaction", () => {
       expect(nodes[0]!.requests).toEqual([]);
     }));
 
-  it("waits until a new cluster knows that all its nodes are new enough, but not for long", () =>
-    withStore(async ({ clerk, model, nodes, clock }) => {
+  it("fails with NOT_SUPPORTED in C++-compatible mode", () =>
+    withStore(async ({ clerk, nodes }) => {
       const node = nodes[0]!;
-      const readyAt = clock.now() + 100;
-      node.onRequest = (request) => {
-        if (request.write === null || clock.now() >= readyAt) model.answer(request);
-        else request.fail(RpcStatus.FAILED_PRECONDITION, "not all nodes have been updated");
-      };
-      expect((await clerk.transaction().put("a", "1").commit()).ok).toBe(true);
       node.onRequest = (request) => request.fail(RpcStatus.FAILED_PRECONDITION, "C++ nodes");
       const failure = await failureOf(clerk.transaction().put("a", "1").commit());
       expect(failure).toMatchObject({ code: "NOT_SUPPORTED", mayHaveHappened: false });
-      expect(clock.now() - readyAt).toBeLessThan(5_000);
     }));
 });

@@ -293,7 +293,7 @@ describe("a watch", () => {
         const { onWatch } = node;
         node.onWatch = (request) => {
           const stream = onWatch!(request) as WatchModel;
-          stream.fail(RpcStatus.UNIMPLEMENTED);
+          stream.fail(RpcStatus.FAILED_PRECONDITION);
           return stream;
         };
       }

@@ -54,7 +54,7 @@ export const dataMutants: readonly Mutant[] = [
   },
   {
     name: "time to live lost before the upgrade",
-    breaks: "a cluster of version 1 takes a put with a time to live, and keeps the key for ever",
+    breaks: "a C++-compatible cluster takes a put with a time to live, and keeps the key for ever",
     layer,
     file: "kvserver/service/keyValueService.ts",
     from: "if (lease.length > 0 || ttlMs > 0 || keepValue || keepLease || previous) return null;",

@@ -6,6 +6,12 @@ const layer = "core";
 /** The version of the cluster, which rises once every program knows the next one. */
 export const versionMutants: readonly Mutant[] = [
   {
+    name: "new cluster starts C++-compatible",
+    breaks: "a new cluster is not native until all its members have responded",
+    layer,
+    edits: [{ file: leader, from: "this.#log.lastIndex === 0 || isRestored", to: "isRestored" }],
+  },
+  {
     name: "version raised past an old program",
     breaks: "the leader raises the version to what it knows itself, as soon as all members answer",
     layer,

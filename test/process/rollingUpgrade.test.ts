@@ -1,103 +1,98 @@
-/** Exchanges the program of each node under load, forth and back: what docs/upgrading.md promises. */
-import { pathToFileURL } from "node:url";
-import path from "node:path";
-import { afterEach, beforeAll, describe, expect, it } from "vitest";
+/** What docs/upgrading.md promises, with a synthetic next release. */
+import { afterEach, beforeEach, expect, it } from "vitest";
+import { command as call } from "../../cli/call.js";
 import { Clerk } from "../../clerk/index.js";
-import { knownVersion } from "../../kvserver/process/node.js";
+import { knownVersion as current } from "../../kvserver/process/node.js";
 import { assertLinearizable, HistoryRecorder } from "../linearizability/index.js";
 import { eventually, patienceMs } from "../support/eventually.js";
-import { mainScript, ProcessCluster } from "../support/processCluster.js";
-import { olderProgram, problemWith } from "./olderProgram.js";
+import { changedProgram, leaderOf, ProcessCluster } from "../support/processCluster.js";
+import { runInTerminal } from "../support/terminal.js";
 import { Workload } from "./workload.js";
 
-/** The program to update from. After a release, name the commit of that release here. */
-const olderCommit = "d469ffb";
-const olderVersion = 3;
+const next = current + 1;
 
-const problem = await problemWith(olderCommit);
-if (problem !== "") console.log(`skipped: the update from an older program: ${problem}`);
+let cluster: ProcessCluster;
+let clerk: Clerk;
 
-describe.skipIf(problem !== "")("a cluster of an older program", () => {
-  let older: string;
-  let olderScript: string;
-  let cluster: ProcessCluster;
-  let clerk: Clerk;
+beforeEach(async () => {
+  // So small that nodes also read the snapshots of the other release.
+  cluster = await ProcessCluster.create(3, ["snapshotLogBytes=30000", "trailingEntries=50"]);
+  cluster.startAll();
+  clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
+  await clerk.put("before", "1");
+  await waitForVersion(current);
+});
 
-  beforeAll(async () => {
-    older = await olderProgram(olderCommit);
-    olderScript = path.join(older, "kvserver/main.js");
-  }, 300_000);
+afterEach(async () => {
+  await clerk.close();
+  await cluster.destroy();
+});
 
-  afterEach(async () => {
-    await clerk.close();
-    await cluster.destroy();
-  });
-
-  /** Waits until all nodes serve, have the version, and lack nothing. */
-  async function allAreWell(version: number): Promise<void> {
-    await eventually(`three equal nodes of version ${version}`, async () => {
-      const nodes = await clerk.status({ timeoutMs: 1_000 });
-      const peers = nodes.flatMap(({ status }) => (status?.Role === "leader" ? status.Peers : []));
-      return (
-        nodes.every(({ status }) => status?.ClusterVersion === version) &&
-        peers.length === 2 &&
-        peers.every(({ State }) => State === "replicate")
-      );
-    });
-  }
-
-  async function exchange(id: number, script: string, version = olderVersion): Promise<void> {
-    await cluster.stop(id, "SIGTERM");
-    cluster.script = script;
-    cluster.start(id);
-    await allAreWell(version);
-  }
-
-  it(
-    "is updated node by node under load, also after the first nodes went back",
-    async () => {
-      // So small that nodes also read the snapshots of the other program.
-      cluster = await ProcessCluster.create(3, ["snapshotLogBytes=30000", "trailingEntries=50"]);
-      cluster.script = olderScript;
-      cluster.startAll();
-      clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
-      await clerk.put("before", "1");
-      await allAreWell(olderVersion);
-      const recorder = new HistoryRecorder();
-      const workload = new Workload(cluster, { clients: 4, keys: 5, recorder });
-
-      for (const id of [0, 1]) await exchange(id, mainScript);
-      for (const id of [1, 0]) await exchange(id, olderScript);
-      for (const id of [0, 1]) await exchange(id, mainScript);
-      await exchange(2, mainScript, knownVersion);
-
-      const { completed } = workload;
-      await eventually("more operations", async () => workload.completed > completed + 100);
-      await workload.stop();
-      assertLinearizable(recorder.operations());
-      expect(await clerk.getString("before")).toBe("1");
-    },
-    3 * patienceMs,
+/** Restarts a node with a binary that supports the cluster versions up to `version`. */
+async function install(id: number, version: number) {
+  await cluster.stop(id, "SIGTERM");
+  cluster.nodeFlags = changedProgram(
+    `Object.defineProperty(Raft.prototype, "knownVersion", { get: () => ${version} });`,
   );
+  return cluster.start(id);
+}
 
-  it("serves newer clients, and a newer cluster serves older clients", async () => {
-    cluster = await ProcessCluster.create(1);
-    const module = path.join(older, "clerk/index.js");
-    const olderClients = (await import(pathToFileURL(module).href)) as { Clerk: typeof Clerk };
-    const appendWith = async (
-      Client: typeof Clerk,
-      script: string,
-    ): Promise<string | undefined> => {
-      cluster.script = script;
-      cluster.start(0);
-      clerk = new Client(cluster.nodes, { timeoutMs: patienceMs });
-      await clerk.append("x", "1");
-      await clerk.transaction().append("x", "2").commit();
-      return clerk.getString("x");
-    };
-    expect(await appendWith(Clerk, olderScript)).toBe("12");
-    await clerk.close();
-    await cluster.stop(0, "SIGTERM");
-    expect(await appendWith(olderClients.Clerk, mainScript)).toBe("1212");
+/** Waits until all running nodes can vote and have the cluster version. */
+async function waitForVersion(version: number): Promise<void> {
+  await eventually(`version ${version} on all nodes`, async () => {
+    const nodes = await clerk.status({ timeoutMs: 1_000 });
+    const ready = nodes.filter(({ status }) => status?.ClusterVersion === version && !status.Joining);
+    return ready.length === cluster.processes.size;
   });
+}
+
+async function raiseVersion() {
+  const { host, port } = cluster.nodes[await leaderOf(clerk)]!;
+  return runInTerminal(call, [`${host}:${port}`, "kvServerRpc.RaiseVersion"]);
+}
+
+it("upgrades under load, and allows a downgrade only until the version rises", async () => {
+  const recorder = new HistoryRecorder();
+  const workload = new Workload(cluster, { clients: 4, keys: 5, recorder });
+  async function replace(id: number, binary: number, clusterVersion: number): Promise<void> {
+    await install(id, binary);
+    await waitForVersion(clusterVersion);
+    const { completed } = workload;
+    await eventually("more operations", async () => workload.completed > completed + 100);
+  }
+
+  for (const binary of [next, current, next])
+    for (const id of [0, 1]) await replace(id, binary, current);
+  await replace(2, next, next);
+
+  const downgraded = await install(1, current);
+  expect(await downgraded.exited).toMatchObject({ code: 65 });
+  expect(downgraded.errors).toContain(`the cluster has version ${next}`);
+  await replace(1, next, next);
+
+  await workload.stop();
+  assertLinearizable(recorder.operations());
+  expect(await clerk.getString("before")).toBe("1");
+});
+
+it("an operator raises the version while an old node is down, which is then rejected", async () => {
+  for (const id of [0, 1]) {
+    await install(id, next);
+    await waitForVersion(current);
+  }
+  // A leader that stops hands over. Only an upgraded leader can raise the version.
+  while ((await leaderOf(clerk)) === 2) await install(2, current);
+  expect((await raiseVersion()).err).toContain("node 2 may be running");
+  await cluster.stop(2, "SIGTERM");
+  await eventually("the version rises", async () => (await raiseVersion()).code === 0);
+  await waitForVersion(next);
+
+  // Its own log ends before the version entry.
+  await install(2, current);
+  const logsWhy = (id: number): boolean =>
+    cluster.processes.get(id)!.output.includes(`the cluster has version ${next}`);
+  await eventually("both sides log why", async () => logsWhy(2) && [0, 1].some(logsWhy));
+
+  await install(2, next);
+  await waitForVersion(next);
 });

@@ -1,9 +1,9 @@
 import { afterEach, expect, test } from "vitest";
 import type { Member } from "../../raft/core/index.js";
 import { eventually } from "../support/eventually.js";
+import { nativeVersion } from "../../raft/core/clusterVersions.js";
 import { RaftCluster, takeSnapshot, type RaftNode } from "../support/raftCluster.js";
 
-const versionWithMembers = 4;
 
 let cluster: RaftCluster;
 afterEach(async () => {
@@ -13,7 +13,7 @@ afterEach(async () => {
 /** Starts `size` nodes, whose log names them as members. */
 async function startCluster(size: number, spare: number): Promise<void> {
   cluster = new RaftCluster(size, {}, spare);
-  cluster.programs.fill(versionWithMembers);
+  cluster.programs.fill(nativeVersion);
   await cluster.startAll();
   await cluster.commit("first");
   await eventually("the log names the members", async () =>

@@ -575,11 +575,12 @@ test("a read that misses what was committed when it came", () => {
 });
 
 describe("the version of the cluster", () => {
-  const raising = versionEntry(1, 1, { version: 2, id: new Uint8Array(16).fill(7) });
+  const raising = versionEntry(2, 1, { version: 2, id: new Uint8Array(16).fill(7) });
 
   function raise(): void {
     a.leads(1);
     for (const node of [a, b]) {
+      node.append({ index: 1, term: 1, command: new Uint8Array() });
       node.append(raising);
       node.log.versions.add(raising);
     }
@@ -596,10 +597,10 @@ describe("the version of the cluster", () => {
   test("differs between two nodes", () => {
     for (const node of nodes) node.knownVersion = 2;
     raise();
-    for (const node of [a, b]) node.log.commitIndex = 1;
+    for (const node of [a, b]) node.log.commitIndex = 2;
     expect(violation(() => step(a))).toBe("");
-    b.log.versions.truncate(1);
-    expect(violation(() => step(b))).toMatch(/node 1 has version 1 at 1, not 2/);
+    b.log.versions.truncate(2);
+    expect(violation(() => step(b))).toMatch(/node 1 has version 1 at 2, not 2/);
   });
 });
 

@@ -22,7 +22,8 @@ export class VersionRules {
   /** A leader has logged `entry`. It must not raise the version past what a node's program knows. */
   logged(entry: LogEntry, nodes: readonly Node[]): string | null {
     const raised = clusterVersionOf(entry);
-    if (raised === undefined || this.isForced) return null;
+    // The first leader of a cluster does not wait for the members that it has not heard from.
+    if (raised === undefined || this.isForced || entry.index === 1) return null;
     const old = nodes.find(({ knownVersion }) => knownVersion < raised.version);
     if (old === undefined) return null;
     return `the version was raised to ${raised.version}, but node ${old.id} knows ${old.knownVersion}`;

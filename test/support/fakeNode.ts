@@ -169,7 +169,6 @@ export class FakeNode implements ServerNode {
   speaks: Revision = 2;
   revision: Revision = 0;
   refusesSessions = false;
-  lacksKeyValue = false;
   closed = false;
   readonly requests: FakeRequest[] = [];
   /** Serves the watches. */

@@ -14,8 +14,8 @@ export const storageErrorCodes = {
   MISSING: "stored data is missing",
   /** A file was copied here from another data directory. */
   FOREIGN: "a file belongs to another data directory",
-  /** A later version of this program wrote the file. */
-  NEWER_FORMAT: "the stored format is newer than this program",
+  /** A newer release or a pre-release build wrote the file. */
+  UNSUPPORTED_FORMAT: "unsupported file format",
   DISK_FULL: "the disk is full",
   /** A read, write or sync failed. */
   IO: "the disk failed",

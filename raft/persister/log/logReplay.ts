@@ -68,7 +68,7 @@ export class LogReplay {
       case RecordType.close:
         return;
       default:
-        throw new StorageError("NEWER_FORMAT", `record type ${record.type} is not known`, {
+        throw new StorageError("UNSUPPORTED_FORMAT", `record type ${record.type} is not known`, {
           file: this.#file,
           offset: record.offset,
         });

@@ -5,12 +5,12 @@
 import { getU32, getU64, putU32, putU64 } from "../../../lib/bytes.js";
 import { crc32c } from "../../../lib/crc32c.js";
 import { damaged, StorageError } from "../disk/storageError.js";
+import { checkFileFormat, fileFormat } from "../fileFormat.js";
 import { storageIdBytes } from "../identity.js";
 
 /** Header and mark; records follow. */
 export const segmentHeaderBytes = 128;
 const MAGIC = Buffer.from("RAFTWAL\0", "latin1");
-const VERSION = 1;
 /** Offset of the header's checksum. It stays the same in all versions, as do magic and version. */
 const CRC_AT = 60;
 
@@ -56,7 +56,7 @@ export function encodeSegmentHeader(
 ): Uint8Array {
   const header = new Uint8Array(segmentHeaderBytes);
   header.set(MAGIC);
-  putU32(header, 8, VERSION);
+  putU32(header, 8, fileFormat);
   putU32(header, 12, segmentHeaderBytes);
   header.set(storageId, 16);
   putU64(header, 32, sequence);
@@ -80,11 +80,7 @@ export function checkSegmentHeader(
   if (getU32(bytes, CRC_AT) !== crc32c(bytes, 0, CRC_AT)) {
     throw damaged("the segment's header has a wrong checksum", file, 0);
   }
-  const version = getU32(bytes, 8);
-  if (version > VERSION) {
-    const explanation = `the segment has version ${version}, this program knows ${VERSION}`;
-    throw new StorageError("NEWER_FORMAT", explanation, { file, offset: 8 });
-  }
+  checkFileFormat(getU32(bytes, 8), file);
   const id = bytes.subarray(16, 16 + storageIdBytes);
   if (Buffer.compare(id, storageId) !== 0) {
     throw new StorageError("FOREIGN", "the segment has another storage id", { file, offset: 16 });

@@ -3,18 +3,16 @@
  *
  *     header (64) | cluster | state (size) | CRC-32C of each block (4 each) | trailer (32)
  *
- * The part about the cluster is only there if the cluster's version is newer than 1. Otherwise older
- * programs can read the file.
- *
  * The state is stored as one piece, so that parts of it can be sent without a copy, and each block
  * can be verified alone. docs/reference/storage.md has every field.
  */
 import type { SnapshotMeta } from "../../core/types.js";
-import { clusterIdBytes } from "../../core/clusterVersions.js";
+import { clusterIdBytes, firstVersion } from "../../core/clusterVersions.js";
 import { decodeMembers, encodeMembers } from "../../core/members.js";
 import { getU32, getU64, noBytes, putU32, putU64 } from "../../../lib/bytes.js";
 import { crc32c } from "../../../lib/crc32c.js";
 import { damaged, StorageError } from "../disk/storageError.js";
+import { checkFileFormat, fileFormat } from "../fileFormat.js";
 import { storageIdBytes } from "../identity.js";
 
 export const snapshotHeaderBytes = 64;
@@ -23,14 +21,10 @@ export const snapshotBlockBytes = 64 * 1024;
 
 const MAGIC = Buffer.from("RAFTSNAP", "latin1");
 const END_MAGIC = Buffer.from("SNAPEND\0", "latin1");
-const PLAIN = 1;
-const WITH_CLUSTER = 2;
 const CLUSTER_VERSION_AT = 48;
 const CLUSTER_BYTES_AT = 52;
 const CLUSTER_CRC_AT = 56;
 const HEADER_CRC_AT = 60;
-/** Where the members begin in the part about the cluster. */
-const membersAt = clusterIdBytes + 4;
 const TRAILER_CRC_AT = 28;
 
 export function snapshotName(meta: SnapshotMeta): string {
@@ -43,40 +37,28 @@ export function snapshotOfName(name: string): SnapshotMeta | null {
   return match === null ? null : { term: Number(match[1]), index: Number(match[2]) };
 }
 
-/** The header, and the part about the cluster if there is one. */
+/** The header, and the part about the cluster. */
 export function encodeSnapshotHeader(storageId: Uint8Array, meta: SnapshotMeta): Uint8Array {
-  const cluster = encodeCluster(meta);
+  const { clusterVersion = firstVersion, members } = meta;
+  const cluster = Buffer.concat([clusterVersion.id, members ? encodeMembers(members) : noBytes]);
   const header = new Uint8Array(snapshotHeaderBytes + cluster.length);
   header.set(MAGIC);
-  putU32(header, 8, cluster.length === 0 ? PLAIN : WITH_CLUSTER);
+  putU32(header, 8, fileFormat);
   putU32(header, 12, snapshotBlockBytes);
   header.set(storageId, 16);
   putU64(header, 32, meta.index);
   putU64(header, 40, meta.term);
-  if (cluster.length > 0) {
-    putU32(header, CLUSTER_VERSION_AT, meta.clusterVersion!.version);
-    putU32(header, CLUSTER_BYTES_AT, cluster.length);
-    putU32(header, CLUSTER_CRC_AT, crc32c(cluster));
-    header.set(cluster, snapshotHeaderBytes);
-  }
+  putU32(header, CLUSTER_VERSION_AT, clusterVersion.version);
+  putU32(header, CLUSTER_BYTES_AT, cluster.length);
+  putU32(header, CLUSTER_CRC_AT, crc32c(cluster));
+  header.set(cluster, snapshotHeaderBytes);
   putU32(header, HEADER_CRC_AT, crc32c(header, 0, HEADER_CRC_AT));
   return header;
 }
 
-/** The cluster's id, and its members: their length (4) and a `Members` record, if the log has one. */
-function encodeCluster({ clusterVersion, members }: SnapshotMeta): Uint8Array {
-  if (clusterVersion === undefined) return noBytes;
-  const record = members === undefined ? noBytes : encodeMembers(members);
-  const bytes = new Uint8Array(membersAt + record.length);
-  bytes.set(clusterVersion.id);
-  putU32(bytes, clusterIdBytes, record.length);
-  bytes.set(record, membersAt);
-  return bytes;
-}
-
 /** Bytes of the part about the cluster, after the header. */
 export function clusterPartBytes(header: Uint8Array): number {
-  return getU32(header, 8) === WITH_CLUSTER ? getU32(header, CLUSTER_BYTES_AT) : 0;
+  return getU32(header, CLUSTER_BYTES_AT);
 }
 
 /** What the snapshot says about its cluster. @throws StorageError CORRUPT. */
@@ -85,15 +67,14 @@ export function decodeCluster(
   cluster: Uint8Array,
   file: string,
 ): Pick<SnapshotMeta, "clusterVersion" | "members"> {
-  if (clusterPartBytes(header) === 0) return {};
-  if (crc32c(cluster) !== getU32(header, CLUSTER_CRC_AT) || cluster.length < membersAt)
+  if (crc32c(cluster) !== getU32(header, CLUSTER_CRC_AT) || cluster.length < clusterIdBytes)
     throw damaged("what the snapshot says about its cluster is damaged", file, snapshotHeaderBytes);
   const version = getU32(header, CLUSTER_VERSION_AT);
-  const clusterVersion = { version, id: cluster.slice(0, clusterIdBytes) };
-  const record = cluster.subarray(membersAt);
-  return record.length === 0
-    ? { clusterVersion }
-    : { clusterVersion, members: decodeMembers(record) };
+  const record = cluster.subarray(clusterIdBytes);
+  return {
+    ...(version > 1 && { clusterVersion: { version, id: cluster.slice(0, clusterIdBytes) } }),
+    ...(record.length > 0 && { members: decodeMembers(record) }),
+  };
 }
 
 /** Seed of the other checksums in the file; ties blocks, table and trailer to this snapshot. */
@@ -113,11 +94,7 @@ export function checkSnapshotHeader(
     Buffer.compare(bytes.subarray(0, MAGIC.length), MAGIC) === 0 &&
     getU32(bytes, HEADER_CRC_AT) === crc32c(bytes, 0, HEADER_CRC_AT);
   if (!isHeader) throw damaged("the snapshot's header is damaged", file, 0);
-  const version = getU32(bytes, 8);
-  if (version > WITH_CLUSTER) {
-    const explanation = `the snapshot has version ${version}, this program knows ${WITH_CLUSTER}`;
-    throw new StorageError("NEWER_FORMAT", explanation, { file, offset: 8 });
-  }
+  checkFileFormat(getU32(bytes, 8), file);
   if (getU32(bytes, 12) !== snapshotBlockBytes)
     throw damaged("the snapshot has an unknown block size", file, 12);
   const id = bytes.subarray(16, 16 + storageIdBytes);

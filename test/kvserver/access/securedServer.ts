@@ -57,7 +57,7 @@ export class SecuredServer {
 
   static async start(options: Partial<KvOptions> = {}): Promise<SecuredServer> {
     const store = await SecuredServer.open(new MemoryDisk(), options);
-    await eventually("version 3", async () => store.server.raft.clusterVersion === 3);
+    await eventually("native mode", async () => store.server.raft.clusterVersion === 2);
     return store;
   }
 
@@ -79,7 +79,7 @@ export class SecuredServer {
       raftOptions,
       environment,
       audit,
-      knownVersion: 3,
+      knownVersion: 2,
     });
     return new SecuredServer(server, audited, disk);
   }

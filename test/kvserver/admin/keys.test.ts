@@ -5,7 +5,6 @@ import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 it("lets other work go on while it shows the large old values of a key", async () => {
   const machine = new KvStateMachine();
   const key = Buffer.from("x");
-  machine.data.countRevisions();
   for (let byte = 100; byte < 200; byte++) {
     machine.data.put(key, Buffer.alloc(64 * 1024, byte));
     machine.data.commit();

@@ -10,10 +10,10 @@ import { BackupReader } from "../../../kvserver/data/backupReader.js";
 import { BackupError } from "../../../kvserver/data/backupFormat.js";
 import { BackupWriter } from "../../../kvserver/data/backupWriter.js";
 import { beginningOf } from "../../../kvserver/data/newDirectory.js";
-import { firstHistory } from "../../../kvserver/data/readState.js";
 import { encodeHeader, encodeVersion } from "../../../kvserver/state/snapshotRecords.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { crc32c } from "../../../lib/crc32c.js";
+import { firstVersion } from "../../../raft/core/clusterVersions.js";
 import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
@@ -21,7 +21,6 @@ import { directory, flip, readSnapshot } from "../../raft/persister/support.js";
 import type { Ran } from "../../support/terminal.js";
 import { bytes, type World, run, Store } from "./support.js";
 import { sampleOf } from "../../support/thorough.js";
-import olderBackups from "./fixtures/olderBackups.json" with { type: "json" };
 
 const file = "/backups/b";
 const hex = (part: Uint8Array): string => Buffer.from(part).toString("hex");
@@ -42,7 +41,7 @@ async function someStore(): Promise<Store> {
 function readAsDocumented(backup: Uint8Array): { index: bigint; flags: number; pairs: string[] } {
   const view = Buffer.from(backup);
   expect(view.subarray(0, 8).toString()).toBe("KVBACKUP");
-  expect(view.readUInt32LE(8)).toBe(4);
+  expect(view.readUInt32LE(8)).toBe(5);
   let crc = view.readUInt32LE(60);
   expect(crc).toBe(crc32c(view, 0, 60));
   const payloads = [];
@@ -64,7 +63,7 @@ function readAsDocumented(backup: Uint8Array): { index: bigint; flags: number; p
   expect(view.readBigUInt64LE(at + 24)).toBe(BigInt(payload.length));
   const pairs = [];
   // These states have no users, leases or changes.
-  expect(payload.subarray(0, 12).toString()).toBe("KVSTATE\n\x02\0\0\0");
+  expect(payload.subarray(0, 12).toString()).toBe("KVSTATE\n\x05\0\0\0");
   expect([payload.readBigUInt64LE(80), payload.readBigUInt64LE(88)]).toEqual([0n, 0n]);
   let p = 96;
   for (let sessions = payload.readUInt32LE(24); sessions > 0; sessions--)
@@ -196,8 +195,9 @@ async function backupOf(
   const header = { meta: { index: 7, term: 2 }, storageId: new Uint8Array(16), throughLog: false };
   const writer = await BackupWriter.create(disk.mount(), file);
   writer.begin({ ...header, revision: 5 });
-  const history = { ...firstHistory, revision: 5, floor: 5 };
-  writer.append(encodeHeader({ logTimeMs: 0, sessionCount: 0, keyCount: pairs.length, history }));
+  const counts = { sessionCount: 0, keyCount: pairs.length, leaseCount: 0, changeCount: 0 };
+  const history = { clusterVersion: firstVersion, revision: 5, floor: 5 };
+  writer.append(encodeHeader({ logTimeMs: 0, hasAccess: false, ...counts, ...history }));
   const head = { createRevision: 2, modRevision: 3, version: 2, reference: 0 };
   for (const [key, value] of pairs) {
     writer.append(encodeVersion({ key, value, ...head }));
@@ -352,20 +352,16 @@ describe("import", () => {
     expect(machine.get(bytes("a"))).toEqual(new Uint8Array(bytes("1")));
   });
 
-  // Each has the key "a" with a minute left to live. That of version 3 also has the document "users".
-  test.each(Object.entries(olderBackups))("restores version %s", async (version, base64) => {
-    const disk = new MemoryDisk();
-    disk.replace(file, Buffer.from(base64, "base64"));
-    expect(await importBackup(disk, ["-i", "0"])).toMatchObject({ code: 0 });
-    const persister = await openNode(0);
-    const { data, leases, access, logTimeMs } = await restoreState([
-      (await readSnapshot(persister))!,
-    ]);
-    await persister.close();
-    const found = data.newest(bytes("a"))!;
-    expect(found).toMatchObject({ value: new Uint8Array(bytes("1")), modRevision: 3, version: 2 });
-    expect(leases.deadlineMs(found.lease) - logTimeMs).toBe(60_000);
-    expect(Buffer.from(access.document).toString()).toBe(version === "3" ? "users" : "");
+  test.each([1, 2, 3, 4])("rejects format %i of pre-release builds", async (format) => {
+    const disk = await backupOf([]);
+    const backup = Buffer.from(disk.contents(file));
+    backup.writeUInt32LE(format, 8);
+    backup.writeUInt32LE(crc32c(backup, 0, 60), 60);
+    disk.replace(file, backup);
+    const { code, err } = await importBackup(disk);
+    expect(code).toBe(65);
+    expect(err).toContain(`format ${format} was written by a pre-release build`);
+    expect(await made()).toEqual([]);
   });
 
   test("never changes a directory that has files", async () => {

@@ -14,7 +14,7 @@ let cluster: RaftCluster;
 
 beforeEach(async () => {
   cluster = new RaftCluster(3);
-  cluster.programs.fill(4);
+  cluster.programs.fill(2);
   await cluster.startAll();
   await eventually("the log names the members", async () =>
     cluster.running().every(({ raft }) => raft.committedMembers.index > 0),

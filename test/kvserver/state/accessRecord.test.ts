@@ -12,7 +12,7 @@ const headerBytes = 96;
 
 function machineWith(...documents: readonly Uint8Array[]): KvStateMachine {
   const machine = new KvStateMachine();
-  machine.raiseVersion({ version: 3, id: new Uint8Array(16).fill(7) });
+  machine.raiseVersion({ version: 2, id: new Uint8Array(16).fill(7) });
   machine.apply(writeOf({ operations: [{ key: bytes("k"), value: bytes("v") }] }), 1);
   for (const [revision, document] of documents.entries())
     machine.apply(encodeAccess(1000, revision, document), 2 + revision);
@@ -36,30 +36,6 @@ test.each([
   // `toEqual` would take seconds for the largest.
   expect(Buffer.compare(document, documents.at(-1)!)).toBe(0);
   expect(stateDigest(restored)).toBe(stateDigest(machine));
-});
-
-test("a snapshot with users has format 3, which is format 2 with one more record", () => {
-  const without = snapshotOf(machineWith());
-  expect(without.readUInt32LE(8)).toBe(2);
-  const document = bytes("users");
-  const found = snapshotOf(machineWith(document));
-  expect(found.readUInt32LE(8)).toBe(3);
-  const end = headerBytes + 16 + document.length;
-  const record = found.subarray(headerBytes, end);
-  expect([record.readBigInt64LE(0), record.readUInt32LE(8)]).toEqual([1n, document.length]);
-  expect(record.subarray(16)).toEqual(Buffer.from(document));
-  const rest = Buffer.concat([found.subarray(0, headerBytes), found.subarray(end)]);
-  rest.writeUInt32LE(2, 8);
-  // The change of users has carried on the clock of the log.
-  rest.writeBigInt64LE(without.readBigInt64LE(16), 16);
-  expect(rest.equals(without)).toBe(true);
-});
-
-test("users survive a snapshot of a cluster that still has version 1", async () => {
-  const machine = new KvStateMachine();
-  machine.apply(encodeAccess(0, 0, bytes("users")), 1);
-  const restored = await restoreState([snapshotOf(machine)]);
-  expect(restored.access).toEqual(machine.access);
 });
 
 test("a record that is damaged or cut off is refused", async () => {

@@ -1,7 +1,7 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import type { Op } from "../../../kvserver/op/op.js";
-import { SnapshotFormatError } from "../../../kvserver/state/snapshotRecords.js";
+import { headerBytes, sessionHeadBytes, SnapshotFormatError, versionHeadBytes } from "../../../kvserver/state/snapshotRecords.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { captureState, chunkBytes } from "../../../kvserver/state/stateSnapshot.js";
@@ -226,14 +226,14 @@ describe("a damaged snapshot", () => {
     await expect(restoreState([valid, Buffer.from([0])])).rejects.toThrow(/after the end/);
   });
 
-  const pairAt = 40 + 32 + 3 + 32 + 1;
+  const pairAt = valid.length - (versionHeadBytes + "k1v1".length);
   test.each([
     ["another magic", 0, [0x58], /not a snapshot/],
-    ["a later format", 8, [4], /format 4/],
+    ["a later format", 8, [6], /format 6 .* newer release/],
+    ["an earlier format", 8, [2], /format 2 .* pre-release build/],
     ["more sessions than there may be", 24, [0xff, 0xff, 0xff], /count of sessions/],
     ["a negative count of keys", 39, [0x80], /number|count of keys/],
-    ["a client id of no bytes", 40, [0, 0], /client id/],
-    ["an opened session without a first request", 44, [0], /first request/],
+    ["a client id of no bytes", headerBytes, [0, 0], /client id/],
     ["a key beyond the limit", pairAt, [0xff, 0xff, 0xff, 0x7f], /key's length/],
     ["a value beyond the limit", pairAt + 4, [0xff, 0xff, 0xff, 0xff], /value's length/],
   ])("is refused with %s", async (_, at, patch, message) => {
@@ -248,8 +248,8 @@ describe("a damaged snapshot", () => {
     const twoKeys = Buffer.concat([valid, pair]);
     twoKeys.writeUInt32LE(2, 32);
     await expect(restoreState([twoKeys])).rejects.toThrow(/holds a key twice/);
-    const session = valid.subarray(40, 40 + 32 + 3);
-    const twoSessions = Buffer.concat([valid.subarray(0, 40), session, valid.subarray(40)]);
+    const session = valid.subarray(headerBytes, headerBytes + sessionHeadBytes + "abc".length);
+    const twoSessions = Buffer.concat([valid.subarray(0, headerBytes), session, valid.subarray(headerBytes)]);
     twoSessions.writeUInt32LE(3, 24);
     await expect(restoreState([twoSessions])).rejects.toThrow(/holds a session twice/);
   });

@@ -76,11 +76,6 @@ describe("a transaction", () => {
     const key = bytes("sum");
     const lessFive = operations({ kind: add, key, number: -5 });
     const store = operations({ kind: put, key, value: bytes("9007199254740993") });
-    // Replicas of older programs round the number, so all must do that until the cluster's version is raised.
-    write(machine, store);
-    expect(write(machine, lessFive)).toBe(Outcome.ok);
-    expect(pairsOf(machine)).toEqual({ sum: "9007199254740987" });
-    machine.raiseVersion({ ...machine.clusterVersion, version: 7 });
     write(machine, store);
     expect(write(machine, lessFive)).toBe(Outcome.notANumber);
     write(machine, operations({ kind: put, key, value: bytes("9007199254740991") }));

@@ -36,7 +36,7 @@ export class WatchedNode {
       leases: Leases;
       access: AccessRecord;
       clusterVersion: { version: number; id: Uint8Array };
-      countsRevisions: boolean;
+      isNative: boolean;
     };
     lastApplied: number;
   };
@@ -52,7 +52,7 @@ export class WatchedNode {
         leases: new Leases(),
         access: noAccessRecord,
         clusterVersion: { version, id: historyId },
-        countsRevisions: version > 1,
+        isNative: version > 1,
       },
       lastApplied: 1,
     };
@@ -96,7 +96,7 @@ export class WatchedNode {
 
   raiseVersion(): void {
     this.#state.machine.clusterVersion.version = 2;
-    this.#state.machine.countsRevisions = true;
+    this.#state.machine.isNative = true;
     this.hub.applied();
   }
 

@@ -24,22 +24,38 @@ function leader(setup: Setup = {}): TestNode {
   return newNode(setup).electAndSync();
 }
 
-/** A node whose program knows version 2. */
+/** A node that supports version 2, with a log from C++-compatible mode. */
 function newNode(setup: Setup = {}): TestNode {
-  return new TestNode({ knownVersion: 2, ...setup });
+  return new TestNode({ knownVersion: 2, entries: setup.snapshot ? [] : logOf([1]), ...setup });
 }
 
-/** The entries of Raft's own in a node's log. */
+/** The version entries in a node's log. */
 function raisings({ core: { log } }: TestNode): LogEntry[] {
   const entries: LogEntry[] = [];
   for (let index = log.firstIndex; index <= log.lastIndex; index++) entries.push(log.entry(index));
-  return entries.filter(({ type }) => type !== undefined);
+  return entries.filter((entry) => clusterVersionOf(entry) !== undefined);
 }
 
 /** A request of node 1 with this one entry at the beginning of the log. */
 function requestWith(entry: LogEntry, commit = 0): AppendEntries {
   return { ...appendEntries({ term: entry.term, commit }), entries: [entry] };
 }
+
+test.each([
+  ["new", { index: 0, term: 0 }],
+  ["restored", { index: 5, term: 1, clusterVersion: { ...firstVersion, version: 2 } }],
+])("the first entry of a %s cluster sets its version and id, without waiting for a member", (_, snapshot) => {
+  const node = newNode({ knownVersion: 4, snapshot, random: () => 7 / 256 });
+  node.core.memberKnows(1, 3);
+  node.elect();
+  expect(clusterVersionOf(node.core.log.entry(snapshot.index + 1))).toEqual(third);
+});
+
+test("a new cluster is C++-compatible if a member has reported that it is", () => {
+  const node = newNode({ entries: [] });
+  node.core.memberKnows(1, 1);
+  expect(raisings(node.elect())).toEqual([]);
+});
 
 test("the leader raises the version once all members have shown that they know the new one", () => {
   const node = leader();
@@ -120,7 +136,7 @@ test("later raisings keep the id", () => {
 });
 
 test("with C++ nodes the version stays 1, whatever the members know and the operator asks for", () => {
-  const node = leader({ peerPolicy: new CppPolicy() });
+  const node = leader({ entries: [], peerPolicy: new CppPolicy() });
   for (const member of [1, 2]) node.core.memberKnows(member, 2);
   node.elapse(heartbeatMs);
   expect(raisings(node)).toEqual([]);
@@ -177,7 +193,7 @@ test("a follower whose program is too old gets heartbeats, but no entries", () =
 });
 
 test("a raising that a later leader replaces has never happened", () => {
-  const node = newNode();
+  const node = newNode({ entries: [] });
   node.append(requestWith(versionEntry(1, 1, second)));
   expect(node.core.log.versions.newest).toEqual(second);
   expect(node.core.clusterVersion).toBe(1);
@@ -220,7 +236,7 @@ test("a program that does not know the version refuses to run", () => {
   const text = "the cluster has version 3, this program knows 2: install a newer version";
   expect(() => newNode({ entries: [entry] })).toThrow(text);
   expect(() => newNode({ snapshot })).toThrow(text);
-  expect(() => newNode().append(requestWith(entry))).toThrow(text);
+  expect(() => newNode({ entries: [] }).append(requestWith(entry))).toThrow(text);
   expect(() => newNode().core.snapshotReceived(1, 1, snapshot)).toThrow(text);
-  expect(() => newNode().append(requestWith({ ...entry, type: 9 }))).toThrow(UnknownVersionError);
+  expect(() => newNode({ entries: [] }).append(requestWith({ ...entry, type: 9 }))).toThrow(UnknownVersionError);
 });

@@ -19,7 +19,7 @@ import {
   type OutgoingAppend,
 } from "./harness.js";
 
-const version = versionEntry(1, 1, { version: 4, id: new Uint8Array(16) });
+const version = versionEntry(1, 1, { version: 2, id: new Uint8Array(16) });
 
 function member(id: number, role: Member["role"] = "voter"): Member {
   return { id, role, addresses: [] };
@@ -37,7 +37,7 @@ function entryOf(index: number, term: number, members: Members): LogEntry {
 const first = record([0, 1, 2, 3, 4, 5].map((id) => member(id, id < 3 ? "voter" : "learner")));
 
 function startNode(id = 0): TestNode {
-  return new TestNode({ id, knownVersion: 4, entries: [version, entryOf(2, 1, first)] });
+  return new TestNode({ id, knownVersion: 2, entries: [version, entryOf(2, 1, first)] });
 }
 
 describe("a leader", () => {

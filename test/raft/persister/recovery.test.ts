@@ -318,24 +318,24 @@ describe("missing and wrong files", () => {
     expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", offset });
   });
 
-  test("a newer format is not reported as corruption", async () => {
+  test.each([
+    [1, "a pre-release build"],
+    [2, "a pre-release build"],
+    [6, "a newer release"],
+  ])("format %i, of %s, is rejected and not reported as corruption", async (format, writer) => {
     const disk = await manySegments();
     const persister = await open(disk);
     await writeSnapshot(persister, { index: 9, term: 1 });
     disk.kill();
-    for (const [file, known] of [
-      [segmentPath(1), 1],
-      [`${directory}/identity`, 1],
-      [`${directory}/snapshot-1-9`, 2],
-    ] as const) {
+    for (const file of [segmentPath(1), `${directory}/identity`, `${directory}/snapshot-1-9`]) {
       const whole = disk.contents(file);
       const newer = whole.slice();
-      putU32(newer, 8, known + 1);
+      putU32(newer, 8, format);
       putU32(newer, 60, crc32c(newer, 0, 60));
       disk.replace(file, newer);
       const error = await refusal(disk);
-      expect(error).toMatchObject({ code: "NEWER_FORMAT", file });
-      expect(error.message).toContain(`version ${known + 1}, this program knows ${known}`);
+      expect(error).toMatchObject({ code: "UNSUPPORTED_FORMAT", file });
+      expect(error.message).toContain(`format ${format} was written by ${writer}`);
       disk.replace(file, whole);
     }
   });
@@ -351,7 +351,7 @@ describe("missing and wrong files", () => {
     putU32(newer, offset + 4, crc32c(newer, offset + 8, end, seed));
     disk.replace(segmentPath(2), newer);
     const error = await refusal(disk);
-    expect(error).toMatchObject({ code: "NEWER_FORMAT", file: segmentPath(2), offset });
+    expect(error).toMatchObject({ code: "UNSUPPORTED_FORMAT", file: segmentPath(2), offset });
     expect(error.message).toContain("record type 8");
   });
 });

@@ -204,24 +204,6 @@ describe("cluster version", () => {
     expect(client.shown).toEqual([]);
     expect(client.warnings).toEqual([expect.stringContaining(why)]);
   });
-
-  test("a binary that supports only version 1 sends the legacy hello", async () => {
-    const lengths: number[] = [];
-    const connection: UnaryChannel = {
-      callMethod: (_method, controller, request, done) => {
-        lengths.push((request as { Hello: Uint8Array }).Hello.length);
-        controller.setFailed("enough", RpcStatus.UNAVAILABLE);
-        done(null);
-      },
-    };
-    for (const handshake of [handshakeOf(0), nodeWith(0, 1, 1).handshake])
-      await handshake
-        .credentialsFor(1)
-        .authenticate(connection)
-        .catch(() => {});
-    expect(lengths).toHaveLength(2);
-    expect(lengths[0]).toBe(lengths[1]);
-  });
 });
 
 test("a connecting node advertises its current addresses", async () => {

@@ -181,9 +181,7 @@ export class ServerProcess implements SimProcess {
       if (!this.#hasEnded) this.#config.applied(index, machine);
     };
     this.#kvServer = kvServer;
-    // The old program lacks the newer service.
-    const services = kvServer.services.slice(0, server.knownVersion);
-    this.#services = [new RaftService(raft), ...services].map((service) =>
+    this.#services = [new RaftService(raft), ...kvServer.services].map((service) =>
       watchedService(service, server, world, () => this.#hasEnded),
     );
     const { storageId: nodeId } = inner;

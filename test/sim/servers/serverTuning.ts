@@ -10,7 +10,7 @@ import type { Prng } from "../../support/prng.js";
 import type { LinkTuning } from "../sockets/simTcp.js";
 
 /** The newest version of the cluster that any program knows. */
-export const newestProgram = 5;
+export const newestProgram = 3;
 
 const KiB = 1024;
 const MiB = 1024 * KiB;

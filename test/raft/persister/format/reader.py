@@ -44,12 +44,12 @@ class Problem(Exception):
         self.told = {"code": code, "file": file, "offset": offset}
 
 
-def check_head(data, magic, name, newest=1):
+def check_head(data, magic, name):
     """Validates the 64-byte header common to all files."""
     if len(data) < 64 or data[:8] != magic or u32(data, 60) != crc(data[:60]):
         raise Problem("CORRUPT", name, 0)
-    if u32(data, 8) > newest:
-        raise Problem("NEWER_FORMAT", name)
+    if u32(data, 8) != 5:
+        raise Problem("UNSUPPORTED_FORMAT", name)
 
 
 # --- the log
@@ -202,16 +202,14 @@ def read_log(directory, names, storage_id):
 def read_snapshot(path, name, storage_id):
     with open(path, "rb") as file:
         data = file.read()
-    check_head(data, b"RAFTSNAP", name, newest=2)
+    check_head(data, b"RAFTSNAP", name)
     if data[16:32] != storage_id:
         raise Problem("FOREIGN", name)
-    start, cluster = 64, None
-    if u32(data, 8) == 2:
-        version, length, checksum = struct.unpack_from("<III", data, 48)
-        start = 64 + length
-        if crc(data[64:start]) != checksum:
-            raise Problem("CORRUPT", name, 64)
-        cluster = {"version": version, "id": data[64:80].hex()}
+    version, length, checksum = struct.unpack_from("<III", data, 48)
+    start = 64 + length
+    if crc(data[64:start]) != checksum:
+        raise Problem("CORRUPT", name, 64)
+    cluster = {"version": version, "id": data[64:80].hex()} if version > 1 else None
     seed = u32(data, 60)
     trailer = data[-32:]
     if trailer[:8] != b"SNAPEND\0" or u32(trailer, 28) != crc(trailer[:28], seed):

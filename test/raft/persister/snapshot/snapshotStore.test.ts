@@ -104,13 +104,6 @@ test("a snapshot records a newer cluster version, which survives a restart", asy
   expect(sameBytes(await readSnapshot(again), state)).toBe(true);
 });
 
-test("a snapshot at cluster version 1 uses the first format, for older binaries", async () => {
-  await writeSnapshot(await open(disk), { index: 7, term: 2 }, pattern(100));
-  const file = disk.contents(pathOf(2, 7));
-  expect(file[8]).toBe(1);
-  expect(sameBytes(file.slice(64, 164), pattern(100))).toBe(true);
-});
-
 describe("a snapshot being written", () => {
   test("can be opened only after its commit", async () => {
     const persister = await open(disk);

@@ -1,0 +1,17 @@
+import { StorageError } from "./disk/storageError.js";
+
+/** The format number at byte 8 of every file: identity, WAL segment, snapshot, state and backup. */
+export const fileFormat = 5;
+
+/** Explains why a file in another format can't be read, and what to do. */
+export function describeUnsupportedFormat(format: number): string {
+  return format > fileFormat
+    ? `format ${format} was written by a newer release, and this one reads format ${fileFormat}: upgrade this binary`
+    : `format ${format} was written by a pre-release build, and can't be converted: read the keys with that build, and write them to a new cluster`;
+}
+
+/** @throws StorageError UNSUPPORTED_FORMAT unless `format` is `fileFormat`. */
+export function checkFileFormat(format: number, file: string): void {
+  if (format === fileFormat) return;
+  throw new StorageError("UNSUPPORTED_FORMAT", describeUnsupportedFormat(format), { file, offset: 8 });
+}
