@@ -133,7 +133,7 @@ export const logMutants: readonly Mutant[] = [
     breaks: "§8: a new leader can't commit its predecessor's entries before a client writes",
     layer,
     file: leader,
-    from: "log.append([{ index: this.termStartIndex, term, command: options.noop }]);",
+    from: "log.append([this.#createOpeningEntry()]);",
     to: "",
   },
   {

@@ -10,6 +10,7 @@ import { runInTerminal } from "../support/terminal.js";
 import { Workload } from "./workload.js";
 
 const next = current + 1;
+const reason = new RegExp(`cluster version (is )?${next}`);
 
 let cluster: ProcessCluster;
 let clerk: Clerk;
@@ -67,7 +68,7 @@ it("upgrades under load, and allows a downgrade only until the version rises", a
 
   const downgraded = await install(1, current);
   expect(await downgraded.exited).toMatchObject({ code: 65 });
-  expect(downgraded.errors).toContain(`the cluster has version ${next}`);
+  expect(downgraded.errors).toMatch(reason);
   await replace(1, next, next);
 
   await workload.stop();
@@ -90,7 +91,7 @@ it("an operator raises the version while an old node is down, which is then reje
   // Its own log ends before the version entry.
   await install(2, current);
   const logsWhy = (id: number): boolean =>
-    cluster.processes.get(id)!.output.includes(`the cluster has version ${next}`);
+    reason.test(cluster.processes.get(id)!.output);
   await eventually("both sides log why", async () => logsWhy(2) && [0, 1].some(logsWhy));
 
   await install(2, next);

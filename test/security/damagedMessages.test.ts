@@ -44,7 +44,7 @@ function messageOf<Req>(method: MethodDescriptor<Req>, request: Req): Message {
 /** What a node with the cluster key sends first. */
 async function helloOf(keyFile: string): Promise<Message> {
   const key = await ClusterKey.loadOrCreate(keyFile);
-  const versions = { clusterVersion: 3, knownVersion: 3 };
+  const versions = { clusterVersion: 2, knownVersion: 2 };
   const raft = { ...versions, memberKnows: () => {}, nodeConnected: () => {} };
   const handshake = new NodeHandshake({
     key,
@@ -77,7 +77,7 @@ function lastStatus({ received }: RawSocket, calls: number): number | undefined 
 
 test("nobody becomes a node or an administrator by damaged messages, and the node serves on", async () => {
   cluster = await KvCluster.start(1);
-  await cluster.leader(3);
+  await cluster.leader();
   const [node] = cluster.nodes;
   const token = "0123456789abcdef0123456789abcdef";
   const secret = { user: "root", id: new Uint8Array(16), password: token, is_token: true };

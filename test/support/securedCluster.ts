@@ -170,7 +170,7 @@ export class SecuredCluster {
       nodeId: randomBytes(16),
       version: "attack",
       raft: {
-        clusterVersion: 4,
+        clusterVersion: knownVersion,
         knownVersion,
         memberKnows: () => {},
         nodeConnected: () => {},

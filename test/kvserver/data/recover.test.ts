@@ -23,7 +23,7 @@ const recover = (args: readonly string[], answers: string[] = []): Promise<Ran> 
 test("the new cluster has everything of the newest directory, and later revisions", async () => {
   const cluster = await KvCluster.start(3);
   onTestFinished(() => cluster.stop());
-  await cluster.leader(4);
+  await cluster.leader();
   const directoryOf = (id: number): string => path.join(cluster.dataDir, `node${id}`);
   const clientId = bytes("client");
   const hourMs = 3_600_000;

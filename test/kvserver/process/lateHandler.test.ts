@@ -14,7 +14,7 @@ import { KvCluster } from "../../support/kvCluster.js";
 test("a node says why it can't go on, also if that happened before anybody listened", async () => {
   const cluster = await KvCluster.start(3);
   onTestFinished(() => cluster.stop());
-  const removed = ((await cluster.leader(4)) + 1) % 3;
+  const removed = ((await cluster.leader()) + 1) % 3;
   await cluster.nodes[removed]!.stop();
   await atLeader(cluster.addresses, (stub) => stub.RemoveMember({ id: removed }));
 

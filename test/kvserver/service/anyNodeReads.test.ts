@@ -75,7 +75,7 @@ test("a node that may answer with an old state still finds a revision that it di
 
 test("a learner serves reads and watches, and its directory can be backed up", async () => {
   cluster = await KvCluster.start(3);
-  const leader = await cluster.leader(4);
+  const leader = await cluster.leader();
   const learner = (leader + 1) % 3;
   const { raft } = cluster.nodes[leader]!;
   await eventually("a record of the members", async () => raft.committedMembers.index > 0);

@@ -17,10 +17,10 @@ class Leader {
   #look: () => void = () => {};
 
   constructor() {
-    this.#machine.raiseVersion({ version: 5, id: new Uint8Array(16) });
+    this.#machine.raiseVersion({ version: 2, id: new Uint8Array(16) });
     const raft = {
       id: 0,
-      clusterVersion: 5,
+      clusterVersion: 2,
       committedMembers: firstMembers([0, 1].map((id) => ({ id, addresses: [] }))),
       start: (command: Uint8Array) => ({ index: this.#apply(command) }),
       channelTo: (node: number) =>

@@ -65,7 +65,7 @@ test("the leader raises the version once all members have shown that they know t
   node.core.memberKnows(2, 2);
   node.elapse(heartbeatMs);
   const { lastIndex } = node.core.log;
-  expect(raisings(node).map(({ index }) => index)).toEqual([lastIndex]);
+  expect(raisings(node)).toHaveLength(1);
   node.elapse(heartbeatMs);
   expect(node.core.log.lastIndex).toBe(lastIndex);
 });

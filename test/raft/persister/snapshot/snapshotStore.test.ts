@@ -256,12 +256,12 @@ describe("corruption", () => {
     const whole = disk.contents(pathOf(1, 4));
     const reader = (await persister.openSnapshot())!;
     const bad = whole.slice();
-    flip(bad, 64 + block + 5, 4);
+    flip(bad, 64 + 16 + block + 5, 4);
     disk.replace(pathOf(1, 4), bad);
     await expect(reader.read(block, 10)).rejects.toMatchObject({
       code: "CORRUPT",
       file: pathOf(1, 4),
-      offset: 64 + block,
+      offset: 64 + 16 + block,
     });
     expect(sameBytes(await reader.read(0, 100), pattern(100))).toBe(true);
     for (const at of [0, 9, 20, 40, 62, whole.length - 1, whole.length - 33, whole.length - 30]) {
