@@ -128,5 +128,7 @@ function daysUntil(ms: number): number {
 }
 
 function versionOf({ ClusterVersion, KnownVersion }: ServerStatus): string {
-  return KnownVersion > ClusterVersion ? `${ClusterVersion} of ${KnownVersion}` : String(ClusterVersion);
+  return KnownVersion > ClusterVersion
+    ? `${ClusterVersion} of ${KnownVersion}`
+    : String(ClusterVersion);
 }

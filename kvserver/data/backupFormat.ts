@@ -81,10 +81,7 @@ export function headerCrc(header: Uint8Array): number {
 }
 
 /** @throws BackupError. */
-export function decodeBackupHeader(
-  bytes: Uint8Array,
-  file: string,
-): BackupHeader {
+export function decodeBackupHeader(bytes: Uint8Array, file: string): BackupHeader {
   if (Buffer.compare(bytes.subarray(0, MAGIC.length), MAGIC) !== 0) {
     throw new BackupError("the file is no backup", file, 0, "name one that export has written");
   }

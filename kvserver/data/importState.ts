@@ -46,7 +46,10 @@ export async function importState(command: ImportCommand, world: DataWorld): Pro
     world.writeErr(`mprpc: ${why}, so none can join this cluster\n`);
   }
   // Without an id: the first leader logs a random one, so that two restores of one backup differ.
-  const mode = kv.commandCodec === "boost" ? {} : { clusterVersion: { ...firstVersion, version: nativeVersion } };
+  const mode =
+    kv.commandCodec === "boost"
+      ? {}
+      : { clusterVersion: { ...firstVersion, version: nativeVersion } };
   const beginnings = await moveWhenWritten(targets, (target) =>
     make(command.file, target, mode, storage, world),
   );

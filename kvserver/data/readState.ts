@@ -68,7 +68,8 @@ export function withoutHistory(
 ): StateVisitor {
   const order = new KeyOrder();
   return {
-    header: (header) => write(encodeHeader(begin({ ...header, floor: header.revision, changeCount: 0 }))),
+    header: (header) =>
+      write(encodeHeader(begin({ ...header, floor: header.revision, changeCount: 0 }))),
     access: (record) => write(encodeAccessRecord(record)),
     lease: (lease) => write(encodeLease(lease)),
     session: (session) => write(encodeSession(session)),

@@ -13,11 +13,7 @@ import type { Inspection, StartingPoint } from "../../raft/persister/inspection.
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { writeJoined } from "../process/joinedFile.js";
 import { formatTable } from "../../lib/table.js";
-import {
-  decodeHeader,
-  encodeHeader,
-  headerBytes,
-} from "../state/snapshotRecords.js";
+import { decodeHeader, encodeHeader, headerBytes } from "../state/snapshotRecords.js";
 import { captureState } from "../state/stateSnapshot.js";
 import { inspectAll, membersAfter, whileLocked } from "./directory.js";
 import { endOf, machineAfter } from "./exportState.js";

@@ -36,12 +36,7 @@ import type { Version } from "../store/versionedStore.js";
 import { encodedWatchMethod } from "../watch/events.js";
 import type { WatchHub } from "../watch/watchHub.js";
 import type { KeepAlives } from "./keepAlives.js";
-import {
-  checkKeepAlive,
-  checkRead,
-  checkWatch,
-  checkWrite,
-} from "./keyValueChecks.js";
+import { checkKeepAlive, checkRead, checkWatch, checkWrite } from "./keyValueChecks.js";
 import { PendingWrite, type Done } from "./proposals.js";
 import { maxRequestBytesInFlight, type ServiceParts } from "./serviceParts.js";
 import { checkKey } from "./refusals.js";

@@ -91,7 +91,17 @@ export class StateCapture implements Iterable<Uint8Array> {
     const { revision, floor, changeCount, pairCount: keyCount } = this.#data;
     const hasAccess = this.#access.revision > 0;
     const leaseCount = this.#leases.sharedCount;
-    this.#header = encodeHeader({ logTimeMs, sessionCount, keyCount, hasAccess, clusterVersion, revision, floor, leaseCount, changeCount });
+    this.#header = encodeHeader({
+      logTimeMs,
+      sessionCount,
+      keyCount,
+      hasAccess,
+      clusterVersion,
+      revision,
+      floor,
+      leaseCount,
+      changeCount,
+    });
   }
 
   /**

@@ -1,4 +1,10 @@
-import { EntryType, firstVersion, hasClusterId, nativeVersion, versionEntry } from "./clusterVersions.js";
+import {
+  EntryType,
+  firstVersion,
+  hasClusterId,
+  nativeVersion,
+  versionEntry,
+} from "./clusterVersions.js";
 import { Configuration } from "./configuration.js";
 import { maxSyncMs, type CoreOptions, type ProposeRejection } from "./coreOptions.js";
 import {

@@ -13,5 +13,8 @@ export function describeUnsupportedFormat(format: number): string {
 /** @throws StorageError UNSUPPORTED_FORMAT unless `format` is `fileFormat`. */
 export function checkFileFormat(format: number, file: string): void {
   if (format === fileFormat) return;
-  throw new StorageError("UNSUPPORTED_FORMAT", describeUnsupportedFormat(format), { file, offset: 8 });
+  throw new StorageError("UNSUPPORTED_FORMAT", describeUnsupportedFormat(format), {
+    file,
+    offset: 8,
+  });
 }

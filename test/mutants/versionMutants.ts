@@ -9,7 +9,9 @@ export const versionMutants: readonly Mutant[] = [
     name: "new cluster starts C++-compatible",
     breaks: "a new cluster is not native until all its members have responded",
     layer,
-    edits: [{ file: leader, from: "this.#log.lastIndex === 0 || isRestored", to: "isRestored" }],
+    file: leader,
+    from: "this.#log.lastIndex === 0 || isRestored",
+    to: "isRestored",
   },
   {
     name: "version raised past an old program",

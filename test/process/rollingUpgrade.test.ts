@@ -10,7 +10,7 @@ import { runInTerminal } from "../support/terminal.js";
 import { Workload } from "./workload.js";
 
 const next = current + 1;
-const reason = new RegExp(`cluster version (is )?${next}`);
+const reason = new RegExp(`cluster (has version|version is|version) ${next}`);
 
 let cluster: ProcessCluster;
 let clerk: Clerk;
@@ -42,7 +42,9 @@ async function install(id: number, version: number) {
 async function waitForVersion(version: number): Promise<void> {
   await eventually(`version ${version} on all nodes`, async () => {
     const nodes = await clerk.status({ timeoutMs: 1_000 });
-    const ready = nodes.filter(({ status }) => status?.ClusterVersion === version && !status.Joining);
+    const ready = nodes.filter(
+      ({ status }) => status?.ClusterVersion === version && !status.Joining,
+    );
     return ready.length === cluster.processes.size;
   });
 }
@@ -90,8 +92,7 @@ it("an operator raises the version while an old node is down, which is then reje
 
   // Its own log ends before the version entry.
   await install(2, current);
-  const logsWhy = (id: number): boolean =>
-    reason.test(cluster.processes.get(id)!.output);
+  const logsWhy = (id: number): boolean => reason.test(cluster.processes.get(id)!.output);
   await eventually("both sides log why", async () => logsWhy(2) && [0, 1].some(logsWhy));
 
   await install(2, next);

@@ -4,7 +4,6 @@ import { eventually } from "../support/eventually.js";
 import { nativeVersion } from "../../raft/core/clusterVersions.js";
 import { RaftCluster, takeSnapshot, type RaftNode } from "../support/raftCluster.js";
 
-
 let cluster: RaftCluster;
 afterEach(async () => {
   await cluster.destroy();

@@ -1,7 +1,12 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import type { Op } from "../../../kvserver/op/op.js";
-import { headerBytes, sessionHeadBytes, SnapshotFormatError, versionHeadBytes } from "../../../kvserver/state/snapshotRecords.js";
+import {
+  headerBytes,
+  sessionHeadBytes,
+  SnapshotFormatError,
+  versionHeadBytes,
+} from "../../../kvserver/state/snapshotRecords.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { captureState, chunkBytes } from "../../../kvserver/state/stateSnapshot.js";
@@ -249,7 +254,11 @@ describe("a damaged snapshot", () => {
     twoKeys.writeUInt32LE(2, 32);
     await expect(restoreState([twoKeys])).rejects.toThrow(/holds a key twice/);
     const session = valid.subarray(headerBytes, headerBytes + sessionHeadBytes + "abc".length);
-    const twoSessions = Buffer.concat([valid.subarray(0, headerBytes), session, valid.subarray(headerBytes)]);
+    const twoSessions = Buffer.concat([
+      valid.subarray(0, headerBytes),
+      session,
+      valid.subarray(headerBytes),
+    ]);
     twoSessions.writeUInt32LE(3, 24);
     await expect(restoreState([twoSessions])).rejects.toThrow(/holds a session twice/);
   });

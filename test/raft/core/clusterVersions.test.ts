@@ -44,12 +44,15 @@ function requestWith(entry: LogEntry, commit = 0): AppendEntries {
 test.each([
   ["new", { index: 0, term: 0 }],
   ["restored", { index: 5, term: 1, clusterVersion: { ...firstVersion, version: 2 } }],
-])("the first entry of a %s cluster sets its version and id, without waiting for a member", (_, snapshot) => {
-  const node = newNode({ knownVersion: 4, snapshot, random: () => 7 / 256 });
-  node.core.memberKnows(1, 3);
-  node.elect();
-  expect(clusterVersionOf(node.core.log.entry(snapshot.index + 1))).toEqual(third);
-});
+])(
+  "the first entry of a %s cluster sets its version and id, without waiting for a member",
+  (_, snapshot) => {
+    const node = newNode({ knownVersion: 4, snapshot, random: () => 7 / 256 });
+    node.core.memberKnows(1, 3);
+    node.elect();
+    expect(clusterVersionOf(node.core.log.entry(snapshot.index + 1))).toEqual(third);
+  },
+);
 
 test("a new cluster is C++-compatible if a member has reported that it is", () => {
   const node = newNode({ entries: [] });
@@ -238,5 +241,7 @@ test("a program that does not know the version refuses to run", () => {
   expect(() => newNode({ snapshot })).toThrow(text);
   expect(() => newNode({ entries: [] }).append(requestWith(entry))).toThrow(text);
   expect(() => newNode().core.snapshotReceived(1, 1, snapshot)).toThrow(text);
-  expect(() => newNode({ entries: [] }).append(requestWith({ ...entry, type: 9 }))).toThrow(UnknownVersionError);
+  expect(() => newNode({ entries: [] }).append(requestWith({ ...entry, type: 9 }))).toThrow(
+    UnknownVersionError,
+  );
 });
