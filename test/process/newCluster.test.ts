@@ -43,7 +43,8 @@ it("a restored cluster is native while one of its nodes is missing", async () =>
   await clerk.put("stock", "10");
   expect(await runInTerminal(backup, [file, ...config])).toMatchObject({ code: 0 });
   await cluster.stopAll("SIGKILL");
-  for (const id of [0, 1, 2]) await rm(path.join(cluster.dataDir, `node${id}`), { recursive: true });
+  for (const id of [0, 1, 2])
+    await rm(path.join(cluster.dataDir, `node${id}`), { recursive: true });
   const dataDir = ["--data-dir", cluster.dataDir];
   expect(await runInTerminal(restore, [file, ...config, ...dataDir])).toMatchObject({ code: 0 });
   for (const id of [0, 1]) cluster.start(id);

@@ -44,26 +44,22 @@ describe.each(seedsOf(1))("seed %s", (seed) => {
   });
 
   test("TestSnapshotSize4B: snapshots hold only the state and its MVCC history", async () => {
-    await runScenario(
-      seed,
-      { clients: 1, snapshotLogBytes },
-      async (cluster, [clerk]) => {
-        for (let at = 0; at < 200; at++) {
-          await clerk!.put("x", "0");
-          expect(await clerk!.get("x")).toBe("0");
-          await clerk!.put("x", "1");
-          expect(await clerk!.get("x")).toBe("1");
-        }
-        await cluster.sleep(electionMs);
-        // Unlike the course's store, this one keeps its latest changes.
-        const historyBytes = 400 * (versionHeadBytes + "x0".length);
-        for (const { logBytes, snapshotBytes } of cluster.nodes) {
-          expect(logBytes).toBeLessThan(logBytesFactor * snapshotLogBytes + historyBytes);
-          expect(snapshotBytes).toBeGreaterThan(0);
-          expect(snapshotBytes).toBeLessThan(500 + historyBytes);
-        }
-      },
-    );
+    await runScenario(seed, { clients: 1, snapshotLogBytes }, async (cluster, [clerk]) => {
+      for (let at = 0; at < 200; at++) {
+        await clerk!.put("x", "0");
+        expect(await clerk!.get("x")).toBe("0");
+        await clerk!.put("x", "1");
+        expect(await clerk!.get("x")).toBe("1");
+      }
+      await cluster.sleep(electionMs);
+      // Unlike the course's store, this one keeps its latest changes.
+      const historyBytes = 400 * (versionHeadBytes + "x0".length);
+      for (const { logBytes, snapshotBytes } of cluster.nodes) {
+        expect(logBytes).toBeLessThan(logBytesFactor * snapshotLogBytes + historyBytes);
+        expect(snapshotBytes).toBeGreaterThan(0);
+        expect(snapshotBytes).toBeLessThan(500 + historyBytes);
+      }
+    });
   });
 
   test("TestSpeed4B: snapshots do not slow a client down", async () => {
