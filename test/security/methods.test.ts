@@ -160,7 +160,7 @@ test.each(rows)("$name may be called as the table says: $allowed", async ({ name
     const channel = cluster.channel(leader, role);
     const own = await mayCall(channel, role, name, "own");
     const foreign = await mayCall(channel, role, name, "foreign");
-    const found = own && !foreign ? "rights" : own ? "yes" : "no";
+    const found = own && !foreign ? "roles" : own ? "yes" : "no";
     expect(`${role.certs}: ${found}`).toBe(`${role.certs}: ${expected}`);
   }
 });
