@@ -34,30 +34,30 @@ import type { KvStateMachine } from "./state/stateMachine.js";
 import { WatchHub } from "./watch/watchHub.js";
 
 export interface KvServerConfig {
-  /** The KvServer sets its `onSoftState`. */
+  /** KvServer installs its own `onSoftState` handler on this instance. */
   readonly raft: Raft;
-  /** The same that `raft.init` gets. */
+  /** Must be the instance that is passed to `raft.init`. */
   readonly persister: Persister;
   readonly options?: Partial<KvOptions>;
   readonly environment?: RaftEnvironment;
   readonly log?: Logger;
-  /** Shown by Status. */
+  /** The software version reported by Status. */
   readonly version?: string;
-  /** Gets a line for each change of users, each refused request and each failed login. */
+  /** Audit log for user changes, denied requests and failed logins. */
   readonly audit?: Logger;
-  /** How the node's port is protected, for Status. */
+  /** Returns the port's TLS state, for Status. */
   readonly security?: () => PortSecurity;
 }
 
 const unprotected = { certificateExpiresAtMs: 0, caExpiresAtMs: 0, insecure: true };
 
 /**
- * The key-value store of one node: the state that the log has brought it to, and the services for clients.
+ * One node's key-value server: the replicated state machine and the client-facing services.
  *
  *     Write, PutAppend -> Raft.start -> log -> applyChan -> KvStateMachine -> waitApplyCh[index] -> reply
- *     Read, Get        -> Raft.readIndex -> applied that far? -> KvStateMachine -> reply
+ *     Read, Get        -> Raft.readIndex -> wait until applied -> KvStateMachine -> reply
  *
- * The owner starts and stops Raft:
+ * The caller starts and stops Raft:
  *
  *     const server = new KvServer({ raft, persister });
  *     for (const service of server.services) provider.notifyService(service);
@@ -68,7 +68,7 @@ const unprotected = { certificateExpiresAtMs: 0, caExpiresAtMs: 0, insecure: tru
  */
 export class KvServer {
   readonly applyChan: ApplyChan;
-  /** `kvServerRpc`, `KeyValue`, `Access`, `Cluster` and `Maintenance`, for one provider. */
+  /** `kvServerRpc`, `KeyValue`, `Access`, `Cluster` and `Maintenance`. Register them all with one provider. */
   readonly services: readonly [
     KvServerRpcService,
     KeyValueService,
@@ -76,17 +76,17 @@ export class KvServer {
     ClusterService,
     MaintenanceService,
   ];
-  /** Answers what clients may do, also for other services of the node. */
+  /** Permission checks, shared with the node's other services. */
   readonly access: AccessControl;
-  /** Tells other services of the node when its state is up to date. */
+  /** Lets the node's other services wait until the local state is up to date. */
   readonly reads: LinearizableReads;
-  /** A node that stops must stop its watches first: they never end by themselves. */
+  /** Watch streams never complete on their own, so stop them first during shutdown. */
   readonly watches: WatchHub;
   readonly dataLimit: DataLimit;
   readonly busyKeys: BusyKeys;
-  /** Called when a command could not be applied; no request is answered after it. */
+  /** Called if a command could not be applied. No requests are served afterwards. */
   onFailure: (error: Error) => void = () => {};
-  /** What the node has done in the last seconds, for Status. Null when nobody measures it. */
+  /** Returns recent load metrics for Status, or null if load is not being measured. */
   load: () => LoadReport | null = () => null;
   readonly #raft: Raft;
   readonly #environment: RaftEnvironment;
@@ -170,18 +170,18 @@ export class KvServer {
     this.#state.onApplied = listener;
   }
 
-  /** All that this node says about itself. */
+  /** Builds this node's status report. */
   get status(): KvServerRpcService["status"] {
     return this.services[0].status;
   }
 
-  /** Whether this node leads, and has applied all changes of users that earlier leaders have logged. */
+  /** True if this node is the leader and has applied all user changes from earlier terms. */
   get leadsWithUsers(): boolean {
     const { isLeader, term } = this.#raft.getState();
     return isLeader && this.#newLeader.isReady(term);
   }
 
-  /** How long a shared lease will live without another renewal; null if another node leads. */
+  /** Returns a shared lease's remaining lifetime, or null if this node is not the leader. */
   leaseLeftMs(lease: number): number | null {
     return this.#expiry.leftMs(lease);
   }
@@ -190,12 +190,12 @@ export class KvServer {
     return this.#state.machine;
   }
 
-  /** The last log entry in `machine`; 0 while a snapshot is being installed. */
+  /** Index of the last entry applied to `machine`, or 0 while a snapshot is being installed. */
   get lastApplied(): number {
     return this.#state.lastApplied;
   }
 
-  /** Answers the requests in progress as after a loss of leadership. Stop Raft first. */
+  /** Fails in-flight requests as if leadership had been lost. Stop Raft first. */
   async stop(): Promise<void> {
     const [plain] = this.services;
     this.applyChan.close();
@@ -255,7 +255,7 @@ export class KvServer {
     if (this.#raft.putTimes.waitsFor(lastApplied))
       this.#raft.putTimes.applied(this.#environment.now());
     this.#expiry.applied();
-    // Before the watches, which may have to end.
+    // Update permissions first, because revoking one may cancel watches.
     this.access.applied();
     this.watches.applied();
     this.#newLeader.applied();
@@ -263,7 +263,7 @@ export class KvServer {
   }
 }
 
-/** The index of the last entry that changes users, or 0. */
+/** Returns the index of the last entry that changes users or roles, or 0. */
 function lastAccessIn(entries: readonly LogEntry[]): number {
   const last = entries.findLast(
     ({ command, type }) => type === undefined && command[0] === accessKind,

@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-/** Starts a server: `node dist/kvserver/main.js ...` is the same as `mprpc server ...`. */
+/** Server entry point: `node dist/kvserver/main.js ...` is equivalent to `mprpc server ...`. */
 import { runProcess } from "../lib/commandLine.js";
 import { command } from "./process/serverCommand.js";
 

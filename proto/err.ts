@@ -1,14 +1,14 @@
 import { equalBytes } from "../lib/bytes.js";
 import { Outcome } from "./keyValue.js";
 
-/** The values of the `Err` field in replies. Revision-1 peers know the first three. */
+/** Values of the `Err` field in replies. Protocol v1 peers recognize only the first three. */
 export const Err = {
   ok: "OK",
   noKey: "ErrNoKey",
   wrongLeader: "ErrWrongLeader",
-  /** The client has no session, or it has expired; nothing was changed. */
+  /** The session is unknown or has expired. The write was not applied. */
   sessionExpired: "ErrSessionExpired",
-  /** The write would have made a value too large; nothing was changed. */
+  /** The resulting value would exceed the size limit. The write was not applied. */
   valueTooLarge: "ErrValueTooLarge",
 } as const;
 
@@ -25,20 +25,20 @@ export function errBytes(err: Err): Uint8Array {
 
 const okBytes = errBytes(Err.ok);
 
-/** Null when `bytes` is no known value. */
+/** Parses an `Err` field. Returns null for an unknown value. */
 export function readErr(bytes: Uint8Array): Err | null {
-  // Nearly all replies say OK.
+  // Fast path for the common case.
   if (equalBytes(bytes, okBytes)) return Err.ok;
   for (const [err, known] of bytesByErr) if (equalBytes(bytes, known)) return err;
   return null;
 }
 
-/** All writes with the same outcome share one reply. */
+/** Preallocated replies, one per `Err` value. */
 const replyByErr = new Map<Err, object>(
   Object.values(Err).map((err) => [err, Object.freeze({ Err: errBytes(err), LeaderHint: 0 })]),
 );
 
-/** The PutAppendReply of a write with this outcome. */
+/** Returns the PutAppendReply for a write's outcome. */
 export function writeReply(outcome: Outcome): object {
   return replyByErr.get(errOf(outcome))!;
 }

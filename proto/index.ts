@@ -1,6 +1,6 @@
 /**
- * The generated code: messages and their codecs, and for each service its methods, descriptor,
- * abstract class and stub. Import it only from here.
+ * Re-exports the generated code: messages, codecs, and each service's methods, descriptor, base class and stub. Import
+ * generated code only through this module.
  */
 export * from "./gen/messages.js";
 export * from "./gen/services.js";

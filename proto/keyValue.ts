@@ -1,6 +1,6 @@
 /**
- * The messages of the service `KeyValue`, as the Clerk, the service and the state machine use them.
- * keyValue.proto explains the fields, and keyValueCodecs.ts has their codecs.
+ * Message types of the `KeyValue` service, shared by the Clerk, the service and the state machine. The fields are
+ * documented in keyValue.proto, and the codecs are in keyValueCodecs.ts.
  */
 import { equalBytes, noBytes } from "../lib/bytes.js";
 
@@ -19,7 +19,7 @@ export const Outcome = {
 } as const;
 export type Outcome = (typeof Outcome)[keyof typeof Outcome];
 
-/** The keys from `key` up to `end`. An empty end: only `key`. An end of one zero byte: all from `key` on. */
+/** The key range [key, end). An empty `end` selects only `key`; an `end` of "\0" selects all keys from `key` on. */
 export interface Range {
   readonly key: Uint8Array;
   readonly end: Uint8Array;
@@ -56,7 +56,7 @@ export const OperationKind = {
 } as const;
 export type OperationKind = (typeof OperationKind)[keyof typeof OperationKind];
 
-/** The fields of an `Operation` beside its kind, each with a bit of its own. */
+/** Bit flags for the fields of an `Operation`, other than `kind`. */
 export const operationFields = {
   key: 1,
   value: 2,
@@ -74,10 +74,10 @@ const field = operationFields;
 
 interface KindOfOperation {
   readonly name: string;
-  /** A service refuses other fields, because they would have no effect. */
+  /** Bitmask of the allowed fields. Requests that set any other field are rejected. */
   readonly fields: number;
   readonly needed?: number;
-  /** A store that is full refuses this kind. `DataLimit` itself decides about puts and adds. */
+  /** Rejected when storage is full. Puts and adds are evaluated individually by `DataLimit`. */
   readonly addsData?: boolean;
 }
 
@@ -154,7 +154,7 @@ export interface Result {
 /** `WriteReply` or `ReadReply`. */
 export interface KvReply {
   readonly outcome: Outcome;
-  /** The leader's id plus 1; 0 when it is not known. */
+  /** The leader's ID plus 1, or 0 if unknown. */
   readonly leader: number;
   readonly revision: number;
   readonly results: readonly Result[];
@@ -202,41 +202,41 @@ export interface KeepAliveReply {
   readonly ttlMs: readonly number[];
 }
 
-/** The `end` of a range that has no last key. */
+/** The `end` of a range without an upper bound. */
 export const endOfKeys: Uint8Array = Uint8Array.of(0);
 
-/** All keys that begin with `prefix`. */
+/** Returns the range of all keys that start with `prefix`. */
 export function prefixRange(prefix: Uint8Array): Range {
   let length = prefix.length;
   while (length > 0 && prefix[length - 1] === 0xff) length--;
   if (length === 0) return { key: prefix, end: endOfKeys };
-  // Not `prefix.slice`, which shares the memory of a Buffer.
+  // Copy explicitly: on a Buffer, `slice` returns a view.
   const end = Uint8Array.from(prefix.subarray(0, length));
   end[length - 1]!++;
   return { key: prefix, end };
 }
 
-/** Whether a key that does not come before the range is in it. */
+/** Checks `key` against the range's upper bound only. */
 export function isBeforeEnd(key: Uint8Array, range: Range): boolean {
   const { key: first, end } = range;
   if (end.length === 0) return Buffer.compare(key, first) <= 0;
   return equalBytes(end, endOfKeys) || Buffer.compare(key, end) < 0;
 }
 
-/** Holds if the key exists. */
+/** Builds a comparison that is true if the key exists. */
 export function existence(key: Uint8Array): Compare {
   const exists = { target: Target.version, relation: Relation.greater, number: 0 };
   return { key, end: noBytes, value: noBytes, ...exists };
 }
 
-/** Whether some key may be in both ranges. */
+/** Returns true if the two ranges may have a key in common. */
 export function areOverlapping(a: Range, b: Range): boolean {
   return isBeforeEnd(a.key, b) && isBeforeEnd(b.key, a);
 }
 
 /**
- * How long a lease will live at least after it was granted or renewed, also when another node takes over the
- * lead: that node does not know of the last renewals, and gives all leases this time.
+ * Returns the guaranteed lifetime of a lease after a grant or renewal. It holds across leader changes: renewals are not
+ * replicated, so a new leader extends every lease by this much.
  */
 export function promisedMs(ttlMs: number): number {
   return Math.ceil((ttlMs * 2) / 3);

@@ -1,9 +1,8 @@
 /**
- * Codecs for the messages of the service `KeyValue`, written by hand for speed. A property test
- * compares them with the generated ones.
+ * Codecs for the `KeyValue` messages, hand-written for speed. A property test compares them with the generated codecs.
  *
- * Requests with a field that is not known here are refused: the log holds a WriteRequest byte for byte,
- * and nodes of different versions must not read different things in it.
+ * Requests with unknown fields are rejected: a WriteRequest is logged verbatim, and nodes running different versions
+ * must not interpret it differently.
  */
 import { noBytes } from "../lib/bytes.js";
 import { handCodec, tag, writeBytes, writeNumber } from "../rpc/api/handCodec.js";
@@ -50,7 +49,7 @@ export { writeRequestCodec, type ReceivedWrite } from "./writeRequestCodec.js";
 
 // --- Write and Read
 
-/** Room for the results of a small read. */
+/** Initial buffer size, enough for the results of a small read. */
 const minResultsBytes = 4096;
 
 function writeResult({ entries, count, more }: Init<Result>, writer: ByteWriter): void {
@@ -67,10 +66,7 @@ function writeResultEnd(
   writeFlag(writer, tag.varint3, more);
 }
 
-/**
- * Encodes results while they are read, for a `KvReplyInit`. This takes a third of the time that objects
- * for all entries would need.
- */
+/** Encodes read results directly for a `KvReplyInit`, which is three times as fast as creating an object per entry. */
 export class ResultWriter {
   readonly writer = new ByteWriter(minResultsBytes, true);
 
@@ -102,7 +98,7 @@ function readResult(reader: MessageReader): Result {
   return { entries, count, more };
 }
 
-/** A reply to be sent. Its results may be encoded already: see `ResultWriter`. */
+/** An outgoing reply. Its results may be pre-encoded by `ResultWriter`. */
 export interface KvReplyInit extends Init<Omit<KvReply, "results">> {
   readonly results?: readonly Init<Result>[] | ByteWriter;
 }
@@ -205,7 +201,7 @@ export const watchRequestCodec = handCodec<WatchRequest, Init<WatchRequest>>(
     }
     return { ranges, from, previous, history };
   },
-  // A stream uses its request for as long as it runs.
+  // A stream retains its request for its whole lifetime.
   { keepsBytes: true },
 );
 
@@ -214,7 +210,7 @@ function writeEvent({ entry, previous }: Init<WatchEvent>, writer: ByteWriter): 
   if (previous !== undefined && previous !== null) writeEntryPart(writer, tag.bytes2, previous);
 }
 
-/** Writes one event as a part of a WatchReply. */
+/** Encodes one event as a `WatchReply.events` field. */
 export function writeEventPart(event: Init<WatchEvent>, writer: ByteWriter): void {
   writePart(writer, tag.bytes3, event, writeEvent);
 }
@@ -304,7 +300,7 @@ export const keepAliveReplyCodec = handCodec<KeepAliveReply, Init<KeepAliveReply
   },
 );
 
-// --- The methods of `KeyValue`, with the codecs above
+// --- `KeyValue` method descriptors that use these codecs
 
 export const writeMethod: MethodDescriptor<Init<WriteRequest>, KvReply> = {
   ...KeyValueMethods.Write,

@@ -1,4 +1,4 @@
-/** What the codecs of the service `KeyValue` have in common: fields, ranges and entries. */
+/** Helpers shared by the `KeyValue` codecs: fields, ranges and entries. */
 import { noBytes } from "../lib/bytes.js";
 import { varintBytes } from "../lib/varint.js";
 import { tag, writeBytes, writeNumber } from "../rpc/api/handCodec.js";
@@ -7,7 +7,7 @@ import type { MessageReader } from "../rpc/protobuf/messageReader.js";
 import type { KvEntry, Range, RangeRead } from "./keyValue.js";
 import { replicated } from "./limits.js";
 
-/** What may be left out of a message that is encoded: fields that are empty, 0 or false. */
+/** The encoder's input type for a message: fields with default values (empty, 0, false) may be omitted. */
 export type Init<T> = T extends Uint8Array
   ? T
   : T extends readonly (infer Item)[]
@@ -16,10 +16,10 @@ export type Init<T> = T extends Uint8Array
       ? { readonly [Name in keyof T]?: Init<T[Name]> | undefined }
       : T;
 
-/** Shared by all messages without items, which saves an array each. Not frozen, because V8 is slow to iterate that. */
+/** Shared empty array for repeated fields. Not frozen, because V8 iterates frozen arrays slowly. */
 export const none: readonly never[] = [];
 
-/** Writes a message within a message. `bytesExpected`: see `ByteWriter.fork`. */
+/** Writes an embedded message. See `ByteWriter.fork` for `bytesExpected`. */
 export function writePart<T>(
   writer: ByteWriter,
   field: number,
@@ -45,20 +45,20 @@ export function writeFlag(writer: ByteWriter, field: number, value: boolean | un
   if (value === true) writer.uint32(field).bool(true);
 }
 
-/** Reads a message within a message. */
+/** Reads an embedded message. */
 export function readPart<T>(reader: MessageReader, read: (reader: MessageReader) => T): T {
   const length = reader.uint32();
   const end = reader.pos + length;
   const outerEnd = reader.len;
-  if (end > outerEnd) throw new RangeError("a field continues beyond the end");
+  if (end > outerEnd) throw new RangeError("embedded message extends past the end of its parent");
   reader.len = end;
   const part = read(reader);
-  if (reader.pos !== end) throw new RangeError("a field ends within a value");
+  if (reader.pos !== end) throw new RangeError("embedded message ends in the middle of a field");
   reader.len = outerEnd;
   return part;
 }
 
-/** `items` with one more item of a request. */
+/** Appends an item to a repeated field, enforcing `maxRequestItems`. */
 export function add<T>(items: readonly T[], item: T, name: string): readonly T[] {
   if (items.length === 0) return [item];
   if (items.length >= replicated.maxRequestItems)
@@ -142,7 +142,7 @@ export function readEntry(reader: MessageReader): KvEntry {
   return { key, value, createRevision, modRevision, version, lease, ttlMs };
 }
 
-/** A range has thousands of entries. Adding up the size first is faster than `writePart`. */
+/** Precomputes the entry's size, which is faster than `writePart`. A range can have thousands of entries. */
 export function writeEntryPart(writer: ByteWriter, field: number, entry: Init<KvEntry>): void {
   const { key = noBytes, value = noBytes, lease = noBytes } = entry;
   const { createRevision = 0, modRevision = 0, version = 0, ttlMs = 0 } = entry;
@@ -159,7 +159,7 @@ export function writeEntryPart(writer: ByteWriter, field: number, entry: Init<Kv
   writeNumber(writer, tag.varint7, ttlMs);
 }
 
-/** The size of a tag with a number or a length after it. Nothing is written for 0. */
+/** Encoded size of a tag plus a varint (a value or a length). Zero values are omitted. */
 function fieldBytes(number: number): number {
   return number === 0 ? 0 : 1 + varintBytes(number);
 }

@@ -1,6 +1,6 @@
 /**
- * Codecs for the messages of PutAppend and Get, written by hand for speed: a generated codec makes
- * a Buffer for each field. A property test compares them with the generated ones.
+ * Codecs for PutAppend and Get, hand-written because the generated ones allocate a Buffer per field. A property test
+ * compares the two.
  */
 import { noBytes } from "../lib/bytes.js";
 import { handCodec, lendBytes, tag, writeBytes, writeNumber } from "../rpc/api/handCodec.js";
@@ -13,7 +13,7 @@ import { writes } from "./operations.js";
 /** The most frequent `Err`. */
 const errOk = errBytes("OK");
 
-/** As `plainBytes`, but returns `first` or `second` if the field equals it, which saves a view. */
+/** Like `plainBytes`, but avoids allocating a view if the field equals `first` or `second`. */
 function bytesOrOneOf(reader: MessageReader, first: Uint8Array, second = first): Uint8Array {
   if (skipIfEqual(reader, first)) return first;
   return skipIfEqual(reader, second) ? second : reader.plainBytes();
@@ -150,7 +150,7 @@ export const getReplyCodec = handCodec<GetReply, Partial<GetReply>>(
   },
 );
 
-/** Two methods of kvServerRpc, with the codecs above. */
+/** Descriptors for PutAppend and Get that use these codecs. */
 export const putAppendMethod: MethodDescriptor<Partial<PutAppendArgs>, PutAppendReply> = {
   ...kvServerRpcMethods.PutAppend,
   request: putAppendArgsCodec,

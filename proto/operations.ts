@@ -1,21 +1,21 @@
 /**
- * The operations of the original's service, `kvServerRpc`, as the service, the log and the dump tool know
- * them. They do not grow any more: docs/README.md says how to add one to the service `KeyValue`.
+ * Operations of `kvServerRpc`, the service inherited from the C++ original. This set is frozen: new operations belong
+ * in the `KeyValue` service (see docs/README.md).
  */
 import { equalBytes } from "../lib/bytes.js";
 import { replicated } from "./limits.js";
 
 const encoder = new TextEncoder();
 
-/** The operations that change a key, each with its name in `PutAppendArgs.Op`. */
+/** The write operations and their encoded names in `PutAppendArgs.Op`. */
 export const writes = { Put: encoder.encode("Put"), Append: encoder.encode("Append") } as const;
 export type Write = keyof typeof writes;
 const allWrites = Object.keys(writes) as Write[];
 
-/** What a client can ask a server for. */
+/** The operations that a client can request. */
 export type ClientOperation = Write | "Get" | "OpenSession";
 
-/** The index of an operation is its number in the log. C++ nodes may log unknown operations. */
+/** The array index is the operation's code in the log. C++ nodes may log unknown operations. */
 export const operations = [
   "Unknown",
   "Put",
@@ -26,21 +26,21 @@ export const operations = [
 ] as const satisfies readonly (ClientOperation | "CloseSession" | "Unknown")[];
 export type OpName = (typeof operations)[number];
 
-/** The data of the state machine, as far as a write needs it. */
+/** The subset of the store that `applyWrite` uses. */
 export interface KeyValueData {
   peek(key: Uint8Array): Uint8Array | undefined;
   put(key: Uint8Array, value: Uint8Array): void;
-  /** False, and nothing has changed, when the value would become longer than `maxValueBytes`. */
+  /** Returns false, leaving the value unchanged, if the result would exceed `maxValueBytes`. */
   append(key: Uint8Array, value: Uint8Array, maxValueBytes: number): boolean;
 }
 
-/** The write that `PutAppendArgs.Op` names, or null. */
+/** Parses `PutAppendArgs.Op`. Returns null for an unknown operation. */
 export function writeNamed(name: Uint8Array): Write | null {
   for (const write of allWrites) if (equalBytes(name, writes[write])) return write;
   return null;
 }
 
-/** Carries out a write. False, and nothing has changed, when key or value would be too large. */
+/** Applies a write. Returns false, without modifying the data, if the key or value would be too large. */
 export function applyWrite(
   data: KeyValueData,
   write: Write,
@@ -61,7 +61,7 @@ export function applyWrite(
   }
 }
 
-/** Whether a write makes the data larger, so that a server without room must refuse it. */
+/** Returns true if the write grows the data, and must therefore be rejected when storage is full. */
 export function needsRoom(
   data: KeyValueData,
   operation: OpName,

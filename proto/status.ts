@@ -1,16 +1,16 @@
-/** What nodes say about themselves, as plain objects: the messages of kvServerRPC.proto. */
+/** Plain-object types for the status messages in kvServerRPC.proto. */
 import type { raftKVRpcProctoc } from "./index.js";
 
 type Fields<Message> = {
   readonly [Name in Exclude<keyof Message, "$unknowns">]-?: NonNullable<Message[Name]>;
 };
 
-/** How far another node is, as the leader knows it. */
+/** A follower's replication progress, as tracked by the leader. */
 export type PeerStatus = Fields<raftKVRpcProctoc.PeerStatus.$Properties>;
 
 type AllLoad = Fields<raftKVRpcProctoc.NodeLoad.$Properties>;
 
-/** What a node has done in the last seconds. */
+/** A node's load metrics over the last few seconds. */
 export type LoadStatus = Omit<AllLoad, "Stages" | "Clients"> & {
   readonly Stages: readonly Fields<raftKVRpcProctoc.StageTimes.$Properties>[];
   readonly Clients: readonly Fields<raftKVRpcProctoc.ClientLoad.$Properties>[];
@@ -18,40 +18,42 @@ export type LoadStatus = Omit<AllLoad, "Stages" | "Clients"> & {
 
 type AllStatus = Fields<raftKVRpcProctoc.StatusReply.$Properties>;
 
-/** What a node says about itself: the fields of `StatusReply` in kvServerRPC.proto. Check `isBrief` first. */
+/** A node's status: the fields of `StatusReply` in kvServerRPC.proto. Check `isBrief` before using them. */
 export type ServerStatus = Omit<
   AllStatus,
   "Peers" | "Links" | "Load" | "Voters" | "DifferingNodes"
 > & {
   readonly Peers: readonly PeerStatus[];
   readonly Links: readonly Fields<raftKVRpcProctoc.LinkStatus.$Properties>[];
-  /** Null when this client may not read everything. */
+  /** Null if the client lacks read permission on all keys. */
   readonly Load: LoadStatus | null;
   readonly Voters: readonly number[];
   readonly DifferingNodes: readonly number[];
 };
 
 export interface NodeStatus {
-  /** The id of the member. Until the cluster has named its members: the position in the given list. */
+  /** The member ID, or the index in the configured node list until the member list has been fetched. */
   readonly id: number;
   /** `host:port`. */
   readonly address: string;
   readonly status: ServerStatus | null;
-  /** Why `status` is null. */
+  /** The error message if `status` is null. */
   readonly problem: string | null;
-  /** Set if a probe has found a C++ node, which has no status. "follower" includes candidates. */
+  /** Set if a probe identified a C++ node, which has no Status method. "follower" includes candidates. */
   readonly cppRole?: "leader" | "follower";
   /** Absent if the node has not reported its time. */
   readonly clockOffset?: ClockOffset;
 }
 
-/** Bounds on how far a node's wall clock is ahead of the caller's. They are one round trip apart. */
+/**
+ * Lower and upper bound on how far a node's wall clock is ahead of the caller's. They differ by the round-trip time.
+ */
 export interface ClockOffset {
   readonly minMs: number;
   readonly maxMs: number;
 }
 
-/** Call this as soon as `status` has arrived. @param sentMs `Date.now()` when the request was sent. */
+/** Estimates the clock offset. Call it as soon as `status` arrives. @param sentMs `Date.now()` at send time. */
 export function measureClock(
   status: ServerStatus | null,
   sentMs: number,
@@ -60,17 +62,17 @@ export function measureClock(
   return { clockOffset: { minMs: status.ClockMs - Date.now(), maxMs: status.ClockMs - sentMs } };
 }
 
-/** Overrides the fields of a `NodeLoad` that identify clients, which only administrators may see. */
+/** Redacts the `NodeLoad` fields that identify clients, which only admins may see. */
 export const redactedClients = { Clients: [], StalledWatcherPeer: "" };
 
-/** A node that has answered. */
+/** A node that responded to a Status request. */
 export interface NodeAnswer {
   readonly id: number;
   readonly address: string;
   readonly status: ServerStatus;
 }
 
-/** The fields that a client gets without permission to read all keys. */
+/** The status fields visible to clients that lack read permission on all keys. */
 export const briefFields = [
   "NodeId",
   "Role",
@@ -82,19 +84,19 @@ export const briefFields = [
 ] as const;
 
 /**
- * Whether the node has sent only `briefFields`, because this client may not read all keys. The other fields then hold
- * protobuf defaults (0, "", false), which say nothing about the node.
+ * Returns true if the status has only `briefFields`, because the client lacks read permission on all keys. The other
+ * fields then hold meaningless protobuf defaults (0, "", false).
  */
 export function isBrief({ KnownVersion }: ServerStatus): boolean {
   return KnownVersion === 0;
 }
 
-/** The reply as a plain object. */
+/** Converts the reply to a plain object. */
 export function toStatus(reply: raftKVRpcProctoc.StatusReply): ServerStatus {
   return plain(reply) as ServerStatus;
 }
 
-/** A message as a plain object: fields that were not sent have their defaults on the prototype only. */
+/** Deep-copies a message into a plain object, including the default values that exist only on its prototype. */
 function plain(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(plain);
   if (typeof value !== "object" || value === null) return value;

@@ -1,7 +1,4 @@
-/**
- * The codec of `WriteRequest`, for the service, the Clerk and the state machine: a log entry holds the
- * client's request as it was received.
- */
+/** The `WriteRequest` codec. The state machine uses it too, because log entries store the client's request verbatim. */
 import { noBytes } from "../lib/bytes.js";
 import { handCodec, lendBytes, tag, writeBytes, writeNumber } from "../rpc/api/handCodec.js";
 import type { ByteWriter } from "../rpc/protobuf/byteWriter.js";
@@ -31,7 +28,7 @@ import {
 
 /** A decoded WriteRequest. */
 export interface ReceivedWrite extends WriteRequest {
-  /** The request as it was received. */
+  /** The original encoded request. */
   readonly encoded: Uint8Array;
 }
 
@@ -60,7 +57,7 @@ function readCompare(reader: MessageReader): Compare {
     else if (field === tag.bytes6) value = reader.plainBytes();
     else refuseField(field, "a compare");
   }
-  // The service refuses unknown targets and relations.
+  // Unknown targets and relations are rejected later, by the service.
   return { key, end, target: target as Target, relation: relation as Relation, number, value };
 }
 
@@ -107,7 +104,7 @@ function readOperation(reader: MessageReader): KvOperation {
     else refuseField(field, "an operation");
   }
   return {
-    // The service refuses unknown kinds.
+    // Unknown kinds are rejected later, by the service.
     kind: kind as OperationKind,
     key,
     value,
@@ -134,7 +131,7 @@ function writeOperations(
   }
 }
 
-/** Makes the view `encoded` only when somebody asks for it. */
+/** Creates the `encoded` view lazily. */
 class DecodedWrite implements ReceivedWrite {
   clientId = noBytes;
   requestId = 0;

@@ -1,43 +1,43 @@
 import { freshBytes } from "../store/freshBytes.js";
 
 /**
- * The text archives of boost::serialization, as far as the C++ project uses them: tokens with one space
- * between them. A string is its length in bytes, one separator and the raw bytes.
+ * The subset of the boost::serialization text archive format that the C++ project uses: space-separated
+ * tokens. A string is encoded as its length in bytes, one separator and the raw bytes.
  *
  *     22 serialization::archive 18 0 0 3 Put 1 x 3 499 ...
  *     `------- signature ------´ |  | |
  *                          version  tracking and version of the first class
  */
 
-/** "2". No command in the compact encoding begins with this byte. */
+/** ASCII "2". No compact-encoded command starts with this byte. */
 export const archiveFirstByte = 0x32;
-/** The newest archive version that C++ nodes read. */
+/** The highest archive version that C++ nodes can read. */
 const maxArchiveVersion = 18;
 
 const maxUint32 = 2 ** 32 - 1;
 
 const signature = new TextEncoder().encode("serialization::archive");
 
-/** The bytes are not an archive, or not one of the expected content. */
+/** The input is not a valid archive, or does not contain the expected type. */
 export class ArchiveError extends Error {
   override readonly name = "ArchiveError";
   readonly code = "ERR_ARCHIVE";
 }
 
 /**
- * Reads token after token. Like Boost it accepts any white space, any version of a class, and anything
- * after the last value. Unlike Boost it refuses what no writer produces: a last string that is cut off,
- * a negative version, and a reference to an earlier object. No length in the archive reserves memory.
+ * Parses a text archive. Like Boost, it accepts any whitespace, any class version and trailing data. Unlike Boost, it
+ * rejects input that no writer produces: a truncated last string, a negative version, or a back-reference to an earlier
+ * object. It never allocates memory based on a length in the input.
  */
 export class ArchiveReader {
   readonly #bytes: Uint8Array;
   readonly #version: number;
   #at = 0;
-  /** For each class that has occurred: whether Boost tracks its objects. */
+  /** Per class seen so far: whether Boost's object tracking is enabled. */
   readonly #tracking = new Map<string, boolean>();
   #trackedObjects = 0;
 
-  /** @throws ArchiveError when `bytes` does not begin as an archive does. */
+  /** @throws ArchiveError if the archive header is invalid. */
   constructor(bytes: Uint8Array) {
     this.#bytes = bytes;
     if (Buffer.compare(this.string(), signature) !== 0) {
@@ -49,7 +49,7 @@ export class ArchiveReader {
     }
   }
 
-  /** A decimal integer in [min, max]. */
+  /** Reads a decimal integer in [min, max]. */
   integer(min: number, max: number): number {
     this.#skipBlanks();
     const negative = this.#bytes[this.#at] === minus;
@@ -64,19 +64,19 @@ export class ArchiveReader {
     return this.integer(-(2 ** 31), 2 ** 31 - 1);
   }
 
-  /** A view of the string's bytes. */
+  /** Reads a string as a zero-copy view. */
   string(): Uint8Array {
     const length = this.integer(0, Number.MAX_SAFE_INTEGER);
-    // One byte of any kind separates length and content.
+    // Any single byte is accepted as the separator after the length.
     const start = this.#at + 1;
-    if (length > this.#bytes.length - start) throw new ArchiveError("a string is cut off");
+    if (length > this.#bytes.length - start) throw new ArchiveError("truncated string");
     this.#at = start + length;
     return this.#bytes.subarray(start, this.#at);
   }
 
   /**
-   * Reads the tokens before an object. The first object of a class is preceded by whether Boost tracks
-   * the class, and by the version of the class, which is ignored. A tracked object also has a number.
+   * Reads an object's preamble. The first object of each class has a tracking flag and a class version, which is
+   * ignored. A tracked object also has an object ID.
    */
   beginObject(className: string): void {
     let tracked = this.#tracking.get(className);
@@ -86,24 +86,24 @@ export class ArchiveReader {
       this.#tracking.set(className, tracked);
     }
     if (!tracked) return;
-    // The number of an earlier object refers to that object, and no content follows.
+    // A previously used object ID is a back-reference, with no content after it.
     if (this.integer(0, maxUint32) < this.#trackedObjects) {
-      throw new ArchiveError("an object refers to an earlier one");
+      throw new ArchiveError("object back-references are not supported");
     }
     this.#trackedObjects++;
   }
 
-  /** The number of items in a collection. */
+  /** Reads the item count of a collection. */
   count(): number {
     return this.integer(0, 2 ** 31 - 1);
   }
 
-  /** Reads the version of a collection's items. Archives have it from version 4 on. */
+  /** Reads a collection's item version, which is present in archive version 4 and later. */
   itemVersion(): void {
     if (this.#version >= 4) this.integer(0, maxUint32);
   }
 
-  /** The bytes that were not read. */
+  /** Returns the unread bytes. */
   rest(): Uint8Array {
     return this.#bytes.subarray(this.#at);
   }
@@ -115,8 +115,8 @@ export class ArchiveReader {
       value = value * 10 + digit;
       this.#at++;
     }
-    if (this.#at === start) throw new ArchiveError("a number is missing");
-    if (!Number.isSafeInteger(value)) throw new ArchiveError("a number is too large");
+    if (this.#at === start) throw new ArchiveError("expected a number");
+    if (!Number.isSafeInteger(value)) throw new ArchiveError("number too large");
     return value;
   }
 
@@ -137,10 +137,10 @@ function isBlank(byte: number | undefined): boolean {
   return byte === 0x20 || (byte !== undefined && byte >= 0x09 && byte <= 0x0d);
 }
 
-/** Writes token after token, byte for byte as Boost does. */
+/** Writes a text archive that is byte-identical to Boost's output. */
 export class ArchiveWriter {
   readonly #parts: Uint8Array[] = [];
-  /** The tokens since the last string. */
+  /** Text buffered since the last string. */
   #text: string;
 
   constructor(version: number) {
@@ -158,12 +158,12 @@ export class ArchiveWriter {
     return this;
   }
 
-  /** Writes the tokens before the first object of a class: no tracking, version 0. */
+  /** Writes the preamble of a class's first object: no tracking, version 0. */
   classInfo(): this {
     return this.integer(0).integer(0);
   }
 
-  /** Adds text that C++ readers ignore. */
+  /** Appends trailing text, which C++ readers ignore. */
   trailer(text: string): this {
     this.#text += text;
     return this;

@@ -1,8 +1,8 @@
 /**
- * `Op` as C++ nodes write it: a text archive of Operation, Key, Value, ClientId and RequestId.
+ * The C++ encoding of `Op`: a Boost text archive of Operation, Key, Value, ClientId and RequestId.
  *
- * Our leaders add ` session <first unfinished> <log time>` after the archive, which C++ nodes ignore.
- * An op without a log time therefore comes from a C++ leader.
+ * TypeScript leaders append ` session <first unfinished> <log time>`, which C++ nodes ignore. An op without a log time
+ * was therefore written by a C++ leader.
  */
 import { latin1Of } from "../../lib/bytes.js";
 import type { OpName } from "../../proto/operations.js";
@@ -13,8 +13,8 @@ import { archiveFirstByte, ArchiveError, ArchiveReader, ArchiveWriter } from "./
 export const maxCommandBytes = 59_500;
 
 /**
- * An op has the same form in the archive versions 0 to 18, and a reader takes versions up to its own.
- * So the lowest version is understood by the most builds of the C++ project.
+ * Ops are encoded identically in archive versions 0 to 18, and Boost reads any version up to its own, so version 0 is
+ * the most widely compatible.
  */
 const opArchiveVersion = 0;
 
@@ -23,30 +23,30 @@ const operations = (["Put", "Append", "Get", "OpenSession", "CloseSession"] as c
   (operation): [OpName, Uint8Array] => [operation, new TextEncoder().encode(operation)],
 );
 
-/** Whether C++ nodes can apply this command. They crash on any other. */
+/** Returns true if the command is Boost-encoded. C++ nodes crash on any other encoding. */
 export function isBoostOp(command: Uint8Array): boolean {
   return command[0] === archiveFirstByte;
 }
 
 /**
- * @throws OpCodecError for a RequestId that is not an int32, another number that is not a safe integer,
- *   and a command that is too long for C++ nodes.
+ * @throws OpCodecError if RequestId is not an int32, another numeric field is not a safe integer, or the command is too
+ *   large for C++ nodes.
  */
 export function encodeBoostOp(op: Op, version = opArchiveVersion): Uint8Array {
   const name = operations.find(([operation]) => operation === op.operation)?.[1];
   if (name === undefined) throw new OpCodecError(`${op.operation} can't be encoded`);
   if (!Number.isInteger(op.requestId) || op.requestId > maxInt32 || op.requestId < -maxInt32 - 1) {
-    throw new OpCodecError(`RequestId ${op.requestId} is not an int32, which C++ nodes need`);
+    throw new OpCodecError(`RequestId ${op.requestId} is not an int32, which C++ nodes require`);
   }
   const archive = startOpArchive(name, op, version);
   if (op.firstUnfinished !== 0 || op.logTimeMs !== 0) archive.trailer(sessionPart(op));
   const command = archive.finish();
   if (command.length <= maxCommandBytes) return command;
-  const size = `the command has ${command.length} bytes`;
-  throw new OpCodecError(`${size}, and C++ nodes take at most ${maxCommandBytes}`);
+  const size = `the command is ${command.length} bytes`;
+  throw new OpCodecError(`${size}, but C++ nodes accept at most ${maxCommandBytes}`);
 }
 
-/** Writes the part that C++ nodes read. Tests give it any name of an operation. */
+/** Writes the fields that C++ nodes read. `operation` is raw bytes so that tests can pass invalid names. */
 export function startOpArchive(
   operation: Uint8Array,
   op: Pick<Op, "key" | "value" | "clientId" | "requestId">,
@@ -61,13 +61,13 @@ export function startOpArchive(
     .integer(op.requestId);
 }
 
-/** @throws OpCodecError when `command` is not an archive of an op. */
+/** @throws OpCodecError if `command` is not a Boost-encoded op. */
 export function decodeBoostOp(command: Uint8Array): Op {
   try {
     return readOp(new ArchiveReader(command));
   } catch (error) {
     if (!(error instanceof ArchiveError)) throw error;
-    throw new OpCodecError(`the command is not an archive of an operation: ${error.message}`, {
+    throw new OpCodecError(`invalid Boost-encoded operation: ${error.message}`, {
       cause: error,
     });
   }
@@ -93,12 +93,12 @@ const maxSessionPartChars = 64;
 
 function sessionPart({ firstUnfinished, logTimeMs }: Op): string {
   if (!Number.isSafeInteger(firstUnfinished) || !Number.isSafeInteger(logTimeMs)) {
-    throw new OpCodecError("a number of the operation is not a safe integer");
+    throw new OpCodecError("a numeric field of the operation is not a safe integer");
   }
   return ` session ${firstUnfinished} ${logTimeMs}`;
 }
 
-/** Ignores bytes of any other form, as C++ nodes do. */
+/** Parses the session trailer. Any other trailing data is ignored, as on C++ nodes. */
 function readSessionPart(rest: Uint8Array): [firstUnfinished: number, logTimeMs: number] {
   if (rest.length === 0 || rest.length > maxSessionPartChars) return [0, 0];
   const text = latin1Of(rest);

@@ -6,37 +6,35 @@ import type { Sessions } from "../state/sessions.js";
 import { isBoostOp } from "./boostOp.js";
 import { stampedId } from "./incarnations.js";
 
-/** A mixed cluster never leaves revision 1. */
+/** In a cluster with C++ nodes, the store's revision is always 1. */
 const executed = packOutcome(Outcome.ok, 1);
 
-/** Also true for `mixedNoop`, which has no effect either way. */
+/** Also true for `mixedNoop`, which is harmless because it has no effect. */
 export function isFromCppLeader(command: Uint8Array, op: Op): boolean {
   return isBoostOp(command) && op.logTimeMs === 0 && op.firstUnfinished === 0;
 }
 
 /**
- * Applies the ops of a C++ leader as that leader did, so that this replica holds the values that
- * clients have read:
+ * Applies a C++ leader's ops with that leader's semantics, so that this replica holds the values that clients observed:
  *
- * - A write is skipped unless its RequestId is above the last one of its ClientId.
- * - A Get sets that last id, even to a lower one. This is why the writes of a second clerk process
- *   take effect after its first Get. C++ followers omit this step, and lose those writes.
+ * - A write is skipped unless its RequestId exceeds the last one recorded for its ClientId.
+ * - A Get overwrites the recorded ID, even with a lower one, so a second clerk process's writes take effect after its
+ *   first Get. C++ followers omit this step and lose those writes.
  * - An Append replaces the value.
  *
- * The log does not determine the leader's state in every case: it executes a Get on another thread,
- * possibly after later entries, and its successor starts from a follower's state.
- * `mprpc migrate check` finds the differences that remain.
+ * The log does not fully determine the leader's state: Gets run on another thread, possibly after later entries, and a
+ * new leader starts from a follower's state. `mprpc migrate check` detects any remaining differences.
  */
 export class CppLeaderOps {
   readonly #sessions: Sessions;
   readonly #put: (op: Op) => void;
   /**
-   * Stamped ids of the applied writes that no later request of their clerk has followed: about one
-   * for each process. Only a leader reads this, before it proposes, so snapshots need not include it.
+   * Stamped ID of each clerk's most recent applied write, roughly one per process. Only the leader consults it, before
+   * proposing, so it is not included in snapshots.
    */
   readonly #lastWrites = new Map<string, number>();
 
-  /** @param put stores the value, unless the op's session has seen its RequestId. */
+  /** @param put stores the value, unless the op is a duplicate in its session. */
   constructor(sessions: Sessions, put: (op: Op) => void) {
     this.#sessions = sessions;
     this.#put = put;
@@ -57,8 +55,8 @@ export class CppLeaderOps {
   }
 
   /**
-   * Whether `op` is identical to a clerk's last write at a C++ leader. A write with RequestId 1 never
-   * counts: it may as well come from a new run of the same program, and must not be lost.
+   * Returns true if `op` is identical to a clerk's last write under a C++ leader. RequestId 1 is never treated as a
+   * retry, because it could come from a restarted client and must not be dropped.
    */
   isRetry(op: Op): boolean {
     const last = this.#lastWrites.get(toRequestKey(op.clientId, op.requestId));

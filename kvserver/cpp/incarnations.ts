@@ -1,7 +1,6 @@
 /**
- * The names that sessions of revision-1 clients have in the log. All C++ clerks have the same ClientId
- * and count their requests from 1, so the leader gives each client process a session of its own, an
- * "incarnation" of the ClientId.
+ * Session names for protocol v1 clients. All C++ clerks share one ClientId and number their requests from 1, so the
+ * leader assigns each client process its own session, called an incarnation of the ClientId.
  */
 import { equalBytes } from "../../lib/bytes.js";
 import { crc32c } from "../../lib/crc32c.js";
@@ -9,14 +8,14 @@ import { freshBytes } from "../store/freshBytes.js";
 import type { Op } from "../op/op.js";
 import type { Sessions } from "../state/sessions.js";
 
-/** After the ClientId come `#`, the term in base 36, `.` and a count within the term. */
+/** Length of the suffix `#<term>.<counter>`, both in base 36, that follows the ClientId. */
 export const incarnationSuffixBytes = 19;
 const termDigits = 11;
 const countDigits = 6;
 const hash = 0x23;
 const dot = 0x2e;
 
-/** The name is new: a term has one leader, which uses each count once. */
+/** Creates a unique session name: each term has one leader, which never reuses a counter value. */
 export function incarnationName(clientId: Uint8Array, term: number, count: number): Uint8Array {
   const suffix = `#${base36(term, termDigits)}.${base36(count, countDigits)}`;
   const name = freshBytes(clientId.length + incarnationSuffixBytes);
@@ -29,19 +28,19 @@ function base36(number: number, digits: number): string {
   return number.toString(36).padStart(digits, "0");
 }
 
-/** How many bytes of an incarnation's name are its ClientId; -1 when `name` is another name. */
+/** Returns the length of the ClientId in an incarnation name, or -1 if `name` is not one. */
 export function clientIdBytesOf(name: Uint8Array): number {
   const bytes = name.length - incarnationSuffixBytes;
   return name[bytes] === hash && name[bytes + 1 + termDigits] === dot ? bytes : -1;
 }
 
-/** Above any int32, the type of a C++ clerk's ids; stamped ids are still safe integers. */
+/** Covers all int32 request IDs of C++ clerks, while keeping stamped IDs within the safe integer range. */
 export const maxStampableId = 2 ** 32;
 const stampBits = 20;
 
 /**
- * The RequestId followed by 20 bits of a checksum of the write. Two processes use the same ids, but
- * only a retry has the same content too. Stamped ids ascend as the RequestIds do.
+ * Combines the RequestId with a 20-bit checksum of the write. Different processes reuse the same IDs, but only a retry
+ * also has the same content. Stamping preserves the order of RequestIds.
  */
 export function stampedId({ operation, requestId, key, value }: Op): number {
   const head = Buffer.from(`${operation} ${key.length} `, "latin1");
@@ -50,13 +49,13 @@ export function stampedId({ operation, requestId, key, value }: Op): number {
   return requestId * 2 ** stampBits + (sum >>> (32 - stampBits));
 }
 
-/** The id under which the session of `op` records it: stamped if the session is an incarnation. */
+/** Returns the request ID used for deduplication, which is stamped if the session is an incarnation. */
 export function toSessionRequestId(op: Op): number {
   const isStamped = clientIdBytesOf(op.clientId) >= 0 && Math.abs(op.requestId) <= maxStampableId;
   return isStamped ? stampedId(op) : op.requestId;
 }
 
-/** Names of the incarnations of the op's ClientId whose last write is identical to `op`. */
+/** Returns the incarnations of the op's ClientId whose last write is identical to `op`. */
 export function findIncarnations(sessions: Sessions, op: Op): Uint8Array[] {
   return sessions.findByLastRequest(stampedId(op)).filter((name) => {
     const bytes = clientIdBytesOf(name);

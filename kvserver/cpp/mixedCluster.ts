@@ -1,7 +1,7 @@
 /**
- * What differs in a cluster with C++ nodes (`commandCodec=boost`). They apply the same log, so it may
- * hold only commands that they apply with the same result. For each ClientId they remember only the
- * last RequestId, and skip a write whose RequestId is not larger.
+ * Restrictions in a cluster with C++ nodes (`commandCodec=boost`). The log may contain only commands that C++ nodes
+ * apply with the same result. They track only the last RequestId per ClientId, and skip any write whose RequestId is
+ * not greater.
  */
 import { noBytes } from "../../lib/bytes.js";
 import { RpcStatus } from "../../rpc/api/status.js";
@@ -18,13 +18,14 @@ type Done = (response: unknown) => void;
 const nothing = { key: noBytes, value: noBytes, clientId: noBytes };
 const numbers = { requestId: 0, firstUnfinished: 0, logTimeMs: 0 };
 
-/** For `RaftConfig.noop`: C++ nodes can't apply an empty command, so a leader opens its term with a Get. */
+/** Used as `RaftConfig.noop`. C++ nodes can't apply an empty command, so a new leader appends a Get instead. */
 export const mixedNoop = encodeBoostOp({ operation: "Get", ...nothing, ...numbers });
 
-/** Answers a write that C++ replicas would not apply; false when they would. */
+/** Rejects a write that C++ replicas would skip. Returns true if it was rejected. */
 export function refusesWrite(op: Op, write: PendingWrite): boolean {
   if (op.clientId.length === 0 || op.requestId <= 0) {
-    const text = "in a cluster with C++ nodes a write needs a ClientId, and a RequestId from 1 on";
+    const text =
+      "in a cluster with C++ nodes, a write requires a ClientId and a RequestId of at least 1";
     write.refuse(RpcStatus.INVALID_ARGUMENT, text);
   } else if (op.firstUnfinished > 0) {
     // The session was opened before the cluster had C++ nodes.
@@ -33,8 +34,8 @@ export function refusesWrite(op: Op, write: PendingWrite): boolean {
   return true;
 }
 
-/** The writes of a session may reach the log out of order, and C++ nodes would then skip some. */
+/** Rejects OpenSession: a session's writes may be logged out of order, and C++ nodes would skip some of them. */
 export function refuseSession(controller: MprpcController, done: Done): void {
-  const text = "a cluster with C++ nodes (commandCodec=boost) has no sessions";
+  const text = "sessions are not supported in a cluster with C++ nodes (commandCodec=boost)";
   refuse(controller, done, RpcStatus.UNIMPLEMENTED, text);
 }

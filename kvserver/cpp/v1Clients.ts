@@ -10,7 +10,7 @@ import { V1Sessions, type SessionsOwner } from "./v1Sessions.js";
 
 type Done = (response: unknown) => void;
 
-/** The part of `KvServer` that revision-1 clients need. */
+/** The subset of `KvServer` used to serve protocol v1 clients. */
 export interface V1Server extends SessionsOwner {
   write(op: Op, controller: MprpcController, done: Done): void;
   answerWrongLeader(done: Done): void;
@@ -18,20 +18,20 @@ export interface V1Server extends SessionsOwner {
 
 interface Timeout {
   readonly at: number;
-  /** Null when it is no longer needed. */
+  /** Null once the timeout has fired or been cancelled. */
   task: (() => void) | null;
 }
 
-/** A GetReply with Err "OK" and the tag of its value. */
+/** Size of a GetReply's Err field ("OK") plus the tag of its Value field. */
 const okReplyBytes = 5;
 
-/** What revision-1 clients, the C++ clerks, need beyond the others: sessions, deadlines, small replies. */
+/** Special handling for protocol v1 (C++) clients: implicit sessions, server-side deadlines and a reply size limit. */
 export class V1Clients {
   readonly #environment: RaftEnvironment;
   readonly #options: KvOptions;
   readonly #server: V1Server;
   readonly #sessions: V1Sessions;
-  /** All last equally long, so they end in the order in which they began, and share one timer. */
+  /** All timeouts have the same duration, so they expire in FIFO order and share one timer. */
   #timeouts: Timeout[] = [];
   #cancelTimer: (() => void) | null = null;
 
@@ -51,12 +51,12 @@ export class V1Clients {
     });
   }
 
-  /** This node, as the leader, has served a Get on the connection. */
+  /** Records that this node, as leader, served a Get on the connection. */
   readServed(origin: CallOrigin): void {
     this.#sessions.readServed(origin);
   }
 
-  /** Calls of revision 1 carry no deadline, but the client needs an answer to go on. */
+  /** Adds a server-side timeout. Protocol v1 calls have no deadline, and the client blocks until it gets a response. */
   withDeadline(done: Done): Done {
     const timeout = this.#afterTimeout(() => this.#server.answerWrongLeader(done));
     return (response) => {
@@ -67,9 +67,8 @@ export class V1Clients {
   }
 
   /**
-   * A C++ clerk takes what does not fit into its receive buffer for the reply to its next call, so a
-   * value that is too long is not sent. The clerk repeats the call at once and for ever, whatever the
-   * answer is. That is why the answer comes late.
+   * Replaces an oversized reply with an error, because a C++ clerk would read the overflow as the reply to its next
+   * call. The clerk retries any error immediately and indefinitely, so the error is delayed to throttle it.
    */
   withSmallReply(done: Done): Done {
     return (response) => {
@@ -81,7 +80,7 @@ export class V1Clients {
     };
   }
 
-  /** Every entry up to `index` was applied. */
+  /** Called when the log has been applied up to `index`. */
   applied(index: number): void {
     this.#sessions.applied(index);
   }

@@ -5,62 +5,59 @@ import { findIncarnations, incarnationName, maxStampableId } from "./incarnation
 import type { Op } from "../op/op.js";
 import type { KvStateMachine } from "../state/stateMachine.js";
 
-/** The part of `KvServer` that decides on sessions. */
+/** The subset of `KvServer` used to assign sessions. */
 export interface SessionsOwner {
   leadership(): { readonly term: number; readonly isLeader: boolean };
   lastLogIndex(): number;
   lastApplied(): number;
   machine(): KvStateMachine;
-  /** The process that wrote to this session has ended. */
+  /** Called when the client process that owned the session has exited. */
   closeSession(name: Uint8Array): void;
 }
 
 interface Binding {
   readonly clientId: Uint8Array;
-  /** The name of the session in the log. */
+  /** The session name used in log entries. */
   readonly name: Uint8Array;
 }
 
-/** A write that waits until the log up to `index` is applied. */
+/** A connection's first write, deferred until the log is applied up to `index`. */
 interface FirstWrite {
   readonly index: number;
   readonly decide: () => void;
 }
 
 /**
- * Gets the op for the log; "applied" for the retry of a write that a C++ leader has logged; or
- * "wrongLeader" when this node is no longer the leader or the client no longer waits.
+ * Receives the op to propose, "applied" for a retry of a write that a C++ leader already logged, or "wrongLeader" if
+ * this node lost leadership or the client disconnected.
  */
 type Assigned = (op: Op | "applied" | "wrongLeader") => void;
 
 /**
- * Decides which session the writes of a revision-1 connection belong to, while this node leads one
- * term.
+ * Assigns sessions to protocol v1 connections. Assignments are valid for one term of this node's leadership.
  *
- * All C++ clerks have the same ClientId and count their requests from 1. A clerk has one request at a
- * time and repeats it, with the same bytes, until it is answered, perhaps on another connection or at
- * another leader. So only the first request of a connection in a term can be a retry of one that
- * was sent elsewhere, and such a request is the last one of some session:
+ * All C++ clerks share one ClientId and number their requests from 1. A clerk has one request in flight and
+ * retries it verbatim until it gets a response, possibly on another connection or with another leader. So only
+ * a connection's first request in a term can be a retry of one sent elsewhere, and it then matches the last
+ * request of some session:
  *
- *     first write: wait until everything in the log is applied. Is this very request the last one
- *        │         of a session that no other live connection uses?
- *        ├── yes   The write is a retry: the connection goes on with that session.
- *        └── no    The process is new here, or goes on after a change of leaders: the connection
- *                  gets a new session.
- *     later writes: the same session.
- *     The client closes the connection, with everything answered: the process has ended, and the
- *     session is closed.
+ *     first write: wait until the whole log is applied. Does the request match the last request
+ *        │         of a session that is not bound to another open connection?
+ *        ├── yes   It is a retry: the connection resumes that session.
+ *        └── no    It is a new client, or a new request after a leader change: create a session.
+ *     later writes: use the same session.
+ *     clean disconnect with no request in flight: the client has exited, so close the session.
  *
- * The session's name replaces the ClientId in the log, so C++ followers tell the processes apart too.
+ * The session name replaces the ClientId in the log, so C++ followers can also distinguish the clients.
  */
 export class V1Sessions {
   readonly #owner: SessionsOwner;
   #term = 0;
   #count = 0;
   readonly #bindings = new Map<CallOrigin, Binding>();
-  /** The last term in which a connection got the response to a Get. */
+  /** The last term in which a Get was served on each connection. */
   readonly #readTerms = new WeakMap<CallOrigin, number>();
-  /** Names of the sessions that live connections write to. */
+  /** Names of the sessions that are bound to open connections. */
   readonly #live = new Set<string>();
   #firstWrites: FirstWrite[] = [];
 
@@ -68,7 +65,7 @@ export class V1Sessions {
     this.#owner = owner;
   }
 
-  /** Passes `op` on with its session, at once or when the session is known. */
+  /** Assigns a session to `op` and calls `assigned`, synchronously if the connection already has one. */
   assign(op: Op, controller: MprpcController, assigned: Assigned): void {
     if (op.clientId.length === 0 || op.firstUnfinished !== 0 || op.requestId > maxStampableId)
       return assigned(op);
@@ -77,12 +74,12 @@ export class V1Sessions {
     const bound = this.#sessionOf(origin, op.clientId, term);
     if (bound !== null) return assigned({ ...op, clientId: bound });
     const mayBeRetry = this.#readTerms.get(origin) !== term;
-    // The op's bytes belong to the connection, which may reuse them while the write waits.
+    // Copy the bytes: the connection may reuse its buffer while the write is deferred.
     const bytes = { key: copyBytes(op.key), value: copyBytes(op.value) };
     const kept = { ...op, ...bytes, clientId: copyBytes(op.clientId) };
     this.#whenApplied(this.#owner.lastLogIndex(), () => {
       const now = this.#owner.leadership();
-      // When the connection has ended already, nothing would ever close its session.
+      // A session bound to an already closed connection would leak.
       if (!now.isLeader || now.term !== term || controller.isCanceled())
         return assigned("wrongLeader");
       const { sessions, cppLeaderOps } = this.#owner.machine();
@@ -96,7 +93,7 @@ export class V1Sessions {
     this.#readTerms.set(origin, this.#owner.leadership().term);
   }
 
-  /** Every entry up to `index` was applied. */
+  /** Called when the log has been applied up to `index`. */
   applied(index: number): void {
     let count = 0;
     while (count < this.#firstWrites.length && this.#firstWrites[count]!.index <= index) count++;
@@ -108,7 +105,7 @@ export class V1Sessions {
     for (const { decide } of this.#firstWrites.splice(0)) decide();
   }
 
-  /** The session of this connection; null before its first write in `term`. */
+  /** Returns the connection's session, or null before its first write in `term`. */
   #sessionOf(origin: CallOrigin, clientId: Uint8Array, term: number): Uint8Array | null {
     const binding = term === this.#term ? this.#bindings.get(origin) : undefined;
     if (binding === undefined || Buffer.compare(binding.clientId, clientId) !== 0) return null;

@@ -29,13 +29,13 @@ type Header = { header: etcdserverpb.ResponseHeader.$Properties };
 type Change = mprpc.access.v1.ChangeRequest.$Properties;
 
 const { Type } = authpb.Permission;
-/** etcd's name for the administrator, and for the role that makes one. */
+/** etcd's name for both the admin user and the admin role. */
 const root = "root";
 const secretIdBytes = 8;
 
 /**
- * etcd's service `Auth`, on the users and roles of the store. They are in force as long as there is an administrator.
- * So the role "root" makes its users administrators only from `AuthEnable` to `AuthDisable`.
+ * Implements etcd's `Auth` service on top of the store's users and roles. The store enforces authentication whenever an
+ * admin exists, so the "root" role has the admin flag only between `AuthEnable` and `AuthDisable`.
  */
 export class AuthService extends Auth {
   readonly #store: Store;
@@ -52,7 +52,7 @@ export class AuthService extends Auth {
     { peer }: MprpcController,
   ): Promise<etcdserverpb.AuthenticateResponse.$Properties> {
     const { access } = this.#store.kvServer;
-    // A client that is told "not enabled" by a node that lags would go on without a token.
+    // A lagging node could wrongly report "not enabled", and the client would continue without a token.
     await this.#store.upToDate();
     if (!this.#areInForce) throw etcdError("authNotEnabled");
     const principal = await access.login(name, password, peer);
@@ -72,7 +72,7 @@ export class AuthService extends Auth {
       const user = document.users.find(({ name }) => name === root);
       const hasRole = user?.roles.includes(root) === true;
       if (hasRole) return { set_role: { ...roleIn(document, root), admin: true } };
-      // `mprpc user` may have made another administrator.
+      // Authentication may already be enabled by an admin created with `mprpc user`.
       if (this.#areInForce) return null;
       throw etcdError(user === undefined ? "noRootUser" : "noRootRole");
     });
@@ -86,7 +86,9 @@ export class AuthService extends Auth {
       if (!this.#areInForce) return null;
       const others = roles.filter(({ name }) => name !== root);
       if (new Users({ users, roles: others }).areInForce)
-        throw unsupported('there are administrators without the role "root"');
+        throw unsupported(
+          'disabling authentication while there are admins without the "root" role',
+        );
       return { set_role: { ...roleIn({ users, roles }, root), admin: false }, ends_rights: true };
     });
   }
@@ -157,7 +159,7 @@ export class AuthService extends Auth {
       const user = userIn(document, name);
       const isThere = document.roles.some((each) => each.name === role);
       if (!isThere && role !== root) throw etcdError("roleNotFound");
-      // etcd always has this role.
+      // In etcd the "root" role always exists, so create it on demand.
       const set_role = isThere ? null : { name: root, admin: this.#areInForce };
       const roles = [...new Set([...user.roles, role])].sort();
       return { set_role, set_user: { ...user, roles } };
@@ -248,13 +250,13 @@ export class AuthService extends Auth {
     });
   }
 
-  // --- the store's users and roles
+  // --- helpers
 
   get #areInForce(): boolean {
     return this.#store.kvServer.access.users.areInForce;
   }
 
-  /** @throws RpcError for the user or the role "root" as long as they are in force. */
+  /** @throws RpcError if `name` is "root" (user or role) and authentication is enabled. */
   #mustStay(name: string): void {
     if (name === root && this.#areInForce) throw etcdError("invalidManagement");
   }
@@ -269,10 +271,7 @@ export class AuthService extends Auth {
     return this.#store.kvServer.machine.access;
   }
 
-  /**
-   * @param changeOf is called again if somebody else has changed the users and roles meanwhile. Returns null if there is
-   * nothing to change.
-   */
+  /** @param changeOf builds the change, or returns null for a no-op. Called again after a concurrent modification. */
   async #change(
     controller: MprpcController,
     changeOf: (document: AccessDocument) => Change | null,
@@ -283,7 +282,7 @@ export class AuthService extends Auth {
       if (wanted === null) return { header: this.#store.header() };
       const change = { ...wanted, if_revision: before.revision };
       const { access } = this.#store.kvServer;
-      // The change may remove this very user.
+      // Look up the caller first, because the change may delete that user.
       const user = access.userOf(controller);
       const { is_outdated } = await this.#store.callLeader(AccessMethods.Change, change);
       if (is_outdated && !(await this.#isDone(change, before))) continue;
@@ -292,7 +291,7 @@ export class AuthService extends Auth {
     }
   }
 
-  /** Whether an outdated change was carried out before, by a leader that failed before it could answer. */
+  /** Detects a change that conflicts only with itself: a previous leader applied it but failed before responding. */
   async #isDone(change: Change, before: AccessRecord): Promise<boolean> {
     await this.#store.upToDate();
     const now = this.#store.kvServer.machine.access;
@@ -307,7 +306,7 @@ export class AuthService extends Auth {
   }
 }
 
-/** The change as the leader sees it, with all its fields. */
+/** Round-trips the change through its codec to fill in default field values. */
 function received(change: Change): ChangeRequest {
   const writer = new ByteWriter();
   AccessMethods.Change.request.encode(change, writer);
@@ -334,7 +333,7 @@ function roleIn({ roles }: AccessDocument, name: string): Role {
   return found;
 }
 
-/** In etcd, all keys begin with the key "\0", because none is empty. */
+/** etcd has no empty key, so its keyspace starts at "\0". */
 const firstKey = Uint8Array.of(0);
 
 function permittedRange(key: Uint8Array, end: Uint8Array): Range {

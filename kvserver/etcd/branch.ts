@@ -27,30 +27,30 @@ import {
 
 type ResponseOp = etcdserverpb.ResponseOp.$Properties;
 
-/** What this node has read for the operations of a transaction before it builds the Write. */
+/** Results of the reads that this node performs before it builds a transaction's Write request. */
 export interface Plan {
-  /** Which branch of each nested transaction is carried out. */
+  /** For each nested transaction, true if its success branch runs. */
   readonly taken: ReadonlyMap<TxnRequest, boolean>;
-  /** The responses to reads of older revisions. */
+  /** Responses to the range requests that read historical revisions. */
   readonly past: ReadonlyMap<etcdserverpb.RangeRequest, etcdserverpb.RangeResponse.$Properties>;
 }
 
 export const noPlan: Plan = { taken: new Map(), past: new Map() };
 
-/** How one operation is answered after the Write. */
+/** Builds the response to one operation from the result of the Write. */
 type Answer = (outcome: WriteOutcome) => ResponseOp | Promise<ResponseOp>;
 
 /**
- * One branch of a transaction: its operations, translated for the store, and the responses to them.
+ * Translates one branch of an etcd transaction into store operations, and their results into etcd responses.
  *
- * For etcd, each operation sees what those before it have done. A read of the store sees all writes of the
- * transaction or none. So a read between two writes to its range is made of the state before all writes.
+ * In etcd, each operation sees the effects of earlier ones, whereas a store read sees all of the transaction's writes
+ * or none. A read between two writes to its range is therefore computed from the pre-transaction state.
  */
 export class Branch {
   readonly operations: Init<KvOperation>[] = [];
   readonly #requests: readonly RequestOp[];
   readonly #plan: Plan;
-  /** The operations of the branch, with each nested transaction replaced by its own operations. */
+  /** The branch's operations, with nested transactions flattened. */
   readonly #all: readonly RequestOp[];
   readonly #answers: readonly Answer[];
 
@@ -65,7 +65,7 @@ export class Branch {
     return this.#all.some((request) => rangeWritten(request) !== null);
   }
 
-  /** The responses, once `operations` have been carried out. */
+  /** Builds the responses after `operations` have been applied. */
   async answer(store: Store, reply: KvReply, controller: MprpcController): Promise<ResponseOp[]> {
     const outcome = new WriteOutcome(store, reply, controller, this.operations);
     const responses: ResponseOp[] = [];
@@ -95,10 +95,10 @@ export class Branch {
     };
   }
 
-  /** Keys that an earlier operation deletes are not deleted again. */
+  /** Skips keys that an earlier operation has already deleted. */
   #delete(request: etcdserverpb.DeleteRangeRequest, at: number): Answer {
     const writes = this.#writesTo(request, 0, at);
-    // etcd allows this if the two operations are in different nested transactions. The store never allows it.
+    // etcd allows a put and a delete of one key in different nested transactions. The store does not.
     if (writes.some(({ request_put }) => request_put)) throw etcdError("duplicateKey");
     const earlier = writes.map((write) => rangeWritten(write)!);
     const operation = deleteOperation(request);
@@ -147,7 +147,7 @@ export class Branch {
     };
   }
 
-  /** The writes to a range, among the operations from `from` up to `end`. */
+  /** Returns the operations in [from, end) that write to the given range. */
   #writesTo(
     { key, range_end }: Pick<etcdserverpb.RangeRequest, "key" | "range_end">,
     from: number,
@@ -160,9 +160,9 @@ export class Branch {
   }
 }
 
-/** What the store has answered, while the responses are made in the order of the operations. */
+/** Wraps the store's reply and tracks state while the responses are built in operation order. */
 class WriteOutcome {
-  /** Whether an operation up to this one has changed something. */
+  /** True once any operation processed so far has modified the store. */
   hasChanged = false;
   readonly store: Store;
   readonly controller: MprpcController;
@@ -186,7 +186,7 @@ class WriteOutcome {
     this.#before = hasChanged ? reply.revision - 1 : reply.revision;
   }
 
-  /** @param previous before the transaction. */
+  /** @param previous true for the revision before the transaction. */
   revision(previous: boolean): number {
     return previous ? this.#before : this.#reply.revision;
   }
@@ -195,14 +195,14 @@ class WriteOutcome {
     return { revision: BigInt(this.revision(!this.hasChanged)) };
   }
 
-  /** @throws RpcError when the Write was sent twice, and the store no longer knows what it has read the first time. */
+  /** @throws RpcError if the Write was retried and the results of its first execution are no longer available. */
   resultAt(place: number): Result {
     const result = this.#reply.results[place];
     if (result === undefined) throw etcdError("timeout");
     return result;
   }
 
-  /** Includes the entries that did not fit into the reply. */
+  /** Returns all entries of a result, fetching further pages if the reply was truncated. */
   async entriesAt(
     place: number,
     read: RangeToRead,
@@ -239,7 +239,7 @@ function nest(
   });
 }
 
-/** The entries of a range after some writes of a transaction. @param revision that of the transaction. */
+/** Applies `writes` to a range's entries in memory. @param revision the transaction's revision. */
 function afterWrites(
   before: readonly KvEntry[],
   writes: readonly RequestOp[],

@@ -9,7 +9,7 @@ import { memberIdOf, type Store } from "./store.js";
 
 type Header = { header: etcdserverpb.ResponseHeader.$Properties };
 
-/** etcd's service `Cluster`. */
+/** Implements etcd's `Cluster` service. */
 export class ClusterService extends Cluster {
   readonly #store: Store;
   readonly #members: ClusterMembers;
@@ -24,7 +24,7 @@ export class ClusterService extends Cluster {
     return this.#answer(await this.#members.list());
   }
 
-  /** Keeps a place for a node, which then joins with `mprpc server --join`. */
+  /** Registers a new member. The node itself then joins with `mprpc server --join`. */
   override async MemberAdd(
     { peerURLs, isLearner }: etcdserverpb.MemberAddRequest,
     controller: MprpcController,
@@ -61,7 +61,7 @@ export class ClusterService extends Cluster {
   }
 
   override MemberUpdate(): never {
-    throw unsupported("nodes tell the others themselves when their addresses change");
+    throw unsupported("MemberUpdate; nodes announce their address changes automatically");
   }
 
   async #change<T>(
@@ -98,14 +98,14 @@ export class ClusterService extends Cluster {
       peerURLs: addresses.map((address) => `http://${address}`),
       isLearner: role === "learner",
     };
-    // As with etcd, clients don't try to reach a new member that has not started.
+    // As in etcd, a member that has not started has no client URLs, so clients don't connect to it.
     if (role === "learner" && reachable !== true) return member;
     const clientURLs = addresses.map((address) => this.#store.clientUrlOf(address));
     return { ...member, name: `node${id}`, clientURLs };
   }
 }
 
-/** @throws RpcError for anything but `http://host:port`. */
+/** @throws RpcError unless the URL has the form `http(s)://host:port`. */
 function addressIn(url: string): string {
   const [, address = ""] = /^https?:\/\/([^/]+)$/.exec(url) ?? [];
   if (parseAddress(address) === null) throw etcdError("badUrls");

@@ -15,7 +15,7 @@ type LeaderKey = v3electionpb.LeaderKey;
 
 const descriptor = withMethods(ElectionDescriptor, [{ ...ElectionMethods.Campaign, waits: true }]);
 
-/** etcd's service `Election`. The elections are the same as those of `etcdctl elect`. */
+/** Implements etcd's `Election` service, compatible with `etcdctl elect`. */
 export class ElectionService extends Election {
   readonly #store: Store;
 
@@ -39,8 +39,8 @@ export class ElectionService extends Election {
     const leader = { name, key, rev, lease };
     if (found !== undefined && Buffer.compare(found.value, value) !== 0)
       await this.#proclaim(leader, value, controller);
-    // The client's key may have vanished while it waited. etcd does not check this, so two of its clients can both
-    // believe that they lead.
+    // The candidate's key may have been deleted during the wait. etcd omits this check, so two of its clients can both
+    // consider themselves the leader.
     if ((await queue.waitForTurn(place)) === undefined)
       throw new RpcError(RpcStatus.UNKNOWN, "election: not leader");
     return { header: this.#store.header(place.joinedAt), leader };
@@ -64,7 +64,7 @@ export class ElectionService extends Election {
     return this.#response(at, leader);
   }
 
-  /** Tells of each new leader, and of each value that a leader proclaims. */
+  /** Streams every leader change and every proclaimed value. */
   override async *Observe(
     { name }: v3electionpb.LeaderRequest,
     controller: MprpcController,

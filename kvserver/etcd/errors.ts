@@ -1,4 +1,4 @@
-/** etcd's errors. Its clients tell them apart by their texts, so these are the same to the letter. */
+/** etcd's errors. Clients match on the message text, so it must be identical to etcd's. */
 import { ClerkError, type ClerkErrorCode } from "../../clerk/errors.js";
 import { RpcError, RpcStatus, statusName, withoutStack } from "../../rpc/api/status.js";
 
@@ -67,14 +67,14 @@ const ofClerk: Partial<Record<ClerkErrorCode, EtcdErrorName>> = {
   CLOSED: "stopped",
 };
 
-/** The error for a feature of etcd that this store provides in another way or not at all. */
+/** Creates the error for an etcd feature that this store does not implement. */
 export function unsupported(text: string): RpcError {
   return new RpcError(RpcStatus.UNIMPLEMENTED, `etcdserver: not supported: ${text}`);
 }
 
 /**
- * etcd's locks and elections are made by a client inside etcd, which passes on the text of an error without its status.
- * A client must still see whether it may try again.
+ * etcd implements locks and elections with an embedded client, which forwards an error's message but drops its status.
+ * This does the same, but keeps the statuses that clients need for retry decisions.
  */
 export function errorOfInnerClient(error: unknown): unknown {
   if (!(error instanceof RpcError) || passedOn.has(error.status)) return error;
@@ -83,7 +83,7 @@ export function errorOfInnerClient(error: unknown): unknown {
 
 const passedOn = new Set<RpcStatus>([RpcStatus.UNAVAILABLE, RpcStatus.CANCELLED]);
 
-/** What a client of etcd's API gets for an error of a write. */
+/** Converts a ClerkError to the corresponding etcd error. Other errors pass through. */
 export function toEtcdError(error: unknown): unknown {
   if (!(error instanceof ClerkError)) return error;
   const name = ofClerk[error.code];
@@ -93,8 +93,8 @@ export function toEtcdError(error: unknown): unknown {
 }
 
 /**
- * Why a watch was refused, in the form in which the programming language Go prints errors of gRPC. Clients log in again
- * and repeat the watch if this is the text for a token that is no longer valid.
+ * Formats a watch's cancel reason the way grpc-go prints errors. Clients match on this text to detect an invalid token,
+ * then reauthenticate and retry the watch.
  */
 export function cancelReasonOf({ status, message }: RpcError): string {
   const words = statusName(status).split("_");
@@ -102,7 +102,7 @@ export function cancelReasonOf({ status, message }: RpcError): string {
   return `rpc error: code = ${code} desc = ${message}`;
 }
 
-/** The error for a request that a node refuses for the client's user, or because of what is in it. */
+/** Creates the etcd error for a request that the store rejected as unauthorized or invalid. */
 export function refusalError(status: RpcStatus, text: string): RpcError {
   if (status === RpcStatus.PERMISSION_DENIED) return etcdError("permissionDenied");
   if (status === RpcStatus.UNAUTHENTICATED) return etcdError("userEmpty");

@@ -37,20 +37,22 @@ import { WatchService } from "./watchService.js";
 export interface EtcdPortConfig {
   readonly options: Partial<NodeOptions>;
   readonly rpc: Partial<RpcOptions>;
-  /** Serves the node's own port. The clients of both ports together must leave files for the log. */
+  /**
+   * The provider on the node's main port. Both ports share one connection limit, to leave file descriptors for the WAL.
+   */
   readonly nodeProvider: RpcProvider;
   readonly security: Pick<NodeSecurity, "serverTls" | "exposesDataAt">;
   readonly log: Logger;
   readonly raft: Raft;
   readonly kvServer: KvServer;
   readonly clusterKey: () => ClusterKey;
-  /** Where other nodes reach this one. */
+  /** This node's peer address. */
   readonly address: ClerkNode;
-  /** How this node connects to the others. */
+  /** TLS settings and credentials for connections to peers. */
   readonly channel: Pick<MprpcChannelOptions, "tls" | "credentials">;
 }
 
-/** etcd's API on a port of its own. Everything it does for a client, it does with the key-value store. */
+/** Serves the etcd API on a separate port, as an adapter over the key-value store. */
 export class EtcdPort {
   readonly #config: EtcdPortConfig;
   readonly #calls: Calls;
@@ -77,7 +79,7 @@ export class EtcdPort {
     const provider = new RpcProvider({
       ...rpc,
       ...(tls && { tls }),
-      onError: complaintsOfCalls(log, "a call of etcd's API failed"),
+      onError: complaintsOfCalls(log, "etcd API call failed"),
     });
     const services = [
       new KvService(store),
@@ -100,8 +102,9 @@ export class EtcdPort {
   }
 
   /**
-   * Opens the port that the settings name.
-   * @throws RpcError when the port is in use, ConfigError when everybody on the network could read the data.
+   * Starts listening on the configured port.
+   * @throws RpcError if the port is in use, ConfigError if the address would expose the data to the network without
+   *   TLS.
    */
   static async open(config: EtcdPortConfig): Promise<EtcdPort> {
     const { options, address, security, log, raft } = config;
@@ -109,7 +112,7 @@ export class EtcdPort {
     const etcdPort = new EtcdPort(config);
     await etcdPort.#server.listen(host, port);
     const url = etcdPort.#clientUrl(host, port);
-    log.info({ node: raft.id, url }, "clients of etcd can connect");
+    log.info({ node: raft.id, url }, "serving etcd API");
     return etcdPort;
   }
 
@@ -118,7 +121,7 @@ export class EtcdPort {
     this.#calls.close();
   }
 
-  /** Assumes that all nodes have the same setting as this one. */
+  /** Derives a member's client URL, assuming that all nodes use the same `etcdPort` setting. */
   #clientUrlOf(address: string): string {
     const { host, port } = parseAddress(address)!;
     return this.#clientUrl(host, etcdPortOf(this.#config.options, port));
@@ -131,8 +134,8 @@ export class EtcdPort {
 }
 
 /**
- * The IP address and port on which a node whose own port is `nodePort` serves etcd's API.
- * @throws ConfigError when everybody on the network could read the data there.
+ * Resolves the IP address and port of the etcd API for a node whose main port is `nodePort`.
+ * @throws ConfigError if the address would expose the data to the network without TLS.
  */
 export async function resolveEtcdAddress(
   options: Partial<NodeOptions>,
@@ -142,21 +145,21 @@ export async function resolveEtcdAddress(
   const { etcdHost } = { ...nodeDefaults, ...options };
   const { address: host } = await lookup(etcdHost);
   if (security.exposesDataAt(host)) {
-    const problem = "everybody on that network could read and change the data";
-    throw new ConfigError("etcdHost", 0, `${problem}: the node needs a certificate`);
+    const problem = "anyone on that network could read and modify the data";
+    throw new ConfigError("etcdHost", 0, `${problem}; configure a certificate for the node`);
   }
   return { host, port: etcdPortOf(options, nodePort) };
 }
 
-/** The port for etcd's clients of a node whose own port is `port`. */
+/** Returns the etcd API port of a node whose main port is `port`. */
 function etcdPortOf(options: Partial<NodeOptions>, port: number): number {
   const { etcdPort } = { ...nodeDefaults, ...options };
   return etcdPort < 0 ? port + 2000 : etcdPort;
 }
 
 /**
- * When the cluster key changes, the leader refuses a connection that was authenticated with the old key, and closes it.
- * The next connection will work, so the call must be repeated instead of failing.
+ * Makes UNAUTHENTICATED retryable. After a cluster key rotation, the leader rejects and closes connections that were
+ * authenticated with the old key, but a new connection will succeed.
  */
 class NodeChannel extends MprpcChannel {
   override callMethod<Req, Res>(
@@ -176,7 +179,7 @@ class NodeChannel extends MprpcChannel {
   }
 }
 
-/** Calls the leader, in this process if it is this node. */
+/** Creates the client that forwards calls to the leader, in-process if this node is the leader. */
 function callsOf({ kvServer, address, channel }: EtcdPortConfig): Calls {
   const ownAddress = formatAddress(address.host, address.port);
   const table = new NodeTable([address], (addresses) => {

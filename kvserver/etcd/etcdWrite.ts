@@ -8,32 +8,32 @@ import { etcdError } from "./errors.js";
 import type { LeaderPut } from "./leaderPut.js";
 import { LocalNode } from "./localCalls.js";
 
-/** What this node knows of the rights of users. */
+/** This node's view of user permissions. */
 export interface Rights {
-  /** The term in which this node leads and knows the users of earlier leaders; 0 if it does not. */
+  /** Returns the current term if this node is the leader and has applied all earlier user changes, otherwise 0. */
   leaderTerm(): number;
-  /** Calls `go` when a majority has confirmed that this node knows the present users. */
+  /** Calls `go` once a quorum has confirmed that this node's user data is current. */
   whenUpToDate(go: () => void, fail: (error: Error) => void): void;
-  /** @throws RpcError if the client may not do this, as far as this node knows. */
+  /** @throws RpcError if this node's user data denies the client these operations. */
   check(steps: Steps, controller: MprpcController): void;
 }
 
-const refused = { status: RpcStatus.PERMISSION_DENIED, text: "has refused the write", sent: false };
+const refused = { status: RpcStatus.PERMISSION_DENIED, text: "rejected the write", sent: false };
 
 /**
- * A write of a client of etcd, on its way to the leader. The leader takes whatever this node sends, so this node
- * checks the client's rights, and must not do that with outdated users.
+ * An etcd client's write that is forwarded to the leader. The leader trusts this node, so this node must check the
+ * client's permissions, and must do so against current user data.
  *
- * A node that does not lead first asks a majority. The leader saves that round trip: if the write is committed in
- * the term of the check, the node did lead and knew the present users. Before the write goes to another node or
- * into another term, the node asks a majority and checks again.
+ * A follower confirms its data with a quorum first. The leader skips that round trip: if the write commits in the term
+ * of the check, the data was current. Before a retry on another node or in another term, the node confirms with a
+ * quorum and checks again.
  */
 export class EtcdWrite extends WriteCall<KvReply> {
-  /** The error for the client, if the second check has failed. */
+  /** The error to return to the client if the permission recheck failed. */
   refusal: unknown = null;
   readonly #controller: MprpcController;
   readonly #rights: Rights;
-  /** The term in which the check of rights is valid, at this node only; 0 if it is valid everywhere. */
+  /** The permission check is valid only on this node and in this term. 0 means it is valid on any node. */
   #term = 0;
 
   constructor(steps: Steps, controller: MprpcController, rights: Rights, timeoutMs: number) {
@@ -42,14 +42,14 @@ export class EtcdWrite extends WriteCall<KvReply> {
     this.#rights = rights;
   }
 
-  /** Checks the rights, and then submits the call. Its `resolve` and `reject` must be set. */
+  /** Checks permissions, then submits the call. `resolve` and `reject` must already be set. */
   submitTo(calls: Calls): void {
     this.#term = this.#rights.leaderTerm();
     if (this.#term > 0) this.#checkAndSubmit(calls);
     else this.#rights.whenUpToDate(() => this.#checkAndSubmit(calls), this.reject);
   }
 
-  /** Goes on after a first attempt, whose rights this node has checked as the leader of `term`. */
+  /** Resumes a failed `LeaderPut`, whose permissions this node checked as the leader of `term`. */
   takeOver({ session, requestId }: LeaderPut, term: number, isAmbiguous: boolean): this {
     this.session = session;
     this.requestId = requestId;
@@ -76,7 +76,7 @@ export class EtcdWrite extends WriteCall<KvReply> {
   #checkAndSend(node: ServerNode, timeoutMs: number): Attempt {
     const done = this.done!;
     const refuse = (error: unknown): void => {
-      // A client that is refused believes that nothing has happened.
+      // A permission error implies that the write was not applied, so report a timeout if it may have been.
       this.refusal = this.ambiguous ? etcdError("timeout") : error;
       queueMicrotask(() => done(null, refused));
     };

@@ -1,4 +1,4 @@
-/** Events of the store in the form of etcd's API. Watchers of the same keys share them. */
+/** Converts store events to etcd's encoding. Watchers of the same keys share the encoded events. */
 import { equalBytes } from "../../lib/bytes.js";
 import type { WatchEvent } from "../../proto/keyValue.js";
 import { watchReplyCodec } from "../../proto/keyValueCodecs.js";
@@ -12,7 +12,7 @@ const { EventType } = mvccpb.Event;
 /** The tag of `WatchResponse.events`. */
 const eventsTag = (11 << 3) | 2;
 
-/** One event, as a part of a `WatchResponse`. */
+/** One event, encoded as a `WatchResponse.events` field. */
 export interface EncodedEvent {
   readonly revision: number;
   readonly isDelete: boolean;
@@ -25,18 +25,18 @@ interface Converted {
   readonly event: EncodedEvent;
 }
 
-/** How many of the latest revisions are remembered. */
+/** Maximum number of revisions in the event cache. */
 const maxRevisions = 4096;
-/** How many events of each revision are remembered. The number is small, so that finding one is fast. */
+/** Maximum number of cached events per revision. Kept small because lookup is a linear scan. */
 const maxEventsOfRevision = 8;
-/** Larger events are not remembered, because converting them costs little compared with sending them. */
+/** Larger events are not cached: converting them is cheap compared with sending them. */
 const maxRememberedBytes = 4096;
 
-/** Converts the events of one store, and remembers them for other watchers. */
+/** Converts a store's events and caches the results for other watchers. */
 export class Events {
   readonly #lists = new WeakMap<Uint8Array, readonly EncodedEvent[]>();
   readonly #joined = new WeakMap<Uint8Array, Uint8Array>();
-  /** Watchers that are behind read the same events again and again, each time from another revision on. */
+  /** Cache by revision. Lagging watchers read the same events, but in batches that start at different revisions. */
   #last = new Map<number, readonly Converted[]>();
 
   /** @param encoded the events of a `WatchReply`. */
@@ -49,7 +49,7 @@ export class Events {
     return events;
   }
 
-  /** As `in`, with all events in one piece. */
+  /** Like `in`, but concatenates the events into one buffer. */
   allIn(encoded: Uint8Array): Uint8Array {
     let events = this.#joined.get(encoded);
     if (events === undefined) {

@@ -2,7 +2,7 @@ import type { KvEntry } from "../../proto/keyValue.js";
 import type { mvccpb } from "./gen/messages.js";
 import { leaseNumberOf } from "./leaseIds.js";
 
-/** An entry of the store in the form of etcd's API. */
+/** Converts a store entry to etcd's `KeyValue` message. */
 export function keyValueOf(entry: KvEntry): mvccpb.KeyValue.$Properties {
   return {
     key: entry.key,

@@ -39,9 +39,9 @@ const descriptor = withMethods(KVDescriptor, [
 
 type PutRequest = etcdserverpb.PutRequest;
 
-/** etcd's service `KV`. */
+/** Implements etcd's `KV` service. */
 export class KvService extends KV {
-  /** A response may have a view of a value in the store. */
+  /** Responses may reference values in the store without copying them. */
   readonly borrowsBytes = true;
   readonly #store: Store;
 
@@ -54,7 +54,7 @@ export class KvService extends KV {
     return descriptor;
   }
 
-  /** Most calls put or get one key. They cost no promise, and no objects for the response. */
+  /** Fast path for single-key puts and gets, which avoids allocating promises and response objects. */
   override callMethod(
     method: MethodDescriptor,
     controller: MprpcController,
@@ -79,7 +79,7 @@ export class KvService extends KV {
     });
   }
 
-  /** Returns false, and does nothing, for a put that needs more than this. */
+  /** Returns false, without side effects, if the put does not qualify for the fast path. */
   #putAtLeader(
     request: PutRequest,
     controller: MprpcController,
@@ -99,7 +99,7 @@ export class KvService extends KV {
     return readRange(this.#store, request, controller);
   }
 
-  /** Only the newest versions of etcd have this method, and their clients do without it. */
+  /** Only the latest etcd versions have this method, and clients work without it. */
   override RangeStream(): never {
     throw new RpcError(RpcStatus.UNIMPLEMENTED, "unknown method RangeStream");
   }
@@ -113,7 +113,7 @@ export class KvService extends KV {
     const compares = keepsSomething(request) ? [existence(request.key)] : [];
     const reply = await this.#store.write({ compares, operations }, controller);
     if (reply.outcome === Outcome.comparedFalse) {
-      // etcd looks for the lease before the key.
+      // etcd reports a missing lease before a missing key.
       await checkLease(this.#store, request, controller);
       throw etcdError("keyNotFound");
     }
@@ -157,7 +157,7 @@ export class KvService extends KV {
   ): Promise<etcdserverpb.CompactionResponse.$Properties> {
     const number = numberOf(revision);
     if (number <= 0) {
-      // As long as nobody has compacted anything, etcd accepts this, too.
+      // etcd accepts a revision of 0 or less until the first compaction.
       const { floor, changesFloor } = this.#store.kvServer.machine.data;
       if (floor > changesFloor) throw etcdError("compacted");
       return { header: this.#store.header() };

@@ -4,12 +4,12 @@ import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { rpcDefaults } from "../../rpc/options.js";
 
-/** So many calls collect entries at the same time. */
+/** Maximum number of concurrent large reads. */
 const maxCalls = 2;
 const slowClientPauseMs = 50;
-/** More than a reply can hold, because a call may sort or filter the entries, and answer with only a few. */
+/** Exceeds the reply size limit, because a call may sort or filter the entries and return only a few. */
 const maxCallBytes = 4 * rpcDefaults.maxReplyBytes;
-/** What an entry counts beside its key and value. That is more than it takes in a reply. */
+/** Bytes charged per entry in addition to its key and value. Exceeds the encoding overhead in a reply. */
 const entryOverheadBytes = 128;
 
 export function bytesOf({ key, value }: KvEntry): number {
@@ -17,38 +17,37 @@ export function bytesOf({ key, value }: KvEntry): number {
 }
 
 /**
- * Bounds the memory of the calls that read more than one page of the store. etcd's API has no pages: such a call holds
- * all its entries until it answers.
+ * Bounds the memory used by reads that span several store pages. The etcd API has no paging, so such a call buffers all
+ * its entries until it responds.
  */
 export class LargeReads {
-  /** The calls whose turn it is, and how many bytes they have collected. */
+  /** The calls that hold a slot, and the bytes that each has buffered. */
   readonly #running = new Map<MprpcController, number>();
-  /** In the order in which they came. */
+  /** The calls waiting for a slot, in arrival order. */
   readonly #waiting = new Map<MprpcController, () => void>();
 
-  /** Resolves when it is the call's turn. That lasts until `end`. */
+  /** Resolves when the call has acquired a slot. `end` releases it. */
   async begin(call: MprpcController): Promise<void> {
     while (!this.#running.has(call)) {
       if (this.#running.size < maxCalls) this.#running.set(call, 0);
       else await new Promise<void>((resolve) => this.#waiting.set(call, resolve));
       if (call.isCanceled() || call.origin.isOutputFull?.() !== true) return;
-      // Otherwise the replies for a slow client would pile up. Other clients need not wait for it.
+      // Backpressure: release the slot while the client is slow, so that replies don't pile up and others can proceed.
       this.end(call);
       await sleep(slowClientPauseMs);
     }
   }
 
-  /** @throws RpcError when the call has collected too much. */
+  /** @throws RpcError if the call has buffered more than `maxCallBytes`. */
   count(call: MprpcController, bytes: number): void {
     const total = this.#running.get(call)! + bytes;
     this.#running.set(call, total);
     if (total <= maxCallBytes) return;
-    const text =
-      "the range is too large: read it in parts, with a limit and in the order of the keys";
+    const text = "the range is too large: read it in pages, using a limit and sorting by key";
     throw new RpcError(RpcStatus.RESOURCE_EXHAUSTED, `etcdserver: ${text}`);
   }
 
-  /** The call needs its entries no more. Does nothing if it is not its turn. */
+  /** Releases the call's slot, if it holds one. */
   end(call: MprpcController): void {
     if (!this.#running.delete(call)) return;
     const [next] = this.#waiting;

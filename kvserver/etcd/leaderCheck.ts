@@ -8,8 +8,8 @@ import { etcdError } from "./errors.js";
 type CallStream = NonNullable<RpcService["callStream"]>;
 
 /**
- * Whether the client wants this call to fail at a node that has no leader, so that it can go on at another node. In
- * Go, this is `clientv3.WithRequireLeader`.
+ * Returns true if the call should fail on a node without a leader, so that the client can fail over. Go clients request
+ * this with `clientv3.WithRequireLeader`.
  */
 export function requiresLeader({ metadata }: MprpcController): boolean {
   return metadata.some(
@@ -17,7 +17,7 @@ export function requiresLeader({ metadata }: MprpcController): boolean {
   );
 }
 
-/** Refuses the calls that require a leader while the node has none. */
+/** Rejects calls that require a leader while the node has none. */
 export class LeaderCheck implements RpcService {
   readonly descriptor: ServiceDescriptor;
   readonly borrowsBytes: boolean;

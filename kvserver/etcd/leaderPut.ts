@@ -9,9 +9,9 @@ import { MprpcController } from "../../rpc/mprpcController.js";
 import { encoded, ownOrigin } from "./localCalls.js";
 
 /**
- * The first attempt of a plain put, at a node that leads. Nearly all of them succeed, so this attempt goes straight to
- * the service `KeyValue`, and only a failed one becomes a call of the Clerk. That makes puts at least a tenth faster.
- * The put has an id in the Clerk's session, so it counts once however often it is repeated.
+ * The first attempt at a plain put on the leader. It nearly always succeeds, so it calls the `KeyValue` service
+ * directly and falls back to the Clerk only on failure, which makes puts at least 10% faster. The put has a request ID
+ * in the Clerk's session, so retries are deduplicated.
  */
 export class LeaderPut implements ReceivedWrite {
   readonly session: Session;
@@ -30,12 +30,12 @@ export class LeaderPut implements ReceivedWrite {
     this.operations = operations;
   }
 
-  /** Valid until the next local call. The service copies it into the log at once. */
+  /** Valid until the next local call. The service copies it into the log synchronously. */
   get encoded(): Uint8Array {
     return encoded(writeRequestCodec, this);
   }
 
-  /** `done` gets the revision; or 0 if the put must be repeated, and then whether it may have been carried out. */
+  /** `done` receives the revision, or 0 if the put must be retried. `isAmbiguous` means it may have been applied. */
   send(service: RpcService, done: (revision: number, isAmbiguous: boolean) => void): void {
     const attempt = new MprpcController();
     attempt.origin = ownOrigin;
@@ -51,7 +51,7 @@ export class LeaderPut implements ReceivedWrite {
   }
 }
 
-/** A put with all fields, as a decoded one has them. */
+/** Creates a put operation with every field set, as the decoder would. */
 export function plainPut(key: Uint8Array, value: Uint8Array): KvOperation {
   return {
     kind: OperationKind.put,

@@ -3,7 +3,7 @@ import { noBytes } from "../../lib/bytes.js";
 
 export const leaseIdBytes = 8;
 
-/** etcd numbers its leases; 0 stands for none. Here a lease has an id of bytes: the number, big-endian. */
+/** Converts an etcd lease ID (int64, 0 for none) to a store lease ID (8 bytes, big-endian). */
 export function leaseIdOf(number: bigint): Uint8Array {
   if (number === 0n) return noBytes;
   const id = Buffer.allocUnsafe(leaseIdBytes);
@@ -12,8 +12,8 @@ export function leaseIdOf(number: bigint): Uint8Array {
 }
 
 /**
- * The number of a lease. A lease of a Clerk has a longer id, and its number is made of the first bytes, so that
- * clients see at least that there is one.
+ * Converts a store lease ID to an etcd lease ID. Clerk leases have longer IDs, which are truncated so that etcd clients
+ * can at least see that a key has a lease.
  */
 export function leaseNumberOf(id: Uint8Array): bigint {
   if (id.length === 0) return 0n;

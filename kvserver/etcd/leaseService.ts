@@ -7,11 +7,11 @@ import { leaseIdBytes, leaseIdOf, leaseNumberOf, newLeaseNumber } from "./leaseI
 import { numberOf } from "./ranges.js";
 import type { Store } from "./store.js";
 
-/** What etcd allows with its defaults. */
+/** The TTL limits of etcd with its default settings. */
 const minTtlSeconds = 2;
 const maxTtlSeconds = 9_000_000_000;
 
-/** etcd's service `Lease`. */
+/** Implements etcd's `Lease` service. */
 export class LeaseService extends Lease {
   readonly #store: Store;
 
@@ -45,7 +45,7 @@ export class LeaseService extends Lease {
     return { header: this.#store.header(revision) };
   }
 
-  /** A lease that has ended is no error: its time to live is 0. */
+  /** An expired lease is reported with a TTL of 0, not as an error. */
   override async *LeaseKeepAlive(
     requests: AsyncIterable<etcdserverpb.LeaseKeepAliveRequest>,
     controller: MprpcController,
@@ -71,7 +71,7 @@ export class LeaseService extends Lease {
     const found = keys
       ? Array.from(this.#leases.keysOf(lease, data), (key) => Uint8Array.from(key))
       : [];
-    // A client that may write the keys of a lease may renew it, but needs the right to read them to list them.
+    // Renewing a lease requires write permission on its keys, but listing them requires read permission.
     if (keys) this.#store.mustRead(found, controller);
     return {
       header,
@@ -82,7 +82,7 @@ export class LeaseService extends Lease {
     };
   }
 
-  /** Leaves out the leases of Clerks, which have longer ids. */
+  /** Omits Clerk leases, whose IDs are longer than 8 bytes. */
   override async LeaseLeases(
     _request: etcdserverpb.LeaseLeasesRequest,
     controller: MprpcController,
@@ -100,7 +100,7 @@ export class LeaseService extends Lease {
   }
 }
 
-/** Computes the full time to live from the promised time, which is two thirds of it: see `promisedMs`. */
+/** Recovers the full TTL from the guaranteed lifetime, which is two thirds of it (see `promisedMs`). */
 function secondsOf(promisedMs: number): number {
   return Math.round((promisedMs * 3) / 2 / 1000);
 }

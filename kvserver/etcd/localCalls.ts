@@ -4,8 +4,8 @@ import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 
 /**
- * Calls a method of a service in this process. Request and reply are encoded and decoded as on a network, because a
- * service may read the encoded form, too, and lend memory to its replies.
+ * Calls a service method in-process. The request and reply still go through their codecs, because a service may read
+ * the encoded request and may return borrowed memory.
  */
 export function callLocally<Req, Res>(
   service: RpcService,
@@ -34,12 +34,12 @@ export function callLocally<Req, Res>(
   hasReturned = true;
 }
 
-/** This is reused, because a new one would cost more than all the rest of a small call. */
+/** Reused across calls, because allocating a writer would dominate the cost of a small call. */
 let writer = new ByteWriter();
-/** The reused memory grows to the size of the largest message so far, but not beyond this limit. */
+/** The shared writer is replaced once its buffer has grown beyond this size. */
 const maxWriterBytes = 1024 * 1024;
 
-/** The result is valid until the next call. */
+/** Encodes into the shared writer. The result is valid until the next call. */
 export function encoded<Init>(codec: Codec<unknown, Init>, message: Init): Buffer {
   codec.encode(message, writer.reset());
   const bytes = writer.view();
@@ -47,14 +47,14 @@ export function encoded<Init>(codec: Codec<unknown, Init>, message: Init): Buffe
   return bytes;
 }
 
-/** Where a node's calls of itself come from. */
+/** The origin of a node's in-process calls to itself. */
 export const ownOrigin: CallOrigin = {
   revision: 2,
   peer: "this node",
   principal: { privileged: true },
 };
 
-/** The node in whose process a Clerk runs. Its services get each request at once. */
+/** Represents the local node to an embedded Clerk. Requests are dispatched directly to its services. */
 export class LocalNode extends RaftServerRpcUtil {
   constructor(address: string, services: readonly RpcService[]) {
     super(address, new LocalChannel(services));
@@ -81,7 +81,7 @@ class LocalChannel implements ServerChannel {
   }
 
   callStream(): StreamFlow {
-    throw new Error("watches call the service directly");
+    throw new Error("LocalChannel does not support streams; call the service directly");
   }
 
   close(): void {}

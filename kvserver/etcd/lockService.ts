@@ -10,7 +10,7 @@ import type { Store } from "./store.js";
 
 const descriptor = withMethods(LockDescriptor, [{ ...LockMethods.Lock, waits: true }]);
 
-/** etcd's service `Lock`. The locks are the same as those of `etcdctl lock`. */
+/** Implements etcd's `Lock` service, compatible with `etcdctl lock`. */
 export class LockService extends Lock {
   readonly #store: Store;
 

@@ -13,14 +13,14 @@ import { memberIdOf, type Store } from "./store.js";
 const { AlarmType, AlarmRequest } = etcdserverpb;
 const { AlarmAction } = AlarmRequest;
 
-/** The version of etcd whose API this is. Clients decide by it what they may use. */
+/** The etcd version reported to clients, which use it for feature detection. */
 const apiVersion = "3.5.21";
-/** The hash of a store without keys. It is not 0, because clients take 0 to mean that the hash is missing. */
+/** The hash of an empty store. Nonzero, because clients treat 0 as a missing hash. */
 const hashOfNothing = 1;
-/** The time between two checks whether another member has taken over. */
+/** Polling interval while waiting for a leadership transfer to complete. */
 const pollMs = 5;
 
-/** etcd's service `Maintenance`. */
+/** Implements etcd's `Maintenance` service. */
 export class MaintenanceService extends Maintenance {
   readonly #store: Store;
 
@@ -29,7 +29,7 @@ export class MaintenanceService extends Maintenance {
     this.#store = store;
   }
 
-  /** The sizes reveal something about all keys, so only a client that may read all keys gets them. */
+  /** Database sizes leak information about all keys, so they require read permission on the whole keyspace. */
   override Status(
     _request: etcdserverpb.StatusRequest,
     controller: MprpcController,
@@ -51,20 +51,20 @@ export class MaintenanceService extends Maintenance {
     };
   }
 
-  /** The only alarm is that the store takes no more data. It ends by itself when there is room again. */
+  /** Only the NOSPACE alarm is supported. It clears automatically when space is freed. */
   override Alarm({
     action,
     memberID,
   }: etcdserverpb.AlarmRequest): etcdserverpb.AlarmResponse.$Properties {
     const { machine, dataLimit } = this.#store.kvServer;
-    if (action === AlarmAction.ACTIVATE) throw unsupported("alarms can't be raised by hand");
+    if (action === AlarmAction.ACTIVATE) throw unsupported("activating an alarm manually");
     const own = memberIdOf(this.#store.raft.id);
     const isFull = machine.dataBytes >= dataLimit.maxBytes && (memberID === 0n || memberID === own);
     const alarms = isFull ? [{ memberID: own, alarm: AlarmType.NOSPACE }] : [];
     return { alarms };
   }
 
-  /** The store has no file that could be too large. */
+  /** A no-op: the store has no database file to defragment. */
   override Defragment(): etcdserverpb.DefragmentResponse.$Properties {
     return {};
   }
@@ -97,10 +97,10 @@ export class MaintenanceService extends Maintenance {
   }
 
   override Snapshot(): never {
-    throw unsupported("etcd's database file; mprpc backup makes a backup of this store");
+    throw unsupported("snapshots in etcd's format; use mprpc backup instead");
   }
 
-  /** As in etcd, the reply means that the target leads. */
+  /** As in etcd, responds only after the target has become the leader. */
   override async MoveLeader(
     { targetID }: etcdserverpb.MoveLeaderRequest,
     controller: MprpcController,
@@ -110,10 +110,10 @@ export class MaintenanceService extends Maintenance {
     if (!raft.getState().isLeader) throw etcdError("notLeader");
     const targetLeads = (): boolean => BigInt(raft.leaderHint) === targetID;
     if (targetLeads()) return { header: this.#store.header() };
-    // For Raft, the target -1 would mean any follower.
+    // ID 0 would map to node -1, which Raft interprets as any follower.
     if (targetID === 0n || !raft.transferLeadership(Number(targetID) - 1))
       throw etcdError("badTransferee");
-    // The target has to catch up and to be elected. Each step may take an election timeout, and wait for slow disks.
+    // The target must catch up and then win an election. Each step may take an election timeout plus disk latency.
     const untilMs = performance.now() + 2 * raft.transferTimeoutMs;
     while (!targetLeads()) {
       if (!raft.isRunning) throw etcdError("stopped");
@@ -124,7 +124,7 @@ export class MaintenanceService extends Maintenance {
   }
 
   override Downgrade(): never {
-    throw unsupported("see docs/upgrading.md");
+    throw unsupported("Downgrade; see docs/upgrading.md");
   }
 }
 

@@ -21,24 +21,24 @@ import { errorOfInnerClient } from "./errors.js";
 import { leaseIdOf, newLeaseNumber } from "./leaseIds.js";
 import type { Store } from "./store.js";
 
-/** The time to live of the lease that a client gets if it names none. */
+/** TTL of the lease that is granted when the client supplies none. */
 const leaseMs = 60_000;
 
-/** A client in the queue for a lock or for leadership. */
+/** A client's position in the wait queue of a lock or election. */
 export interface Place {
   readonly key: Uint8Array;
   readonly lease: bigint;
-  /** The revision that created the key. The oldest key has its turn. */
+  /** The key's create revision. The client with the oldest key is the holder. */
   readonly revision: number;
   /** The store's revision when the client joined. */
   readonly joinedAt: number;
-  /** What the key has held before; undefined if the client was not in the queue. */
+  /** The key's existing entry, or undefined if the client was not already in the queue. */
   readonly found: KvEntry | undefined;
 }
 
 /**
- * The queue for the lock or the election `name`, as etcd's own clients make it: a key for each client, whose name ends
- * with the lease to which it belongs.
+ * The wait queue of the lock or election `name`. Uses the same layout as etcd's clients: one key per client, named
+ * `<name>/<lease ID in hex>`.
  */
 export class Queue {
   readonly #store: Store;
@@ -51,7 +51,7 @@ export class Queue {
     this.#prefix = Buffer.concat([name, Buffer.from("/")]);
   }
 
-  /** Joins the queue. A client that has joined with this lease before keeps its place. */
+  /** Joins the queue. A client that has already joined with this lease keeps its position. */
   async join(given: bigint, value: Uint8Array): Promise<Place> {
     const lease = given === 0n ? await this.#newLease() : given;
     const key = Buffer.concat([this.#prefix, Buffer.from(lease.toString(16))]);
@@ -65,9 +65,8 @@ export class Queue {
   }
 
   /**
-   * Waits until no older key is left, and returns the revision at which that was so. Returns undefined if the
-   * client's own key is gone, for example because its lease has ended, so that another client may have the turn. If
-   * the client gives up, its key is deleted.
+   * Waits until no older key remains, and returns the revision at which this was observed. Returns undefined if the
+   * client's own key was deleted, for example because its lease expired. Deletes the key if the client cancels.
    */
   async waitForTurn({ key, revision }: Place): Promise<number | undefined> {
     try {
@@ -80,7 +79,7 @@ export class Queue {
           if (version === 0) break;
       }
     } catch (error) {
-      // The client's call has ended, so the deletion needs a controller of its own or it would be cancelled too.
+      // The client's call is already cancelled, so the deletion needs its own controller.
       const controller = new MprpcController();
       controller.origin = this.#controller.origin;
       const steps = { compares: [isOf(key, revision)], operations: [deletion(key)] };
@@ -89,7 +88,7 @@ export class Queue {
     }
   }
 
-  /** The keys of the queue, the oldest first, as they were at the revision `at`. */
+  /** Returns the queue's entries, oldest first, and the revision `at` which they were read. */
   async entries(): Promise<{ at: number; entries: KvEntry[] }> {
     const range = prefixRange(this.#prefix);
     const { results, revision } = await this.#store.read({ reads: [range] }, this.#controller);
@@ -102,7 +101,7 @@ export class Queue {
     return { at: revision, entries: all.sort((a, b) => a.createRevision - b.createRevision) };
   }
 
-  /** The first key that is put into the queue from the revision `from` on; undefined: read the keys again. */
+  /** Waits for the first put into the queue at or after revision `from`. Returns undefined if `from` was compacted. */
   async firstToJoin(from: number): Promise<KvEntry | undefined> {
     for await (const entry of this.changes(prefixRange(this.#prefix), from))
       if (entry.version > 0) return entry;
@@ -110,8 +109,8 @@ export class Queue {
   }
 
   /**
-   * The changes of these keys, beginning with the revision `from`. A deleted key has version 0. The loop ends when the
-   * history no longer reaches back to `from`. The caller must then read the keys again.
+   * Yields the changes to `range`, starting at revision `from`. A deleted key has version 0. Returns if the required
+   * history has been compacted, in which case the caller must reread the keys.
    */
   async *changes(range: Range, from: number): AsyncGenerator<KvEntry, void, undefined> {
     const controller = this.#controller;
@@ -125,7 +124,7 @@ export class Queue {
     throw controller.failed() ? controller.error() : cancelled();
   }
 
-  /** Changes the client's key, as long as that has kept its place. */
+  /** Applies `step` only if the client's key still has its original create revision. */
   async replace(place: Pick<Place, "key" | "revision">, step: Init<KvOperation>): Promise<KvReply> {
     const steps = { compares: [isOf(place.key, place.revision)], operations: [step] };
     return this.#write(steps);
@@ -149,11 +148,11 @@ export function deletion(key: Uint8Array): Init<KvOperation> {
   return { kind: OperationKind.delete, key };
 }
 
-/** A compare that holds if the key was created at `revision`. With 0, it holds if the key does not exist. */
+/** Builds the comparison "the key was created at `revision`". With 0, it tests that the key does not exist. */
 function isOf(key: Uint8Array, revision: number): Init<Compare> {
   return { key, target: Target.createRevision, relation: Relation.equal, number: revision };
 }
 
 function cancelled(): RpcError {
-  return new RpcError(RpcStatus.CANCELLED, "the client no longer waits");
+  return new RpcError(RpcStatus.CANCELLED, "the client cancelled the wait");
 }

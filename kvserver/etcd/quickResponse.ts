@@ -1,4 +1,4 @@
-/** The responses to the commonest calls, encoded by hand. They are the same as those of the generated codecs. */
+/** Hand-written encoders for the most frequent responses. Their output is identical to that of the generated codecs. */
 import type { Codec } from "../../rpc/api/service.js";
 import type { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import type { Version } from "../store/versionedStore.js";
@@ -8,7 +8,7 @@ import type { Store } from "./store.js";
 
 const { SortOrder, SortTarget } = etcdserverpb.RangeRequest;
 
-/** A response to a Put, or with one key or none to a Range. */
+/** A response to a Put or to a single-key Range. */
 export class QuickResponse {
   readonly #store: Store;
   readonly #revision: number;
@@ -41,7 +41,7 @@ export class QuickResponse {
   }
 }
 
-/** Encodes quick responses, too. */
+/** Extends a codec to also encode `QuickResponse` objects. */
 export function quickly<T, Init>(codec: Codec<T, Init>): Codec<T, Init | QuickResponse> {
   return {
     encode(response, writer) {
@@ -52,7 +52,7 @@ export function quickly<T, Init>(codec: Codec<T, Init>): Codec<T, Init | QuickRe
   };
 }
 
-/** Whether the request asks for the newest version of one key, and for nothing else. */
+/** Returns true for a plain read of one key at the latest revision. */
 export function isOneKey(request: etcdserverpb.RangeRequest): boolean {
   const { key, range_end, revision, keys_only, count_only, sort_order, sort_target } = request;
   return (
@@ -70,7 +70,7 @@ export function isOneKey(request: etcdserverpb.RangeRequest): boolean {
   );
 }
 
-/** A `WatchResponse` with events, encoded by hand because there may be a million of them in a second. */
+/** A `WatchResponse` with events. Encoded by hand because there can be a million per second. */
 export class EventsResponse {
   readonly #store: Store;
   readonly #watchId: bigint;

@@ -17,13 +17,13 @@ import type { Store } from "./store.js";
 const { SortOrder, SortTarget } = etcdserverpb.RangeRequest;
 type RangeRequest = etcdserverpb.RangeRequest;
 
-/** For etcd, a range that ends before it begins is empty. */
+/** As in etcd, a range whose end precedes its start is empty. */
 export function rangeOf(key: Uint8Array, end: Uint8Array): Range {
   const isBackwards = end.length > 0 && !equalBytes(end, endOfKeys) && Buffer.compare(end, key) < 0;
   return { key, end: isBackwards ? key : end };
 }
 
-/** Beyond 2^53 a number is as good as infinite. */
+/** Converts to a number, clamped to the safe integer range. */
 export function numberOf(value: bigint): number {
   const number = Number(value);
   const { MAX_SAFE_INTEGER: max } = Number;
@@ -35,9 +35,9 @@ export function checkRange({ key, sort_order, sort_target }: RangeRequest): void
   if (!(sort_order in SortOrder) || !(sort_target in SortTarget)) throw etcdError("invalidSort");
 }
 
-/** A Range request, translated for the store: what to read, and how to build the response from the results. */
+/** Translates a Range request into store reads, and builds the response from their results. */
 export class RangeQuery {
-  /** One or two reads, of the entries and of their number. */
+  /** A read for the entries, a read for their count, or both. */
   readonly reads: readonly RangeToRead[];
   readonly #request: RangeRequest;
 
@@ -65,13 +65,13 @@ export class RangeQuery {
     return rangeOf(this.#request.key, this.#request.range_end);
   }
 
-  /** The response if the range has these entries, in the order of their keys. */
+  /** Builds the response from all entries of the range, given in key order. */
   answerAll(entries: KvEntry[]): etcdserverpb.RangeResponse.$Properties {
     if (this.#request.count_only) return { count: BigInt(entries.length) };
     return this.answer(this.#isReverse ? entries.toReversed() : entries, entries.length);
   }
 
-  /** Makes the response of all entries that `reads` have asked for. */
+  /** Builds the response from the results of `reads`. */
   answer(
     entries: readonly KvEntry[],
     counted: number | undefined,
@@ -79,7 +79,7 @@ export class RangeQuery {
     const request = this.#request;
     const limit = numberOf(request.limit);
     const chosen = this.#sorted(entries.filter((entry) => isWanted(entry, request)));
-    // A range with a limit also ends where the reply is full.
+    // A range with a limit may also be truncated by the reply size limit.
     const more = limit > 0 && (chosen.length > limit || entries.length < (counted ?? 0));
     const kvs = (more ? chosen.slice(0, limit) : chosen).map(keyValueOf);
     if (request.keys_only) for (const kv of kvs) delete kv.value;
@@ -91,7 +91,7 @@ export class RangeQuery {
     return sort_target === SortTarget.KEY && sort_order === SortOrder.DESCEND;
   }
 
-  /** True when all entries must be read before it is known which ones come first. */
+  /** True if sorting or filtering requires reading the whole range before the limit is applied. */
   get #readsAll(): boolean {
     const { sort_order, sort_target } = this.#request;
     const isSorted = sort_order !== SortOrder.NONE && sort_target !== SortTarget.KEY;
@@ -127,12 +127,12 @@ function isWanted({ modRevision, createRevision }: KvEntry, request: RangeReques
   );
 }
 
-/** A bound of 0 means that there is no bound. */
+/** A bound of 0 means unbounded. */
 function isBetween(revision: number, min: bigint, max: bigint): boolean {
   return (min === 0n || revision >= min) && (max === 0n || revision <= max);
 }
 
-/** Answers a Range. @param revision the revision to read if the request names none; 0: the newest. */
+/** Executes a Range request. @param revision used if the request specifies none; 0 for the latest. */
 export async function readRange(
   store: Store,
   request: RangeRequest,
@@ -141,7 +141,7 @@ export async function readRange(
 ): Promise<etcdserverpb.RangeResponse.$Properties> {
   const query = new RangeQuery(request);
   const asked = numberOf(request.revision);
-  // The store answers reads of the past at once, but the response also names the newest revision.
+  // Historical reads skip the quorum check, but the response header must carry the latest revision.
   if (asked > 0 && !request.serializable) await store.catchUp(controller);
   const reply = await store.read(
     { reads: query.reads, revision: asked > 0 ? asked : revision, stale: request.serializable },
@@ -152,7 +152,7 @@ export async function readRange(
   return { header: store.header(newest), ...response };
 }
 
-/** The response to a query whose reads had these results. Reads what did not fit into the reply. */
+/** Builds the response to a query from its read results, fetching further pages if they were truncated. */
 export async function answerOf(
   store: Store,
   query: RangeQuery,

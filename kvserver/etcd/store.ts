@@ -37,25 +37,25 @@ import type { Tokens } from "./tokens.js";
 
 export interface StoreConfig {
   readonly tokens: Tokens;
-  /** Where the node at this address offers etcd's API. */
+  /** Maps a node's peer address to its etcd client URL. */
   readonly clientUrlOf: (address: string) => string;
   readonly raft: Raft;
   readonly kvServer: KvServer;
-  /** How many watches the node may have, on both its ports together, before it refuses those of etcd's clients. */
+  /** New etcd watches are rejected once the node has this many watches, counting both ports. */
   readonly maxWatches: number;
-  /** Reaches the leader from this node. */
+  /** Forwards calls to the leader. */
   readonly calls: Calls;
 }
 
-/** As in etcd: how long a request may wait for a leader. */
+/** Maximum time that a request waits for a leader. Matches etcd. */
 const timeoutMs = 7_000;
 const retryMs = 20;
-/** A larger value takes the usual way, which also checks whether a request to another node could hold it. */
+/** Larger values use the slow path, which also checks that the request is small enough to forward. */
 const maxLeaderPutBytes = 1024 * 1024;
 
 /**
- * The key-value store, as the services of etcd's API use it. Writes go to the leader through a Clerk, whose user is
- * this node. Everything else is answered by this node, for the user of the client.
+ * The etcd services' interface to the key-value store. Writes are forwarded to the leader through a Clerk that is
+ * authenticated as this node. All other requests are served locally, with the client's identity.
  */
 export class Store {
   readonly events = new Events();
@@ -63,7 +63,7 @@ export class Store {
   readonly #config: StoreConfig;
   readonly #clusterId: { history: Uint8Array; id: bigint } = { history: noBytes, id: 0n };
 
-  /** The encoded ids of the cluster and of this node. */
+  /** Cached encoding of the cluster ID and member ID. */
   #ids: { readonly clusterId: bigint; readonly bytes: Uint8Array } = {
     clusterId: -1n,
     bytes: noBytes,
@@ -104,12 +104,12 @@ export class Store {
     return this.#config.clientUrlOf(address);
   }
 
-  /** The revision that this node has reached. */
+  /** The latest revision applied on this node. */
   get revision(): number {
     return this.kvServer.machine.data.revision;
   }
 
-  /** The part that all responses have. */
+  /** Builds the header common to all responses. */
   header(revision = this.revision): etcdserverpb.ResponseHeader.$Properties {
     return {
       cluster_id: this.clusterId,
@@ -119,7 +119,7 @@ export class Store {
     };
   }
 
-  /** Writes the field `header`, which is the first one of all responses. */
+  /** Encodes `header`, which is field 1 of every response. */
   writeHeader(writer: ByteWriter, revision: number): void {
     const { clusterId } = this;
     if (this.#ids.clusterId !== clusterId) {
@@ -141,18 +141,18 @@ export class Store {
     return this.#clusterId.id;
   }
 
-  /** @throws RpcError with the error that etcd has for it. */
+  /** @throws RpcError with the corresponding etcd error. */
   async write(steps: Steps, controller: MprpcController): Promise<KvReply> {
     const reply = await new Promise<KvReply>((resolve, reject) =>
       this.#writeOf(steps, controller, resolve, reject).submitTo(this.calls),
     );
     this.#countResults(reply, controller);
-    // As with etcd, the next watch or serializable read at this node sees the write.
+    // Read-your-writes, as in etcd: a later watch or serializable read on this node must see the write.
     if (!this.raft.getState().isLeader) await this.catchUp(controller).catch(() => {});
     return reply;
   }
 
-  /** The leader has counted the results for this node, not for the limits of the client's user. */
+  /** Charges the result bytes to the client's rate limit, since the leader attributed them to this node. */
   #countResults({ results }: KvReply, controller: MprpcController): void {
     let bytes = 0;
     for (const { entries } of results)
@@ -161,9 +161,9 @@ export class Store {
   }
 
   /**
-   * Puts a key with less work than `write`, if this node leads and has a session. Otherwise it returns false, and does
-   * nothing. `done` gets the revision, or 0 when the controller has failed.
-   * @throws RpcError if the client may not do this.
+   * Fast path for a put. Returns false, without side effects, unless this node is the leader and has a session
+   * available. `done` receives the revision, or 0 if the call failed (see the controller).
+   * @throws RpcError if permission is denied.
    */
   putAtLeader(
     key: Uint8Array,
@@ -205,7 +205,7 @@ export class Store {
     return call;
   }
 
-  /** @throws RpcError if the client's user is no administrator. */
+  /** @throws RpcError if the client is not an admin. */
   async mustBeAdmin(method: string, controller: MprpcController): Promise<void> {
     await this.upToDate();
     controller.origin = this.#originOf(controller);
@@ -213,7 +213,7 @@ export class Store {
     if (refusal !== null) throw refusalError(refusal.status, refusal.text);
   }
 
-  /** @throws RpcError if the client's user may not read all these keys. */
+  /** @throws RpcError if the client lacks read permission on any of the keys. */
   mustRead(keys: readonly Uint8Array[], controller: MprpcController): void {
     controller.origin = this.#originOf(controller);
     const reads = keys.map((key) => ({ key, end: noBytes }));
@@ -221,14 +221,14 @@ export class Store {
     if (refusal !== null) throw refusalError(refusal.status, refusal.text);
   }
 
-  /** Whether the client's user may read all keys of the store. */
+  /** Returns true if the client has read permission on the whole keyspace. */
   readsAll(controller: MprpcController): boolean {
     return this.kvServer.access.userOfOrigin(this.#originOf(controller)).read.isAll;
   }
 
   /**
-   * Reads from this node, and waits for a leader if there is none.
-   * @throws RpcError with the error that etcd has for it.
+   * Reads from this node, waiting for a leader if there is none.
+   * @throws RpcError with the corresponding etcd error.
    */
   async read(
     request: Init<ReadRequest>,
@@ -247,12 +247,12 @@ export class Store {
     }
   }
 
-  /** Waits until this node has applied every write that was answered before this call. */
+  /** Waits until this node has applied every write that was acknowledged before this call. */
   async catchUp(controller: MprpcController, waitMs?: number): Promise<void> {
     await this.read({}, controller, waitMs);
   }
 
-  /** As `KeyValueService.readKey`, for the user of the client. */
+  /** Calls `KeyValueService.readKey` with the client's identity. */
   readKey(
     read: Range,
     controller: MprpcController,
@@ -263,10 +263,10 @@ export class Store {
   }
 
   /**
-   * `entries`, and all after them that their reply had no room for, as they were at `revision`. Call
-   * `largeReads.end` when they are not needed any more.
-   * @param maxBytes the result ends early instead of having more bytes than this.
-   * @throws RpcError when the client has left, or the range is too large.
+   * Completes a truncated read: returns `entries` plus the remaining pages at `revision`. Call `largeReads.end` when
+   * the result is no longer needed.
+   * @param maxBytes the result is truncated to this size.
+   * @throws RpcError if the client has disconnected or the range is too large.
    */
   async readRest(
     read: RangeToRead,
@@ -275,7 +275,7 @@ export class Store {
     controller: MprpcController,
     maxBytes = Infinity,
   ): Promise<KvEntry[]> {
-    // The read has only reached its limit, and need not wait for its turn.
+    // The read reached its limit, so there are no more pages and no slot is needed.
     if (restOf(read, entries) === null) return [...entries];
     await this.largeReads.begin(controller);
     const all: KvEntry[] = [];
@@ -295,8 +295,8 @@ export class Store {
   }
 
   /**
-   * Renews leases. Returns for how long each will live; 0 for one that does not exist.
-   * @param look true to report the times without renewing the leases.
+   * Renews leases. Returns the remaining lifetime of each in ms, or 0 for a lease that does not exist.
+   * @param queryOnly true to report the lifetimes without renewing the leases.
    */
   async keepAlive(
     leases: readonly Uint8Array[],
@@ -314,7 +314,7 @@ export class Store {
       });
   }
 
-  /** Makes a call that only the leader answers, and that may be repeated. The client's rights must be checked before. */
+  /** Calls an idempotent method on the leader. The caller must check the client's permissions first. */
   async callLeader<Req, Res>(method: MethodDescriptor<Req, Res>, request: Req): Promise<Res> {
     const call = new ChangeCall(method, request, (reply: Res) => reply, { timeoutMs });
     return this.calls
@@ -324,7 +324,7 @@ export class Store {
       });
   }
 
-  /** Watches at this node, for the user of the controller. @throws RpcError when it may not do that. */
+  /** Opens a watch on this node with the client's identity. @throws RpcError if permission is denied. */
   watch(request: Init<WatchRequest>, controller: MprpcController): StreamSource {
     controller.origin = this.#originOf(controller);
     const encoded = new ByteWriter();
@@ -337,14 +337,14 @@ export class Store {
     }
   }
 
-  /** Waits until this node knows the present users and leases, whatever the client may do. */
+  /** Waits until this node's users and leases are up to date. Requires no permissions. */
   upToDate(): Promise<void> {
     return new Promise((resolve, reject) => this.#whenUpToDate(resolve, reject));
   }
 
   /**
-   * Calls `go` when this node knows the present users and leases. The leader takes whatever this node sends, so rights
-   * must not be checked with older ones.
+   * Calls `go` once this node's users and leases are up to date. The leader trusts this node, so permissions must not
+   * be checked against stale data.
    */
   #whenUpToDate(
     go: () => void,
@@ -359,8 +359,8 @@ export class Store {
   }
 
   /**
-   * The client of a call, with the user that its token names.
-   * @throws RpcError for a token that is not valid.
+   * Returns the call's origin, with the principal identified by its token.
+   * @throws RpcError if the token is invalid.
    */
   #originOf(controller: MprpcController): CallOrigin {
     const { origin } = controller;
@@ -369,7 +369,7 @@ export class Store {
     const shown = controller.metadata.find(({ key }) => key === "token" || key === "authorization");
     if (shown === undefined) return origin;
     const principal = this.#config.tokens.principalOf(Buffer.from(shown.value).toString());
-    // Clients log in again only for this error, for example when the password was replaced by the same one.
+    // Clients reauthenticate only on this error, which matters if, say, the password was reset to the same value.
     if (principal === null || principal.userIn(users).refusal !== null)
       throw etcdError("invalidToken");
     return { ...origin, principal };
@@ -386,7 +386,7 @@ export class Store {
     });
   }
 
-  /** The leader sees only that this node has sent the request. */
+  /** Checks permissions locally, because the leader sees only this node's identity. */
   #checkRights(steps: Steps, origin: CallOrigin): void {
     const { access } = this.kvServer;
     if (access.userOfOrigin(origin) === everybody) return;

@@ -3,21 +3,20 @@ import { hexOf } from "../../lib/bytes.js";
 import type { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { UserPrincipal } from "../access/clients.js";
 
-/** etcd's clients log in again when a token is no longer valid. */
+/** Token lifetime. etcd clients reauthenticate when their token expires. */
 const tokenMs = 3_600_000;
-/** The size of the cache of tokens. Beyond it, the oldest token is dropped, and checked again when it is next used. */
+/** Capacity of the token cache. The oldest token is evicted, and verified again on its next use. */
 const maxKnown = 10_000;
 
 /**
- * What a client shows with each call after it has logged in. A token names the user and the password that was used,
- * and is signed with the cluster key. So every node accepts it, until the password is replaced:
- *
- *     name, id of the password and time in base64url . id of the key in hex . signature in hex
+ * Issues and verifies auth tokens. A token identifies the user and the password used to log in, and is signed with the
+ * cluster key, so every node accepts it until it expires or the password changes. Its three dot-separated parts are
+ * base64url([name, password ID, expiry]), the key ID in hex, and the signature in hex.
  */
 export class Tokens {
   readonly #key: () => ClusterKey;
   readonly #known = new Map<string, Known>();
-  /** The cluster key that has signed the tokens in `#known`. */
+  /** The cluster key with which the cached tokens were verified. */
   #checkedWith: ClusterKey | null = null;
 
   constructor(key: () => ClusterKey) {
@@ -31,7 +30,7 @@ export class Tokens {
     return `${text}.${hexOf(key.sign(text)!)}`;
   }
 
-  /** Null for a token that is no longer valid, or never was. */
+  /** Returns null for an invalid or expired token. */
   principalOf(token: string): UserPrincipal | null {
     const key = this.#key();
     if (key !== this.#checkedWith) this.#known.clear();

@@ -36,7 +36,7 @@ type TxnResponse = etcdserverpb.TxnResponse.$Properties;
 /** etcd's default for `--max-txn-ops`. */
 const maxOperations = 128;
 
-// --- checking
+// --- validation
 
 export function checkTransaction(request: TxnRequest): void {
   checkParts(request, maxOperations);
@@ -60,14 +60,14 @@ function checkOperation(operation: RequestOp, maxCount: number): void {
   else throw etcdError("keyNotFound");
 }
 
-/** @throws RpcError when a key is put twice, or put and deleted. It may be deleted twice. */
+/** @throws RpcError if a key is put twice, or both put and deleted. Deleting a key twice is allowed. */
 function keysWrittenBy(operations: readonly RequestOp[]): Written {
   const written = new Written();
   for (const operation of operations)
     if (operation.request_delete_range) written.deletes.push(rangeWritten(operation)!);
   for (const { request_txn } of operations) {
     if (!request_txn) continue;
-    // Only one of the two branches will be carried out.
+    // Only one of the two branches runs, so they may write the same keys.
     const branches = [keysWrittenBy(request_txn.success), keysWrittenBy(request_txn.failure)];
     written.put(new Set(branches.flatMap(({ puts }) => [...puts])));
     written.deletes.push(...branches.flatMap(({ deletes }) => deletes));
@@ -91,12 +91,11 @@ class Written {
   }
 }
 
-// --- running
+// --- execution
 
 /**
- * Carries out a transaction. Most are one Write of the store. A transaction that the store can't express is planned
- * first: this node reads the keys that decide which branches run, and sends a Write that succeeds only if they have
- * not changed.
+ * Executes a transaction. Most map to a single Write. One that the store can't express runs optimistically: this node
+ * reads the keys that select the branches, then sends a Write that is conditional on those keys.
  */
 export async function runTransaction(
   store: Store,
@@ -134,7 +133,7 @@ async function runPlanned(
     const planner = new Planner(store, controller);
     const succeeded = await planner.decide(request);
     const branch = new Branch(succeeded ? request.success : request.failure, planner);
-    // Reads alone need no entry in the log.
+    // A read-only branch needs no log entry.
     const reply = branch.writes
       ? await store.write({ compares: planner.guards, operations: branch.operations }, controller)
       : await planner.read(branch.operations);
@@ -151,11 +150,11 @@ async function runPlanned(
 class Planner implements Plan {
   readonly taken = new Map<TxnRequest, boolean>();
   readonly past = new Map<etcdserverpb.RangeRequest, etcdserverpb.RangeResponse.$Properties>();
-  /** These compares hold as long as the same branches would be chosen. */
+  /** Comparisons that hold only while the same branches would be selected. */
   readonly guards: Init<Compare>[] = [];
   readonly #store: Store;
   readonly #controller: MprpcController;
-  /** 0 before the first read. */
+  /** The revision of all reads, or 0 before the first one. */
   #revision = 0;
 
   constructor(store: Store, controller: MprpcController) {
@@ -163,7 +162,7 @@ class Planner implements Plan {
     this.#controller = controller;
   }
 
-  /** Returns which branch is carried out, and decides the same for the transactions in it. */
+  /** Returns true if the success branch runs. Recursively plans the nested transactions of the selected branch. */
   async decide(request: TxnRequest): Promise<boolean> {
     const succeeded = await this.#allHold(request.compare);
     this.taken.set(request, succeeded);
@@ -172,7 +171,7 @@ class Planner implements Plan {
     return succeeded;
   }
 
-  /** Carries out the READs of a branch that has nothing else. */
+  /** Executes the operations of a read-only branch. */
   read(operations: readonly Init<KvOperation>[]): Promise<KvReply> {
     return this.#read(operations.map(({ read }) => read as RangeToRead));
   }
@@ -186,7 +185,7 @@ class Planner implements Plan {
     return true;
   }
 
-  /** Null if the compare holds. Otherwise another compare that holds now, and shows that this one does not. */
+  /** Returns null if the comparison is true. Otherwise returns a guard that holds only while it remains false. */
   async #refutationOf(compare: Compare): Promise<Compare | null> {
     const { key, end, target } = compare;
     const read = { key, end, keysOnly: target !== Target.value };
@@ -211,7 +210,7 @@ class Planner implements Plan {
     else if (request_put) await this.#preparePut(request_put);
   }
 
-  /** The store would find the same errors, but not in the order of the operations. */
+  /** The store would detect the same errors, but not in operation order as etcd does. */
   async #preparePut(request: etcdserverpb.PutRequest): Promise<void> {
     await checkLease(this.#store, request, this.#controller);
     if (!keepsSomething(request)) return;
@@ -227,7 +226,7 @@ class Planner implements Plan {
   }
 }
 
-// --- compares
+// --- comparisons
 
 const { CompareResult, CompareTarget } = etcdserverpb.Compare;
 const relations = {

@@ -12,34 +12,34 @@ import type { Store } from "./store.js";
 
 const { FilterType } = etcdserverpb.WatchCreateRequest;
 
-/** With `fragment`, a response with more events is divided. */
+/** Maximum event bytes per response if the client has set `fragment`. */
 const fragmentBytes = 1_500_000;
 
 export type WatchResponse = etcdserverpb.WatchResponse.$Properties | EventsResponse;
 
 /** The stream that several watches share. */
 export interface WatchOwner {
-  /** True when the client can receive more now. If it can't, the watch's `onReady` is called as soon as it can. */
+  /** Returns true if the client can receive more. Otherwise the watch's `onReady` is called once it can. */
   hasCapacity(watch: Watch): boolean;
-  /** May be called only after `hasCapacity` was true. */
+  /** May be called only after `hasCapacity` returned true. */
   send(response: WatchResponse): void;
   /** Called when a watch has advanced to a later revision. */
   reached(): void;
-  /** The store has ended a watch. */
+  /** Called when the store has terminated a watch. */
   ended(id: bigint, why: { readonly status: RpcStatus; readonly text: string }): void;
-  /** The history does not reach back to the events that a watch wants. @param revision the oldest that is left. */
+  /** Called when the events that a watch needs have been compacted. @param revision the oldest available revision. */
   compacted(id: bigint, revision: number): void;
 }
 
-/** One watch in a stream: takes the events of a watch of the store. */
+/** One watch in an etcd watch stream. Forwards the events of the underlying store watch. */
 export class Watch implements StreamOutput {
-  /** All events up to this revision were sent. */
+  /** All events up to this revision have been sent. */
   reached = 0;
   readonly #stream: WatchOwner;
   readonly #store: Store;
   readonly #id: bigint;
   readonly #request: etcdserverpb.WatchCreateRequest;
-  /** Null if the client wants all events. */
+  /** Event filter, or null to send all events. */
   readonly #wants: ((event: EncodedEvent) => boolean) | null;
   readonly #controller = new MprpcController();
   #source: StreamSource | null = null;
@@ -65,14 +65,14 @@ export class Watch implements StreamOutput {
       : ({ revision, isDelete }) => revision >= from && !(isDelete ? noDeletes : noPuts);
   }
 
-  /** @throws RpcError when the client may not watch this range. */
+  /** @throws RpcError if the client lacks permission to watch the range. */
   open(range: Range, { origin, metadata }: MprpcController): void {
     const { start_revision, prev_kv } = this.#request;
     const from = numberOf(start_revision);
     this.#controller.origin = origin;
     this.#controller.metadata = metadata;
     this.#source = this.#store.watch(
-      // The store has no watches that begin in the future.
+      // The store can't start a watch at a future revision, so start now and filter out earlier events.
       { ranges: [range], from: from > this.#store.revision ? 0 : from, previous: prev_kv },
       this.#controller,
     );
@@ -108,7 +108,7 @@ export class Watch implements StreamOutput {
       this.#hasEnded = true;
       return this.#stream.compacted(this.#id, revision);
     }
-    // The first reply of the store only says that the watch has begun.
+    // The store's first reply only confirms that the watch has started.
     const isNews = events.length > 0 || (this.#request.progress_notify && this.reached > 0);
     this.reached = revision;
     if (isNews) this.#sendNews(events, revision);
@@ -121,14 +121,14 @@ export class Watch implements StreamOutput {
     const { status } = this.#controller;
     if (status !== RpcStatus.OK)
       return this.#stream.ended(this.#id, { status, text: this.#controller.errorText() });
-    // The store ended the watch without a status, because it can't send its reason while the client is not reading.
-    // That happens only when the history no longer has the events that the watch needs.
+    // The store closes a watch without a status if it can't deliver the reason because of backpressure. That happens
+    // only when the events that the watch needs have been compacted.
     this.#stream.compacted(this.#id, oldestChange(this.#store.kvServer.machine.data));
   }
 
   #sendNews(encoded: EncodedReply["events"], revision: number): void {
     const { fragment } = this.#request;
-    // What most watchers want is encoded once for all of them.
+    // Common case: unfiltered events are encoded once and shared by all watchers.
     if (this.#wants === null && !fragment)
       return this.#sendEvents(
         encoded.map((each) => this.#store.events.allIn(each)),
@@ -147,7 +147,7 @@ export class Watch implements StreamOutput {
   }
 }
 
-/** Divides events into parts of at most `maxBytes`, unless a single one is larger. */
+/** Splits events into fragments of at most `maxBytes`. A larger event gets its own fragment. */
 function fragmentsOf(events: readonly EncodedEvent[], maxBytes: number): Uint8Array[][] {
   let last: Uint8Array[] = [];
   const parts = [last];

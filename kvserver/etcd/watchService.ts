@@ -18,7 +18,7 @@ const responseCodec: Codec<unknown, WatchResponse> = {
   decode: (bytes) => WatchResponseCodec.decode(bytes),
 };
 
-/** etcd's service `Watch`: one stream for any number of watches. */
+/** Implements etcd's `Watch` service, which multiplexes watches over one stream. */
 export class WatchService implements RpcService {
   readonly descriptor = withMethods(WatchDescriptor, [
     { ...WatchMethods.Watch, response: responseCodec },
@@ -35,7 +35,7 @@ export class WatchService implements RpcService {
     _request: unknown,
     done: (response: unknown) => void,
   ): void {
-    refuse(controller, done, RpcStatus.UNIMPLEMENTED, "Watch is a stream");
+    refuse(controller, done, RpcStatus.UNIMPLEMENTED, "Watch is a streaming method");
   }
 
   callStream(

@@ -13,33 +13,35 @@ import { rangeOf } from "./ranges.js";
 import type { Store } from "./store.js";
 import { Watch, type WatchOwner, type WatchResponse } from "./watch.js";
 
-/** The watch id in a response that belongs to no watch, or to all. */
+/** The watch ID of a response that is not specific to one watch. */
 const noWatch = -1n;
 const firstKey = Uint8Array.of(0);
-/** How many watches may share a stream. */
+/** Maximum number of watches per stream. */
 const maxWatches = 10_000;
-/** When more answers than this wait for the client to read them, its next requests wait too. */
+/** Backpressure: requests are not read while more than this many control responses are queued. */
 const maxAnswers = 100;
 
 /**
- * One call of etcd's Watch. Each watch in it is a watch of the store, whose events go to the client as soon as it
- * takes them.
+ * One etcd Watch stream. Each of its watches is backed by a store watch, whose events are forwarded as fast as the
+ * client reads them.
  */
 export class WatchStream implements StreamSource, WatchOwner {
   readonly #store: Store;
   readonly #controller: MprpcController;
   readonly #requests: AsyncIterable<etcdserverpb.WatchRequest>;
   readonly #watches = new Map<bigint, Watch>();
-  /** The watches that have events for the client, in the order in which they get room for them. */
+  /** Watches with pending events that are blocked by backpressure, in FIFO order. */
   readonly #waiting = new Set<Watch>();
-  /** These answers are sent before any event. */
+  /** Queued control responses, which take priority over events. */
   readonly #answers = new Fifo<WatchResponse>();
   #output: StreamOutput | null = null;
-  /** Called when the client has taken all answers. */
+  /** Called when the queue of control responses has drained. */
   #taken: () => void = () => {};
   #nextId = 0n;
   #hasEnded = false;
-  /** All watches must have reached this revision before the client's question is answered; 0: there is none. */
+  /**
+   * The revision that all watches must reach before the pending progress request is answered, or 0 if there is none.
+   */
   #progressDue = 0;
 
   constructor(
@@ -66,7 +68,7 @@ export class WatchStream implements StreamSource, WatchOwner {
       this.#waiting.delete(watch);
       watch.onReady();
     }
-    // The watches could not report their progress while the client was not reading.
+    // Backpressure may have prevented the watches from reporting their progress.
     if (this.#progressDue > 0) this.#showProgress();
   }
 
@@ -99,12 +101,11 @@ export class WatchStream implements StreamSource, WatchOwner {
     this.#answer({ header: this.#store.header(revision), watch_id: noWatch });
   }
 
-  /** The store has ended a watch. */
   ended(id: bigint, { status, text }: { readonly status: RpcStatus; readonly text: string }): void {
     this.#watches.delete(id);
     if (status === RpcStatus.PERMISSION_DENIED || status === RpcStatus.UNAUTHENTICATED)
       return this.#cancelled(id, cancelReasonOf(refusalError(status, text)));
-    // The node is stopping, or has no leader. The client goes on at another node.
+    // The node is stopping or has no leader. Close the stream so that the client fails over.
     if (requiresLeader(this.#controller) && !hasLeader(this.#store.raft))
       this.#controller.setThrown(etcdError("noLeader"));
     else this.#controller.setFailed(`etcdserver: ${text}`, status);
@@ -135,7 +136,7 @@ export class WatchStream implements StreamSource, WatchOwner {
         if (this.#answers.length > maxAnswers)
           await new Promise<void>((resolve) => (this.#taken = resolve));
       }
-      // A client that sends no more requests still gets its events.
+      // The stream stays open after a half-close: the client still receives events.
     } catch (error) {
       this.#controller.setThrown(error);
       this.#end();
@@ -162,7 +163,7 @@ export class WatchStream implements StreamSource, WatchOwner {
       watch = new Watch(this, this.#store, id, request);
       watch.open(range, this.#controller);
     } catch (error) {
-      // Without a leader, the client goes on at another node.
+      // UNAVAILABLE (no leader) fails the whole stream, so that the client fails over.
       if (!(error instanceof RpcError) || error.status === RpcStatus.UNAVAILABLE) throw error;
       return this.#refuse(cancelReasonOf(error));
     }
@@ -171,7 +172,7 @@ export class WatchStream implements StreamSource, WatchOwner {
     watch.start();
   }
 
-  /** Whether this node may lack changes that a watch must not miss, or does not need. */
+  /** Returns true if this node must catch up before it can start the watch at the right revision. */
   #isBehind({ start_revision }: etcdserverpb.WatchCreateRequest): boolean {
     const { kvServer, revision } = this.#store;
     return !kvServer.watches.canBegin || start_revision > revision + 1;
@@ -192,7 +193,7 @@ export class WatchStream implements StreamSource, WatchOwner {
     this.reached();
   }
 
-  /** The answer says that the client has all events up to its revision. */
+  /** Handles a progress request. The response guarantees that all events up to its revision have been sent. */
   #progress(): void {
     this.#progressDue = this.#store.revision;
     this.#showProgress();

@@ -1,4 +1,4 @@
-/** Puts and deletes of etcd's API, translated for the store, alone and in transactions. */
+/** Translates etcd puts and deletes, standalone or in transactions, into store operations. */
 import { equalBytes, noBytes } from "../../lib/bytes.js";
 import {
   areOverlapping,
@@ -17,7 +17,7 @@ import { leaseIdOf } from "./leaseIds.js";
 import { rangeOf } from "./ranges.js";
 import type { Store } from "./store.js";
 
-/** A decoded message has all its fields, also in the messages inside it. The generated types don't say that. */
+/** Decoding fills in all fields, including those of nested messages, but the generated types don't express that. */
 export interface TxnRequest {
   readonly compare: readonly etcdserverpb.Compare[];
   readonly success: readonly RequestOp[];
@@ -43,7 +43,7 @@ export function checkDelete({ key }: etcdserverpb.DeleteRangeRequest): void {
   if (key.length === 0) throw etcdError("emptyKey");
 }
 
-/** Whether the put is allowed, and does no more than to write the value. */
+/** Returns true for a valid put without options. */
 export function isPlain({
   key,
   lease,
@@ -55,12 +55,12 @@ export function isPlain({
   return isKey && lease === 0n && !prev_kv && !ignore_value && !ignore_lease;
 }
 
-/** Whether the put fails if the key does not exist. */
+/** Returns true if the put keeps the existing value or lease, and therefore requires the key to exist. */
 export function keepsSomething(request: etcdserverpb.PutRequest): boolean {
   return request.ignore_value || request.ignore_lease;
 }
 
-/** @throws RpcError for a put with a lease that does not exist. */
+/** @throws RpcError if the put refers to a lease that does not exist. */
 export async function checkLease(
   store: Store,
   { lease }: etcdserverpb.PutRequest,
@@ -92,14 +92,14 @@ export function deleteOperation({
   return { kind: OperationKind.delete, ...rangeOf(key, range_end), previous: prev_kv };
 }
 
-/** The keys that an operation writes; null for a read. */
+/** Returns the range that an operation writes, or null for a read. */
 export function rangeWritten({ request_put, request_delete_range }: RequestOp): Range | null {
   if (request_put) return { key: request_put.key, end: noBytes };
   if (!request_delete_range) return null;
   return rangeOf(request_delete_range.key, request_delete_range.range_end);
 }
 
-/** What is left of a range after some other ranges are taken out of it. */
+/** Subtracts `others` from `range` and returns the remaining subranges. */
 export function without(range: Range, others: readonly Range[]): readonly Range[] {
   return others.reduce<readonly Range[]>(
     (left, other) => left.flatMap((part) => withoutOne(part, other)),
@@ -112,7 +112,7 @@ function withoutOne(range: Range, other: Range): Range[] {
   const left: Range[] = [];
   if (Buffer.compare(range.key, other.key) < 0) left.push({ key: range.key, end: other.key });
   const rest = other.end.length === 0 ? keyAfter(other.key) : other.end;
-  // An end of one zero byte stands for all keys.
+  // A range end of "\0" means the end of the keyspace.
   if (!equalBytes(rest, endOfKeys) && isBeforeEnd(rest, range))
     left.push({ key: rest, end: range.end });
   return left;

@@ -1,14 +1,14 @@
 /**
- * The commands that the service `KeyValue` writes to the log. The first byte tells them from an `Op`,
- * which begins with 0x08 or "2":
+ * Log commands of the `KeyValue` service. The first byte distinguishes them from an `Op`, which
+ * starts with 0x08 or "2":
  *
- *     Write    1 | u48 log time in ms | the client's WriteRequest, byte for byte
- *     Expire   2 | u48 log time in ms | for each shared lease to end: u8 length, id
+ *     Write    1 | u48 log time in ms | the client's WriteRequest, verbatim
+ *     Expire   2 | u48 log time in ms | for each shared lease to expire: u8 length, id
  *     Access   3 | u48 log time in ms | u48 expected revision | all users and roles, see AccessRecord
  *     Check    4 | u48 log time in ms | StateCheck in proto/maintenance.proto
  *
- * Numbers are little-endian. An Expire without a lease ends only keys whose own time to live has passed, and
- * carries the log's clock on.
+ * Numbers are little-endian. An Expire without a lease only expires keys whose own TTL has elapsed, and
+ * advances the log clock.
  */
 import { getU32, joinHalves, putU32 } from "../../lib/bytes.js";
 import { mprpc } from "../../proto/index.js";
@@ -24,14 +24,16 @@ export const headBytes = 7;
 const revisionBytes = 6;
 const two32 = 2 ** 32;
 
-/** A newer version wrote this command. The node must stop, because the others have carried it out. */
+/**
+ * A newer version wrote this command. The node must stop, because skipping it would diverge from the other replicas.
+ */
 export class UnknownCommandError extends Error {
   override readonly name = "UnknownCommandError";
   readonly code = "ERR_UNKNOWN_COMMAND";
 
   constructor(index: number, cause?: unknown) {
-    const advice = "a newer version wrote it: run that version on this node, too";
-    super(`entry ${index} of the log can't be read; ${advice}`, { cause });
+    const advice = "it was written by a newer version, so upgrade this node";
+    super(`cannot decode log entry ${index}: ${advice}`, { cause });
   }
 }
 
@@ -55,7 +57,7 @@ export function encodeExpire(logTimeMs: number, leases: readonly Uint8Array[]): 
   return command;
 }
 
-/** @param expected the revision of the `AccessRecord` that the new document replaces. */
+/** @param expected the revision of the `AccessRecord` to replace (compare-and-swap). */
 export function encodeAccess(
   logTimeMs: number,
   expected: number,
@@ -74,17 +76,17 @@ export function encodeCheck(logTimeMs: number, check: StateCheck): Uint8Array {
   return command;
 }
 
-/** The log time of any command but an `Op`, in ms. */
+/** Returns a command's log time in ms. Not valid for an `Op`. */
 export function logTimeOf(command: Uint8Array): number {
   return getU48(command, 1);
 }
 
-/** The request in a Write, with views of the command. @throws RpcError when it can't be read. */
+/** Decodes a Write command without copying its byte fields. @throws RpcError if it is malformed. */
 export function requestOf(command: Uint8Array): ReceivedWrite {
   return writeRequestCodec.decodePart!(command, headBytes, command.length);
 }
 
-/** The leases in an Expire, as views of the command. */
+/** Returns the lease IDs in an Expire command, as zero-copy views. */
 export function expiredLeases(command: Uint8Array): Uint8Array[] {
   const leases = [];
   for (let at = headBytes; at < command.length; at += 1 + command[at]!)
@@ -92,13 +94,13 @@ export function expiredLeases(command: Uint8Array): Uint8Array[] {
   return leases;
 }
 
-/** What an Access replaces, and by what. The document is a view of the command. */
+/** Decodes an Access command. The document is a zero-copy view. */
 export function accessOf(command: Uint8Array): { expected: number; document: Uint8Array } {
   const document = command.subarray(headBytes + revisionBytes);
   return { expected: getU48(command, headBytes), document };
 }
 
-/** What a Check says, with views of the command. */
+/** Decodes a Check command without copying its byte fields. */
 export function checkOf(command: Uint8Array): mprpc.maintenance.v1.StateCheck {
   return mprpc.maintenance.v1.StateCheck.decode(command.subarray(headBytes));
 }

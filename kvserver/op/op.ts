@@ -1,6 +1,6 @@
 import type { OpName } from "../../proto/operations.js";
 
-/** The command of a log entry, decoded. */
+/** A decoded log command of the `kvServerRpc` service. */
 export interface Op {
   readonly operation: OpName;
   readonly key: Uint8Array;
@@ -8,13 +8,13 @@ export interface Op {
   readonly clientId: Uint8Array;
   /** A safe integer. */
   readonly requestId: number;
-  /** 0 when the client has opened no session: see `PutAppendArgs`. */
+  /** 0 if the client has no session (see `PutAppendArgs`). */
   readonly firstUnfinished: number;
-  /** The log's own clock, in ms (see `LogClock`); 0 when the entry has no time. */
+  /** Log time in ms (see `LogClock`), or 0 if the entry has no timestamp. */
   readonly logTimeMs: number;
 }
 
-/** The command is no `Op`, or the encoding has no form for the `Op`. */
+/** A command could not be decoded as an `Op`, or an `Op` could not be encoded. */
 export class OpCodecError extends Error {
   override readonly name = "OpCodecError";
   readonly code = "ERR_OP_CODEC";

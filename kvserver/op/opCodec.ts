@@ -1,6 +1,6 @@
 /**
- * The command of a log entry, in two encodings: the compact one is the message `Op` of
- * `kvServerRPC.proto`, and the other is for clusters with C++ nodes (see `cpp/boostOp.ts`).
+ * The two encodings of `Op`: compact (the protobuf message in `kvServerRPC.proto`), and Boost for clusters with C++
+ * nodes (see `cpp/boostOp.ts`).
  */
 import { noBytes } from "../../lib/bytes.js";
 import { readInt64, varintBytes, writeVarint, type ByteCursor } from "../../lib/varint.js";
@@ -9,25 +9,25 @@ import { decodeBoostOp, encodeBoostOp, isBoostOp } from "../cpp/boostOp.js";
 import { freshBytes } from "../store/freshBytes.js";
 import { OpCodecError, type Op } from "./op.js";
 
-/** @throws OpCodecError when the encoding has no form for the op, as for a number that is no safe integer. */
+/** @throws OpCodecError if the codec can't represent the op, for example if a number is not a safe integer. */
 export function encodeOp(op: Op, codec: "compact" | "boost"): Uint8Array {
   return codec === "compact" ? encodeCompactOp(op) : encodeBoostOp(op);
 }
 
 /**
- * Reads either encoding. The byte fields are views of `command`.
- * @throws OpCodecError when `command` has neither.
+ * Decodes either encoding. Byte fields are views of `command`.
+ * @throws OpCodecError if `command` is malformed.
  */
 export function decodeOp(command: Uint8Array): Op {
   return isBoostOp(command) ? decodeBoostOp(command) : decodeCompactOp(command);
 }
 
-/** Whether the first byte is that of an `Op`. Other commands have other first bytes: see `entries.ts`. */
+/** Returns true if the first byte identifies an `Op`. See `entries.ts` for the other command types. */
 export function beginsAsOp(command: Uint8Array): boolean {
   return command[0] === operationTag || isBoostOp(command);
 }
 
-/** Tags of the message's fields: number * 8 + wire type. */
+/** Protobuf tags: field number * 8 + wire type. */
 const operationTag = 0x08;
 const keyTag = 0x12;
 const valueTag = 0x1a;
@@ -60,10 +60,10 @@ function refuseUnsafe(op: Op): void {
   ) {
     return;
   }
-  throw new OpCodecError("a number of the operation is not a safe integer");
+  throw new OpCodecError("a numeric field of the operation is not a safe integer");
 }
 
-/** proto3 leaves out fields that are empty or 0. */
+/** Returns the encoded size. proto3 omits empty and zero fields. */
 function compactBytes(op: Op): number {
   return (
     2 +
@@ -98,7 +98,7 @@ function writeNumberField(into: Uint8Array, at: number, tag: number, field: numb
   return writeVarint(into, at + 1, field);
 }
 
-/** The op that `decodeCompactOp` fills in field by field, in any order. */
+/** A mutable `Op` plus read cursor, filled in by `decodeCompactOp`. */
 class OpReader implements Op, ByteCursor {
   operation: OpName = "Unknown";
   key: Uint8Array = noBytes;
@@ -140,13 +140,13 @@ function decodeCompactOp(command: Uint8Array): Op {
         skipField(command, op, tag);
     }
   }
-  if (op.operation === "Unknown") throw new OpCodecError("the command names no known operation");
+  if (op.operation === "Unknown") throw new OpCodecError("the command has an unknown operation");
   return op;
 }
 
 function readNumber(command: Uint8Array, cursor: ByteCursor): number {
   const value = readInt64(command, cursor);
-  if (!Number.isFinite(value)) throw new OpCodecError("a number is cut off or out of range");
+  if (!Number.isFinite(value)) throw new OpCodecError("varint is truncated or out of range");
   return value;
 }
 
@@ -159,12 +159,12 @@ function readBytes(command: Uint8Array, cursor: ByteCursor): Uint8Array {
 
 function advance(command: Uint8Array, cursor: ByteCursor, length: number): void {
   if (length < 0 || length > command.length - cursor.at) {
-    throw new OpCodecError("the command is cut off");
+    throw new OpCodecError("the command is truncated");
   }
   cursor.at += length;
 }
 
-/** Skips a field that a later version added. proto3 has no groups. */
+/** Skips an unknown field, for forward compatibility. Groups don't exist in proto3. */
 function skipField(command: Uint8Array, cursor: ByteCursor, tag: number): void {
   const wireType = tag & 7;
   if (tag < 8) throw new OpCodecError("the command is not a protobuf message: field number 0");
@@ -176,5 +176,5 @@ function skipField(command: Uint8Array, cursor: ByteCursor, tag: number): void {
 }
 
 function skipVarint(command: Uint8Array, cursor: ByteCursor): void {
-  if (Number.isNaN(readInt64(command, cursor))) throw new OpCodecError("a number is cut off");
+  if (Number.isNaN(readInt64(command, cursor))) throw new OpCodecError("varint is truncated");
 }

@@ -2,7 +2,7 @@ import { readInt64, type ByteCursor } from "../../lib/varint.js";
 import { tag } from "../../rpc/api/handCodec.js";
 import { headBytes } from "./entries.js";
 
-/** A Write that puts one key and does nothing else. The byte fields are views of the command. */
+/** A Write command that consists of a single put. Byte fields are views of the command. */
 export interface PlainPut {
   readonly clientId: Uint8Array;
   readonly requestId: number;
@@ -11,17 +11,16 @@ export interface PlainPut {
   readonly value: Uint8Array;
 }
 
-/** The place that is being read. */
+/** Read position, shared across calls to avoid an allocation. */
 const cursor: ByteCursor = { at: 0 };
 
 /**
- * The plain put in a Write, or null if the Write is anything else, or has its fields in another order than the
- * Clerk writes them: then `requestOf` must read it. Most commands are plain puts, and all nodes read each of them.
- * This takes a third of the time.
+ * Fast-path decoder for plain puts, the most common command; three times as fast as `decodeWrite`. Returns null for any
+ * other Write, or if the field order differs from the Clerk's; the caller then falls back to `decodeWrite`.
  */
 export function plainPutIn(command: Uint8Array): PlainPut | null {
   cursor.at = headBytes;
-  // Reading this takes as long as making a view, so it happens only once.
+  // The `buffer` getter costs as much as creating a view, so call it only once.
   const { buffer } = command;
   const clientId = readField(command, buffer, tag.bytes1);
   const requestId = readNumber(command, tag.varint2);
@@ -31,7 +30,7 @@ export function plainPutIn(command: Uint8Array): PlainPut | null {
   if (command[cursor.at] !== tag.bytes5) return null;
   cursor.at++;
   const operationBytes = readInt64(command, cursor);
-  // Nothing may follow the operation.
+  // The operation must be the last field.
   if (cursor.at + operationBytes !== command.length) return null;
   const key = readField(command, buffer, tag.bytes2);
   const value = readField(command, buffer, tag.bytes3);
@@ -39,7 +38,7 @@ export function plainPutIn(command: Uint8Array): PlainPut | null {
   return { clientId, requestId, firstUnfinished, key, value };
 }
 
-/** The bytes of a field; null if another field comes next, or the command ends within the field. */
+/** Reads a bytes field. Returns null if the next tag is not `field` or the data is truncated. */
 function readField(command: Uint8Array, buffer: ArrayBufferLike, field: number): Uint8Array | null {
   if (command[cursor.at] !== field) return null;
   cursor.at++;
@@ -50,7 +49,7 @@ function readField(command: Uint8Array, buffer: ArrayBufferLike, field: number):
   return new Uint8Array(buffer, command.byteOffset + start, length);
 }
 
-/** The number in a field; 0 if another field comes next. */
+/** Reads a varint field. Returns 0 if the next tag is not `field`. */
 function readNumber(command: Uint8Array, field: number): number {
   if (command[cursor.at] !== field) return 0;
   cursor.at++;

@@ -67,7 +67,7 @@ test("locks and elections work on a full store", async () => {
 
 test.each([
   ["RangeStream", KVDescriptor, "unknown method RangeStream"],
-  ["MemberUpdate", ClusterDescriptor, "nodes tell the others themselves"],
+  ["MemberUpdate", ClusterDescriptor, "nodes announce their address changes"],
   ["Snapshot", MaintenanceDescriptor, "mprpc backup"],
   ["Downgrade", MaintenanceDescriptor, "docs/upgrading.md"],
 ] as const)("%s is refused as UNIMPLEMENTED", async (method, service, hint) => {

@@ -133,7 +133,7 @@ test("refuses a command that is too long for C++ nodes, in their encoding only",
   expect(encodeOp(largest, "boost")).toHaveLength(maxCommandBytes);
   const larger = { ...sample, value: new Uint8Array(maxCommandBytes - rest + 1) };
   expect(() => encodeOp(larger, "boost")).toThrow(
-    /59501 bytes, and C\+\+ nodes take at most 59500/,
+    /59501 bytes, but C\+\+ nodes accept at most 59500/,
   );
   expect(() => encodeOp(larger, "compact")).not.toThrow();
 });

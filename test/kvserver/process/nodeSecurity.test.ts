@@ -91,7 +91,7 @@ describe("without certificates, a node", () => {
     ];
     const ran = await runInTerminal(server, args);
     expect(ran).toMatchObject({ code: 1, out: "" });
-    expect(ran.err).toContain("everybody on that network could read and change the data");
+    expect(ran.err).toContain("anyone on that network could read and modify the data");
   });
 
   test("listens everywhere with insecure=true, and warns", async () => {
