@@ -169,7 +169,7 @@ async function replayLog(
   const { start, identity, damages, logs } = inspection;
   if (damages[0] !== undefined) throw damages[0];
   if (start === null || identity === null || logs.some(({ hardState }) => hardState.joining)) {
-    const advice = 'wait until it logs "this node votes from now on"';
+    const advice = 'wait until it logs "this node can now vote"';
     const otherwise = "if the C++ nodes take snapshots, it never will: use mprpc migrate copy";
     throw new Error(`the node in ${directory} has not caught up: ${advice}; ${otherwise}`);
   }

@@ -5,16 +5,15 @@ export interface ApplyChanLimits {
   readonly maxApplyBytes: number;
 }
 
-/** Handles messages. If it returns a promise, the next messages wait until the promise resolves. */
+/** Processes a batch. If it returns a promise, the next batch is delivered after the promise resolves. */
 export type ApplyConsumer = (batch: readonly ApplyMsg[]) => void | Promise<void>;
 
 /**
- * The bounded queue between Raft and the state machine (LockQueue in the C++ project). `KvServer` creates
- * the queue, and `Raft.init` gets it. While the queue is full, Raft adds nothing, and entries wait in the
- * log.
+ * The bounded queue between Raft and the state machine (LockQueue in the C++ project). `KvServer` creates it and passes
+ * it to `Raft.init`. A full queue applies backpressure: committed entries remain in the log until it drains.
  */
 export class ApplyChan {
-  /** Set by the producer. Called when there is room again after `push` has returned false. */
+  /** Set by the producer. Called when capacity becomes available after `push` returned false. */
   onDrain: () => void = () => {};
   readonly #limits: ApplyChanLimits;
   #messages: ApplyMsg[] = [];
@@ -39,7 +38,7 @@ export class ApplyChan {
     return this.#messages.length < maxApplyEntries && this.#bytes < maxApplyBytes;
   }
 
-  /** Adds a message. Returns whether there is room for another one. */
+  /** Enqueues a message. Returns false if the queue is now full. */
   push(message: ApplyMsg): boolean {
     if (this.#closed) return false;
     this.#messages.push(message);
@@ -48,7 +47,7 @@ export class ApplyChan {
     return !this.#wantsRoom;
   }
 
-  /** Wakes the consumer. `push` does not, so that the consumer gets many messages at once. */
+  /** Wakes the consumer. This is separate from `push` so that messages are delivered in batches. */
   flush(): void {
     if (this.#consumer !== null) this.#deliver(this.#consumer);
     if (this.#waiting === null || this.#messages.length === 0) return;
@@ -57,7 +56,7 @@ export class ApplyChan {
     resolve(this.#take());
   }
 
-  /** Waits for messages and returns all of them, or null after `close`. For one consumer at a time. */
+  /** Waits for messages and dequeues all of them. Returns null after `close`. Single consumer only. */
   popBatch(): Promise<ApplyMsg[] | null> {
     if (this.#messages.length > 0) return Promise.resolve(this.#take());
     if (this.#closed) return Promise.resolve(null);
@@ -67,9 +66,9 @@ export class ApplyChan {
   }
 
   /**
-   * Calls `consumer` with each batch in the turn of the event loop in which it was added. So a client gets
-   * its reply in the turn that has committed its command. Resolves after `close`. If `consumer` throws,
-   * the promise rejects with this error, and `consumer` is not called again.
+   * Calls `consumer` with each batch in the event-loop iteration that enqueued it, so a client's reply is sent in the
+   * same iteration that commits its command. Resolves after `close`. If `consumer` throws, the promise rejects with
+   * that error and delivery stops.
    */
   consume(consumer: ApplyConsumer): Promise<void> {
     const ended = new Promise<void>((resolve, reject) => {
@@ -80,7 +79,7 @@ export class ApplyChan {
     return ended;
   }
 
-  /** The messages one by one; slower than `consume`. */
+  /** Yields messages one at a time. Slower than `consume`. */
   async *[Symbol.asyncIterator](): AsyncGenerator<ApplyMsg> {
     for (;;) {
       const batch = await this.popBatch();
@@ -89,7 +88,7 @@ export class ApplyChan {
     }
   }
 
-  /** Ends the consumer. Messages that it has not taken yet are dropped. */
+  /** Stops the consumer and discards undelivered messages. */
   close(): void {
     this.#closed = true;
     this.#messages = [];

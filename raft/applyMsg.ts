@@ -1,7 +1,7 @@
 import type { ClusterVersion } from "./core/types.js";
 import type { SnapshotReader } from "./persister/persister.js";
 
-/** A committed command. Each new leader logs one that is `RaftConfig.noop`. */
+/** A committed command. The first command of each leader's term is `RaftConfig.noop`. */
 export interface CommandMsg {
   readonly commandValid: true;
   readonly snapshotValid: false;
@@ -9,14 +9,14 @@ export interface CommandMsg {
   readonly commandIndex: number;
   readonly commandTerm: number;
   /**
-   * Set if this entry raises the cluster's version; `command` is empty then. The version holds for the
-   * entries after this one. A snapshot of the state machine must include it.
+   * Set if this entry upgrades the cluster version, in which case `command` is empty. The new version applies to
+   * subsequent entries, and state machine snapshots must include it.
    */
   readonly clusterVersion?: ClusterVersion;
 }
 
 /**
- * The state machine must load a snapshot: after a restart, or because a leader sent one. Call
+ * Instructs the state machine to load a snapshot, either after a restart or because the leader sent one. Call
  * `Raft.condInstallSnapshot` first.
  */
 export interface SnapshotMsg {
@@ -25,11 +25,10 @@ export interface SnapshotMsg {
   readonly snapshotIndex: number;
   readonly snapshotTerm: number;
   /**
-   * Opens the newest snapshot on disk. It may be newer than this message: skip the commands up to the
-   * index in its `meta`.
+   * Opens the latest snapshot on disk. It may be newer than this message, so skip all commands up to its `meta.index`.
    */
   readonly open: () => Promise<SnapshotReader>;
 }
 
-/** What Raft gives to the state machine, in the order of the log. */
+/** A message from Raft to the state machine. Messages are delivered in log order. */
 export type ApplyMsg = CommandMsg | SnapshotMsg;

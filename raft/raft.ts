@@ -44,22 +44,22 @@ import { checkTerm } from "./transport/checkRequests.js";
 const noSnapshot: SnapshotMeta = { index: 0, term: 0 };
 
 /**
- * One member of a Raft group. This class drives `RaftCore`: it gives the core a clock, a disk, the other
- * nodes and a state machine.
+ * One member of a Raft group. This class drives `RaftCore` by connecting it to a clock, storage, peers and a state
+ * machine.
  *
- *     requests, start, timers, disk -> core --(end of the turn)--> Ready -> peers, persister, applyChan
+ *     requests, start, timers, disk -> core --(end of the tick)--> Ready -> peers, persister, applyChan
  *
- * An input only changes the core. At the end of the turn of the event loop, `#drain` sends, saves and
- * applies everything that this turn's inputs have caused, as one batch.
+ * Inputs only update the core's state. At the end of each event-loop iteration, `#drain` sends, persists and applies
+ * the resulting output as one batch.
  */
 export class Raft {
-  /** Called when the role, the term or the leader has changed. */
+  /** Called when the role, term or leader changes. */
   onSoftState: (state: SoftState) => void = () => {};
-  /** Called when the members have changed, and again when the change is committed. */
+  /** Called when a membership change is appended to the log, and again when it is committed. */
   onMembers: () => void = () => {};
   /**
-   * Called once when the node can't go on, because the disk failed or an invariant does not hold. The
-   * node acknowledges nothing any more, and its owner should end the process.
+   * Called once on a fatal error: a disk failure or an invariant violation. The node stops acknowledging requests, and
+   * the owner should exit the process.
    */
   onFailure: (error: Error) => void = () => {};
   readonly putTimes = new PutTimes();
@@ -69,7 +69,7 @@ export class Raft {
   readonly #log: Logger;
   readonly #clock: CoreClock;
   readonly #peers = new Map<number, RaftPeer>();
-  /** What `onMembers` was called for last, and whether that was committed. */
+  /** The member list last reported through `onMembers`, and whether it was committed at the time. */
   #toldMembers: Members | null = null;
   #toldIsCommitted = false;
   #me = -1;
@@ -97,9 +97,9 @@ export class Raft {
   }
 
   /**
-   * Starts the node `me` with what `persister` recovered. `peers[id]` sends requests to the node `id`;
-   * `peers[me]` is null. `RaftConfig.connect` makes the stubs of members that are not in `peers`. If a snapshot
-   * was recovered, it is the first message in `applyChan`.
+   * Starts node `me` from the state that `persister` recovered. `peers[id]` is the RPC client for node `id`, and
+   * `peers[me]` is null. Clients for other members are created with `RaftConfig.connect`. A recovered snapshot is
+   * delivered as the first message in `applyChan`.
    */
   init(
     peers: readonly (RaftPeer | null)[],
@@ -149,11 +149,11 @@ export class Raft {
     this.#schedule();
   }
 
-  // --- the interface of the C++ project's class
+  // --- API of the original C++ class
 
   /**
-   * Appends a command to the log, if this node leads. Once the command is committed, `applyChan` delivers
-   * it with the returned index. If another command is delivered with that index, this command was lost.
+   * Proposes a command if this node is the leader. Once committed, the command is delivered on `applyChan` with the
+   * returned index. If a different command is delivered at that index, the proposal was dropped.
    */
   start(command: Uint8Array): StartResult {
     const core = this.#core;
@@ -176,11 +176,11 @@ export class Raft {
   }
 
   /**
-   * Saves `state`, the state machine's state after the command at `index`, while the node serves requests
-   * as before. Then drops the log up to `index`, except for `trailing`. Resolves with false, and does
-   * nothing, if another snapshot is being saved or this one is not newer than the last.
-   * @param replaces if given, the saved state replaces the last snapshot and the log only when this resolves
-   *   with true, and is removed when it resolves with false.
+   * Saves `state`, the state machine's state as of `index`, without blocking requests. Then compacts the log up to
+   * `index`, retaining the entries specified by `trailing`. Resolves to false, with no effect, if another snapshot is
+   * in progress or this one is not newer than the latest.
+   * @param replaces if present, the snapshot is committed and the log compacted only once this promise resolves to
+   *   true. If it resolves to false, the snapshot is discarded.
    */
   async snapshot(
     index: number,
@@ -210,16 +210,16 @@ export class Raft {
     return true;
   }
 
-  /** Whether the state machine should load this snapshot: not if it has opened a newer one. */
+  /** Returns true if the state machine should load this snapshot, false if it already has a newer one. */
   condInstallSnapshot(_lastIncludedTerm: number, lastIncludedIndex: number): boolean {
     return this.#feed.needsSnapshot(lastIncludedIndex);
   }
 
-  // --- what the C++ project's class does not have
+  // --- Extensions to the original API
 
   /**
-   * Asks for a linearizable read (thesis §6.4). `done` gets the index that the state machine must
-   * have applied before it is read, or -1 if this node does not lead.
+   * Requests a linearizable read (thesis §6.4). `done` receives the index that the state machine must apply before
+   * serving the read, or -1 if this node is not the leader.
    */
   readIndex(done: (index: number) => void): void {
     const round = this.#state === "running" ? this.#core.requestRead() : 0;
@@ -232,8 +232,8 @@ export class Raft {
   }
 
   /**
-   * As `readIndex`, but for every node: one that does not lead asks the leader. `done` gets -1 if no leader
-   * answers.
+   * Like `readIndex`, but works on any node: followers forward the request to the leader. `done` receives -1 if no
+   * leader responds.
    */
   readIndexOfLeader(done: (index: number) => void): void {
     this.#followerReads.add(done);
@@ -248,29 +248,29 @@ export class Raft {
   }
 
   /**
-   * A linearizable read without messages: see `RaftOptions.readMode`. Returns null if this node holds no
-   * lease; use `readIndex` then. Read the state machine once it has applied `index`, and use what was
-   * read only if `leaseHolds` is true afterwards.
+   * Starts a lease-based linearizable read, which needs no round trip (see `RaftOptions.readMode`). Returns null if
+   * this node holds no lease; fall back to `readIndex` in that case. Read the state machine after it has applied
+   * `index`, then discard the result unless `leaseHolds` returns true.
    */
   leaseRead(): LeaseRead | null {
-    // Most clusters use no leases. Then the clock, which is slow to read, does not matter.
+    // Most clusters do not use leases, so check the mode before the relatively slow clock read.
     if (this.#state !== "running" || this.#options.readMode !== "lease") return null;
     return this.#core.leaseRead(this.#environment.now());
   }
 
-  /** Whether the lease still holds, so that what was read since `leaseRead` is up to date. */
+  /** Returns true if the lease is still valid, which proves that reads since `leaseRead` are not stale. */
   leaseHolds(read: LeaseRead): boolean {
     return this.#state === "running" && this.#core.leaseHolds(read, this.#environment.now());
   }
 
-  /** The options with their defaults filled in. */
+  /** The effective options, including defaults. */
   get options(): RaftOptions {
     return this.#options;
   }
 
   /**
-   * Begins to hand leadership to the node `target`, or without a target to the follower that suits best.
-   * Returns false if that is impossible.
+   * Starts a leadership transfer to node `target` or, by default, to the most suitable follower. Returns false if this
+   * node is not the leader or there is no eligible target.
    */
   transferLeadership(target = -1): boolean {
     if (this.#state !== "running") return false;
@@ -280,33 +280,33 @@ export class Raft {
     return begun;
   }
 
-  /** How long the target of a leadership transfer has to catch up, in ms. It grows while commits are slow. */
+  /** The time that a transfer target has to catch up, in ms. Scales with commit latency. */
   get transferTimeoutMs(): number {
     return this.#core.transferTimeoutMs;
   }
 
   /**
-   * The version of the cluster, which tells what its log may hold. It is 1 until an
-   * entry that says so is committed: see `CommandMsg.clusterVersion`.
+   * The cluster version, which determines the entry formats allowed in the log. It is 1 until a
+   * version entry is committed. See `CommandMsg.clusterVersion`.
    */
   get clusterVersion(): number {
     return this.#state === "new" ? firstVersion.version : this.#core.clusterVersion;
   }
 
-  /** The newest version of the cluster that this program knows. */
+  /** The highest cluster version that this binary supports. */
   get knownVersion(): number {
     return this.#config.knownVersion ?? firstVersion.version;
   }
 
-  /** Another member has shown in a handshake that its program knows the versions up to this one. */
+  /** Records the highest cluster version that a member supports, as reported in its handshake. */
   memberKnows(member: number, version: number): void {
     this.#input((core) => core.memberKnows(member, version));
   }
 
   /**
-   * The leader raises the version of the cluster by itself once all members know a newer one. This method
-   * raises it although a member is gone; that member needs a new program before it can come back. Returns
-   * null, or a sentence that says why the version can't be raised.
+   * Forces a cluster version upgrade even though a member is down; that member must be upgraded before it can rejoin.
+   * Normally the leader upgrades automatically once all members support the new version. Returns null on success, or an
+   * error message.
    */
   raiseClusterVersion(): string | null {
     if (this.#state !== "running") return "this node is starting or stopping";
@@ -316,7 +316,7 @@ export class Raft {
     return refusal;
   }
 
-  /** For small calls of other services of a member; undefined for a C++ node, and for this node. */
+  /** Returns a channel for small non-Raft calls to a member; undefined for this node and for C++ nodes. */
   channelTo(member: number): UnaryChannel | undefined {
     return this.#peers.get(member)?.channel;
   }
@@ -326,21 +326,21 @@ export class Raft {
     return this.#peers.get(member)?.probe?.(this.#me);
   }
 
-  /** The members as the newest record in the log names them. It may not be committed yet. */
+  /** The latest member list in the log, which may be uncommitted. */
   get members(): Members {
     return this.#core.log.configurations.newest.value.record;
   }
 
-  /** The members as the newest committed record names them; its index is 0 while the log has none. */
+  /** The latest committed member list. Its index is 0 until the log contains a membership entry. */
   get committedMembers(): Members {
     const { configurations, commitIndex } = this.#core.log;
     return configurations.at(commitIndex).record;
   }
 
   /**
-   * Logs the next members, if this node leads (Raft §6). `next` names no member that is "leaving": a voter that
-   * is missing leaves by itself when the others have agreed. Returns the index of the log entry, or a sentence
-   * that says why the members can't change now.
+   * Proposes a membership change if this node is the leader (Raft §6). `next` must not contain "leaving" members: omit
+   * a voter to remove it through joint consensus. Returns the index of the log entry, or an error message if the change
+   * is rejected.
    */
   changeMembers(next: Members): number | string {
     if (this.#state !== "running") return "this node is starting or stopping";
@@ -365,13 +365,13 @@ export class Raft {
     };
   }
 
-  /** Whether this follower of `status` has answered within the longest election timeout. */
+  /** Returns true if the follower has responded within the maximum election timeout. */
   answers({ hasAnswered, lastAckAt }: FollowerStatus): boolean {
     const answeredSince = this.#environment.now() - this.#options.maxElectionTimeoutMs;
     return hasAnswered && lastAckAt > answeredSince;
   }
 
-  /** Whether this node has no data yet, and neither votes nor counts for a majority. */
+  /** True while this node has no data and therefore neither votes nor counts toward a quorum. */
   get isJoining(): boolean {
     return this.#state !== "new" && this.#core.isJoining;
   }
@@ -381,14 +381,14 @@ export class Raft {
     return this.#state === "running";
   }
 
-  /** The leader's id plus 1, or 0 if there is none: the field LeaderHint on the wire. */
+  /** The leader's id plus 1, or 0 if there is no leader. Sent on the wire as LeaderHint. */
   get leaderHint(): number {
     return this.#state === "running" ? this.#core.currentLeader + 1 : 0;
   }
 
   /**
-   * Whether there is a leader, perhaps this node, that has committed an entry of its term as far as this node
-   * knows. A new leader may not know yet that its last entries are committed.
+   * True if the current leader, which may be this node, is known to have committed an entry in its term. Until then, a
+   * new leader's commit index may be stale.
    */
   get hasSettledLeader(): boolean {
     if (this.#state !== "running") return false;
@@ -396,12 +396,12 @@ export class Raft {
     return currentLeader !== -1 && log.term(log.commitIndex) === term;
   }
 
-  /** As `hasSettledLeader`, for another node that leads. */
+  /** Like `hasSettledLeader`, but true only if this node is a follower. */
   get followsSettledLeader(): boolean {
     return this.hasSettledLeader && this.#core.role === "follower";
   }
 
-  /** For tests and tools that check this node's state: only to be read. */
+  /** Read-only access to the core's state, for tests and tools. */
   get consensus(): Pick<RaftCore, "term" | "role" | "log"> {
     return this.#core;
   }
@@ -410,7 +410,7 @@ export class Raft {
     return this.#me;
   }
 
-  /** Bytes of the largest command that fits into the log, and into a request to every other node. */
+  /** Maximum command size in bytes, limited by the WAL record size and the peers' request size. */
   get maxCommandBytes(): number {
     return this.#maxCommandBytes;
   }
@@ -424,7 +424,7 @@ export class Raft {
     return this.#core.admissionNonce;
   }
 
-  /** Ends timers, calls and transfers, and acknowledges nothing any more. The persister stays open. */
+  /** Cancels timers, calls and transfers, and stops acknowledging requests. Does not close the persister. */
   async stop(): Promise<void> {
     if (this.#state === "stopped") return;
     const wasRunning = this.#state === "running";
@@ -438,14 +438,14 @@ export class Raft {
   }
 
   /**
-   * The node `from` has connected to this one, perhaps because it has just started. This node connects to
-   * `from` at once: if this node leads, its heartbeats must arrive before `from` begins an election.
+   * Called when node `from` connects, possibly after a restart. Connects back immediately, so that a leader's
+   * heartbeats reach `from` before it starts an election.
    */
   nodeConnected(from: number): void {
     this.#peers.get(from)?.connectNow?.();
   }
 
-  // --- requests of other nodes, which `RaftService` has checked
+  // --- Peer requests, already validated by `RaftService`
 
   appendEntries(request: AppendEntries, done: (reply: AppendEntriesReply) => void): void {
     const token = this.#tokenFor(done as (reply: Reply) => void);
@@ -462,10 +462,10 @@ export class Raft {
     this.#input((core) => core.timeoutNow(request, token));
   }
 
-  /** Another node has the log of this cluster: see `Joining`. */
+  /** Called when a peer is found to hold this cluster's log. See `Joining`. */
   clusterIsOld(): void {
     const text =
-      "the cluster has data, so this node does not begin a new one: it waits for a leader";
+      "found an existing cluster: waiting for its leader instead of bootstrapping a new one";
     this.#input((core) => core.clusterIsOld() && this.#log.warn({ node: this.#me }, text));
   }
 
@@ -474,7 +474,7 @@ export class Raft {
     this.#input((core) => core.snapshotChunk(term, from, clusterVersion));
     if (this.#state !== "running") return this.#answerChunk(false, 0);
     if (term < this.#core.term) return this.#answerChunk(false, 0);
-    // This node has all entries already: the reply to the last chunk was lost, or another leader sent
+    // This node already has these entries: either the reply to the last chunk was lost, or another leader replicated
     // them.
     if (this.#core.log.hasDurably(request.lastIncludedIndex))
       return this.#answerChunk(true, request.totalSize);
@@ -486,7 +486,7 @@ export class Raft {
     return this.#answerChunk(!stale, result.nextOffset);
   }
 
-  /** Answers a snapshot that this node can't install. Its sender counts as the leader all the same. */
+  /** Rejects a snapshot that this node cannot install, but still accepts the sender as leader. */
   refuseSnapshot(term: number, from: number): Promise<InstallSnapshotReply> {
     this.#input((core) => core.snapshotChunk(term, from));
     return this.#answerChunk(false, 0);
@@ -499,7 +499,7 @@ export class Raft {
     });
   }
 
-  // --- one turn of the event loop
+  // --- Ready loop
 
   #input(apply: (core: RaftCore) => void): void {
     if (this.#state !== "running") return;
@@ -516,7 +516,7 @@ export class Raft {
     this.#clock.tick(this.#core, this.#persister.diskSteps);
   }
 
-  /** `soon`: the input came from another node or the disk, so waiting for other input would gather nothing. */
+  /** @param soon true for peer and disk input, where waiting longer would not improve batching. */
   #schedule(soon = false): void {
     if (this.#scheduled || this.#state !== "running") return;
     this.#scheduled = true;
@@ -539,7 +539,7 @@ export class Raft {
   }
 
   #carryOut(ready: Ready): void {
-    // Requests to a new member need its stub.
+    // Create the clients for new members before sending requests to them.
     this.#followMembers();
     if (ready.softState !== null) this.#announce(ready.softState);
     if (ready.readsLost) this.#reads.fail();
@@ -563,7 +563,7 @@ export class Raft {
     for (const member of record.members) {
       if (member.id === this.#me || this.#peers.has(member.id)) continue;
       if (this.#config.connect === undefined)
-        throw new Error(`there is no RaftConfig.connect, which node ${member.id} needs`);
+        throw new Error(`RaftConfig.connect is required to connect to node ${member.id}`);
       this.#addPeer(member.id, this.#config.connect(member));
     }
     this.onMembers();
@@ -634,7 +634,7 @@ export class Raft {
     });
   }
 
-  /** Whether a reply came, with a plausible term. */
+  /** Returns true if a reply was received and its term is plausible. */
   #isCredible<R extends { readonly term: number }>(from: number, reply: R | null): reply is R {
     if (reply === null) return false;
     const wrong = checkTerm(reply.term, this.#core.term);
@@ -643,7 +643,7 @@ export class Raft {
     return false;
   }
 
-  /** Keeps `done` until the core replies, and returns a number: the core will put it on that reply. */
+  /** Registers `done` and returns a token that the core attaches to the corresponding reply. */
   #tokenFor(done: (reply: Reply) => void): number {
     this.#replyTokens++;
     this.#waitingReplies.set(this.#replyTokens, done);
@@ -659,20 +659,21 @@ export class Raft {
   #votingRightChanged(): void {
     this.#isJoining = this.#core.isJoining;
     const { term } = this.#core;
-    if (!this.#isJoining) this.#log.info({ node: this.#me, term }, "this node votes from now on");
+    if (!this.#isJoining) this.#log.info({ node: this.#me, term }, "this node can now vote");
     else {
       const why =
-        "this node has a new data directory, or lost entries: it asks all others before it votes";
+        "this node has a new data directory or has lost entries: it will not vote until it has synchronized with its peers";
       this.#log.warn({ node: this.#me, term }, why);
     }
   }
 
-  /** Commands that were accepted before are still replicated and stored, in the reserved space. */
+  /** Commands that were already accepted are still replicated and stored, using the reserved space. */
   #spaceChanged(space: DiskSpace): void {
     this.#core.setDiskIsLow(space.isLow);
     const what = { node: this.#me, ...space };
-    if (space.isLow) this.#log.warn(what, "the disk is nearly full: no writes, no leadership");
-    else this.#log.info(what, "the disk has room again");
+    if (space.isLow)
+      this.#log.warn(what, "the disk is nearly full: rejecting writes and avoiding leadership");
+    else this.#log.info(what, "disk space has recovered");
     this.#schedule();
   }
 
@@ -683,7 +684,7 @@ export class Raft {
     this.#followerReads.leaderChanged();
   }
 
-  // --- snapshots
+  // --- Snapshots
 
   #transferSnapshot(transfer: SnapshotTransfer): void {
     const { to, term } = transfer;
@@ -707,7 +708,7 @@ export class Raft {
 
   #fail(error: Error): void {
     if (this.#state === "stopped") return;
-    this.#log.error({ node: this.#me, err: error }, "the node can't go on");
+    this.#log.error({ node: this.#me, err: error }, "fatal Raft error: stopping the node");
     void this.stop();
     this.onFailure(error);
   }

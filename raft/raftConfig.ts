@@ -6,38 +6,38 @@ import type { RaftPeer } from "./raftPeer.js";
 
 export interface RaftConfig {
   readonly options?: Partial<RaftOptions>;
-  /** The command that opens a leader's term; empty by default. */
+  /** The no-op command that a leader appends at the start of its term. Empty by default. */
   readonly noop?: Uint8Array;
   /**
-   * `CppCluster.policy` if there may be C++ nodes in the cluster; `readMode` must be "readIndex" then,
-   * because a C++ node may be elected while this node holds a lease.
+   * Set to `CppCluster.policy` if the cluster may contain C++ nodes. `readMode` must then be "readIndex", because a C++
+   * node can be elected while this node holds a lease.
    */
   readonly peerPolicy?: PeerPolicy | undefined;
   /**
-   * The newest version of the cluster that this program knows; 1 by default. Once all members know a newer
-   * one, the leader raises the version of the cluster to it: see `Raft.clusterVersion`.
+   * The highest cluster version that this binary supports; 1 by default. The leader upgrades the cluster once all
+   * members support a newer version. See `Raft.clusterVersion`.
    */
   readonly knownVersion?: number;
   /**
-   * The members of a new cluster, or those that a node was told when it joined. They count until the log names
-   * the members. Default: all `peers` of `Raft.init` vote.
+   * The initial members of a new cluster, or the member list received on joining. Used until the log contains a
+   * membership entry. Default: all `peers` passed to `Raft.init` are voters.
    */
   readonly members?: Members;
-  /** Makes the stub of a member that `Raft.init` did not get. Default: the members can't change. */
+  /** Creates the client for a member that was not passed to `Raft.init`. Required for membership changes. */
   readonly connect?: (member: Member) => RaftPeer;
   readonly environment?: RaftEnvironment;
   readonly log?: Logger;
 }
 
-/** What `Raft.start` returns. */
+/** The result of `Raft.start`. */
 export interface StartResult {
-  /** The index that the command will have if it is committed; -1 if it was refused. */
+  /** The index that the command will have if it is committed, or -1 if it was rejected. */
   readonly index: number;
   readonly term: number;
   readonly isLeader: boolean;
   /**
-   * Why this node refused the command although it leads. "overloaded": too many bytes are uncommitted
-   * yet, try again soon. "tooLarge": the command has more than `Raft.maxCommandBytes` bytes.
+   * The reason why the leader rejected the command. "overloaded": too much data is uncommitted; retry shortly.
+   * "tooLarge": the command exceeds `Raft.maxCommandBytes`.
    */
   readonly refusal: "overloaded" | "diskIsLow" | "handingOver" | "tooLarge" | null;
 }

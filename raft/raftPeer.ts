@@ -11,15 +11,14 @@ import type {
 import type { UnaryChannel } from "../rpc/api/service.js";
 
 /**
- * Another node of the cluster. Each method sends one request, and later calls `done` exactly once: with
- * the reply, or with null if none came in time. AppendEntries with entries, and chunks of a snapshot,
- * arrive in the order in which they were sent, or not at all. All other requests are small and may
- * overtake these; an AppendEntries without entries is a heartbeat.
+ * The RPC client for one peer. Each method sends one request and later calls `done` exactly once, with the reply or
+ * with null on failure or timeout. Non-empty AppendEntries requests and snapshot chunks may be lost but are never
+ * reordered. All other requests, including heartbeats (empty AppendEntries), are small and may overtake them.
  */
 export interface RaftPeer {
-  /** Bytes of the largest command that fits into a request; undefined: there is no limit. */
+  /** Maximum size of a command that fits in one request, in bytes; undefined if there is no limit. */
   readonly maxCommandBytes?: number | undefined;
-  /** @param inflightBytes bytes that must arrive before the reply can come, this request included. */
+  /** @param inflightBytes bytes in flight, including this request, that must arrive before the reply. */
   AppendEntries(
     request: AppendEntries,
     done: (reply: AppendEntriesReply | null) => void,
@@ -33,23 +32,23 @@ export interface RaftPeer {
   ): void;
   TimeoutNow(request: TimeoutNow, done: (reply: TimeoutNowReply | null) => void): void;
   /**
-   * Asks the node, as the leader, for the index of a linearizable read. `done` gets -1 if the node does not
-   * lead or does not answer. Without this method, only the leader can serve such reads.
-   * @param from the node that asks.
+   * Requests the read index for a linearizable read. `done` receives -1 if the peer is not the leader or does not
+   * respond. If this method is missing, only the leader can serve linearizable reads.
+   * @param from the id of the requesting node.
    */
   ReadIndex?(from: number, done: (index: number) => void): void;
   /**
-   * Checks that the node responds now. Resolves to the reason why it does not, or to "". Never rejects.
-   * @param from the node that asks.
+   * Checks that the peer is responsive. Resolves to "" on success or to an error message. Never rejects.
+   * @param from the id of the requesting node.
    */
   probe?(from: number): Promise<string>;
-  /** Makes missing connections at once, without waiting for the time of the next attempt. */
+  /** Opens any missing connections immediately, skipping the reconnect backoff. */
   connectNow?(): void;
-  /** Closes all connections and makes new ones, so that the node must authenticate again. */
+  /** Closes and reopens all connections, which forces the peer to reauthenticate. */
   reconnect?(): void;
-  /** For small calls of other services of the node; undefined for a C++ node. */
+  /** A channel for small calls to the peer's other services; undefined for a C++ node. */
   readonly channel?: UnaryChannel;
-  /** Set by `Raft`; called when the node's process is known to have ended. */
+  /** Set by `Raft`. Called when the peer's process is known to have exited. */
   onDown: () => void;
   close(): void;
 }

@@ -39,7 +39,7 @@ import type { RaftPeer } from "./raftPeer.js";
 /** A voter may have to finish a sync, save the new term, and save its vote before it responds. */
 const voteSyncsMs = 3 * maxSyncMs;
 
-/** Where the other node can be reached, and how. */
+/** The peer's address and connection options. */
 export type RaftRpcUtilOptions = PeerOptions & (ServerAddress | SeveralAddresses);
 
 export interface PeerOptions {
@@ -47,17 +47,17 @@ export interface PeerOptions {
   readonly raft?: Partial<RaftOptions>;
   /** Default: connections are not encrypted. */
   readonly tls?: ClientTlsOptions | undefined;
-  /** `NodeHandshake.credentialsFor` the node at this address, which refuses calls without them. */
+  /** The result of `NodeHandshake.credentialsFor`. The peer rejects unauthenticated calls. */
   readonly credentials?: ChannelCredentials | undefined;
-  /** Gets a line when a TLS handshake fails, which goes on until somebody has changed a certificate. */
+  /** Receives warnings about TLS handshake failures, which persist until a certificate is replaced. */
   readonly log?: Logger;
-  /** The method of this Raft group. If all peers share it, entries are encoded only once. */
+  /** This Raft group's AppendEntries method. If all peers share it, entries are encoded only once. */
   readonly appendEntries?: AppendEntriesMethod;
 }
 
-/** The part of `MprpcChannel` that this class uses. */
+/** The subset of `MprpcChannel` that `RaftRpcUtil` uses. */
 export interface PeerChannel extends UnaryChannel {
-  /** The protocol revision of the current connection; undefined until the first reply on it. */
+  /** The protocol version of the current connection; undefined until its first reply. */
   readonly revision: 1 | 2 | undefined;
   onConnectionLost: (error: RpcError, gaveUp: boolean) => void;
   onConnectFailed: (error: RpcError) => void;
@@ -66,16 +66,16 @@ export interface PeerChannel extends UnaryChannel {
 }
 
 /**
- * Sends Raft requests to one other node, over two connections: one for entries and snapshots, and one for
- * everything small. So a heartbeat never waits behind a large value. Both connections stay open while
- * they are idle, because a closed connection is the quickest sign that the node's process has ended.
+ * Sends Raft requests to one peer over two connections: one for entries and snapshots, and one for small messages. This
+ * prevents head-of-line blocking of heartbeats by large values. Idle connections stay open, because a closed connection
+ * is the earliest sign that the peer's process has exited.
  */
 export class RaftRpcUtil implements RaftPeer {
   onDown: () => void = () => {};
   readonly maxCommandBytes: number;
-  /** For heartbeats, votes and whatever else is small. */
+  /** Carries heartbeats, votes and other small messages. */
   #channel: PeerChannel;
-  /** For entries and snapshots. */
+  /** Carries entries and snapshots. */
   #bulk: PeerChannel;
   readonly #open: () => PeerChannel;
   readonly #options: RaftOptions;
@@ -85,7 +85,7 @@ export class RaftRpcUtil implements RaftPeer {
   readonly #reconnects = new Map<PeerChannel, NodeJS.Timeout>();
   #probe: Promise<string> | null = null;
 
-  /** @param open makes a channel to the node. It is called twice, and may return the same channel. */
+  /** @param open creates a channel to the peer. It is called twice and may return the same channel. */
   constructor(options: RaftRpcUtilOptions, open = () => openChannel(options)) {
     const { rpc, raft, log = silentLogger } = options;
     this.#complaints = new Complaints((fields, text) => log.warn(fields, text));
@@ -162,8 +162,8 @@ export class RaftRpcUtil implements RaftPeer {
   }
 
   /**
-   * Asks for the node's term, which changes nothing, but passes the same checks as a real vote. Concurrent callers share
-   * one request, so that clients can't flood the connection that carries heartbeats.
+   * Queries the peer's term, which has no side effects but passes the same checks as a real vote request. Concurrent
+   * callers share one request, so that clients can't flood the connection that carries heartbeats.
    */
   probe(from: number): Promise<string> {
     const request = toVoteArgs(askForTerm(from));
@@ -196,8 +196,8 @@ export class RaftRpcUtil implements RaftPeer {
   }
 
   /**
-   * Operators raise the election timeout for links with a long round trip, so no deadline is shorter than that.
-   * @param extraMs the time that this request may wait for the link or the disk.
+   * Operators raise the election timeout for high-latency links, so it is the lower bound for all call timeouts.
+   * @param extraMs additional time allowed for the network transfer or the disk.
    */
   protected callTimeoutMs(extraMs: number): number {
     const { peerCallTimeoutMs, maxElectionTimeoutMs } = this.#options;
@@ -208,7 +208,7 @@ export class RaftRpcUtil implements RaftPeer {
     return new MprpcController({ timeoutMs });
   }
 
-  /** The connection for small requests was lost or refused, and not closed by this side. */
+  /** Called when the heartbeat connection is lost or refused, but not when it is closed locally. */
   protected connectionLost(): void {}
 
   #keepConnected(
@@ -218,7 +218,7 @@ export class RaftRpcUtil implements RaftPeer {
   ): void {
     channel.onConnectionLost = (error, gaveUp) => {
       if (!gaveUp) onLost();
-      // A node that refuses this one goes on doing so until somebody has changed the settings.
+      // Authentication failures persist until the configuration changes, so back off.
       if (error.status === RpcStatus.UNAUTHENTICATED) this.#connectLater(channel);
       else channel.connectNow();
     };
@@ -236,11 +236,11 @@ export class RaftRpcUtil implements RaftPeer {
     this.#reconnects.set(channel, timer);
   }
 
-  /** ECONNREFUSED shows that no process listens there any more; other errors may be the network's. */
+  /** ECONNREFUSED proves that the peer's process is down. Other errors may be network failures. */
   #connectFailed(error: RpcError): void {
     this.connectionLost();
     const { cause } = error;
-    // Only a failed handshake has a cause below its cause. A node that is down needs no line.
+    // Only TLS handshake failures have a nested cause. A peer that is simply down is not logged.
     if (isError(cause) && cause.cause !== undefined) this.#complaints.add({}, error.message);
     if (errnoOf(cause) === "ECONNREFUSED") this.onDown();
   }

@@ -29,9 +29,8 @@ type TimeoutNowArgs = raftRpcProctoc.TimeoutNowArgs;
 type ReadIndexArgs = raftRpcProctoc.ReadIndexArgs;
 
 /**
- * The raftRpc service of one node: checks each request and gives it to `Raft`. A request must come from
- * the node that it names, over a connection on which that node has authenticated, so the provider must
- * offer a `NodeHandshake`, too.
+ * A node's raftRpc service: validates each request and passes it to `Raft`. The sender named in a request must match
+ * the node that authenticated on the connection, so the provider must also serve a `NodeHandshake`.
  */
 export class RaftService implements RpcService {
   readonly descriptor: ServiceDescriptor = raftService;
@@ -69,12 +68,12 @@ export class RaftService implements RpcService {
     }
   }
 
-  /** Whether a request that names the node `from` as its sender came from this node. */
+  /** Returns true if the connection is authenticated as member `from`. */
   protected isFrom(from: number, { principal }: CallOrigin): boolean {
     return principal instanceof NodeIdentity && principal.member === from && principal.isMember;
   }
 
-  /** Explains why the request of an unauthenticated sender, who claims to be the node `from`, is rejected. */
+  /** Returns the error message for an unauthenticated request that claims to come from node `from`. */
   protected describeUnauthenticated(_from: number, { revision }: CallOrigin): string {
     const rule = "only nodes that have authenticated with the cluster key may send Raft requests";
     return revision === 1 ? `${rule}. If the sender is a C++ node, set commandCodec=boost` : rule;
@@ -84,13 +83,13 @@ export class RaftService implements RpcService {
     this.raft.appendEntries(request, done);
   }
 
-  /** TypeScript nodes send their snapshots in chunks, so this request is an error. */
+  /** Rejects an unchunked snapshot, which only C++ nodes send. */
   protected installWholeSnapshot(
     _args: InstallSnapshotRequest,
     controller: MprpcController,
     done: Done,
   ): void {
-    this.#refuse("the snapshot is not sent in chunks", controller, done);
+    this.#refuse("unchunked snapshots are not supported", controller, done);
   }
 
   #AppendEntries(request: AppendEntries, controller: MprpcController, done: Done): void {
@@ -133,19 +132,19 @@ export class RaftService implements RpcService {
     this.raft.readIndex((index) => done({ Index: Math.max(index, 0) }));
   }
 
-  /** Refuses the request and returns false if it did not come from the node `from`. */
+  /** Rejects the request and returns false unless it came from node `from`. */
   #checkSender(from: number, controller: MprpcController, done: Done): boolean {
     const { origin } = controller;
     if (this.isFrom(from, origin)) return true;
     const { principal } = origin;
     if (principal instanceof NodeIdentity && principal.isMember) {
-      const text = `node ${principal.member} sent a request in the name of node ${from}`;
+      const text = `node ${principal.member} sent a request claiming to be node ${from}`;
       this.#refuse(text, controller, done, RpcStatus.PERMISSION_DENIED);
     } else {
-      // A node that is still a member authenticates again after this status.
+      // UNAUTHENTICATED causes a node that is still a member to reauthenticate.
       const text =
         principal instanceof NodeIdentity
-          ? `node ${principal.member} was shut out: it was removed, or has an old key or certificate`
+          ? `node ${principal.member} is no longer authorized: it was removed, or its key or certificate is outdated`
           : this.describeUnauthenticated(from, origin);
       this.#refuse(text, controller, done, RpcStatus.UNAUTHENTICATED);
     }
@@ -158,7 +157,7 @@ export class RaftService implements RpcService {
     done: Done,
     status: RpcStatus = RpcStatus.INVALID_ARGUMENT,
   ): void {
-    this.#refusals.add({ peer: controller.peer }, `refused a Raft request: ${wrong}`);
+    this.#refusals.add({ peer: controller.peer }, `rejected a Raft request: ${wrong}`);
     refuse(controller, done, status, wrong);
   }
 }

@@ -1,9 +1,9 @@
 import type { Configuration } from "./configuration.js";
 
-/** The votes of one election, or of the pre-vote before it (Raft §5.2, thesis §9.6). */
+/** Tallies the votes of one election or pre-vote (Raft §5.2, thesis §9.6). */
 export class Campaign {
   readonly preVote: boolean;
-  /** The term to be elected for. In a pre-vote the node has not entered this term yet. */
+  /** The term being contested. During a pre-vote, the node has not yet advanced to this term. */
   readonly term: number;
   readonly #configuration: Configuration;
   readonly #granted = new Set<number>();

@@ -2,11 +2,11 @@ import { getU32, putU32 } from "../../lib/bytes.js";
 import { LoggedValue } from "./loggedValue.js";
 import type { ClusterVersion, LogEntry, SnapshotMeta } from "./types.js";
 
-/** Values of `Entry.type`, also on the wire and on disk. The entries of commands have no type. */
+/** Values of `LogEntry.type`, as encoded on the wire and on disk. Ordinary commands have no type. */
 export const EntryType = {
-  /** Raises the version of the cluster. The command is the version in 4 bytes, and the id. */
+  /** Upgrades the cluster version. The payload is the 4-byte version followed by the cluster id. */
   clusterVersion: 1,
-  /** Changes the members of the cluster. The command is a `Members` record. */
+  /** A membership change. The payload is an encoded `Members` record. */
   members: 2,
 } as const;
 
@@ -23,12 +23,12 @@ export function hasClusterId({ id }: ClusterVersion): boolean {
   return id.some((byte) => byte !== 0);
 }
 
-/** The cluster uses something that this program does not know, so that it must not run. */
+/** Fatal: the cluster uses a version or entry type that this binary does not support. */
 export class UnknownVersionError extends Error {
   override readonly name = "UnknownVersionError";
 
   constructor(what: string) {
-    super(`${what}: install a newer version of this program`);
+    super(`${what}: upgrade this node`);
   }
 }
 
@@ -43,58 +43,58 @@ export function versionEntry(
   return { index, term, command, type: EntryType.clusterVersion };
 }
 
-/** The version to which this entry raises that of the cluster; undefined for other entries. */
+/** Returns the cluster version that the entry sets, or undefined for other entries. */
 export function clusterVersionOf({ index, type, command }: LogEntry): ClusterVersion | undefined {
   if (type === undefined || type === EntryType.members) return undefined;
   if (type !== EntryType.clusterVersion || command.length < 4 + clusterIdBytes)
-    throw new UnknownVersionError(`entry ${index} of the log has the unknown type ${type}`);
+    throw new UnknownVersionError(`log entry ${index} has unknown type ${type}`);
   return { version: getU32(command, 0), id: command.slice(4, 4 + clusterIdBytes) };
 }
 
 /**
- * The version of the cluster at each entry of a log. Throws an `UnknownVersionError` as soon as the log
- * reaches a version that this program does not know: at the start, with an entry or with a snapshot.
+ * Tracks the cluster version at each log index. Throws `UnknownVersionError` as soon as an unsupported version is
+ * encountered, whether at startup, in an entry or in a snapshot.
  */
 export class ClusterVersions {
   readonly #known: number;
   readonly #versions: LoggedValue<ClusterVersion>;
 
-  /** @param known the newest version that this program knows. */
+  /** @param known the highest version that this binary supports. */
   constructor({ index, clusterVersion = firstVersion }: SnapshotMeta, known: number) {
     this.#known = known;
     this.#versions = new LoggedValue(index, this.mustKnow(clusterVersion));
   }
 
-  /** The version after the last entry of the log, which may not be committed. */
+  /** The version as of the last log entry, which may be uncommitted. */
   get newest(): ClusterVersion {
     return this.#versions.newest.value;
   }
 
-  /** The version after the entry at `index`, which the snapshot before the log does not include. */
+  /** Returns the version as of `index`, which must not precede the snapshot. */
   at(index: number): ClusterVersion {
     return this.#versions.at(index);
   }
 
-  /** An entry with a type was added to the log. */
+  /** Called when a typed entry is appended to the log. */
   add(entry: LogEntry): void {
     const version = clusterVersionOf(entry);
     if (version !== undefined) this.#versions.set(entry.index, this.mustKnow(version));
   }
 
-  /** The entries from `from` on were removed. */
+  /** Called when the log is truncated starting at index `from`. */
   truncate(from: number): void {
     this.#versions.truncate(from);
   }
 
-  /** A snapshot replaces the log. */
+  /** Called when a snapshot replaces the log. */
   restore({ index, clusterVersion = firstVersion }: SnapshotMeta): void {
     this.#versions.restore(index, this.mustKnow(clusterVersion));
   }
 
-  /** Returns `version`. @throws UnknownVersionError if it is too new for this program. */
+  /** Returns `version`. @throws UnknownVersionError if this binary does not support it. */
   mustKnow(version: ClusterVersion): ClusterVersion {
     if (version.version <= this.#known) return version;
-    const what = `the cluster has version ${version.version}, this program knows ${this.#known}`;
+    const what = `the cluster version is ${version.version}, but this binary supports only up to ${this.#known}`;
     throw new UnknownVersionError(what);
   }
 }

@@ -1,16 +1,15 @@
 import { firstMembers, votersOf, type Members } from "./members.js";
 
 /**
- * The members of a cluster, and how many of them decide (Raft §5.2, §6). The core asks this object and
- * counts no nodes itself. While the voters change, two majorities must agree: one of the new voters, and one
- * of the old ones.
+ * A cluster configuration and its quorum rules (Raft §5.2, §6). All quorum decisions in the core go through this class.
+ * A joint configuration requires separate majorities of the old voters and of the new voters.
  */
 export class Configuration {
   readonly record: Members;
-  /** Whether learners are to become voters. */
+  /** True if any learner is awaiting promotion to voter. */
   readonly hasCandidates: boolean;
   readonly #voters: Majority;
-  /** Null unless the voters are changing. */
+  /** Null unless the configuration is joint. */
   readonly #oldVoters: Majority | null;
   readonly #deciding: ReadonlySet<number>;
 
@@ -23,50 +22,50 @@ export class Configuration {
     this.#deciding = new Set([...voters, ...record.oldVoters].sort((a, b) => a - b));
   }
 
-  /** A cluster in which the nodes `ids` vote. */
+  /** Creates a configuration in which all of `ids` are voters. */
   static of(ids: Iterable<number>): Configuration {
     return new Configuration(firstMembers([...ids].map((id) => ({ id, addresses: [] }))));
   }
 
-  /** Whether the voters are changing, so that two majorities must agree. */
+  /** True during joint consensus, when both the old and the new majority must agree. */
   get isJoint(): boolean {
     return this.#oldVoters !== null;
   }
 
-  /** Whether `id` votes, also after a change that is under way. */
+  /** Returns true if `id` is a voter in the incoming configuration. */
   hasVoter(id: number): boolean {
     return this.#voters.ids.includes(id);
   }
 
-  /** Whether a majority may need the vote of `id`. */
+  /** Returns true if `id` is a voter in either the incoming or the outgoing configuration. */
   decides(id: number): boolean {
     return this.#deciding.has(id);
   }
 
-  /** All whose votes may be needed, without `id`, in ascending order. */
+  /** Returns the incoming and outgoing voters except `id`, in ascending order. */
   decidingWithout(id: number): readonly number[] {
     return [...this.#deciding].filter((other) => other !== id);
   }
 
-  /** All members that get the log from a leader `id`. */
+  /** Returns all members except `id`: the replication targets when `id` is the leader. */
   membersWithout(id: number): readonly number[] {
     const ids = this.record.members.map((member) => member.id);
     return ids.filter((other) => other !== id).sort((a, b) => a - b);
   }
 
-  /** Whether `nodes` can decide something. */
+  /** Returns true if `nodes` form a quorum. */
   hasQuorum(nodes: ReadonlySet<number>): boolean {
     return this.#voters.isIn(nodes) && (this.#oldVoters === null || this.#oldVoters.isIn(nodes));
   }
 
-  /** Whether nothing can be decided without `nodes`. */
+  /** Returns true if `nodes` form a majority of the old or the new voters, and can thus block a quorum. */
   isBlockedBy(nodes: ReadonlySet<number>): boolean {
     return this.#voters.isIn(nodes) || this.#oldVoters?.isIn(nodes) === true;
   }
 
   /**
-   * The largest value that a majority of the voters has reached. For match indexes that is the index that
-   * may be committed (Raft §5.3); for times, the moment since which a majority is known to follow.
+   * Returns the highest value that a quorum has reached. For match indexes, this is the committable index (Raft §5.3);
+   * for timestamps, it is the latest time at which a quorum confirmed the leader.
    */
   quorumValue(valueOf: (voter: number) => number): number {
     const value = this.#voters.reached(valueOf);
@@ -74,11 +73,11 @@ export class Configuration {
   }
 }
 
-/** More than half of these nodes. */
+/** A simple majority quorum over a set of nodes. */
 class Majority {
   readonly ids: readonly number[];
   readonly #size: number;
-  /** Used anew by each call of `reached`, which runs for each reply of a follower. */
+  /** Scratch array that avoids an allocation in `reached`, which runs on every follower reply. */
   readonly #values: number[];
 
   constructor(ids: readonly number[]) {
@@ -91,11 +90,11 @@ class Majority {
     return this.ids.filter((id) => nodes.has(id)).length >= this.#size;
   }
 
-  /** The largest value that a majority has reached. */
+  /** Returns the highest value that a majority has reached. */
   reached(valueOf: (id: number) => number): number {
     const values = this.#values;
     for (let at = 0; at < values.length; at++) values[at] = valueOf(this.ids[at]!);
-    // There are few voters: counting costs a tenth of sorting.
+    // With so few voters, counting is ten times faster than sorting.
     let largest = -Infinity;
     for (const value of values) {
       if (value <= largest) continue;

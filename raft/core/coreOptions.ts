@@ -3,7 +3,7 @@ import type { PeerPolicy } from "./peerPolicy.js";
 import type { ReplicationLimits } from "./progress.js";
 import type { LogEntry, HardState, SnapshotMeta } from "./types.js";
 
-/** The slowest disk sync with which a cluster must still elect a leader, keep it, and commit. */
+/** The highest fsync latency at which a cluster must still be able to keep a leader and commit. */
 export const maxSyncMs = 5_000;
 
 export interface CoreOptions extends ReplicationLimits {
@@ -12,26 +12,26 @@ export interface CoreOptions extends ReplicationLimits {
   readonly maxElectionTimeoutMs: number;
   readonly maxAppendEntries: number;
   readonly maxUncommittedBytes: number;
-  /** With "lease", `RaftCore.leaseRead` works, and a restarted node upholds the lease it may have granted. */
+  /** "lease" enables `RaftCore.leaseRead`, and a restarted node then honors any lease it may have granted. */
   readonly readMode: "readIndex" | "lease";
-  /** By how much the rates of two nodes' clocks may differ, in millionths. */
+  /** Maximum clock drift between two nodes, in parts per million. */
   readonly maxLeaseClockDriftPpm: number;
-  /** The command of the entry that each new leader logs first. */
+  /** The no-op command that a leader appends at the start of its term. */
   readonly noop: Uint8Array;
-  /** Uniform in [0, 1); the core's only randomness. */
+  /** Returns a uniform value in [0, 1). This is the core's only source of randomness. */
   readonly random: () => number;
-  /** The newest version of the cluster that this program knows; 1 by default. */
+  /** The highest cluster version that this binary supports; 1 by default. */
   readonly knownVersion?: number;
-  /** `plainPolicy` unless there may be C++ nodes in the cluster. */
+  /** Defaults to `plainPolicy`. Override it if the cluster may contain C++ nodes. */
   readonly peerPolicy?: PeerPolicy | undefined;
 }
 
-/** What a node starts from: its cluster, and what its disk held. */
+/** A node's initial configuration and the state recovered from disk. */
 export interface CoreStart {
-  /** Counts until the log names the members. */
+  /** Used until the log contains a membership entry. */
   readonly configuration: Configuration;
   readonly hardState: HardState;
-  /** Index and term 0 where there is none. */
+  /** Index and term are 0 if there is no snapshot. */
   readonly snapshot: SnapshotMeta;
   readonly entries: readonly LogEntry[];
 }
@@ -40,5 +40,5 @@ export type ProposeResult =
   | { readonly outcome: "accepted"; readonly lastIndex: number; readonly term: number }
   | { readonly outcome: "notLeader" | ProposeRejection };
 
-/** Why a leader takes no command at the moment. */
+/** Reasons for which a leader temporarily rejects proposals. */
 export type ProposeRejection = "overloaded" | "handingOver" | "diskIsLow";

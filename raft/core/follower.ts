@@ -3,18 +3,18 @@ import type { AppendEntries, LogEntry } from "./types.js";
 
 export interface AppendResult {
   readonly success: boolean;
-  /** On success, the index of the last entry that is known to be the same in the leader's log. */
+  /** On success, the highest index known to match the leader's log. */
   readonly matchIndex: number;
-  /** On refusal, the index from which the leader should send next. */
+  /** On rejection, the next index that the leader should send. */
   readonly updateNextIndex: number;
 }
 
 /**
- * The receiver's part of AppendEntries (Raft Figure 2, §5.3). Entries are removed only if they conflict
- * with the leader's: an old request that arrives late must not remove entries that newer requests added.
+ * The receiver side of AppendEntries (Raft Figure 2, §5.3). Entries are truncated only on a conflict, so that a delayed
+ * request cannot remove entries that newer requests appended.
  *
- * Committed entries are the same in the log of every later leader (Leader Completeness, Raft §5.4.3), so
- * nothing before `commitIndex` is compared.
+ * Committed entries are identical in every later leader's log (Leader Completeness, Raft §5.4.3), so entries before
+ * `commitIndex` are not compared.
  */
 export function appendToLog(log: RaftLog, request: AppendEntries): AppendResult {
   const lastOfRequest = request.prevLogIndex + request.entries.length;
@@ -26,7 +26,7 @@ export function appendToLog(log: RaftLog, request: AppendEntries): AppendResult 
   if (!appendNew(log, request.entries)) {
     return { success: false, matchIndex: 0, updateNextIndex: log.commitIndex + 1 };
   }
-  // Entries of this log after the request's last one may still conflict with the leader's.
+  // Local entries beyond the end of the request may still conflict with the leader's log.
   log.commitTo(Math.max(log.commitIndex, Math.min(request.leaderCommit, lastOfRequest)));
   return { success: true, matchIndex: lastOfRequest, updateNextIndex: 0 };
 }
@@ -36,8 +36,8 @@ function matches(log: RaftLog, request: AppendEntries): boolean {
 }
 
 /**
- * Skips entries that the log has, truncates the log at the first conflict, and appends the rest. Returns
- * false, and changes nothing, if the terms in the log would decrease: no correct leader causes that.
+ * Skips entries that are already present, truncates the log at the first conflict, and appends the rest. Returns false,
+ * leaving the log unchanged, if terms would decrease, which a correct leader never causes.
  */
 function appendNew(log: RaftLog, entries: readonly LogEntry[]): boolean {
   let start = 0;
@@ -55,8 +55,8 @@ function appendNew(log: RaftLog, entries: readonly LogEntry[]): boolean {
 }
 
 /**
- * The index from which the leader should send next (Raft §5.3). If this log is too short, that is its
- * end. Otherwise it is the first uncommitted entry of the term that conflicts, which skips the whole term.
+ * Computes the rejection hint (Raft §5.3). If the log is too short, the hint is `lastIndex + 1`. Otherwise it is the
+ * first uncommitted index of the conflicting term, so that the leader skips the whole term.
  */
 function backtrack(log: RaftLog, prevLogIndex: number): number {
   if (prevLogIndex > log.lastIndex) return log.lastIndex + 1;

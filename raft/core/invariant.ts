@@ -1,9 +1,9 @@
-/** An assertion of the core has failed: this program has a mistake, and the node must stop. */
+/** An assertion in the core failed. This indicates a bug, and the node must stop. */
 export class InvariantError extends Error {
   override readonly name = "InvariantError";
 }
 
-/** Stays on in production. `describe` is called only when `condition` is false. */
+/** An assertion that stays enabled in production. `describe` is called only on failure. */
 export function invariant(condition: boolean, describe: () => string): asserts condition {
   if (!condition) throw new InvariantError(describe());
 }

@@ -1,42 +1,42 @@
 import type { RequestVote } from "./types.js";
 
-/** `AppendEntries.admits` to a node that has lost entries which it had acknowledged. */
+/** The value of `AppendEntries.admits` that tells a node that it has lost acknowledged entries. */
 export const lostEntries = -1;
 
 const maxNonce = 2 ** 48;
 
 /**
- * The state of a joining node. Its data directory is new. Either the cluster is new as well, or the node
- * has forgotten its votes and the entries that it had acknowledged. Until it knows more, it neither votes
- * nor campaigns, and its acknowledgements count for no majority.
+ * The state of a node that starts with an empty data directory. Either the cluster is new too, or the node has lost its
+ * votes and acknowledged entries. Until it can tell which, it neither votes nor campaigns, and its acknowledgments do
+ * not count toward a quorum.
  *
- *     joining --(all others are in term 0: the cluster is new)--------------> votes
+ *     joining --(all peers are in term 0: the cluster is new)---------------> voting
  *        |                                                                      ^
- *        +--(a leader has learned that the node joins, has logged a new entry --+
- *            and committed it without the node, and then sent it all entries up to this one)
+ *        +--(a leader learns that the node is joining, appends a new entry, ----+
+ *            commits it without the node, and replicates the log up to that entry)
  *
- * All of the first members may have lost their data while members that joined later have it. The first members don't
- * know these, but are asked by them. A node that hears of the old cluster in this way goes to term 1. So the others
- * don't take the cluster for a new one.
+ * All initial members may lose their data while members that joined later still have it. The initial members do not
+ * know those nodes, but are contacted by them. A node that discovers the existing cluster this way moves to term 1,
+ * which prevents its peers from bootstrapping a new cluster.
  *
- * Why the node may vote then:
- * - Forgotten votes do no harm. A candidate that got one lacks the new entry, because it had begun its
- *   campaign before the node lost its data. Every majority has another node with this entry, and that one
- *   does not vote for the candidate. In the term of its admission the node votes for nobody but the leader.
- * - Forgotten acknowledgements do no harm. The leader has all entries that were committed in earlier
- *   terms (Leader Completeness, Raft §5.4.3), and those that this node acknowledged in this term. The
- *   node has got all of them.
+ * Admission is safe for two reasons:
+ * - Lost votes are harmless. A candidate that received one started its campaign before the data loss, so
+ *   it lacks the new entry. Every quorum contains another node that has the entry and will not vote for
+ *   that candidate. In the term of its admission, the node votes only for the leader.
+ * - Lost acknowledgments are harmless. The leader has all entries committed in earlier terms (Leader
+ *   Completeness, Raft §5.4.3) and all entries that the node acknowledged in the current term, and the
+ *   node has received all of them again.
  *
- * A C++ leader logs no such entry. Under one, the node votes when it has the leader's log and all others have
- * told their terms. The members of such a cluster never change, so every candidate that got a forgotten vote
- * is among the others, and has told a term at least as high.
+ * A C++ leader does not append such an entry. In that case, the node is admitted once it has the leader's log and all
+ * peers have reported their terms. Membership is fixed in such a cluster, so any candidate that received a lost vote is
+ * among those peers and has reported a term at least as high.
  */
 export class Joining {
-  /** In [1, 2^48]. Names this attempt to join, so that a leader can tell it from an earlier one. */
+  /** Identifies this join attempt, so that a leader can distinguish it from earlier ones. In [1, 2^48]. */
   readonly nonce: number;
-  /** When the node asks the others for their terms next. */
+  /** When to next query the peers for their terms. */
   askAt: number;
-  /** The highest term that each of the others has told since this node began to join. */
+  /** The highest term that each peer has reported during this join attempt. */
   readonly #terms = new Map<number, number>();
 
   constructor(random: () => number, now: number) {
@@ -48,18 +48,18 @@ export class Joining {
     this.#terms.set(peer, Math.max(term, this.#terms.get(peer) ?? 0));
   }
 
-  /** Those of `others` that have not told their terms yet. */
+  /** Returns the peers that have not reported their terms yet. */
   unheard(others: readonly number[]): readonly number[] {
     return others.filter((peer) => !this.#terms.has(peer));
   }
 
-  /** Whether nobody has ever voted or led, so that this node can't have forgotten anything. */
+  /** Returns true if no election has ever taken place, so that this node cannot have lost any state. */
   clusterIsNew(others: readonly number[]): boolean {
     return others.every((peer) => this.#terms.get(peer) === 0);
   }
 }
 
-/** A pre-vote that no node grants. The reply tells the other node's term, and nothing changes there. */
+/** Builds a pre-vote for term 0. It is never granted and has no side effects, but the reply carries the peer's term. */
 export function askForTerm(from: number): RequestVote {
   return {
     type: "RequestVote",

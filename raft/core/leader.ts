@@ -31,81 +31,77 @@ import type {
 
 const noEntries: readonly LogEntry[] = [];
 
-/** What an observer sees of a follower. */
+/** A follower's replication status, for monitoring. */
 export interface FollowerStatus {
   readonly id: number;
   readonly matchIndex: number;
   readonly nextIndex: number;
   readonly state: ProgressState;
-  /** When the follower last answered, in ms. */
+  /** Time of the follower's last response, in ms. */
   readonly lastAckAt: number;
-  /** False while `lastAckAt` is only the time when this leader began to send to the follower. */
+  /** False until the first response. Until then, `lastAckAt` is the time at which replication started. */
   readonly hasAnswered: boolean;
-  /** True while the follower counts for no majority: see `Joining`. */
+  /** True while the follower does not count toward a quorum. See `Joining`. */
   readonly joining: boolean;
 }
 
-/** A transfer of leadership that is under way (thesis §3.10). */
+/** A leadership transfer in progress (thesis §3.10). */
 interface Transfer {
   readonly to: number;
-  /** When the leader gives up the transfer and takes commands again, in ms. */
+  /** The time, in ms, at which the leader aborts the transfer and accepts proposals again. */
   readonly until: number;
-  /** The leader began the transfer itself, because its disk is nearly full. */
+  /** True if the leader initiated the transfer because its disk is nearly full. */
   readonly diskIsLow: boolean;
-  /** The successor was told to campaign, and may do so at any time. */
+  /** True once TimeoutNow has been sent. The target may then campaign at any time. */
   isTold: boolean;
 }
 
-/**
- * After an attempt to hand over leadership, a leader whose disk is nearly full waits so many times
- * `maxElectionTimeoutMs`.
- */
+/** Delay between automatic leadership transfer attempts, as a multiple of `maxElectionTimeoutMs`. */
 const handOverPause = 4;
 
 /**
- * An operator can raise the version of the cluster without a follower that has been silent for so many
- * times `maxElectionTimeoutMs`. A pause of its process is shorter.
+ * A forced cluster version upgrade ignores followers that have been unresponsive for this many maximum election
+ * timeouts, which is longer than a typical process pause.
  */
 const timeoutsUntilGone = 4;
 
 /**
- * A learner has so many times `maxElectionTimeoutMs` to get an entry and to acknowledge it. With less time, one that is
- * far away or has a slow disk could never catch up while others write.
+ * Length of a learner's catch-up round, as a multiple of `maxElectionTimeoutMs`. With shorter rounds, a learner with
+ * high latency or a slow disk might never catch up under write load.
  */
 const catchUpTimeouts = 2;
 
-/** Why the members can't change at the moment: the same request can succeed soon. */
+/** Transient errors for a membership change. The same request can be retried. */
 export const membersBusy = {
-  isChanging: "another change of the members is under way: try again soon",
-  takesNoEntries: "the leader takes no writes at the moment: try again soon",
+  isChanging: "another membership change is in progress: try again soon",
+  takesNoEntries: "the leader is temporarily not accepting writes: try again soon",
 } as const;
 
 /**
- * How long a lease lasts (thesis §6.4.1). It begins when the leader sends a heartbeat that a majority
- * answers. Each node of this majority then refuses its vote for an election timeout, by its own clock,
- * which may run faster than the leader's.
+ * The lease duration (thesis §6.4.1), measured from sending a heartbeat that a quorum acknowledges. Each node in that
+ * quorum withholds its vote for an election timeout according to its own clock, which may run faster than the leader's.
  */
 function leaseMs(options: CoreOptions): number {
   return options.minElectionTimeoutMs / (1 + options.maxLeaseClockDriftPpm / 1_000_000);
 }
 
-/** The state that a node has only while it leads, for one term. */
+/** The volatile state of a leader, valid for one term. */
 export class Leader {
   readonly term: number;
-  /** Index of the no-op that opened the term; reads wait until it is committed (thesis §6.4). */
+  /** Index of the term's initial no-op entry. Reads wait until it is committed (thesis §6.4). */
   readonly termStartIndex: number;
   readonly #id: number;
   #configuration: Configuration;
   readonly #options: CoreOptions;
-  /** The newest version of the cluster that this leader may log. */
+  /** The highest cluster version that this leader may propose. */
   readonly #maxVersion: number;
   readonly #log: RaftLog;
   readonly #policy: PeerPolicy;
   #followers: readonly Progress[] = [];
   #byId: ReadonlyMap<number, Progress> = new Map();
-  /** What `RaftCore.memberKnows` was told. */
+  /** The highest cluster version that each member supports. See `RaftCore.setSupportedVersion`. */
   readonly #knownVersions: ReadonlyMap<number, number>;
-  /** A learner that has this entry has caught up (thesis §4.2.1): it was the last committed one a moment ago. */
+  /** The commit index at the start of the catch-up round. A learner that reaches it has caught up (thesis §4.2.1). */
   #caughtUpIndex: number;
   /** When `#caughtUpIndex` was set. */
   #catchUpSince: number;
@@ -117,13 +113,13 @@ export class Leader {
   #timedIndex = 0;
   #timedSince = 0;
   #lastCommitMs = 0;
-  /** The highest index that was sent to any follower. */
+  /** The highest index sent to any follower. */
   #lastSentIndex = 0;
   #transfer: Transfer | null = null;
-  /** From the first TimeoutNow on: a successor may win an election at any time in this term. */
+  /** Set by the first TimeoutNow, after which the target may win an election at any time. */
   #leaseIsForfeit = false;
   #diskIsLow = false;
-  /** When a leader whose disk is nearly full may next try to hand over leadership. */
+  /** The earliest time for the next automatic leadership transfer. */
   #handOverAt = -Infinity;
 
   constructor(
@@ -167,16 +163,16 @@ export class Leader {
     return { index: this.termStartIndex, term: this.term, command: this.#options.noop };
   }
 
-  // --- time
+  // --- Time
 
-  /** When `tick` must be called at the latest, in ms. */
+  /** The latest time by which `tick` must be called, in ms. */
   get nextDeadline(): number {
     return Math.min(this.#heartbeatAt, this.#quorumCheckAt);
   }
 
   /**
-   * The recent time from sending an entry to committing it, in ms, at most `maxSyncMs`. It is about one sync of the
-   * followers' disks, so deadlines that wait for a disk grow and shrink with it.
+   * Returns the recent commit latency in ms, capped at `maxSyncMs`. It approximates the followers' fsync latency, so
+   * disk-dependent timeouts are scaled by it.
    */
   commitMs(now: number): number {
     const pendingMs = this.#timedIndex === 0 ? 0 : now - this.#timedSince;
@@ -184,8 +180,8 @@ export class Leader {
   }
 
   /**
-   * CheckQuorum (thesis §6.2): returns false when no majority has answered for an election timeout,
-   * so that a leader that was cut off does not go on believing that it leads.
+   * CheckQuorum (thesis §6.2): returns false if no quorum has responded for an election timeout, so that a partitioned
+   * leader steps down.
    */
   tick(now: number): boolean {
     if (this.#transfer !== null && now >= this.#transfer.until) this.#transfer = null;
@@ -209,9 +205,9 @@ export class Leader {
     return 3 * this.commitMs(now);
   }
 
-  // --- commands and commitment
+  // --- Proposals and commitment
 
-  /** Appends commands as one batch, or refuses them all: see `RaftCore.propose`. */
+  /** Appends the commands as one batch, or rejects all of them. See `RaftCore.propose`. */
   propose(commands: readonly Uint8Array[]): number | ProposeRejection {
     if (this.#transfer !== null) return "handingOver";
     if (this.#diskIsLow) return "diskIsLow";
@@ -220,7 +216,7 @@ export class Leader {
     const entries = commands.map((command, i): LogEntry => ({ index: first + i, term, command }));
     let bytes = 0;
     for (const entry of entries) bytes += entryBytes(entry);
-    // A batch above the bound is taken when nothing else waits: otherwise it could never pass.
+    // Accept an oversized batch if nothing is uncommitted; otherwise it would be rejected forever.
     if (
       this.#uncommittedBytes > 0 &&
       this.#uncommittedBytes + bytes > this.#options.maxUncommittedBytes
@@ -231,9 +227,9 @@ export class Leader {
     return this.#log.lastIndex;
   }
 
-  // --- the version of the cluster
+  // --- Cluster version
 
-  /** `knownVersions` has changed for this member. */
+  /** Called when a member's entry in `knownVersions` changes. */
   memberKnows(member: number): void {
     const follower = this.#byId.get(member);
     if (follower !== undefined) follower.knownVersion = this.#knownVersions.get(member) ?? 1;
@@ -243,19 +239,20 @@ export class Leader {
   insistOnVersion(now: number): string | null {
     const { knownVersion: version = firstVersion.version } = this.#options;
     if (this.#log.versions.newest.version >= version) return null;
-    if (version > this.#maxVersion) return "C++ nodes may take part, and know only version 1";
+    if (version > this.#maxVersion)
+      return "the cluster may contain C++ nodes, which support only version 1";
     const goneSince = now - timeoutsUntilGone * this.#options.maxElectionTimeoutMs;
     const old = this.#followers.find(
       ({ knownVersion, lastAckAt }) => knownVersion < version && lastAckAt > goneSince,
     );
     if (old !== undefined)
-      return `node ${old.id} may be running, and does not know version ${version}: update it first`;
-    return this.#logVersion(version) ? null : "the leader takes no writes at the moment";
+      return `node ${old.id} may be running and does not support version ${version}: upgrade it first`;
+    return this.#logVersion(version) ? null : "the leader is temporarily not accepting writes";
   }
 
   /**
-   * Raises the version to the newest one that all members know. A member that is down may come back with
-   * an older program, so all must have answered lately.
+   * Upgrades the cluster to the highest version that all members support. All members must have responded recently,
+   * because one that is down could restart with an older binary.
    */
   #raiseVersion(now: number): void {
     const answeredSince = now - this.#options.maxElectionTimeoutMs;
@@ -288,7 +285,7 @@ export class Leader {
     this.#log.append([entry]);
   }
 
-  // --- the members of the cluster (Raft §6)
+  // --- Membership (Raft §6)
 
   /** See `RaftCore.changeMembers`. */
   changeMembers(next: Members, now: number): number | string {
@@ -300,13 +297,13 @@ export class Leader {
     const whyNot = whyImpossible(record, next);
     if (whyNot !== null) return whyNot;
     if (!this.#canElect(next))
-      return "too many of these voters lack their data or are silent: try again when they can vote";
+      return "too many of the new voters are unresponsive or have no data: try again when they can vote";
     return this.#logMembers(beginChange(record, next), now);
   }
 
   /**
-   * Whether a majority does not need nodes that are joining, or may be. If it did, the change would stop the cluster
-   * for ever, because these nodes vote again only with the help of a leader.
+   * Returns true if `next` has a quorum without the nodes that are, or may be, joining. Otherwise the change would
+   * deadlock the cluster, because joining nodes need a leader to admit them.
    */
   #canElect(next: Members): boolean {
     const able = next.members.filter(({ id }) => this.#byId.get(id)?.mayVote ?? true);
@@ -314,8 +311,8 @@ export class Leader {
   }
 
   /**
-   * Takes the steps that the leader takes without a request: it names the members of the node list in the log,
-   * makes voters of learners that have caught up, and completes a joint change.
+   * Performs the automatic steps of reconfiguration: appends the initial member list to the log, promotes learners that
+   * have caught up, and leaves a joint configuration.
    */
   continueChange(now: number): void {
     const { record, isJoint, hasCandidates } = this.#configuration;
@@ -329,7 +326,7 @@ export class Leader {
     else this.#handOverToStayingVoter(now);
   }
 
-  /** Whether the newest record of the members is not committed, or begins a change that is not complete. */
+  /** True while the latest configuration is joint or not yet known to be committed. */
   get #isChanging(): boolean {
     const { record, isJoint } = this.#configuration;
     const { commitIndex } = this.#log;
@@ -348,7 +345,7 @@ export class Leader {
     return index;
   }
 
-  /** Thesis §4.2.1: a learner that lacks only entries of the last moments does not delay commitment. */
+  /** Thesis §4.2.1: a learner is promoted only when it is close enough not to delay commits. */
   #promoteLearners(now: number): void {
     const { record } = this.#configuration;
     const ready = record.members.filter(({ id, role, becomesVoter }) => {
@@ -363,8 +360,8 @@ export class Leader {
   }
 
   /**
-   * This leader leaves the cluster, so another one must complete the change. The process of a new voter has just
-   * started, and would be slow at first, so an old one is preferred.
+   * This leader is being removed, so another node must complete the change. An existing voter is preferred, because a
+   * new voter's process has just started and is still warming up.
    */
   #handOverToStayingVoter(now: number): void {
     const { oldVoters } = this.#configuration.record;
@@ -375,7 +372,7 @@ export class Leader {
     this.#handOverAt = now + handOverPause * this.#options.maxElectionTimeoutMs;
   }
 
-  /** Replicates to the members of the newest configuration, and to new ones from `nextIndex` on. */
+  /** Tracks the members of the latest configuration. Replication to new members starts at `nextIndex`. */
   #followConfiguration(nextIndex: number, now: number): void {
     this.#configuration = this.#log.configurations.newest.value;
     this.#followers = this.#configuration.membersWithout(this.#id).map((id) => {
@@ -390,15 +387,15 @@ export class Leader {
   }
 
   /**
-   * The index that may be committed, or 0: a majority has it durably, and it is of this term
-   * (Raft §5.3, §5.4.2). The leader counts itself only once its own disk has the entry.
+   * Returns the highest index from the current term that is durable on a quorum, or 0 if there is no new one (Raft
+   * §5.3, §5.4.2). The leader counts itself only up to its own durable index.
    */
   commitCandidate(): number {
     const index = this.#quorumOf(this.#log.durableIndex, (follower) => follower.matchIndex);
     return index > this.#log.commitIndex && this.#log.term(index) === this.term ? index : 0;
   }
 
-  /** The entries from `from` to `to` are committed. */
+  /** Called when the entries from `from` through `to` are committed. */
   committed(from: number, to: number, now: number): void {
     if (this.#timedIndex !== 0 && to >= this.#timedIndex) {
       this.#lastCommitMs = now - this.#timedSince;
@@ -408,7 +405,7 @@ export class Leader {
       this.#uncommittedBytes -= this.#log.bytesAt(index);
   }
 
-  // --- reads
+  // --- Reads
 
   /** See `RaftCore.requestRead`. */
   joinRead(): number {
@@ -424,9 +421,9 @@ export class Leader {
   }
 
   /**
-   * Whether at `now` no newer leader can exist (thesis §6.4.1), and this leader knows all that older
-   * ones committed. This rests on CheckQuorum and on the refusal of votes while a leader is alive. A
-   * transfer of leadership sets both aside, so it ends the lease.
+   * Returns true if no newer leader can exist at `now` (thesis §6.4.1) and this leader's commit index is current. This
+   * relies on CheckQuorum and on followers withholding votes while their leader is alive. A leadership transfer
+   * bypasses both, so it invalidates the lease.
    */
   holdsLease(now: number): boolean {
     if (this.#leaseIsForfeit || this.#transfer !== null) return false;
@@ -436,8 +433,7 @@ export class Leader {
   }
 
   /**
-   * The largest value that a majority has reached. `own` is this node's value; a joining follower has
-   * reached none.
+   * Returns the highest value that a quorum has reached. `own` is the leader's value. Joining followers do not count.
    */
   #quorumOf(own: number, valueOf: (follower: Progress) => number): number {
     return this.#configuration.quorumValue((voter) => {
@@ -447,7 +443,7 @@ export class Leader {
     });
   }
 
-  // --- replies of the followers
+  // --- Follower replies
 
   replied(from: number, context: AppendContext, reply: AppendEntriesReply, now: number): void {
     const follower = this.#byId.get(from);
@@ -458,7 +454,7 @@ export class Leader {
     if (follower.id === this.#transfer?.to && !follower.canTakeOver) this.#cancelHandOver();
     if (reply.success) follower.succeeded(context);
     else follower.refused(context, reply.updateNextIndex);
-    // The follower got the entries from an earlier leader, and needs no snapshot any more.
+    // The follower received the entries from an earlier leader and no longer needs a snapshot.
     if (follower.state === "snapshot" && follower.matchIndex + 1 >= this.#log.firstIndex)
       follower.becomeProbe();
   }
@@ -476,7 +472,7 @@ export class Leader {
     follower.snapshotEnded(meta.index, installed);
   }
 
-  /** The follower took a chunk of a snapshot: it is alive although it appends nothing. */
+  /** Records a snapshot chunk reply, which shows that the follower is alive even without appends. */
   heardFrom(from: number, now: number): void {
     const follower = this.#byId.get(from);
     if (follower !== undefined) follower.lastAckAt = now;
@@ -494,11 +490,11 @@ export class Leader {
     }));
   }
 
-  // --- transfer of leadership (thesis §3.10)
+  // --- Leadership transfer (thesis §3.10)
 
   /**
-   * The leader takes no commands until the follower `to` has caught up and was told to campaign.
-   * Returns false when `to` is not a follower that votes.
+   * Starts a transfer to `to`. Proposals are rejected until the transfer completes or times out. Returns false if `to`
+   * is not a voting follower.
    */
   beginTransfer(to: number, now: number, diskIsLow = false): boolean {
     if (this.#byId.get(to)?.joining !== 0 || !this.#configuration.hasVoter(to)) return false;
@@ -510,7 +506,7 @@ export class Leader {
     return this.#options.maxElectionTimeoutMs + this.#diskWaitMs(now);
   }
 
-  /** The follower that TimeoutNow must be sent to now, or -1. */
+  /** Returns the transfer target if it is now ready for TimeoutNow; otherwise -1. */
   takeReadyTransfer(): number {
     const transfer = this.#transfer;
     if (transfer === null || transfer.isTold) return -1;
@@ -521,8 +517,8 @@ export class Leader {
   }
 
   /**
-   * The follower to hand leadership to, or -1 when none has answered lately: the one with the longest
-   * log, if possible of those whose disks have room.
+   * Returns the best transfer target: the follower with the longest log, preferring those with enough disk space.
+   * Returns -1 if no follower has responded recently.
    */
   bestSuccessor(now: number): number {
     const best = this.#successorWithRoom(now);
@@ -535,7 +531,7 @@ export class Leader {
     if (!diskIsLow) this.#cancelHandOver();
   }
 
-  /** Begins to hand over leadership if this node's disk is nearly full and another one has room. */
+  /** Starts a leadership transfer if the local disk is nearly full and a follower has enough space. */
   handOverIfDiskIsLow(now: number): boolean {
     if (!this.#diskIsLow || this.#transfer !== null || now < this.#handOverAt) return false;
     const successor = this.#successorWithRoom(now);
@@ -544,7 +540,7 @@ export class Leader {
     return this.beginTransfer(successor, now, true);
   }
 
-  /** The reason for the transfer is gone. Once the successor was told to campaign, it is too late. */
+  /** Cancels a transfer caused by low disk space, unless TimeoutNow has already been sent. */
   #cancelHandOver(): void {
     if (this.#transfer?.diskIsLow !== true || this.#transfer.isTold) return;
     this.#transfer = null;
@@ -556,8 +552,8 @@ export class Leader {
   }
 
   /**
-   * Returns the follower with the longest log among the voters that have answered lately and for which `suits` is
-   * true. Returns -1 if there is none.
+   * Returns the recently active voter with the highest match index among those that satisfy `isEligible`, or -1 if
+   * there is none.
    */
   #furthest(now: number, suits: (follower: Progress) => boolean): number {
     let best: Progress | undefined;
@@ -570,9 +566,9 @@ export class Leader {
     return best?.id ?? -1;
   }
 
-  // --- requests to the followers
+  // --- Replication
 
-  /** Writes whatever is due to each follower into `outbox`. */
+  /** Adds all due AppendEntries requests and snapshot transfers to `outbox`. */
   replicate(outbox: Outbox, now: number): void {
     this.#beginReadRound(outbox);
     const beat = now >= this.#heartbeatAt;
@@ -580,7 +576,7 @@ export class Leader {
     for (const follower of this.#followers) this.#replicateTo(follower, beat, outbox, now);
   }
 
-  /** Whether `replicate` has something to do. */
+  /** Returns true if `replicate` has work to do. */
   isDue(now: number): boolean {
     if (now >= this.#heartbeatAt || this.#reads.canBegin) return true;
     return this.#followers.some(
@@ -592,7 +588,7 @@ export class Leader {
   #beginReadRound(outbox: Outbox): void {
     if (!this.#reads.canBegin) return;
     this.#reads.begin(Math.max(this.#log.commitIndex, this.termStartIndex));
-    // A node that is alone in its cluster has its majority at once.
+    // In a single-voter cluster, the round is confirmed immediately.
     const alone = this.confirmReads();
     if (alone !== null) outbox.reads.push(alone);
   }
@@ -611,8 +607,8 @@ export class Leader {
   }
 
   /**
-   * The leader's own disk is held to the same limit as a follower. A majority may commit without this
-   * disk (thesis §10.2.1), but what it has yet to write must not grow without end.
+   * The leader's own disk is subject to the same in-flight limit as a follower. A quorum can commit without it (thesis
+   * §10.2.1), but its write backlog must stay bounded.
    */
   #hasEntriesFor(follower: Progress): boolean {
     const last = Math.min(
@@ -623,21 +619,21 @@ export class Leader {
   }
 
   /**
-   * A learner gets only committed entries. If a former voter got the entry that makes it a learner earlier, and the
-   * others lost this entry in a crash, the cluster would stop for ever: they would still need its vote, and its
-   * longer log would deny it to them (thesis §4.2.2).
+   * Learners receive only committed entries. If a voter received its demotion before the commit and the other nodes
+   * lost that entry in a crash, the cluster would deadlock: they would still need its vote, which it would deny because
+   * its log is longer (thesis §4.2.2).
    */
   #lastFor({ id, lastOfNext }: Progress): number {
     const last = this.#configuration.decides(id) ? Infinity : this.#log.commitIndex;
     return Math.min(last, lastOfNext);
   }
 
-  /** Whether the open read round has yet to be sent to the follower. */
+  /** Returns true if the open read round has not been sent to the follower yet. */
   #owesRound(follower: Progress): boolean {
     return this.#reads.isOpen && follower.sentRound !== this.#reads.stamp;
   }
 
-  /** Returns false when the follower needs a snapshot instead. */
+  /** Returns false if the follower needs a snapshot instead. */
   #sendEntries(follower: Progress, outbox: Outbox, now: number): boolean {
     const prevLogIndex = follower.nextIndex - 1;
     const prevLogTerm = this.#log.term(prevLogIndex);

@@ -1,27 +1,27 @@
 interface Logged<T> {
-  /** The index of the entry that has set the value. */
+  /** The index of the entry that set the value. */
   readonly index: number;
   readonly value: T;
 }
 
 /**
- * A value that entries of the log set. It changes as soon as such an entry is in the log, and back when the
- * entry is removed.
+ * A value that is set by log entries. A new value takes effect as soon as its entry is appended, and is rolled back if
+ * the entry is truncated.
  */
 export class LoggedValue<T> {
-  /** In the order of the log, and never empty. */
+  /** In log order; never empty. */
   #values: Logged<T>[];
 
   constructor(index: number, value: T) {
     this.#values = [{ index, value }];
   }
 
-  /** The value after the last entry, which may not be committed. */
+  /** The value as of the last entry, which may be uncommitted. */
   get newest(): Logged<T> {
     return this.#values.at(-1)!;
   }
 
-  /** The value after the entry at `index`, which must not be compacted. */
+  /** Returns the value as of `index`, which must not have been compacted. */
   at(index: number): T {
     const { newest } = this;
     if (newest.index <= index) return newest.value;
@@ -32,19 +32,19 @@ export class LoggedValue<T> {
     this.#values.push({ index, value });
   }
 
-  /** The entries from `from` on were removed. */
+  /** Called when the log is truncated starting at index `from`. */
   truncate(from: number): void {
     const [first, ...later] = this.#values;
     this.#values = [first!, ...later.filter(({ index }) => index < from)];
   }
 
-  /** The entries up to `through` were compacted. */
+  /** Called when the log is compacted up to and including index `through`. */
   compact(through: number): void {
     const first = this.#values.findLastIndex(({ index }) => index <= through);
     if (first > 0) this.#values.splice(0, first);
   }
 
-  /** A snapshot replaces the log. */
+  /** Called when a snapshot replaces the log. */
   restore(index: number, value: T): void {
     this.#values = [{ index, value }];
   }

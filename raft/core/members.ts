@@ -1,46 +1,46 @@
 /**
- * What a member does.
+ * A member's role in the cluster.
  *
- *     learner --(it has caught up, and `becomesVoter` is set)--> voter --(it is removed)--> leaving --> gone
+ *     learner --(caught up, and `becomesVoter` is set)--> voter --(removal starts)--> leaving --> removed
  */
 export type MemberRole = "voter" | "learner" | "leaving";
 
 export interface Member {
-  /** Any number from 0 on. The id of a removed member is never used again. */
+  /** A non-negative integer. The id of a removed member is never reused. */
   readonly id: number;
   readonly role: MemberRole;
-  /** `host:port`; each of them may be tried. */
+  /** Candidate addresses, as `host:port`. */
   readonly addresses: readonly string[];
-  /** What the node's certificate must name, in 32 hexadecimal digits; absent without certificates. */
+  /** The id required in the node's certificate, as 32 hex digits. Absent if certificates are not used. */
   readonly certificateId?: string;
   /**
-   * The id of the node's data directory, in hexadecimal digits. Absent for the first members of a cluster, and
-   * as long as the member's node has not started.
+   * The hex-encoded id of the node's data directory. Absent for the cluster's initial members and for members whose
+   * node has not started yet.
    */
   readonly storageId?: string;
-  /** This learner becomes a voter as soon as it has caught up. */
+  /** If set, this learner is promoted to voter as soon as it has caught up. */
   readonly becomesVoter?: boolean;
-  /** The voter that leaves when this learner becomes a voter. */
+  /** The voter to remove when this learner is promoted. */
   readonly replaces?: number;
 }
 
-/** All members of a cluster. The log, snapshots and handshakes hold this record as JSON. */
+/** The member list of a cluster. It is encoded as JSON in the log, in snapshots and in handshakes. */
 export interface Members {
-  /** The index of the log entry that holds this record; 0: the members are those of the node list. */
+  /** The index of the log entry that contains this record, or 0 if it comes from the config file. */
   readonly index: number;
   readonly members: readonly Member[];
   /**
-   * Not empty while the voters change (Raft §6): then a majority of these voters must agree, too, and members
-   * that are "leaving" still get all entries.
+   * The outgoing voters of a joint configuration (Raft §6); otherwise empty. A majority of them must also agree, and
+   * "leaving" members still receive all entries.
    */
   readonly oldVoters: readonly number[];
-  /** The id that the next new member will get. */
+  /** The id to assign to the next new member. */
   readonly nextId: number;
-  /** What the certificates of former members name. No new node may join with them. */
+  /** The certificate ids of removed members. New nodes cannot join with them. */
   readonly formerCertificates?: readonly string[];
 }
 
-/** The members of a new cluster: all vote. */
+/** Creates the initial member list of a new cluster, in which all members are voters. */
 export function firstMembers(members: readonly Omit<Member, "role">[]): Members {
   return {
     index: 0,
@@ -54,24 +54,24 @@ export function encodeMembers(members: Members): Uint8Array {
   return new TextEncoder().encode(JSON.stringify(members));
 }
 
-/** @throws SyntaxError for bytes that `encodeMembers` has not written. */
+/** @throws SyntaxError if the bytes are not valid JSON. */
 export function decodeMembers(bytes: Uint8Array): Members {
   return JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(bytes)) as Members;
 }
 
-/** Why `next` must not follow `now`, or null. */
+/** Returns an error message if the change from `now` to `next` is invalid; otherwise null. */
 export function whyImpossible(now: Members, next: Members): string | null {
-  if (votersOf(next).length === 0) return "a cluster needs a voter";
+  if (votersOf(next).length === 0) return "a cluster needs at least one voter";
   const isNew = (id: number): boolean => !now.members.some((member) => member.id === id);
   const again = next.members.find(({ id }) => id < now.nextId && isNew(id));
   return again === undefined
     ? null
-    : `the id ${again.id} was used before: the next free one is ${now.nextId}`;
+    : `member id ${again.id} has already been used: the next available id is ${now.nextId}`;
 }
 
 /**
- * The record that begins the change from `now` to `next`. If the voters differ, it is joint: the old voters
- * decide, too, and those that `next` no longer has stay until the change is complete.
+ * Returns the configuration that starts the change from `now` to `next`. If the voters differ, it is a joint
+ * configuration, and removed voters remain as "leaving" until the change completes.
  */
 export function beginChange(now: Members, next: Members): Members {
   const nextId = Math.max(now.nextId, ...next.members.map(({ id }) => id + 1));
@@ -85,13 +85,13 @@ export function beginChange(now: Members, next: Members): Members {
   return { ...next, nextId, members: [...next.members, ...leaving], oldVoters: before };
 }
 
-/** The record that completes a joint change. */
+/** Returns the configuration that follows a joint configuration. */
 export function completeChange(joint: Members): Members {
   const members = joint.members.filter(({ role }) => role !== "leaving");
   return { ...joint, members, oldVoters: [] };
 }
 
-/** The learners in `ids` become voters, and the voters that they replace leave. */
+/** Promotes the learners in `ids` and removes the voters that they replace. */
 export function promote(now: Members, ids: ReadonlySet<number>): Members {
   const replaced = now.members.map(({ id, replaces }) => (ids.has(id) ? replaces : undefined));
   const members = now.members
@@ -104,7 +104,7 @@ export function promote(now: Members, ids: ReadonlySet<number>): Members {
   return { ...now, members };
 }
 
-/** The ids of those that vote, also after a change that is under way. */
+/** Returns the ids of the voters in the incoming configuration. */
 export function votersOf({ members }: Pick<Members, "members">): number[] {
   return members.filter(({ role }) => role === "voter").map(({ id }) => id);
 }

@@ -7,7 +7,7 @@ import type {
   SnapshotTransfer,
 } from "./types.js";
 
-/** Collects what the next `Ready` will hold. */
+/** Accumulates the output for the next `Ready`. */
 export class Outbox {
   requests: OutgoingRequest[] = [];
   requestsAfterPersist: OutgoingRequest[] = [];

@@ -1,26 +1,26 @@
 import type { LogEntry } from "./types.js";
 
-/** Commands are copied together into blocks of this size. */
+/** Commands are packed into blocks of this size. */
 const blockBytes = 256 * 1024;
-/** Larger commands are not copied: that would cost more than it saves. */
+/** Larger commands are stored by reference, because copying would cost more than it saves. */
 const maxCopiedBytes = 16 * 1024;
 /**
- * How many empty blocks are kept for later, about as many as one snapshot frees. Each new block would
- * bring the next full garbage collection nearer.
+ * Maximum number of empty blocks pooled for reuse, roughly the number that one snapshot frees. Allocating new blocks
+ * would trigger major garbage collections sooner.
  */
 const maxSpareBlocks = 64;
 
-/** The memory that holds the commands of consecutive entries. */
+/** A buffer that holds the commands of consecutive entries. */
 interface Block {
   readonly firstIndex: number;
   readonly bytes: Uint8Array;
-  /** Where the command of each entry ends. It begins where the one before ends. */
+  /** The end offset of each command, which is also the start offset of the next. */
   readonly ends: number[];
-  /** Whether commands were copied into this block, so that it can be used again. */
+  /** True if the block owns its buffer, which can then be returned to the pool. */
   readonly isReusable: boolean;
 }
 
-/** The entries from `firstIndex` up to the next run have this term and type. */
+/** A run of consecutive entries with the same term and type, starting at `firstIndex`. */
 interface Run {
   readonly firstIndex: number;
   readonly term: number;
@@ -28,9 +28,8 @@ interface Run {
 }
 
 /**
- * Consecutive entries that never change any more, stored without an object for each. A log may hold a
- * hundred thousand entries, and the garbage collector has to visit every object. An `Entry` is made only
- * when one is asked for.
+ * Compact storage for consecutive immutable entries. A log can hold 100,000 entries, and one object per entry would
+ * slow down garbage collection, so `LogEntry` objects are created only on demand.
  */
 export class PackedEntries {
   #blocks: Block[] = [];
@@ -53,7 +52,7 @@ export class PackedEntries {
     return index >= this.#first && index < this.#next;
   }
 
-  /** Adds the entry at `nextIndex`. */
+  /** Appends the entry at `nextIndex`. */
   add({ term, command, type }: LogEntry): void {
     const run = this.#runs.at(-1);
     if (run?.term !== term || run.type !== type)
@@ -75,12 +74,12 @@ export class PackedEntries {
     this.#next++;
   }
 
-  /** `has(index)` must be true, here and below. The command is a copy. */
+  /** Returns the entry with a copy of its command. This and the following accessors require `has(index)`. */
   entry(index: number): LogEntry {
     return this.entries(index, index + 1)[0]!;
   }
 
-  /** From `from` up to, not including, `end`. */
+  /** Returns the entries in [`from`, `end`). */
   entries(from: number, end: number): LogEntry[] {
     const entries: LogEntry[] = [];
     while (from + entries.length < end) this.#takeFromBlock(from + entries.length, end, entries);
@@ -110,13 +109,13 @@ export class PackedEntries {
     this.#first = index;
   }
 
-  /** Adds the entries from `from` up to `end` to `entries`, or those that are in the same block. */
+  /** Appends the entries in [`from`, `end`) to `entries`, stopping at the end of the first block. */
   #takeFromBlock(from: number, end: number, entries: LogEntry[]): void {
     const block = lastAtOrBefore(this.#blocks, from);
     const first = from - block.firstIndex;
     const last = Math.min(end - block.firstIndex, block.ends.length) - 1;
     const start = startOf(block, first);
-    // The block may be used again while the entries are still in use.
+    // Copy, because the block may be reused while the entries are still referenced.
     const bytes = block.isReusable ? block.bytes.slice(start, block.ends[last]) : block.bytes;
     for (let at = first; at <= last; at++) {
       const index = block.firstIndex + at;
@@ -148,7 +147,7 @@ function lastAtOrBefore<T extends { readonly firstIndex: number }>(
   return items[placeOf(items, index)]!;
 }
 
-/** The place of the last item that begins at or before `index`: mostly the last one. */
+/** Finds the last item that starts at or before `index`, with a fast path for the final item. */
 function placeOf(items: readonly { readonly firstIndex: number }[], index: number): number {
   let low = 0;
   let high = items.length - 1;

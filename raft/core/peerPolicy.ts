@@ -2,19 +2,19 @@ import { Progress, type ReplicationLimits } from "./progress.js";
 import type { RaftLog } from "./raftLog.js";
 
 /**
- * What the core does differently when some nodes of the cluster are C++ nodes. `plainPolicy` is for
- * all other clusters; `raft/cpp/cppPolicy.ts` is chosen with `commandCodec=boost`.
+ * Hooks that adapt the core to clusters with C++ nodes. `commandCodec=boost` selects the implementation in
+ * `raft/cpp/cppPolicy.ts`; all other clusters use `plainPolicy`.
  */
 export interface PeerPolicy {
-  /** How a new leader sends to the follower `id`. */
+  /** Creates the leader's replication progress for follower `id`. */
   newProgress(id: number, log: RaftLog, limits: ReplicationLimits, now: number): Progress;
-  /** Whether a node that has just started may ask for pre-votes before its election timeout. */
+  /** If true, a restarted node may start a pre-vote without waiting for its election timeout. */
   readonly preVotesAtStart: boolean;
-  /** Whether all nodes can know newer versions of the cluster than the first. */
+  /** If true, the cluster version may be upgraded beyond version 1. */
   readonly raisesVersion: boolean;
-  /** Node `leader` leads `term`; -1: this process has just started, and doesn't know who does. */
+  /** Called when `leader` is seen as the leader of `term`. At startup, `leader` is -1 (unknown). */
   leaderSeen(leader: number, term: number): void;
-  /** The process of node `id` has ended. */
+  /** Called when the process of node `id` has exited. */
   peerDown(id: number): void;
 }
 

@@ -2,89 +2,89 @@ import { lostEntries } from "./joining.js";
 import type { RaftLog } from "./raftLog.js";
 import type { AppendContext, AppendEntriesReply, ProgressState } from "./types.js";
 
-/** How much a leader sends to a follower. */
+/** Flow control limits for replication to one follower. */
 export interface ReplicationLimits {
-  /** Bytes of the entries in one request; a single larger entry goes alone. */
+  /** Maximum total entry size per request. A larger entry is sent in a request of its own. */
   readonly maxAppendBytes: number;
-  /** Requests that may be unanswered at one follower, and the bytes of their entries. */
+  /** Maximum number of in-flight requests per follower, and maximum total size of their entries. */
   readonly maxInflightAppends: number;
   readonly maxInflightBytes: number;
 }
 
 /**
- * While no more bytes than these are unanswered, a request with entries also serves as a heartbeat.
- * At 20 Mbit/s they arrive within 26 ms.
+ * With at most this many bytes in flight, a request with entries doubles as a heartbeat. At 20 Mbit/s, this much data
+ * arrives within 26 ms.
  */
 const maxPromptBytes = 64 * 1024;
 
 /**
- * What a leader knows of one follower, and how it sends to this follower.
+ * The leader's view of one follower's replication progress.
  *
  *              a probe succeeds                the follower's next entry is compacted
  *     probe ----------------------> replicate        (from probe or replicate)
  *       ^ <-----------------------------+              |
- *       |   refusal, lost request                      v
+ *       |   rejection, lost request                    v
  *       +------------------------------------------ snapshot
  *             transfer ended, or the follower caught up
  *
- * Invariants: `matchIndex < nextIndex`. Within a term `matchIndex` never falls, except to 0 when the
- * follower has lost what it had acknowledged. In `probe`, at most one request is out that guesses
- * where the logs match (`prevLogIndex > matchIndex`).
+ * Invariants: `matchIndex < nextIndex`. Within a term, `matchIndex` never decreases, except that it is reset to 0 if
+ * the follower loses acknowledged entries. In `probe`, at most one speculative request (`prevLogIndex > matchIndex`) is
+ * in flight.
  */
 export class Progress {
   readonly id: number;
-  /** Entries up to here are durable at the follower. */
+  /** The highest index known to be durable on the follower. */
   matchIndex = 0;
-  /** The next entry to send. */
+  /** The index of the next entry to send. */
   nextIndex: number;
   state: ProgressState = "probe";
-  /** When a reply last arrived, in ms. */
+  /** Time of the last reply, in ms. */
   lastAckAt: number;
-  /** When the newest acknowledged request was sent, in ms. */
+  /** Send time of the most recent acknowledged request, in ms. */
   ackedSentAt = -Infinity;
-  /** The newest read round that the follower answered. */
+  /** The latest read round that the follower has acknowledged. */
   ackedRound = 0;
-  /** The newest read round that the follower was sent. */
+  /** The latest read round sent to the follower. */
   sentRound = 0;
-  /** True from the request for a snapshot transfer until that transfer has ended. */
+  /** True from when a snapshot transfer is requested until it ends. */
   transferring = false;
   /**
-   * Not 0 while the follower does not vote and counts for no majority (see `Joining`): its nonce, or
-   * `lostEntries` until the follower has learned that it must join again.
+   * Nonzero while the follower does not count toward a quorum (see `Joining`). Holds the follower's nonce, or
+   * `lostEntries` until the follower learns that it must rejoin.
    */
   joining = 0;
-  /** The newest version of the cluster that the follower's program knows, as far as it has shown. */
+  /** The highest cluster version that the follower is known to support. */
   knownVersion = 1;
-  /** The follower votes, and its last reply in this term did not say `avoidLeadership`. */
+  /** True if the follower can vote and its last reply in this term did not set `avoidLeadership`. */
   canTakeOver = false;
-  /** Requests that are unanswered, and the bytes of their entries. */
+  /** Number of in-flight requests, and the total size of their entries. */
   inflight = 0;
   inflightBytes = 0;
   /** Sequence number of the last request sent. */
   sequence = 0;
-  /** Whether heartbeats go over a connection of their own, where they may overtake entries. */
+  /** True if heartbeats use a separate connection and can therefore overtake entries. */
   readonly heartbeatsOvertake: boolean = true;
   protected readonly log: RaftLog;
   readonly #limits: ReplicationLimits;
   /**
-   * A joining follower may vote again once it has everything up to here, and this entry is committed. The leader
-   * logs it after it has learned that the follower lost its data: see `Joining`.
+   * A joining follower is admitted once this index is committed and replicated to it. The leader appends this entry
+   * after learning that the follower lost its data. See `Joining`.
    */
   #admitAt = 0;
-  /** Requests up to this sequence number may have been answered before the follower lost its data. */
+  /** Replies to requests up to this sequence number may predate the follower's data loss. */
   #sentBeforeLoss = 0;
   /** Requests up to this sequence number no longer count as in flight. */
   #abandoned = 0;
-  /** Sequence number of the probe that is out, or 0. */
+  /** Sequence number of the in-flight probe, or 0. */
   #probeSequence = 0;
-  /** See `lastOfNext`. */
+  /** See `maxIndexToSend`. */
   #lastUnanswered = 0;
   /**
-   * So many requests may be unanswered while the follower lacks committed entries. It grows with each answer.
-   * Otherwise the leader would encode megabytes at once, and all clients would wait meanwhile.
+   * The in-flight limit while the follower is behind the commit index. It grows with each acknowledgment (slow start),
+   * because encoding megabytes at once would stall all clients.
    */
   #maxCatchUp = 1;
-  /** After a failure nothing is sent before the next heartbeat. */
+  /** After a failure, replication is paused until the next heartbeat. */
   #paused = false;
 
   constructor(id: number, log: RaftLog, limits: ReplicationLimits, now: number) {
@@ -95,22 +95,22 @@ export class Progress {
     this.lastAckAt = now;
   }
 
-  /** Whether the follower has answered an AppendEntries in this term. */
+  /** True if the follower has responded to an AppendEntries request in this term. */
   get hasAnswered(): boolean {
     return this.ackedSentAt > -Infinity;
   }
 
-  /** Whether the follower has said that it may vote. A new one has not, and may have lost its data. */
+  /** True if the follower has confirmed that it can vote. Until it responds, it may have lost its data. */
   get mayVote(): boolean {
     return this.joining === 0 && this.hasAnswered;
   }
 
-  /** Bytes of the entries that the next request may hold. */
+  /** Maximum total entry size for the next request. */
   get maxBatchBytes(): number {
     return this.#limits.maxAppendBytes;
   }
 
-  /** Whether entries may be sent now. An old program would take entries for something else. */
+  /** True if entries can be sent now. An outdated binary gets none, because it would misinterpret them. */
   get canSend(): boolean {
     if (this.#paused || this.state === "snapshot") return false;
     if (this.knownVersion < this.log.versions.newest.version) return false;
@@ -121,49 +121,49 @@ export class Progress {
   }
 
   /**
-   * The last entry that the next request may hold. If requests were not answered in time, the follower may still be
-   * saving their entries. These are sent again without newer ones: it would have to save those, too, before it could
-   * answer, and with a slow disk each answer would come too late.
+   * The highest index that the next request may contain. After a timeout, the follower may still be persisting the
+   * earlier entries, so they are retransmitted without newer ones. Otherwise a follower with a slow disk would have
+   * more to persist on each retry and would never respond in time.
    */
   get lastOfNext(): number {
     return this.nextIndex <= this.#lastUnanswered ? this.#lastUnanswered : Infinity;
   }
 
-  /** Whether a heartbeat may be sent now. */
+  /** True if a heartbeat can be sent now. */
   get canBeat(): boolean {
     return true;
   }
 
   /**
-   * The `prevLogIndex` of a heartbeat. The logs are known to match there, or it is 0, where all logs
-   * match. So a heartbeat that overtakes entries is never refused for coming early.
+   * The `prevLogIndex` for heartbeats: the match index, or 0 if that has been compacted. The logs always match there,
+   * so a heartbeat that overtakes entries is never rejected as out of order.
    */
   get heartbeatIndex(): number {
     return this.log.term(this.matchIndex) < 0 ? 0 : this.matchIndex;
   }
 
   /**
-   * Whether a request that is sent now arrives soon, although others are unanswered. If not,
-   * heartbeats have to be sent beside the entries.
+   * True if so little data is in flight that a new request will arrive promptly. Otherwise, heartbeats must be sent
+   * separately from entries.
    */
   get isPrompt(): boolean {
     return this.inflightBytes <= maxPromptBytes;
   }
 
-  /** A heartbeat is due: what was paused may try again. */
+  /** Unpauses replication. Called when a heartbeat is due. */
   resume(): void {
     this.#paused = false;
   }
 
   /**
-   * Whether a refusal of this request will prove that the follower has lost what it had acknowledged.
-   * Only that of a heartbeat can: other requests may also be refused because of their entries.
+   * Returns true if a rejection of this request would prove that the follower lost acknowledged entries. Only
+   * heartbeats qualify, because other requests can also be rejected for their entries.
    */
   refusalProvesLoss(prevLogIndex: number, isHeartbeat: boolean): boolean {
     return isHeartbeat && prevLogIndex > 0 && prevLogIndex <= this.matchIndex;
   }
 
-  /** A request was sent. */
+  /** Records a sent request. */
   sent(context: AppendContext): void {
     this.sequence = context.sequence;
     if (!context.mayOvertake) {
@@ -176,7 +176,7 @@ export class Progress {
     else if (this.state === "replicate") this.nextIndex = context.lastIndex + 1;
   }
 
-  /** The follower answered, whatever its answer was. */
+  /** Records a reply, whether it is a success or a rejection. */
   answered(context: AppendContext, now: number): void {
     this.lastAckAt = now;
     this.ackedSentAt = Math.max(this.ackedSentAt, context.sentAt);
@@ -185,8 +185,8 @@ export class Progress {
   }
 
   /**
-   * Notes whether the follower votes. Returns false for a reply that must be dropped, because the
-   * follower gave it before it lost its data.
+   * Updates the follower's joining state from a reply. Returns false if the reply predates the follower's data loss and
+   * must be ignored.
    */
   noteVotingRight(context: AppendContext, reply: AppendEntriesReply): boolean {
     const nonce = reply.joining ?? 0;
@@ -202,7 +202,7 @@ export class Progress {
     return true;
   }
 
-  /** True until the leader has logged the entry that this follower needs before it may vote again. */
+  /** True until the leader has appended the entry that is required to admit this follower. */
   get awaitsNewEntry(): boolean {
     return this.joining > 0 && this.#admitAt > this.log.lastIndex;
   }
@@ -225,13 +225,13 @@ export class Progress {
     }
   }
 
-  /** The follower's log does not match at `context.prevLogIndex`; `hint` is its UpdateNextIndex. */
+  /** Handles a log mismatch at `context.prevLogIndex`. `hint` is the reply's UpdateNextIndex. */
   refused(context: AppendContext, hint: number): void {
-    // A late refusal: the request was abandoned, or the follower has acknowledged its entries since.
+    // Stale rejection: the request was abandoned, or its entries have since been acknowledged.
     if (context.sequence <= this.#abandoned || context.lastIndex <= this.matchIndex) return;
     if (this.state === "replicate") this.becomeProbe();
     else if (this.state !== "probe" || !this.#isProbe(context)) return;
-    // The request overtook the one before it, and would succeed by now: it is sent again later.
+    // The request overtook its predecessor and would succeed now. Retry at the next heartbeat.
     if (context.prevLogIndex <= this.matchIndex) this.#paused = true;
     const next = hint >= 1 ? Math.min(hint, context.prevLogIndex) : context.prevLogIndex;
     this.nextIndex = Math.max(this.matchIndex + 1, next);
@@ -239,8 +239,8 @@ export class Progress {
   }
 
   /**
-   * No reply came, so later requests may be lost, too. Returns false for a heartbeat that may overtake
-   * entries, and for an abandoned request: they change nothing.
+   * Handles a request that got no reply, which suggests that later requests were lost too. Returns false, with no
+   * effect, for out-of-band heartbeats and abandoned requests.
    */
   failed(context: AppendContext): boolean {
     if (context.mayOvertake || context.sequence <= this.#abandoned) return false;
@@ -252,7 +252,7 @@ export class Progress {
     return true;
   }
 
-  /** @param installed whether the follower has the snapshot up to `index` now. */
+  /** @param installed true if the follower installed the snapshot at `index`. */
   snapshotEnded(index: number, installed: boolean): void {
     if (installed) this.matchIndex = Math.max(this.matchIndex, index);
     else this.#paused = true;
@@ -275,20 +275,20 @@ export class Progress {
   }
 
   /**
-   * Whether the follower had acknowledged `prevLogIndex` when the request was sent, and has not lost
-   * its data since.
+   * Returns true if the follower had acknowledged `prevLogIndex` when the request was sent, and no data loss has been
+   * recorded since.
    */
   #wasAcknowledged({ provesLoss, prevLogIndex, sequence }: AppendContext): boolean {
     return provesLoss && prevLogIndex <= this.matchIndex && sequence > this.#sentBeforeLoss;
   }
 
-  /** The follower has lost its data. It may have acknowledged any entry that the leader has now. */
+  /** Resets progress after the follower lost its data. It may have acknowledged any entry now in the log. */
   #startAgain(joining: number): void {
     this.joining = joining;
     this.#admitAt = this.log.lastIndex + 1;
     this.#sentBeforeLoss = this.sequence;
     this.matchIndex = 0;
-    // Also in `probe`: the reply to the probe that is out will be dropped.
+    // Needed even in `probe`, because the reply to the in-flight probe will be ignored.
     this.becomeProbe();
   }
 

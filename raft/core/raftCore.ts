@@ -25,29 +25,29 @@ import type {
   TimeoutNow,
 } from "./types.js";
 
-/** `VoteState` of the C++ project, which is on the wire. */
+/** The wire values of `VoteState` in the C++ project. */
 const voteState = { refused: 1, expired: 2, granted: 3 } as const;
-/** How often a node repeats a pre-vote because others may not have noticed yet that the leader is gone. */
+/** Maximum number of fast pre-vote retries, in case peers have not detected the leader's failure yet. */
 const maxQuickPreVotes = 8;
 /** A disk that has made no progress for this long is hung, not just slow. */
 const hungDiskMs = 2 * maxSyncMs;
-/** A leader's disk must lag by this many commit latencies before another node is worth an election. */
+/** A leader steps down if its disk lags by this many commit latencies; less does not justify an election. */
 const maxLagInCommits = 10;
 /** The election back-off doubles at most this many times. */
 const maxBackoffDoublings = 3;
-/** `UpdateNextIndex` in a reply that refuses a stale term, as C++ nodes send it. */
+/** The `UpdateNextIndex` value with which C++ nodes reject a stale term. */
 const staleTermHint = -100;
 
 /**
- * Raft as a pure state machine, like etcd's. Time, randomness, messages and the progress of the disk
- * go in; `ready` returns everything that has to be done. The core has no clock, no I/O and no promise,
- * so the same inputs always give the same outputs.
+ * Raft as a deterministic state machine, in the style of etcd-io/raft. Time, randomness, messages and disk completions
+ * are inputs; `ready` returns the resulting work. The core has no clock, I/O or promises, so the same inputs always
+ * produce the same outputs.
  *
- *                election timeout         majority says yes        majority votes
+ *                election timeout          pre-vote won            election won
  *     follower ------------------> pre-candidate ---------> candidate ---------> leader
  *        ^ <-------------------------------+                    |                  |
  *        +------------------------------------------------------+------------------+
- *            a newer term, a leader of this term, or no majority answers
+ *            higher term, leader found in the current term, or quorum lost
  */
 export class RaftCore {
   readonly id: number;
@@ -60,21 +60,21 @@ export class RaftCore {
   #currentRole: RaftRole = "follower";
   #leaderId = -1;
   #leader: Leader | null = null;
-  /** Not null while this node is a pre-candidate. */
+  /** Non-null while this node is a pre-candidate. */
   #preVote: Campaign | null = null;
   /**
    * This node's candidacy in the current term. It outlives the election timeout, because a voter with a slow disk
    * responds late: votes count until the term changes or has a leader.
    */
   #election: Campaign | null = null;
-  /** Not null while this node does not vote. */
+  /** Non-null while this node is joining and cannot vote. */
   #joining: Joining | null = null;
   #electionAt = 0;
-  /** When a leader was last heard; for a while after that this node refuses its vote. */
+  /** Time of the last message from a leader. Votes are withheld for an election timeout after it. */
   #leaderHeardAt = -Infinity;
-  /** How many more pre-votes follow each other quickly, because there is no leader to wait for. */
+  /** Remaining fast pre-vote retries, used when there is probably no leader to wait for. */
   #quickPreVotesLeft = 0;
-  /** What `memberKnows` was told. */
+  /** The highest cluster version that each member supports. */
   readonly #knownVersions = new Map<number, number>();
   #outbox = new Outbox();
   #hardStateDirty = false;
@@ -82,13 +82,13 @@ export class RaftCore {
   #reportedCommit: number;
   #lastSaveId = 0;
   #durableSaveId = 0;
-  /** The last save that holds a changed hard state, and when it began. */
+  /** The id and start time of the last save that included a hard state change. */
   #hardStateSaveId = 0;
   #hardStateSaveAt = 0;
   #steppedDown: SoftState["steppedDown"];
-  /** When the disk last completed a step, or got something to do again. */
+  /** When the disk last made progress, or last received work after being idle. */
   #diskMovedAt: number;
-  /** When this leader's disk last had everything that is committed. */
+  /** The last time at which the leader's durable index had reached the commit index. */
   #diskKeptPaceAt = -Infinity;
   #diskIsLow = false;
 
@@ -105,11 +105,11 @@ export class RaftCore {
     this.#reported = this.#softState();
     this.#reportedCommit = this.log.commitIndex;
     if (this.#currentTerm > 0) this.#peerPolicy.leaderSeen(-1, this.#currentTerm);
-    // An answer that this node gave before its restart may still uphold a leader's lease.
+    // A reply sent before the restart may still be backing a leader's lease.
     if (options.readMode === "lease" && this.#currentTerm > 0) this.#leaderHeardAt = now;
     this.#resetElectionTimer();
     const isAlone = this.#mayCampaign && this.#otherVoters.length === 0;
-    // A log that a leader is sending may begin with a time in which this node was alone.
+    // A partially replicated log may end at a point where this node was the only voter.
     const isNew = this.#currentTerm === 0 && this.log.lastIndex === 0;
     if (start.hardState.joining === true && !(isAlone && isNew)) this.#joining = this.#newJoining();
     else if (isAlone) this.#electionAt = now;
@@ -128,60 +128,60 @@ export class RaftCore {
     return this.#leaderId;
   }
 
-  /** What a leader knows of its followers; empty if this node does not lead. */
+  /** Returns the status of each follower, or an empty array if this node is not the leader. */
   followers(): FollowerStatus[] {
     return this.#leader?.status() ?? [];
   }
 
-  /** True while this node neither votes nor counts for a majority: see `Joining`. */
+  /** True while this node neither votes nor counts toward a quorum. See `Joining`. */
   get isJoining(): boolean {
     return this.#joining !== null;
   }
 
   /**
-   * Makes this node a voter when it comes back in `AppendEntries.admits`. A C++ leader can't send it, so
-   * `appendFromCppLeader` adds it. Undefined while that would be unsafe: see `Joining`.
+   * The nonce that admits this node when it is echoed in `AppendEntries.admits`. A C++ leader cannot send it, so
+   * `appendFromCppLeader` injects it. Undefined while admission would be unsafe. See `Joining`.
    */
   get admissionNonce(): number | undefined {
     const joining = this.#joining;
     return joining?.unheard(this.#otherVoters).length === 0 ? joining.nonce : undefined;
   }
 
-  // --- time
+  // --- Time
 
-  /** When `tick` must be called at the latest, in ms. */
+  /** The latest time by which `tick` must be called, in ms. */
   get nextDeadline(): number {
     if (this.#joining !== null) return this.#joining.askAt;
     return this.#leader === null ? this.#electionAt : this.#leader.nextDeadline;
   }
 
-  /** Sets the time, in ms of a monotonic clock. Called before any other input of the same moment. */
+  /** Advances the monotonic clock (in ms) and fires due timeouts. Call it before any other input. */
   tick(now: number): void {
     this.advance(now);
     if (this.#leader !== null) this.#tickLeader(this.#leader);
     else if (this.#joining !== null) this.#askOthers(this.#joining);
     else if (this.#now < this.#electionAt) return;
-    // All requests for votes wait for the disk, and this node's vote may make a leader once it is there.
+    // Do not time out while the vote is being persisted: it may still elect a leader.
     else if (this.#isSavingVote) this.#resetElectionTimer();
     else if (this.#mayCampaign) this.#startPreVote();
     else {
-      // A learner can't do anything about it, but its clients must know.
+      // A learner cannot campaign, but it must stop reporting a stale leader to its clients.
       this.#leaderId = -1;
       this.#resetElectionTimer();
     }
   }
 
   /**
-   * Sets the time as `tick` does, but no timeout expires: messages that would have prevented it may
-   * wait to be read.
+   * Advances the clock like `tick`, but without firing timeouts, because messages that would reset them may still be
+   * queued.
    */
   advance(now: number): void {
     this.#now = Math.max(this.#now, now);
   }
 
-  // --- requests of the application
+  // --- Application requests
 
-  /** Appends commands to the log, if this node leads. A later leader may remove them again. */
+  /** Appends commands to the log if this node is the leader. A later leader may still overwrite them. */
   propose(commands: readonly Uint8Array[]): ProposeResult {
     if (this.#leader === null) return { outcome: "notLeader" };
     const result = this.#leader.propose(commands);
@@ -190,17 +190,17 @@ export class RaftCore {
   }
 
   /**
-   * Asks for a linearizable read (thesis §6.4). Returns the round that a `ReadState` will name, or 0 if
-   * this node does not lead.
+   * Requests a linearizable read (thesis §6.4). Returns the round that a later `ReadState` will confirm, or 0 if this
+   * node is not the leader.
    */
   requestRead(): number {
     return this.#leader?.joinRead() ?? 0;
   }
 
   /**
-   * A linearizable read without messages (thesis §6.4.1), or null if this node holds no lease at `now`.
-   * What was read counts only if `leaseHolds` is true afterwards: the process may have stood still
-   * in between, while others elected a leader.
+   * Starts a lease-based linearizable read (thesis §6.4.1), or returns null if there is no lease at `now`. The result
+   * is valid only if `leaseHolds` is still true afterwards, because the process may have been paused while a new leader
+   * was elected.
    */
   leaseRead(now: number): LeaseRead | null {
     const read = { index: this.log.commitIndex, term: this.#currentTerm };
@@ -212,8 +212,8 @@ export class RaftCore {
   }
 
   /**
-   * Hands leadership to `target`; -1 stands for the follower that suits best. Returns false if this node
-   * does not lead, or nobody can take over.
+   * Transfers leadership to `target`, or to the most suitable follower if it is -1. Returns false if this node is not
+   * the leader or there is no eligible target.
    */
   transferLeadership(target: number): boolean {
     if (this.#leader === null) return false;
@@ -229,23 +229,23 @@ export class RaftCore {
   }
 
   /**
-   * Tells whether this node's disk is nearly full. A leader refuses commands then, and hands over
-   * leadership as soon as a follower with room on its disk is known; meanwhile it goes on replicating
-   * and reading. The node still campaigns, because where all disks are nearly full, one has to lead.
+   * Reports whether the local disk is nearly full. If so, a leader rejects proposals and transfers leadership as soon
+   * as a follower has enough space, while continuing to replicate and serve reads. The node still campaigns, because
+   * the cluster needs a leader even if all disks are nearly full.
    */
   setDiskIsLow(diskIsLow: boolean): void {
     this.#diskIsLow = diskIsLow;
     this.#leader?.setDiskIsLow(diskIsLow);
   }
 
-  /** The committed version of the cluster: it holds for the entries after `log.commitIndex`. */
+  /** The committed cluster version, which applies to the entries after `log.commitIndex`. */
   get clusterVersion(): number {
     return this.log.versions.at(this.log.commitIndex).version;
   }
 
   /**
-   * The program of another member knows the versions of the cluster up to this one. The newest report
-   * counts, because the program may have been replaced by an older one.
+   * Records the highest cluster version that a member supports. The latest report wins, because the member may have
+   * been downgraded.
    */
   memberKnows(member: number, version: number): void {
     this.#knownVersions.set(member, version);
@@ -253,16 +253,16 @@ export class RaftCore {
   }
 
   /**
-   * Logs the next members of the cluster (Raft §6). If the voters differ, the change is joint, and completes
-   * itself: see `beginChange`. Returns the index of the log entry, or why the members can't change now.
+   * Proposes a membership change (Raft §6). If the voters differ, it uses joint consensus and completes automatically
+   * (see `beginChange`). Returns the index of the log entry, or an error message.
    */
   changeMembers(next: Members): number | string {
     return this.#leader?.changeMembers(next, this.#now) ?? this.#doesNotLead;
   }
 
   /**
-   * Raises the version of the cluster although a member that is gone has not shown that it knows the new
-   * one. Without this call the leader waits for that member. Returns null, or why this is impossible.
+   * Forces a cluster version upgrade without waiting for unreachable members to report support for it. Returns null on
+   * success, or an error message.
    */
   raiseClusterVersion(): string | null {
     if (this.#leader === null) return this.#doesNotLead;
@@ -271,15 +271,15 @@ export class RaftCore {
 
   get #doesNotLead(): string {
     const leader = this.#leaderId;
-    return `this node does not lead${leader === -1 ? "" : `, but node ${leader} does`}`;
+    return `this node is not the leader${leader === -1 ? "" : ` (the leader is node ${leader})`}`;
   }
 
-  /** Drops the entries up to `through`: a durable snapshot covers them. */
+  /** Discards the entries up to `through`, which a durable snapshot must cover. */
   compact(through: number): void {
     this.log.compact(through);
   }
 
-  // --- requests of other nodes
+  // --- Peer requests
 
   appendEntries(request: AppendEntries, replyTo: number): void {
     if (!this.#acceptLeader(request.term, request.from)) {
@@ -290,7 +290,7 @@ export class RaftCore {
     const result = appendToLog(this.log, request);
     this.#noteVotingRight(request, result.success);
     const reply = this.#appendReply(result.success, result.updateNextIndex);
-    // A reply that reveals nothing unsaved may leave at once: a read may wait for it.
+    // A reply that reveals no unpersisted state is sent immediately, because a read may be waiting for it.
     const unsaved = this.#hardStateUnsaved || result.matchIndex > this.log.durableIndex;
     this.#outbox.reply(replyTo, reply, unsaved);
   }
@@ -308,7 +308,7 @@ export class RaftCore {
     this.#outbox.reply(replyTo, reply, this.#hardStateUnsaved);
   }
 
-  /** A leader sent a chunk of a snapshot with this version. Returns false if its term is stale. */
+  /** Handles a snapshot chunk with the given cluster version. Returns false if the sender's term is stale. */
   snapshotChunk(term: number, from: number, version = firstVersion): boolean {
     if (!this.#acceptLeader(term, from)) return false;
     this.log.versions.mustKnow(version);
@@ -316,13 +316,13 @@ export class RaftCore {
   }
 
   /**
-   * A snapshot was received completely, and is on disk. Returns whether it replaces the log. It does
-   * not if this node has all its entries already, or if the sender's term is stale.
+   * Called when a complete snapshot has been received and persisted. Returns true if it replaces the log, or false if
+   * this node already has all of its entries or the sender's term is stale.
    */
   snapshotReceived(term: number, from: number, meta: SnapshotMeta): boolean {
     if (!this.#acceptLeader(term, from) || meta.index <= this.log.commitIndex) return false;
     if (this.log.term(meta.index) === meta.term) {
-      // The log holds the same entries (Raft §7): the snapshot only shows that they are committed.
+      // The log already contains these entries (Raft §7), so only advance the commit index.
       this.log.commitTo(meta.index);
       return false;
     }
@@ -331,7 +331,7 @@ export class RaftCore {
     return true;
   }
 
-  /** Answers a chunk of a snapshot once everything that the answer reveals is on disk. */
+  /** Queues the reply to a snapshot chunk, to be sent once all pending state is durable. */
   answerSnapshotChunk(accepted: boolean, nextOffset: number, replyTo: number): void {
     const reply = { type: "InstallSnapshotReply", term: this.#currentTerm } as const;
     this.#outbox.reply(replyTo, { ...reply, accepted, nextOffset }, true);
@@ -348,7 +348,7 @@ export class RaftCore {
     );
   }
 
-  // --- replies of other nodes
+  // --- Peer replies
 
   appendEntriesReplied(from: number, context: AppendContext, reply: AppendEntriesReply): void {
     if (this.#stepDownIfNewer(reply.term) || this.#leader === null) return;
@@ -358,7 +358,7 @@ export class RaftCore {
     this.#advanceLeader(this.#leader);
   }
 
-  /** An AppendEntries got no answer. */
+  /** Called when an AppendEntries request fails or times out. */
   appendEntriesFailed(to: number, context: AppendContext): void {
     this.#leader?.failed(to, context);
   }
@@ -376,13 +376,13 @@ export class RaftCore {
     this.#decideCampaign(campaign);
   }
 
-  /** A follower answered a chunk of the snapshot that it is being sent. */
+  /** Called when a follower responds to a snapshot chunk. */
   snapshotProgressed(from: number, term: number, replyTerm: number): void {
     if (this.#stepDownIfNewer(replyTerm) || term !== this.#currentTerm) return;
     this.#leader?.heardFrom(from, this.#now);
   }
 
-  /** The transfer that `Ready.snapshots` asked for has ended. */
+  /** Called when a transfer requested in `Ready.snapshots` has ended. */
   snapshotSent(to: number, term: number, meta: SnapshotMeta, installed: boolean): void {
     if (term !== this.#currentTerm || this.#leader === null) return;
     this.#leader.snapshotSent(to, meta, installed, this.#now);
@@ -390,12 +390,11 @@ export class RaftCore {
   }
 
   /**
-   * The process of node `peer` has ended: it refuses connections. If that node was the leader, this
-   * node asks for pre-votes soon and does not wait for its election timeout. That disturbs nobody, as a
-   * majority has to agree that the leader is gone. Nodes that notice it later refuse at first, so the
-   * question is repeated a few times.
+   * Called when the process of `peer` has exited (connection refused). If it was the leader, this node starts a
+   * pre-vote without waiting for its election timeout. This is not disruptive, because a quorum must agree that the
+   * leader is down. Peers that have not noticed yet reject the pre-vote, so it is retried a few times.
    *
-   * With lease reads this node waits: a process that no longer listens may still serve reads.
+   * Disabled with lease reads, because a process that has stopped listening may still be serving reads.
    */
   peerDown(peer: number): void {
     this.#peerPolicy.peerDown(peer);
@@ -407,21 +406,22 @@ export class RaftCore {
   }
 
   /**
-   * This process has just started. If all nodes were down, waiting for an election timeout would be of
-   * no use, so this node asks for pre-votes soon. If there is a leader, they are refused.
+   * Called at startup. Starts a pre-vote early, so that a full cluster restart does not have to wait for an election
+   * timeout. If there is a leader, the pre-vote is rejected.
    */
   restarted(): void {
     if (this.#joining !== null || this.#options.readMode === "lease") return;
     if (this.#peerPolicy.preVotesAtStart && this.#currentTerm > 0) this.#preVoteSoon();
   }
 
-  // --- the disk
+  // --- Storage
 
-  /** The save `saveId` and all earlier ones are durable. */
+  /** Called when save `saveId` and all earlier saves are durable. */
   persisted(saveId: number): void {
     invariant(
       saveId > this.#durableSaveId && saveId <= this.#lastSaveId,
-      () => `save ${saveId} reported after ${this.#durableSaveId} of ${this.#lastSaveId}`,
+      () =>
+        `save ${saveId} completed out of order (durable: ${this.#durableSaveId}, last issued: ${this.#lastSaveId})`,
     );
     const wasSavingVote = this.#isSavingVote;
     this.#durableSaveId = saveId;
@@ -431,14 +431,14 @@ export class RaftCore {
     if (this.#leader !== null) this.#advanceLeader(this.#leader);
   }
 
-  /** The disk has completed a step, perhaps in the middle of a long save. */
+  /** Called when the disk makes progress, possibly in the middle of a long save. */
   diskMoved(now: number): void {
     this.#diskMovedAt = now;
   }
 
-  // --- output
+  // --- Output
 
-  /** Whether `ready` would return something. */
+  /** Returns true if `ready` would return work. */
   hasReady(): boolean {
     return (
       !this.#outbox.isEmpty ||
@@ -450,7 +450,7 @@ export class RaftCore {
     );
   }
 
-  /** Everything that has to be done since the last call, or null. The driver must do all of it. */
+  /** Returns the work accumulated since the last call, or null. The driver must process all of it. */
   ready(): Ready | null {
     if (!this.hasReady()) return null;
     this.#leader?.replicate(this.#outbox, this.#now);
@@ -486,37 +486,37 @@ export class RaftCore {
     };
   }
 
-  // --- the members of the cluster
+  // --- Membership
 
   get #configuration(): Configuration {
     return this.log.configurations.newest.value;
   }
 
-  /** All other nodes whose votes may be needed. */
+  /** All other voters, including the outgoing voters of a joint configuration. */
   get #otherVoters(): readonly number[] {
     return this.#configuration.decidingWithout(this.id);
   }
 
   /**
-   * A learner never campaigns. It answers requests for its vote, because a change that makes it a voter may
-   * not have reached it yet: the candidate knows whose votes count.
+   * A learner never campaigns. It still responds to vote requests, because it may not have received its promotion yet;
+   * the candidate decides whose votes count.
    */
   get #mayCampaign(): boolean {
     return this.#configuration.decides(this.id);
   }
 
-  // --- roles
+  // --- Role transitions
 
   #tickLeader(leader: Leader): void {
-    if (this.#diskStalls(leader)) this.#stepDown("its disk stalls");
-    else if (!leader.tick(this.#now)) this.#stepDown("no quorum answers");
+    if (this.#diskStalls(leader)) this.#stepDown("disk stalled");
+    else if (!leader.tick(this.#now)) this.#stepDown("quorum lost");
     else if (leader.handOverIfDiskIsLow(this.#now)) this.#advanceLeader(leader);
   }
 
   /**
-   * Whether another node should lead, because this one's disk does nothing. That is clear when the others commit
-   * entries without it, and much faster. Otherwise all disks may be slow, or this node be alone. But a disk that hangs
-   * for good gives no snapshot to a follower that needs one, and another leader may have it.
+   * Returns true if the leader should step down because its disk has stalled. That is the case if the followers commit
+   * much faster without it; otherwise, all disks may be equally slow. A hung disk always qualifies, because the leader
+   * could not send snapshots to followers that need them.
    */
   #diskStalls(leader: Leader): boolean {
     if (this.log.commitIndex <= this.log.durableIndex) this.#diskKeptPaceAt = this.#now;
@@ -535,7 +535,10 @@ export class RaftCore {
   }
 
   #becomeFollower(term: number, leaderId: number): void {
-    invariant(term >= this.#currentTerm, () => `term ${this.#currentTerm} -> ${term}`);
+    invariant(
+      term >= this.#currentTerm,
+      () => `term must not decrease: ${this.#currentTerm} -> ${term}`,
+    );
     if (term > this.#currentTerm || leaderId !== -1) this.#election = null;
     if (term > this.#currentTerm) {
       this.#currentTerm = term;
@@ -552,7 +555,7 @@ export class RaftCore {
     if (!wasFollower) this.#resetElectionTimer();
   }
 
-  /** Thesis §9.6: before an election, which raises the term, the node asks whether it could win. */
+  /** PreVote (thesis §9.6): checks that the node could win an election before it increments its term. */
   #startPreVote(): void {
     this.#becomeFollower(this.#currentTerm, -1);
     this.#currentRole = "pre-candidate";
@@ -590,14 +593,14 @@ export class RaftCore {
       this.#outbox.requestsAfterPersist.push({ to: peer, request });
   }
 
-  /** Whether this node has voted, perhaps for itself, and its vote is not on disk yet. */
+  /** True if this node has cast a vote, possibly for itself, that is not durable yet. */
   get #isSavingVote(): boolean {
     return this.#leader === null && this.#votedFor !== -1 && this.#hardStateUnsaved;
   }
 
   /**
-   * A candidate's own vote counts once it is on disk, like any other vote. Only now can it ask the others, or a voter
-   * answer the candidate, so the timeout begins now.
+   * Like any other vote, a candidate's own vote counts once it is durable. Vote requests and replies are held until
+   * then, so the election timer restarts here.
    */
   #voteSaved(): void {
     this.#resetElectionTimer();
@@ -609,8 +612,9 @@ export class RaftCore {
   }
 
   /**
-   * The extra time that the other voters get to save their votes. It is a multiple of what this node's vote took, so it
-   * is negligible on healthy disks. It doubles with each term that adds nothing to the log, so a leader resets it.
+   * Extra election timeout that lets other voters persist their votes. It is a multiple of the local save latency, so
+   * it is negligible on healthy disks. It doubles with each term that appends no entry, so a successful election resets
+   * it.
    */
   #backoffMs(): number {
     const doublings = Math.min(this.#currentTerm - this.log.lastTerm, maxBackoffDoublings);
@@ -644,7 +648,7 @@ export class RaftCore {
     this.#leader.setDiskIsLow(this.#diskIsLow);
   }
 
-  /** Does what a reply or a save has made possible: commits, confirms reads, hands over. */
+  /** After a reply or a save: advances the commit index, confirms reads and continues a transfer. */
   #advanceLeader(leader: Leader): void {
     const before = this.log.commitIndex;
     const index = leader.commitCandidate();
@@ -662,11 +666,11 @@ export class RaftCore {
     }
   }
 
-  // --- joining
+  // --- Joining
 
-  /** Another node has the log of this cluster. Returns whether this node has kept the cluster from beginning anew. */
+  /** Called when a peer holds this cluster's log. Returns true if this prevented a new cluster from bootstrapping. */
   clusterIsOld(): boolean {
-    // The other nodes without data ask for this node's term, and so they learn it, too.
+    // Other empty nodes query this node's term, so term 1 tells them that the cluster exists.
     return this.#joining !== null && this.#stepDownIfNewer(1);
   }
 
@@ -690,13 +694,13 @@ export class RaftCore {
     if (isNew) this.#becomeVoter(-1);
   }
 
-  /** Obeys a leader that says that this node may vote again, or has lost entries: see `Joining`. */
+  /** Handles `AppendEntries.admits`, which admits this node or reports lost entries. See `Joining`. */
   #noteVotingRight({ admits, from }: AppendEntries, success: boolean): void {
     const joining = this.#joining;
     if (joining === null) {
       if (admits === lostEntries) this.#loseVote();
     } else if (success && admits === joining.nonce) {
-      // This node may have voted in this term and forgotten it, so it votes for no other than the leader.
+      // This node may have lost a vote that it cast in this term, so record a vote for the leader.
       this.#becomeVoter(this.#votedFor === -1 ? from : this.#votedFor);
     }
   }
@@ -713,15 +717,15 @@ export class RaftCore {
     this.#resetElectionTimer();
   }
 
-  // --- terms and votes
+  // --- Terms and votes
 
   /**
-   * The leader of `term` sent a message. Returns false if the term is stale: then nothing changes, and
-   * the election timer goes on.
+   * Handles a message from the leader of `term`. Returns false if the term is stale, in which case neither the state
+   * nor the election timer changes.
    */
   #acceptLeader(term: number, from: number): boolean {
     if (term < this.#currentTerm) return false;
-    // A second leader in one term must be another process that runs under this node's id.
+    // A second leader in the same term can only be another process running with this node's id.
     if (term === this.#currentTerm && this.#leader !== null) return false;
     this.#becomeFollower(term, from);
     this.#peerPolicy.leaderSeen(from, term);
@@ -738,8 +742,8 @@ export class RaftCore {
   }
 
   /**
-   * Thesis §4.2.3: a node that hears from a leader helps nobody to replace this leader. That holds even
-   * after it has learned of a newer term, because the leader may rely on it for a lease.
+   * Leader stickiness (thesis §4.2.3): a node that recently heard from a leader grants no votes. This holds even after
+   * it sees a higher term, because the leader's lease may depend on it.
    */
   get #hasLiveLeader(): boolean {
     if (this.#leader !== null) return true;
@@ -756,8 +760,8 @@ export class RaftCore {
   }
 
   /**
-   * If two nodes ask for pre-votes at once, both may win them, vote for themselves and split the vote.
-   * So the node with the older log gives up; of two equal logs, the node with the lower id does.
+   * Two simultaneous pre-candidates could both win and then split the real vote. The one with the less up-to-date log
+   * therefore yields; if the logs are equal, the one with the lower id yields.
    */
   #giveWayTo({ from, lastLogIndex, lastLogTerm }: RequestVote): void {
     const equal = lastLogIndex === this.log.lastIndex && lastLogTerm === this.log.lastTerm;
@@ -797,7 +801,7 @@ export class RaftCore {
     };
   }
 
-  /** Raft §5.2: each timeout is random, so that votes are rarely split, and not again and again. */
+  /** Raft §5.2: randomized timeouts keep split votes rare and resolve them quickly. */
   #resetElectionTimer(): void {
     const { minElectionTimeoutMs, maxElectionTimeoutMs, random } = this.#options;
     const spread = maxElectionTimeoutMs - minElectionTimeoutMs;
@@ -809,14 +813,14 @@ export class RaftCore {
     this.#hurry(0);
   }
 
-  /** Asks for the next pre-vote soon, at a random time, so that two nodes don't ask at once. */
+  /** Schedules an early pre-vote, with jitter so that nodes do not campaign simultaneously. */
   #hurry(waitMs: number): void {
     if (waitMs > 0) this.#quickPreVotesLeft--;
     const next = this.#now + waitMs + this.#options.random() * this.#options.heartbeatMs;
     this.#electionAt = Math.min(this.#electionAt, next);
   }
 
-  // --- bookkeeping
+  // --- Bookkeeping
 
   get #hardStateUnsaved(): boolean {
     return this.#hardStateDirty || this.#hardStateSaveId > this.#durableSaveId;

@@ -6,7 +6,7 @@ import { decodeMembers } from "./members.js";
 import { PackedEntries } from "./packedEntries.js";
 import type { LogEntry, SnapshotMeta } from "./types.js";
 
-/** Estimated bytes of an entry on the wire and on disk, without its command. */
+/** Estimated per-entry overhead on the wire and on disk, in bytes. */
 export const entryOverheadBytes = 16;
 
 export function entryBytes(entry: LogEntry): number {
@@ -22,26 +22,26 @@ const noSlice: Slice = { from: 0, entries: [] };
 
 interface PendingSave {
   readonly id: number;
-  /** The last entry that this save makes durable; lowered if that entry is removed meanwhile. */
+  /** The last index that this save makes durable. Lowered if the log is truncated in the meantime. */
   lastIndex: number;
   readonly bytes: number;
 }
 
 /**
- * The log in memory, which begins after the compacted entries, and how far it is saved and committed.
+ * The in-memory log after the compaction point, with its durable and commit indexes.
  *
  *     compacted | packed entries | recent entries           |
  *               | first ........... commit ........ last    |
  *               |         durable <= saving <= last         |
  *
- * Invariants: `first - 1 <= commitIndex <= lastIndex`. Entries up to `commitIndex` never change, and
- * only these are packed. That happens with the next commit, when they have usually been applied.
+ * Invariants: `first - 1 <= commitIndex <= lastIndex`. Only committed entries, which are immutable, are packed. Packing
+ * is deferred until the next commit, by which time they have usually been applied.
  */
 export class RaftLog {
   readonly versions: ClusterVersions;
-  /** The members, as the log names them. Each record counts as soon as it is in the log (Raft §6). */
+  /** The configurations in the log. Each takes effect as soon as it is appended (Raft §6). */
   readonly configurations: LoggedValue<Configuration>;
-  /** Counts until the log or a snapshot names the members. */
+  /** Used until the log or a snapshot contains a member list. */
   readonly #firstConfiguration: Configuration;
   readonly #packed: PackedEntries;
   #recent: LogEntry[];
@@ -51,13 +51,13 @@ export class RaftLog {
   #durable: number;
   #saving: number;
   #saves: PendingSave[] = [];
-  /** Bytes of all entries in `#saves`. */
+  /** Total size of the entries in `#saves`. */
   #savingBytes = 0;
   #commit: number;
   #lastSlice = noSlice;
 
   /**
-   * @param configuration counts until the log names the members.
+   * @param configuration used until the log contains a membership entry.
    * @param knownVersion see `CoreOptions`.
    */
   constructor(
@@ -81,10 +81,10 @@ export class RaftLog {
     this.#packed = new PackedEntries(this.#first);
     invariant(
       this.#first <= snapshot.index + 1 && this.lastIndex >= snapshot.index,
-      () => `log ${this.#first}..${this.lastIndex} leaves a gap to snapshot ${snapshot.index}`,
+      () => `gap between log ${this.#first}..${this.lastIndex} and snapshot ${snapshot.index}`,
     );
-    // If the log begins before the snapshot, the term before its first entry is unknown. So that entry is
-    // dropped: its term is the one before the next entry.
+    // If the log starts before the snapshot, the term preceding its first entry is unknown. Compact that entry, so that
+    // its term becomes `#termBefore`.
     if (this.#first <= snapshot.index && this.#first > 1) this.compact(this.#first);
   }
 
@@ -104,29 +104,29 @@ export class RaftLog {
     return this.#commit;
   }
 
-  /** Entries up to here are durable on this node's disk. */
+  /** The highest index that is durable on the local disk. */
   get durableIndex(): number {
     return this.#durable;
   }
 
-  /** Whether all entries up to `index` are committed, and durable on this node's disk. */
+  /** Returns true if all entries up to `index` are both committed and locally durable. */
   hasDurably(index: number): boolean {
     return index <= this.#commit && index <= this.#durable;
   }
 
-  /** The term of the entry at `index`, or -1 if it is compacted or does not exist. */
+  /** Returns the term of the entry at `index`, or -1 if it is compacted or does not exist. */
   term(index: number): number {
     if (index === this.#first - 1) return this.#termBefore;
     if (this.#packed.has(index)) return this.#packed.term(index);
     return this.#recent[index - this.#recentFrom]?.term ?? -1;
   }
 
-  /** Raft §5.4.1: whether a log with this last entry is at least as up-to-date as this log. */
+  /** Raft §5.4.1: returns true if a log with this last entry is at least as up-to-date as this log. */
   isUpToDate(lastIndex: number, lastTerm: number): boolean {
     return lastTerm > this.lastTerm || (lastTerm === this.lastTerm && lastIndex >= this.lastIndex);
   }
 
-  /** Describes a snapshot that includes the entries up to `index`; null if the log lacks that entry. */
+  /** Returns the metadata for a snapshot at `index`, or null if that entry is not in the log. */
   metaAt(index: number): SnapshotMeta | null {
     const term = this.term(index);
     if (term < 0) return null;
@@ -143,11 +143,14 @@ export class RaftLog {
   entry(index: number): LogEntry {
     if (this.#packed.has(index)) return this.#packed.entry(index);
     const entry = this.#recent[index - this.#recentFrom];
-    invariant(entry !== undefined, () => `no entry ${index} in ${this.#first}..${this.lastIndex}`);
+    invariant(
+      entry !== undefined,
+      () => `entry ${index} is out of range ${this.#first}..${this.lastIndex}`,
+    );
     return entry;
   }
 
-  /** `entryBytes` of the entry at `index`, which the log must hold. */
+  /** Returns `entryBytes` of the entry at `index`, which must be in the log. */
   bytesAt(index: number): number {
     const packed = this.#packed;
     if (packed.has(index)) return packed.commandBytes(index) + entryOverheadBytes;
@@ -155,8 +158,8 @@ export class RaftLog {
   }
 
   /**
-   * Entries from `from` on, within both limits, but at least one if there is one. If the same range is
-   * asked for again, for the next follower, the result is the same array.
+   * Returns entries starting at `from`, within both limits, but at least one if any exists. The last result is cached,
+   * so requests for the same range for other followers return the same array.
    */
   slice(from: number, maxEntries: number, maxBytes: number): readonly LogEntry[] {
     const end = this.#endOfSlice(from, maxEntries, maxBytes);
@@ -167,47 +170,50 @@ export class RaftLog {
     return entries;
   }
 
-  /** Adds entries at the end. */
   append(entries: readonly LogEntry[]): void {
     for (const entry of entries) {
       invariant(
         entry.index === this.lastIndex + 1 && entry.term >= this.lastTerm,
-        () => `entry ${entry.index}/${entry.term} after ${this.lastIndex}/${this.lastTerm}`,
+        () =>
+          `cannot append entry ${entry.index}/${entry.term} after ${this.lastIndex}/${this.lastTerm} (index/term)`,
       );
       if (entry.type !== undefined) this.#addTyped(entry);
       this.#recent.push(entry);
     }
   }
 
-  /** Removes the entries from `from` on, which conflict with a leader's (Raft §5.3). */
+  /** Removes the entries from `from` onward because they conflict with the leader's log (Raft §5.3). */
   truncate(from: number): void {
-    invariant(from > this.#commit, () => `truncation at ${from} below commit ${this.#commit}`);
+    invariant(
+      from > this.#commit,
+      () => `cannot truncate at ${from}: the commit index is ${this.#commit}`,
+    );
     this.#recent.length = from - this.#recentFrom;
     this.versions.truncate(from);
     this.configurations.truncate(from);
     this.#lastSlice = noSlice;
     this.#durable = Math.min(this.#durable, from - 1);
     this.#saving = Math.min(this.#saving, from - 1);
-    // Saves that are under way write the removed entries. They don't make the entries durable that
-    // will take their places, even if these are the same.
+    // In-flight saves contain the truncated entries. They must not mark the replacement entries as durable, even if
+    // those are identical.
     for (const save of this.#saves) save.lastIndex = Math.min(save.lastIndex, from - 1);
   }
 
   commitTo(index: number): void {
     invariant(
       index >= this.#commit && index <= this.lastIndex,
-      () => `commit ${this.#commit} -> ${index} with last ${this.lastIndex}`,
+      () => `commit index ${index} is out of range ${this.#commit}..${this.lastIndex}`,
     );
     this.#pack(Math.min(this.#commit, this.#saving));
     this.#commit = index;
   }
 
-  /** Whether there are entries that `takeUnsaved` has not returned yet. */
+  /** True if there are entries that `takeUnsaved` has not returned yet. */
   get hasUnsaved(): boolean {
     return this.#saving < this.lastIndex;
   }
 
-  /** The entries to be saved. `saved` must be called with the same id when they are durable. */
+  /** Returns the entries to persist. Call `saved` with the same id once they are durable. */
   takeUnsaved(id: number): readonly LogEntry[] {
     const unsaved = this.#range(this.#saving + 1, this.lastIndex + 1);
     this.#saving = this.lastIndex;
@@ -218,7 +224,7 @@ export class RaftLog {
     return unsaved;
   }
 
-  /** The saves up to `id` are durable. */
+  /** Called when all saves up to `id` are durable. */
   saved(id: number): void {
     while (this.#saves.length > 0 && this.#saves[0]!.id <= id) {
       const save = this.#saves.shift()!;
@@ -228,8 +234,8 @@ export class RaftLog {
   }
 
   /**
-   * The last entry that may be sent to followers. Later entries wait as long as the saves up to this one
-   * have more than `maxBytes` bytes.
+   * Returns the highest index that may be sent to followers. Later entries are held back while the pending local saves
+   * before them exceed `maxBytes`.
    */
   lastSendable(maxBytes: number): number {
     if (this.#savingBytes <= maxBytes) return this.lastIndex;
@@ -241,9 +247,12 @@ export class RaftLog {
     return this.lastIndex;
   }
 
-  /** Drops the entries up to `index`: a snapshot covers them. */
+  /** Discards the entries up to `index`, which a snapshot must cover. */
   compact(index: number): void {
-    invariant(index <= this.#commit, () => `compaction at ${index} above commit ${this.#commit}`);
+    invariant(
+      index <= this.#commit,
+      () => `cannot compact at ${index}: the commit index is ${this.#commit}`,
+    );
     if (index < this.#first) return;
     this.#termBefore = this.term(index);
     this.#recent = this.#recent.slice(Math.max(0, index + 1 - this.#recentFrom));
@@ -253,9 +262,12 @@ export class RaftLog {
     this.#lastSlice = noSlice;
   }
 
-  /** A snapshot replaces the whole log. */
+  /** Replaces the entire log with a snapshot. */
   restore(snapshot: SnapshotMeta): void {
-    invariant(snapshot.index > this.#commit, () => `snapshot ${snapshot.index} moves back`);
+    invariant(
+      snapshot.index > this.#commit,
+      () => `snapshot ${snapshot.index} is not ahead of the commit index`,
+    );
     this.versions.restore(snapshot);
     const configuration = this.#configurationIn(snapshot);
     this.configurations.restore(configuration.record.index, configuration);
@@ -274,7 +286,7 @@ export class RaftLog {
     return members === undefined ? this.#firstConfiguration : new Configuration(members);
   }
 
-  /** @throws UnknownVersionError for an entry that this program does not know. */
+  /** @throws UnknownVersionError if this binary does not support the entry. */
   #addTyped(entry: LogEntry): void {
     this.versions.add(entry);
     if (entry.type !== EntryType.members) return;

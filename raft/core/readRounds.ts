@@ -1,18 +1,18 @@
 /**
- * Linearizable reads without log entries (ReadIndex, thesis §6.4), in rounds. A round is confirmed when
- * a majority has answered AppendEntries, with or without entries, that were sent after the round began.
- * All reads that come while a round is under way share the next one.
+ * Batches ReadIndex requests (thesis §6.4) into rounds. A round is confirmed once a quorum has responded to
+ * AppendEntries requests, including heartbeats, that were sent after the round started. Reads that arrive during a
+ * round share the next one.
  */
 export class ReadRounds {
-  /** The newest round that has begun. */
+  /** The most recently started round. */
   #begun = 0;
-  /** Whether reads wait for the next round. */
+  /** True if reads are waiting for the next round. */
   #gathering = false;
-  /** Whether the newest round still waits for its majority. */
+  /** True while the latest round is waiting for a quorum. */
   #isOpen = false;
   #readIndex = 0;
 
-  /** The round that requests belong to if they are sent now. */
+  /** The round number to attach to outgoing requests. */
   get stamp(): number {
     return this.#begun;
   }
@@ -25,13 +25,13 @@ export class ReadRounds {
     return this.#gathering && !this.#isOpen;
   }
 
-  /** Adds a read, and returns the round that will confirm it. */
+  /** Adds a read and returns the round that will confirm it. */
   join(): number {
     this.#gathering = true;
     return this.#begun + 1;
   }
 
-  /** Begins the next round. Its reads must see the entries up to `readIndex`. */
+  /** Starts the next round, whose reads must observe all entries up to `readIndex`. */
   begin(readIndex: number): void {
     this.#begun++;
     this.#gathering = false;
@@ -40,8 +40,8 @@ export class ReadRounds {
   }
 
   /**
-   * Ends the round under way if a majority has answered requests of the round `quorumRound`, and what its reads must
-   * see is committed. If this leader fell before that, its reads could wait for an index that no log ever reaches.
+   * Completes the open round if `quorumRound` has reached it and its read index is committed. Without the commit check,
+   * a leader failure could leave reads waiting for an index that no log ever reaches.
    */
   confirm(quorumRound: number, commitIndex: number): { round: number; index: number } | null {
     if (!this.#isOpen || quorumRound < this.#begun || commitIndex < this.#readIndex) return null;

@@ -1,22 +1,21 @@
 /**
- * The data that goes into the Raft core and comes out of it. Times are milliseconds of the monotonic
- * clock that the driver reads; a node id is any number from 0 on.
+ * Input and output types of the Raft core. Times are in milliseconds on the driver's monotonic clock. Node ids are
+ * non-negative integers.
  */
 
 import type { Members } from "./members.js";
 
-/** One entry of the log. */
 export interface LogEntry {
   readonly index: number;
   readonly term: number;
   readonly command: Uint8Array;
-  /** An `EntryType` of Raft's own; absent for a command of the state machine. */
+  /** The `EntryType` of an internal Raft entry; absent for state machine commands. */
   readonly type?: number;
 }
 
 /**
- * What the nodes of a cluster may write into its log: a node uses something new only once all members
- * know it. Version 1 is the C++-compatible mode, and never has an entry.
+ * Determines which entry formats may be written to the log: a new feature is used only once all members
+ * support it. Version 1 is C++-compatible mode and has no version entry.
  */
 export interface ClusterVersion {
   readonly version: number;
@@ -26,68 +25,68 @@ export interface ClusterVersion {
   readonly id: Uint8Array;
 }
 
-/** The state that must be on disk before a message reveals it (Raft Figure 2, persistent state). */
+/** State that must be durable before any message reveals it (Raft Figure 2, persistent state). */
 export interface HardState {
   readonly term: number;
-  /** The node voted for in `term`, or -1. */
+  /** The candidate that this node voted for in `term`, or -1. */
   readonly votedFor: number;
-  /** True while this node does not vote: see `Joining`. */
+  /** True while this node is not allowed to vote. See `Joining`. */
   readonly joining?: boolean;
 }
 
-/** The last log entry that a snapshot includes. */
+/** Snapshot metadata, as of the last log entry that the snapshot includes. */
 export interface SnapshotMeta {
   readonly index: number;
   readonly term: number;
-  /** The version of the cluster after this entry; absent for version 1. */
+  /** The cluster version as of this entry; absent for version 1. */
   readonly clusterVersion?: ClusterVersion;
-  /** The members of the cluster after this entry; absent while the log has no record of them. */
+  /** The member list as of this entry; absent if the log has no membership entry yet. */
   readonly members?: Members;
 }
 
 export type RaftRole = "follower" | "pre-candidate" | "candidate" | "leader";
 
-/** How a leader sends to one follower: see `Progress`. */
+/** The replication state of a follower. See `Progress`. */
 export type ProgressState = "probe" | "replicate" | "snapshot";
 
 /**
- * What a leader remembers of a request until the reply comes. The driver hands it back with the reply,
- * so replies need not name the entries that they acknowledge; those of C++ nodes don't.
+ * The leader's per-request state. The driver passes it back with the reply, so a reply does not have to identify the
+ * entries that it acknowledges (replies from C++ nodes do not).
  */
 export interface AppendContext {
   /** The term in which the request was sent. */
   readonly term: number;
   readonly prevLogIndex: number;
-  /** Index of the last entry in the request, or `prevLogIndex`: what a success acknowledges. */
+  /** The index that a successful reply acknowledges: the request's last entry, or `prevLogIndex`. */
   readonly lastIndex: number;
-  /** Bytes of the entries in the request. */
+  /** Total size of the request's entries, in bytes. */
   readonly bytes: number;
-  /** Bytes of all unanswered entries, these included: they have to arrive before the reply can come. */
+  /** Total size of all in-flight entries, including this request's. They must arrive before the reply is sent. */
   readonly inflightBytes: number;
-  /** A heartbeat on a connection of its own. It may overtake entries, and says nothing about them. */
+  /** True for a heartbeat on the separate connection. It may overtake entries and does not acknowledge them. */
   readonly mayOvertake: boolean;
-  /** See `Progress.refusalProvesLoss`. */
+  /** See `Progress.rejectionProvesLoss`. */
   readonly provesLoss: boolean;
   /** The read round that was open when the request was sent (thesis §6.4). */
   readonly readRound: number;
-  /** When the request was sent, in ms: an acknowledgement proves leadership as of this moment. */
+  /** Send time in ms. An acknowledgment confirms leadership as of this time. */
   readonly sentAt: number;
-  /** Numbers the requests to this follower in this term. */
+  /** The request's sequence number, per follower and term. */
   readonly sequence: number;
 }
 
 export interface AppendEntries {
   readonly type: "AppendEntries";
   readonly term: number;
-  /** The leader. */
+  /** The leader's id. */
   readonly from: number;
   readonly prevLogIndex: number;
   readonly prevLogTerm: number;
   readonly entries: readonly LogEntry[];
   readonly leaderCommit: number;
   /**
-   * To a joining node, its nonce: this node has all entries that it may have acknowledged, and votes
-   * again. Or `lostEntries`: the receiver has lost entries that it had acknowledged, and must join.
+   * Admits a joining node by echoing its nonce, once it has every entry that it may have acknowledged. `lostEntries`
+   * means that the receiver has lost acknowledged entries and must rejoin.
    */
   readonly admits?: number | undefined;
 }
@@ -96,11 +95,11 @@ export interface AppendEntriesReply {
   readonly type: "AppendEntriesReply";
   readonly term: number;
   readonly success: boolean;
-  /** In a refusal, the entry that the leader should send next (Raft §5.3): see `backtrack`. */
+  /** On rejection, the next index that the leader should send (Raft §5.3). See `backtrack`. */
   readonly updateNextIndex: number;
-  /** The nonce of a joining node, whose replies count for no majority. */
+  /** The nonce of a joining node. Its replies do not count toward a quorum. */
   readonly joining?: number | undefined;
-  /** True when the follower should not be chosen to take over leadership: see `RaftCore.setDiskIsLow`. */
+  /** True if the follower should not be the target of a leadership transfer. See `RaftCore.setDiskIsLow`. */
   readonly avoidLeadership?: boolean | undefined;
 }
 
@@ -118,7 +117,7 @@ export interface RequestVoteReply {
   readonly type: "RequestVoteReply";
   readonly term: number;
   readonly voteGranted: boolean;
-  /** For C++ nodes: 1 refused because of an earlier vote or the log, 2 stale term, 3 granted. */
+  /** For C++ nodes: 1 = rejected (already voted, or log not up to date), 2 = stale term, 3 = granted. */
   readonly voteState: number;
 }
 
@@ -133,7 +132,7 @@ export interface TimeoutNowReply {
   readonly term: number;
 }
 
-/** One chunk of a snapshot on its way to a follower: see `raftRPC.proto`. */
+/** One chunk of a snapshot sent to a follower. See `raftRPC.proto`. */
 export interface InstallSnapshot {
   readonly type: "InstallSnapshot";
   readonly term: number;
@@ -156,7 +155,7 @@ export interface InstallSnapshotReply {
   readonly nextOffset: number;
 }
 
-/** A request to send. The driver hands `context` back with the reply. */
+/** A request to send. The driver passes `context` back with the reply. */
 export type OutgoingRequest =
   | { readonly to: number; readonly request: AppendEntries; readonly context: AppendContext }
   | { readonly to: number; readonly request: RequestVote }
@@ -164,13 +163,13 @@ export type OutgoingRequest =
 
 export type Reply = AppendEntriesReply | RequestVoteReply | InstallSnapshotReply | TimeoutNowReply;
 
-/** A reply to send. `replyTo` is the number that the driver gave the core with the request. */
+/** A reply to send. `replyTo` is the token that the driver passed to the core with the request. */
 export interface OutgoingReply {
   readonly replyTo: number;
   readonly reply: Reply;
 }
 
-/** A follower needs entries that are compacted, so the driver must send it the newest snapshot. */
+/** Instructs the driver to send the latest snapshot to a follower that needs compacted entries. */
 export interface SnapshotTransfer {
   readonly to: number;
   readonly term: number;
@@ -178,57 +177,57 @@ export interface SnapshotTransfer {
 
 /** Reads that may be served as soon as the state machine has applied `index` (thesis §6.4). */
 export interface ReadState {
-  /** What `requestRead` returned; earlier rounds are confirmed with it. */
+  /** The round returned by `requestRead`. All earlier rounds are confirmed as well. */
   readonly round: number;
   readonly index: number;
 }
 
-/** A read under a lease: see `RaftCore.leaseRead`. */
+/** A lease-based read. See `RaftCore.leaseRead`. */
 export interface LeaseRead {
-  /** The state machine must have applied this index before it is read. */
+  /** The state machine must apply this index before serving the read. */
   readonly index: number;
   /** The term of the lease. */
   readonly term: number;
 }
 
-/** The state of a node that observers are told of. */
+/** Volatile node state that is reported to observers. */
 export interface SoftState {
   readonly role: RaftRole;
   readonly term: number;
   /** Id of the leader of `term`, or -1. */
   readonly leader: number;
-  /** Why a leader became a follower although it knows of no newer term. */
-  readonly steppedDown?: "its disk stalls" | "no quorum answers";
+  /** Set if a leader stepped down without seeing a higher term. */
+  readonly steppedDown?: "disk stalled" | "quorum lost";
 }
 
 /**
- * Everything that the driver has to do. Messages that may leave at once and messages that must wait for
- * the disk are in different fields, so that a driver can't confuse them.
+ * A batch of work for the driver. Messages that can be sent immediately and messages that must wait for persistence are
+ * in separate fields, so that a driver cannot confuse them.
  */
 export interface Ready {
-  /** Not 0 if there is something to save; `RaftCore.persisted` gets this number back. */
+  /** Nonzero if there is state to persist. Pass it to `RaftCore.persisted` once the state is durable. */
   readonly saveId: number;
-  /** To be saved; null if it did not change. */
+  /** The hard state to persist, or null if it is unchanged. */
   readonly hardState: HardState | null;
   /**
-   * A received snapshot that replaces the whole log, before `entries` are saved, and the state of the
-   * state machine. The snapshot itself is on disk already.
+   * A received snapshot, already on disk, that replaces the entire log and the state machine's state. It must be
+   * processed before `entries` are persisted.
    */
   readonly snapshot: SnapshotMeta | null;
-  /** To be saved. These replace all entries of the saved log from the first one's index on. */
+  /** Entries to persist. They overwrite any stored entries at or after the first entry's index. */
   readonly entries: readonly LogEntry[];
-  /** May leave at once. */
+  /** Can be sent immediately. */
   readonly requests: readonly OutgoingRequest[];
   readonly replies: readonly OutgoingReply[];
   readonly snapshots: readonly SnapshotTransfer[];
-  /** May leave only once this save and all earlier ones are durable. */
+  /** Must not be sent until this save and all earlier saves are durable. */
   readonly requestsAfterPersist: readonly OutgoingRequest[];
   readonly repliesAfterPersist: readonly OutgoingReply[];
   /** Entries up to this index may be applied. */
   readonly commitIndex: number;
   readonly reads: readonly ReadState[];
-  /** Leadership was lost, so no read that was requested before can be confirmed any more. */
+  /** True if leadership was lost, in which case all pending reads must fail. */
   readonly readsLost: boolean;
-  /** Null if it did not change. */
+  /** Null if unchanged. */
   readonly softState: SoftState | null;
 }

@@ -1,4 +1,4 @@
-/** The `identity` file of a data directory: which node owns it, and the id in all its other files. */
+/** The `identity` file records the node that owns a data directory and the storage id used in its other files. */
 import { join } from "node:path";
 import { getU32, putU32 } from "../../lib/bytes.js";
 import { crc32c } from "../../lib/crc32c.js";
@@ -15,9 +15,9 @@ const CRC_AT = 60;
 
 export interface Identity {
   readonly nodeId: number;
-  /** Random; every log segment and snapshot of this directory carries it. */
+  /** A random id, stored in every WAL segment and snapshot in this directory. */
   readonly storageId: Uint8Array;
-  /** False until the log has its first segment. The directory has acknowledged nothing before. */
+  /** False until the first WAL segment exists. Nothing can have been acknowledged before then. */
   readonly initialised: boolean;
 }
 
@@ -34,10 +34,10 @@ function encodeIdentity(identity: Identity): Uint8Array {
 
 function decodeIdentity(bytes: Uint8Array, file: string): Identity {
   if (bytes.length !== BYTES || Buffer.compare(bytes.subarray(0, MAGIC.length), MAGIC) !== 0) {
-    throw damaged("the file is not a data directory's identity", file, 0);
+    throw damaged("the file is not a valid identity file", file, 0);
   }
   if (getU32(bytes, CRC_AT) !== crc32c(bytes, 0, CRC_AT)) {
-    throw damaged("the identity has a wrong checksum", file, 0);
+    throw damaged("checksum mismatch in the identity file", file, 0);
   }
   checkFileFormat(getU32(bytes, 8), file);
   return {
@@ -48,8 +48,8 @@ function decodeIdentity(bytes: Uint8Array, file: string): Identity {
 }
 
 /**
- * The identity of the directory with these files, or null for a new one.
- * @throws StorageError when the identity is damaged or missing.
+ * Reads the directory's identity, or returns null for a new directory.
+ * @throws StorageError if the identity file is corrupt or missing.
  */
 export async function readIdentity(
   fs: StorageFs,
@@ -60,7 +60,7 @@ export async function readIdentity(
   if (!names.includes(FILE)) {
     const other = names.find((name) => /^(wal|snapshot)-/.test(name));
     if (other === undefined) return null;
-    const why = `${other} is there, but not the identity of the directory; ${damageAdvice}`;
+    const why = `${other} exists, but the identity file does not; ${damageAdvice}`;
     throw new StorageError("MISSING", why, { file: path });
   }
   return withFile(fs, path, "read", async (file) =>
@@ -68,7 +68,7 @@ export async function readIdentity(
   );
 }
 
-/** As `readIdentity`. @throws StorageError WRONG_NODE also when another node owns the directory. */
+/** Like `readIdentity`. @throws StorageError WRONG_NODE if another node owns the directory. */
 export async function readOwnIdentity(
   fs: StorageFs,
   directory: string,
@@ -77,7 +77,7 @@ export async function readOwnIdentity(
 ): Promise<Identity | null> {
   const identity = await readIdentity(fs, directory, names);
   if (identity === null || identity.nodeId === nodeId) return identity;
-  const why = `${directory} is that of node ${identity.nodeId}, this is node ${nodeId}`;
+  const why = `${directory} belongs to node ${identity.nodeId}, but this is node ${nodeId}`;
   throw new StorageError("WRONG_NODE", why, { file: join(directory, FILE) });
 }
 

@@ -1,6 +1,6 @@
 /**
- * Reads a data directory as recovery does, but changes nothing, and reports all damages instead of
- * stopping at the first.
+ * A read-only version of recovery that reports all corruption in a data directory instead of stopping at the first
+ * error.
  */
 import { join } from "node:path";
 import type { LogEntry, HardState, SnapshotMeta } from "../core/types.js";
@@ -16,7 +16,7 @@ import { FileSnapshotReader } from "./snapshot/snapshotReader.js";
 
 export interface InspectionOptions {
   readonly maxRecordBytes: number;
-  /** Read every block of the snapshots, not only header, trailer and checksums. */
+  /** If true, verifies every snapshot block, not just the header, trailer and checksum table. */
   readonly readsSnapshots: boolean;
 }
 
@@ -28,47 +28,47 @@ export interface SegmentReport extends Omit<SegmentReading, "bytes"> {
 export interface SnapshotReport {
   readonly meta: SnapshotMeta;
   readonly file: string;
-  /** Bytes of the state; null when the file is too damaged to tell. */
+  /** Size of the state in bytes, or null if corruption makes it unreadable. */
   readonly size: number | null;
   readonly isWhole: boolean;
 }
 
-/** A part of the log without a gap. */
+/** A contiguous part of the log. */
 export interface LogReport {
   readonly hardState: HardState;
   readonly last: LogEnd;
   readonly entries: readonly LogEntry[];
 }
 
-/** A last write that a crash cut short. It was never acknowledged, and recovery removes it. */
+/** A final write that was torn by a crash. It was never acknowledged, and recovery truncates it. */
 export interface TornTail {
   readonly file: string;
   readonly offset: number;
   readonly bytes: number;
 }
 
-/** What a node would start from. */
+/** The state that a node would recover from this directory. */
 export interface StartingPoint extends LogReport, Omit<Reconciliation, "entries"> {}
 
 export interface Inspection {
   readonly directory: string;
-  /** Names of all files. */
+  /** The names of all files in the directory. */
   readonly names: readonly string[];
-  /** Null when it is damaged or missing. */
+  /** Null if the identity file is corrupt or missing. */
   readonly identity: Identity | null;
   readonly segments: readonly SegmentReport[];
   readonly snapshots: readonly SnapshotReport[];
-  /** One part, or several when damage separates them. */
+  /** One part, or several if corruption splits the log. */
   readonly logs: readonly LogReport[];
   readonly torn: TornTail | null;
-  /** Null when a node would refuse to start, or when the log was never begun. */
+  /** Null if a node would fail to start, or if the log was never initialized. */
   readonly start: StartingPoint | null;
   readonly damages: readonly StorageError[];
 }
 
 /**
- * @returns null for a directory without any file of a node.
- * @throws StorageError UNUSABLE when the directory can't be read at all.
+ * @returns null if the directory contains no node data.
+ * @throws StorageError UNUSABLE if the directory cannot be read.
  */
 export async function inspectDirectory(
   fs: StorageFs,
@@ -106,7 +106,7 @@ class Inspector {
     const empty = { segments: [], snapshots: [], logs: [], torn: null, start: null };
     const common = { directory: this.#directory, names: this.#names, identity };
     const storageId = identity?.storageId ?? (await this.#storageIdInUse());
-    // Before the log was begun the directory has acknowledged nothing; a node begins it anew.
+    // An uninitialized directory has acknowledged nothing, and a node would reinitialize it.
     const isBegun = identity === null || identity.initialised;
     if (storageId === null || !isBegun) return { ...common, ...empty, damages: this.#damages };
     const reader = this.#logReader(storageId);
@@ -132,7 +132,7 @@ class Inspector {
     };
   }
 
-  /** The result of `operation`; null when that finds damage, which goes to the report. */
+  /** Runs `operation`. If it throws a `StorageError`, adds that to the report and returns null. */
   async #noting<T>(operation: () => Promise<T>): Promise<T | null> {
     try {
       return await operation();
@@ -147,7 +147,7 @@ class Inspector {
     return this.#noting(() => readIdentity(this.#fs, this.#directory, this.#names));
   }
 
-  /** Without an identity file: the storage id in the first segment. */
+  /** Reads the storage id from the first segment, as a fallback for a missing identity file. */
   async #storageIdInUse(): Promise<Uint8Array | null> {
     const name = this.#names.find((each) => segmentSequence(each) !== null);
     if (name === undefined) return null;
@@ -169,7 +169,7 @@ class Inspector {
     return { ...reading, file, fileBytes: bytes.length };
   }
 
-  /** Null also when the end of the log is damaged rather than torn. */
+  /** Returns null if there is no torn write, including when the tail is corrupt rather than torn. */
   #torn(readings: readonly SegmentReading[]): TornTail | null {
     const torn = tornSegment(readings);
     if (torn === null || torn.provedBy !== null || torn.marked > torn.end) return null;
@@ -220,7 +220,7 @@ class Inspector {
       return snapshots.find(({ file }) => file === this.#path(snapshotName(meta)))!.meta;
     };
     try {
-      // A node starts without a damaged snapshot if the log has everything in it.
+      // A corrupt snapshot does not prevent startup if the log still contains its entries.
       return { ...log, ...(await chooseSnapshot(this.#directory, this.#names, verify, log)) };
     } catch (error) {
       if (!(error instanceof StorageError)) throw error;

@@ -1,109 +1,108 @@
-/** The storage that Raft needs. `WalPersister` implements it on a data directory. */
+/** The storage interface that Raft requires. `WalPersister` implements it on a data directory. */
 import type { Histogram } from "../../lib/measure.js";
 import type { LogEntry, HardState, SnapshotMeta } from "../core/types.js";
 
-/** What a data directory held when it was opened. */
+/** The state recovered from a data directory when it was opened. */
 export interface RecoveredState {
   readonly hardState: HardState;
-  /** The newest undamaged snapshot, or null. */
+  /** The latest intact snapshot, or null. */
   readonly snapshot: SnapshotMeta | null;
-  /** Without a gap: the entries after the snapshot, and those before it that are still in the log. */
+  /** Contiguous entries: all those after the snapshot, plus any earlier ones still in the log. */
   readonly entries: readonly LogEntry[];
 }
 
 export interface SaveBatch {
   readonly hardState: HardState | null;
-  /** These replace all entries of the log from the first one's index on. */
+  /** These overwrite any stored entries at or after the first entry's index. */
   readonly entries: readonly LogEntry[];
 }
 
-/** "local": of this node's own state machine; "received": sent by the leader. */
+/** "local": taken from this node's state machine; "received": sent by the leader. */
 export type SnapshotKind = "local" | "received";
 
-/** A snapshot being written; `openSnapshot` finds it after `commit` and not before. */
+/** A snapshot being written. It becomes visible to `openSnapshot` only after `commit`. */
 export interface SnapshotWriter {
   readonly meta: SnapshotMeta;
   /** Bytes written so far. */
   readonly size: number;
-  /** Appends; resolves when the next chunk may come. The writer does not keep `chunk`. */
+  /** Appends `chunk` without retaining it. Resolves when the writer is ready for the next chunk. */
   write(chunk: Uint8Array): Promise<void>;
-  /** Resolves when everything that was written is on the disk. `commit` does this, too. */
+  /** Resolves when all written data is on disk. `commit` also does this. */
   sync(): Promise<void>;
-  /** Resolves when the snapshot would survive a crash. */
+  /** Resolves when the snapshot is durable. */
   commit(): Promise<void>;
-  /** Drops what was written. Safe after a failure, and twice; never rejects. */
+  /** Discards the snapshot. Idempotent, safe to call after a failure, and never rejects. */
   abort(): Promise<void>;
 }
 
-/** An open snapshot; it stays readable when a newer one replaces it. */
+/** An open snapshot. It remains readable after a newer snapshot replaces it. */
 export interface SnapshotReader {
   readonly meta: SnapshotMeta;
-  /** Bytes of the state, without the file's own header and trailer. */
+  /** Size of the state in bytes, excluding the file header and trailer. */
   readonly size: number;
-  /** Up to `length` bytes from `offset`; shorter only at the end. */
+  /** Reads up to `length` bytes at `offset`. The result is short only at the end of the state. */
   read(offset: number, length: number): Promise<Uint8Array>;
   close(): Promise<void>;
 }
 
-/** The space on a data directory's disk at the last check. */
+/** Disk space for a data directory, as of the last check. */
 export interface DiskSpace {
   readonly directory: string;
   readonly freeBytes: number;
   readonly reserveBytes: number;
-  /** Free bytes at which `isLow` ends; more than the reserve. */
+  /** The free space at which `isLow` is cleared. Greater than `reserveBytes`. */
   readonly resumeBytes: number;
   readonly isLow: boolean;
 }
 
 /**
- * Durable term, vote, log and snapshots of one node.
+ * Durable storage for one node's term, vote, log and snapshots.
  *
- * A failed write or sync is final: `onFailure` is called once, no callback of `save` runs after
- * it, and every later call fails. The owner stops the node.
+ * A failed write or fsync is fatal: `onFailure` is called once, no further `save` callbacks run, and all later calls
+ * fail. The owner must stop the node.
  */
 export interface Persister {
   readonly recovered: RecoveredState;
-  /** Bytes of the largest command that an entry may hold. */
+  /** Maximum command size per entry, in bytes. */
   readonly maxCommandBytes: number;
-  /** Bytes of the log records that have not been compacted away. */
+  /** Size of the uncompacted log records, in bytes. */
   readonly logBytes: number;
-  /** Syncs of the log since the start. */
+  /** Number of WAL fsyncs since startup. */
   readonly logSyncs: number;
-  /** How long each write of the log and its sync have taken together. */
+  /** Latency of WAL writes, including the fsync. */
   readonly syncTimes: Histogram;
-  /** For how long the write in progress has lasted; 0 without one. */
+  /** Elapsed time of the write in progress, or 0 if idle. */
   readonly syncingMs: number;
-  /** Grows whenever the disk has done something for the log, so a disk that hangs is noticed. */
+  /** A counter that increases whenever WAL I/O makes progress. Used to detect a hung disk. */
   readonly diskSteps: number;
-  /** Set by the owner; gets the error that stopped the persister. */
+  /** Set by the owner. Called with the error that stopped the persister. */
   onFailure: (error: Error) => void;
   readonly space: DiskSpace;
-  /** Set by the owner; called when `space.isLow` changes. */
+  /** Set by the owner. Called when `space.isLow` changes. */
   onSpace: (space: DiskSpace) => void;
 
   /**
-   * Makes a batch durable. Batches become durable in the order of the calls; those of one turn
-   * share a write and a sync (group commit). `onDurable` runs later, never within this call.
+   * Persists a batch. Batches become durable in call order, and those from the same tick share one write and fsync
+   * (group commit). `onDurable` is always called asynchronously.
    */
   save(batch: SaveBatch, onDurable: () => void): void;
 
-  /** Starts a new snapshot file. Of each kind there may be one at a time. */
+  /** Starts a new snapshot file. At most one snapshot of each kind can be in progress. */
   createSnapshot(meta: SnapshotMeta, kind: SnapshotKind): Promise<SnapshotWriter>;
-  /** The newest committed snapshot, or null. */
+  /** Opens the latest committed snapshot. Resolves to null if there is none. */
   openSnapshot(): Promise<SnapshotReader | null>;
 
   /**
-   * Deletes the log files that only hold entries up to `throughIndex`, which is at most
-   * `meta.index`. The snapshot `meta` must be committed.
+   * Deletes the WAL segments that contain only entries up to `throughIndex`, which must not exceed `meta.index`. The
+   * snapshot `meta` must be committed.
    */
   compact(meta: SnapshotMeta, throughIndex: number): Promise<void>;
   /**
-   * Empties the log after a received snapshot `meta` was committed and accepted; the next entry
-   * saved is `meta.index + 1`. Takes its place in the order of `save`, and resolves when the empty
-   * log is durable.
+   * Clears the log after the received snapshot `meta` has been committed and accepted. The next saved entry must have
+   * index `meta.index + 1`. Ordered with respect to `save` calls; resolves when the reset is durable.
    */
   resetLog(meta: SnapshotMeta): Promise<void>;
 
-  /** Waits for what was saved, then closes the files and unlocks the directory. */
+  /** Flushes pending saves, then closes the files and unlocks the directory. */
   close(): Promise<void>;
 }

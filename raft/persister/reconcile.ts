@@ -1,10 +1,10 @@
 /**
- * Decides at a start which snapshot a node goes on from, and whether its log continues there.
+ * Selects the snapshot to recover from at startup, and checks that the log is consistent with it.
  *
  *     snapshot        |=========M|
  *     log kept             |---------------|     the log has entry M with the same term
- *     log dropped     |------|                   the log ends before M, or has another term at M
- *     refused                        |-----|     the entries between M and the log are missing
+ *     log dropped     |------|                   the log ends before M, or has a different term at M
+ *     error                          |-----|     the entries between M and the log are missing
  */
 import type { LogEntry, SnapshotMeta } from "../core/types.js";
 import { damageAdvice, StorageError } from "./disk/storageError.js";
@@ -26,14 +26,14 @@ interface DamagedSnapshot {
 
 export interface Reconciliation {
   readonly snapshot: SnapshotMeta | null;
-  /** Damaged snapshots that are newer than `snapshot`. The log has everything that they held. */
+  /** Corrupt snapshots that are newer than `snapshot`. The log still contains all of their entries. */
   readonly bad: readonly DamagedSnapshot[];
   readonly entries: readonly LogEntry[];
-  /** The log does not contain the snapshot's last entry, so a new log begins after it. */
+  /** True if the log does not contain the snapshot's last entry and must be reset to the snapshot. */
   readonly logIsObsolete: boolean;
 }
 
-/** Chooses a snapshot as `chooseSnapshot` does, and removes or renames the others. */
+/** Selects a snapshot with `chooseSnapshot`, quarantines corrupt ones and deletes older ones. */
 export async function reconcile(
   fs: StorageFs,
   names: readonly string[],
@@ -45,7 +45,7 @@ export async function reconcile(
   const { snapshot, bad } = chosen;
   for (const { meta, error } of bad) {
     const path = store.path(meta);
-    log("set a damaged snapshot aside: an older one and the log have all of it", {
+    log("quarantined a corrupt snapshot: recovering from an older snapshot and the log", {
       file: path,
       error: error.message,
     });
@@ -57,9 +57,9 @@ export async function reconcile(
 }
 
 /**
- * Chooses the newest undamaged snapshot, and changes nothing.
- * @param verify reads all of a snapshot, and returns what it says of itself.
- * @throws StorageError when entries are missing, and what `verify` throws except CORRUPT.
+ * Selects the latest intact snapshot, without modifying any file.
+ * @param verify reads an entire snapshot and returns its stored metadata.
+ * @throws StorageError if entries are missing, and any error from `verify` except CORRUPT.
  */
 export async function chooseSnapshot(
   directory: string,
@@ -94,7 +94,7 @@ async function newestWhole(
   return { snapshot: null, bad };
 }
 
-/** Whether an older snapshot (or none) and the log hold everything that the lost snapshot held. */
+/** Returns true if the older snapshot (if any) and the log can reconstruct the lost snapshot. */
 function canReplace(
   snapshot: SnapshotMeta | null,
   log: RecoveredEntries,
@@ -105,7 +105,7 @@ function canReplace(
   return first <= (snapshot?.index ?? 0) + 1 && at !== undefined && at.term === lost.term;
 }
 
-/** Index of the log's first entry; of the next entry when the log is empty. */
+/** Returns the index of the first log entry, or of the next entry if the log is empty. */
 function firstIndex({ entries, last }: RecoveredEntries): number {
   return entries[0]?.index ?? last.index + 1;
 }
@@ -122,6 +122,6 @@ function checkNoGap(snapshot: SnapshotMeta | null, log: RecoveredEntries, direct
 function contains(log: RecoveredEntries, { index, term }: SnapshotMeta): boolean {
   if (index > log.last.index) return false;
   const at = log.entries[index - firstIndex(log)];
-  // If the entry was compacted away, the log was cut at this very snapshot.
+  // If the entry is no longer in the log, the log was compacted at exactly this snapshot.
   return at === undefined || at.term === term;
 }

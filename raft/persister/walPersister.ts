@@ -1,4 +1,4 @@
-/** `Persister` on a data directory: a write-ahead log and snapshots. See docs/reference/storage.md. */
+/** Implements `Persister` with a write-ahead log and snapshot files. See docs/reference/storage.md. */
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
 import type { Histogram } from "../../lib/measure.js";
@@ -30,45 +30,44 @@ import { reconcile } from "./reconcile.js";
 import { SnapshotStore } from "./snapshot/snapshotStore.js";
 
 export interface WalPersisterOptions extends Partial<StorageOptions> {
-  /** Position in the node list. A directory can only be opened with the id that created it. */
+  /** The node's member id. A directory can be opened only with the id that created it. */
   readonly nodeId: number;
   /**
-   * Whether a node with a new directory may vote at once. Pass true only for the first start of a
-   * new cluster: a node that has lost its disk must not vote, because it has forgotten its votes and
-   * acknowledgements. Default: false; the node first asks all others, and votes when the whole
-   * cluster is new or when a leader has brought it up to date.
+   * If true, a node with a new data directory may vote immediately. Use this only for the first start of a new cluster:
+   * a node that has lost its disk has also lost its votes and acknowledgments, and must not vote. Default: false, so
+   * the node votes only after it has confirmed that the whole cluster is new, or after a leader has caught it up.
    */
   readonly newNodeVotes?: boolean;
   /**
-   * Whether other nodes have the data of the cluster. Then a node with a new directory never begins a new cluster, even
-   * if it knows of no other node. Default: false.
+   * Set to true if the cluster already exists on other nodes. A node with a new data directory then never bootstraps a
+   * new cluster, even if it knows of no peers. Default: false.
    */
   readonly clusterIsOld?: boolean;
   readonly fs?: StorageFs;
-  /** Calls `task` once, at the end of this turn of the event loop. Default: setImmediate. */
+  /** Calls `task` once, at the end of the current event-loop iteration. Default: setImmediate. */
   readonly schedule?: (task: () => void) => void;
-  /** Milliseconds of a clock that never goes back. */
+  /** A monotonic clock, in milliseconds. */
   readonly now?: () => number;
   /** Calls `task` every `ms` until the returned function is called. Default: setInterval. */
   readonly every?: (ms: number, task: () => void) => () => void;
   readonly randomBytes?: (count: number) => Uint8Array;
   readonly syncPolicy?: SyncPolicy;
-  /** Called with what recovery has repaired. */
+  /** Logs the repairs made during recovery. */
   readonly log?: StorageLog;
 }
 
 type Settings = StorageOptions & Required<WalPersisterOptions>;
 
 const firstSequence = 1;
-/** How full a segment is when the next one is made, by node id; see `prepareFromBytes`. */
+/** The segment fill level that triggers preallocation, by node id. See `prepareFromBytes`. */
 const prepareShares = [3 / 8, 1 / 2, 1 / 4, 7 / 16, 5 / 16];
-/** When the free space is so many times the reserve, a sparse segment can surely be filled later. */
+/** Sparse segments are used only if the free space is at least this multiple of the reserve. */
 const roomyReserves = 4;
 const nobody: HardState = { term: 0, votedFor: -1 };
 const beginning = { index: 0, term: 0 };
 
 export class WalPersister implements Persister {
-  /** Random, made with the data directory. A new id tells the others that this node lost its data. */
+  /** A random id generated with the data directory. A changed id tells peers that this node lost its data. */
   readonly storageId: Uint8Array;
   readonly #latch: FailureLatch;
   readonly #wal: Wal;
@@ -100,7 +99,7 @@ export class WalPersister implements Persister {
   }
 
   /**
-   * Opens a node's data directory, or creates it, and recovers what it holds.
+   * Opens or creates a node's data directory and recovers its state.
    * @throws StorageError LOCKED, UNUSABLE, WRONG_NODE, CORRUPT, MISSING, FOREIGN, UNSUPPORTED_FORMAT,
    *   DISK_FULL or IO.
    */
@@ -129,7 +128,7 @@ export class WalPersister implements Persister {
     }
   }
 
-  /** Without the entries that were compacted since, so that their memory can be freed. */
+  /** Entries compacted since recovery are dropped, so that their memory can be freed. */
   get recovered(): RecoveredState {
     return this.#recoveredState;
   }
@@ -178,7 +177,7 @@ export class WalPersister implements Persister {
     this.#reserve.onChange = handler;
   }
 
-  /** @throws StorageError what stopped the persister; MISUSE for a batch that leaves a gap. */
+  /** @throws StorageError if the persister has failed, or MISUSE if the entries are not contiguous. */
   save(batch: SaveBatch, onDurable: () => void): void {
     this.#check();
     this.#wal.save(batch, onDurable);
@@ -229,7 +228,7 @@ export class WalPersister implements Persister {
     files.onMake = () => void reserve.check();
     try {
       const names = await fs.list(directory);
-      // The previous process may have been killed between a rename and its sync.
+      // The previous process may have been killed between a rename and the directory fsync.
       await fs.syncDirectory(directory);
       const found = await new LogRecovery(fs, files, { ...settings, storageId }).run(names);
       const snapshots = new SnapshotStore(fs, directory, storageId, latch, settings);
@@ -290,7 +289,7 @@ export class WalPersister implements Persister {
   async #shutDown(): Promise<void> {
     this.#reserve.close();
     try {
-      // After a failure nothing is written any more; the files are only closed.
+      // After a failure, close the files without writing anything.
       if (!this.#latch.failed) await this.#wal.close();
     } finally {
       this.#latch.close();
@@ -301,22 +300,22 @@ export class WalPersister implements Persister {
   }
 }
 
-/** A repeated timer that does not keep the process alive. */
+/** Starts an interval timer that does not keep the process alive. */
 function inBackground(ms: number, task: () => void): () => void {
   const timer = setInterval(task, ms).unref();
   return () => clearInterval(timer);
 }
 
-/** Lets an unused directory vote that an earlier start, without `newNodeVotes`, marked as joining. */
+/** Clears the joining flag that an earlier start without `newNodeVotes` set on a still unused directory. */
 function votingIfBlank({ hardState, last }: RecoveredLog): HardState {
   return hardState.term === 0 && last.index === 0 ? nobody : hardState;
 }
 
-/** The directory's identity; a new directory gets one, and the first segment of its log. */
+/** Returns the directory's identity. Initializes a new directory with an identity and its first segment. */
 async function openDirectory(directory: string, settings: Settings): Promise<Identity> {
   const { fs, nodeId } = settings;
   const names = await fs.list(directory);
-  // Left by a killed process; nothing refers to a file before it is renamed.
+  // Remove temporary files left by a killed process. Nothing refers to them until they are renamed.
   for (const name of names) {
     if (isTemporary(name)) await fs.unlink(join(directory, name));
   }
@@ -336,7 +335,7 @@ function isTemporary(name: string): boolean {
   return name.endsWith(temporarySuffix) && /^(identity|wal-|snapshot-)/.test(name);
 }
 
-/** Makes the first segment, which holds only its start record. */
+/** Creates the first segment, which contains only a start record. */
 async function beginLog(
   directory: string,
   names: readonly string[],
@@ -349,7 +348,7 @@ async function beginLog(
   }
   const latch = new FailureLatch();
   const files = new SegmentFiles(fs, directory, storageId, segmentBytes);
-  // Only a node in term 0 takes its cluster for a new one: see `Joining`.
+  // Only a node in term 0 can bootstrap a new cluster. See `Joining`.
   const joining = { term: settings.clusterIsOld ? 1 : 0, votedFor: -1, joining: true };
   const position: LogPosition = {
     sequence: firstSequence,
@@ -374,8 +373,8 @@ async function beginLog(
 }
 
 /**
- * Making a segment slows down the syncs of that node. The logs of all nodes fill up at the same time,
- * so each node makes its next segment at another moment, and a majority is seldom slow at once.
+ * Preallocating a segment slows down a node's fsyncs. All nodes fill their logs at the same rate, so preallocation is
+ * staggered by node id to avoid slowing a majority at the same time.
  */
 function prepareFromBytes({ nodeId, segmentBytes }: Settings): number {
   return segmentBytes * prepareShares[nodeId % prepareShares.length]!;

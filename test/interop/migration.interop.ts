@@ -78,7 +78,7 @@ async function replace(cppNode: CppNode, load: Load): Promise<void> {
   expect(cppNode.end).toBeNull();
   await cppNode.kill();
   cluster.start(cppNode.id);
-  await nodeSays(cppNode.id, "node votes from now on");
+  await nodeSays(cppNode.id, "node can now vote");
   await load.more(5);
 }
 
@@ -97,7 +97,7 @@ async function backAndForth(load: Load): Promise<void> {
   await cppNode.kill();
   // The old data directory doesn't know what the C++ node has acknowledged.
   cluster.start(0, ["--rebuild"]);
-  await nodeSays(0, "node votes from now on");
+  await nodeSays(0, "node can now vote");
   await load.more(5);
 }
 
@@ -119,7 +119,7 @@ it.each(["first", "second"])(
     await cppNodes[id]!.kill();
     await last.kill();
     cluster.start(id);
-    await nodeSays(id, "it asks all others");
+    await nodeSays(id, "it will not vote until");
 
     await cluster.stop(id, "SIGTERM");
     await rm(path.join(cluster.dataDir, `node${id}`), { recursive: true });
@@ -127,7 +127,7 @@ it.each(["first", "second"])(
     const keys = load.done.map((_, i) => `key.${i}`);
     expect(await Promise.all(keys.map((key) => clerk.getString(key)))).toEqual(load.done);
     cluster.start(last.id);
-    await nodeSays(last.id, "node votes from now on");
+    await nodeSays(last.id, "node can now vote");
     await clerk.put("after", "all");
     expect(cppNodes.filter(({ end }) => end?.rule)).toEqual([]);
   },
@@ -179,7 +179,7 @@ async function readAll(from = clerk): Promise<(string | undefined)[]> {
 async function replaceWhilePaused(cppNode: CppNode): Promise<void> {
   await cppNode.kill();
   cluster.start(cppNode.id);
-  await nodeSays(cppNode.id, "node votes from now on");
+  await nodeSays(cppNode.id, "node can now vote");
 }
 
 function check(id: number, ...flags: string[]) {

@@ -77,7 +77,7 @@ test("a cluster's backup begins another cluster, which goes on from it", async (
   await fresh.stop(2, "SIGKILL");
   await rm(path.join(fresh.dataDir, "node2"), { recursive: true });
   const joining = fresh.start(2);
-  await eventually("it votes", async () => joining.output.includes("node votes from now on"));
+  await eventually("it votes", async () => joining.output.includes("node can now vote"));
   await fresh.stop(0, "SIGKILL");
   expect(await second.getString("log")).toBe("before, after");
 });

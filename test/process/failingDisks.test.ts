@@ -108,7 +108,7 @@ const cases: Case[] = [
     call: "fdatasync",
     errno: "EIO",
     file: ".log",
-    line: new RegExp(`^node \\d stopped: the disk failed: sync failed with EIO ${ofLog}`),
+    line: new RegExp(`^node \\d stopped: disk I/O error: sync failed with EIO ${ofLog}`),
     rebuild: false,
   },
   {
@@ -124,7 +124,7 @@ const cases: Case[] = [
     call: "fdatasync",
     errno: "EIO",
     file: ".log",
-    line: new RegExp(`^node \\d stopped: the disk failed: sync failed with EIO ${ofLog}`),
+    line: new RegExp(`^node \\d stopped: disk I/O error: sync failed with EIO ${ofLog}`),
     rebuild: true,
   },
   {
@@ -132,7 +132,7 @@ const cases: Case[] = [
     call: "pwrite",
     errno: "EIO",
     file: ".log",
-    line: new RegExp(`^node \\d stopped: the disk failed: write failed with EIO ${ofLog}`),
+    line: new RegExp(`^node \\d stopped: disk I/O error: write failed with EIO ${ofLog}`),
     rebuild: false,
   },
   {
@@ -178,7 +178,7 @@ describe("a disk that fails", () => {
     await appender.advances(20);
     const again = start(id, one.rebuild ? ["--rebuild"] : []);
     if (one.rebuild)
-      await eventually("the node to vote", async () => again.output.includes("votes from now on"));
+      await eventually("the node to vote", async () => again.output.includes("can now vote"));
     await expectBack(id, appender);
   });
 
@@ -187,7 +187,7 @@ describe("a disk that fails", () => {
     const id = await pick("follower");
     await cluster.stop(id, "SIGKILL");
     await disks[id]!.fail("pread", "EIO", ".log");
-    const line = new RegExp(`^mprpc: the disk failed: read failed with EIO ${ofLog}`);
+    const line = new RegExp(`^mprpc: disk I/O error: read failed with EIO ${ofLog}`);
     await expectEnd(start(id), exitCodes.diskFailed, line);
     await appender.advances(20);
     start(id);

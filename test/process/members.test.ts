@@ -138,14 +138,14 @@ test("first members without data begin no new cluster while a later one has the 
   }
   const nodes = [cluster.start(0)];
   await eventually("node 0 hears from node 3", async () =>
-    nodes[0]!.output.includes("the cluster has data, so this node does not begin a new one"),
+    nodes[0]!.output.includes("found an existing cluster: waiting for its leader"),
   );
   nodes.push(cluster.start(1), cluster.start(2));
   await eventually("the others have asked node 0", async () => {
     const states = await clerk.status();
     return [0, 1, 2].every((id) => states.find((node) => node.id === id)?.status?.Term === 1);
   });
-  for (const { output } of nodes) expect(output).not.toContain("this node votes from now on");
+  for (const { output } of nodes) expect(output).not.toContain("this node can now vote");
 });
 
 test("a single node grows to a cluster", async () => {

@@ -28,7 +28,7 @@ const directoryOf = (id: number): string => path.join(cluster.dir, "data", `node
 
 async function votesAgain(id: number): Promise<void> {
   await eventually("the node to vote", async () =>
-    cluster.processes.get(id)!.output.includes("node votes from now on"),
+    cluster.processes.get(id)!.output.includes("node can now vote"),
   );
 }
 
@@ -47,7 +47,7 @@ test("a node without its data gets all of it back before it votes", async () => 
   await cluster.stop(other, "SIGKILL");
   cluster.start(id);
   await eventually("it to ask", async () =>
-    cluster.processes.get(id)!.output.includes("it asks all others"),
+    cluster.processes.get(id)!.output.includes("it will not vote until"),
   );
   const tooEarly = clerk.put("too early", "1", { timeoutMs: 1_500 });
   await expect(tooEarly).rejects.toBeInstanceOf(Error);
@@ -66,7 +66,7 @@ test("a node with a damaged log refuses to start, and --rebuild brings it back",
   await writeFile(segment, bytes);
   const refused = cluster.start(id);
   expect(await refused.exited).toMatchObject({ code: 65 });
-  expect(refused.output).toMatch(/damaged.*wal-0000000000000001\.log at byte 128/s);
+  expect(refused.output).toMatch(/corrupt.*wal-0000000000000001\.log at byte 128/s);
   expect(refused.output).toContain("--rebuild");
   cluster.start(id, ["--rebuild"]);
   await votesAgain(id);
@@ -159,7 +159,7 @@ test("a node whose data differs from that of the others rebuilds itself", async 
   const text = "node 1 rebuilds itself from the others: the data of this node differs";
   await eventually("the node to notice", async () => wrong.errors.includes(text));
   await eventually("the node to vote again", async () =>
-    /set the data directory aside.*node votes from now on/s.test(wrong.output),
+    /set the data directory aside.*node can now vote/s.test(wrong.output),
   );
   await eventually("no difference", async () => {
     const nodes = await clerk.status();

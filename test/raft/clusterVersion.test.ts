@@ -78,6 +78,6 @@ test("a program that does not know the version can't start with the data", async
   await cluster.stop(0);
   cluster.programs[0] = 1;
   await expect(cluster.start(0)).rejects.toThrow(
-    "the cluster has version 2, this program knows 1: install a newer version of this program",
+    "the cluster version is 2, but this binary supports only up to 1: upgrade this node",
   );
 });

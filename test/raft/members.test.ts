@@ -94,9 +94,9 @@ test("a change waits for the one before, and is refused by other nodes", async (
   const { raft } = await cluster.whoLeads();
   const { members } = raft;
   expect(raft.changeMembers(members)).toBeTypeOf("number");
-  expect(raft.changeMembers(members)).toContain("another change");
+  expect(raft.changeMembers(members)).toContain("another membership change");
   const follower = cluster.running().find((node) => node.raft !== raft)!;
   expect(follower.raft.changeMembers(members)).toBe(
-    `this node does not lead, but node ${raft.id} does`,
+    `this node is not the leader (the leader is node ${raft.id})`,
   );
 });

@@ -1,16 +1,13 @@
 /**
- * Keeps a second process out of a data directory. Node.js has no flock, so the lock is a file. The
- * file stays when its process is killed, and so the next process must find out whether the holder
- * still runs.
+ * Prevents two processes from opening the same data directory. Node.js has no flock, so this uses lock files. A lock
+ * file outlives a killed process, so the next process must check whether the holder is still running.
  *
- * A process first creates a lock file whose name identifies the process, and then looks for other
- * lock files. When two processes do this at the same time, at least one of them sees the other's
- * file, so they never both succeed (both may fail). A name is never used twice, so removing the file
- * of a dead process can't remove the lock of a live one.
+ * A process first creates a lock file whose name identifies it, then checks for other lock files. If two processes
+ * race, at least one sees the other's file, so they never both succeed (both may fail). Names are never reused, so
+ * removing a stale lock file cannot remove the lock of a live process.
  *
- * A process is identified by its pid, its start time and the boot, because the system soon gives a
- * pid to another process. The lock does not work between machines that share a directory over the
- * network, or between containers with pid namespaces of their own.
+ * Because pids are recycled, a process is identified by its pid, start time and boot id. The lock does not work across
+ * machines that share a network file system, or across containers with separate pid namespaces.
  */
 import { randomBytes } from "node:crypto";
 import { readdir, rm, writeFile } from "node:fs/promises";
@@ -18,11 +15,11 @@ import { join } from "node:path";
 import { platform } from "../../../lib/platform.js";
 import { StorageError } from "./storageError.js";
 
-/** `lock.<pid>.<start time>.<boot>.<random>`; the file is empty, so it can't be half written. */
+/** `lock.<pid>.<start time>.<boot>.<random>`. The file is empty, so it cannot be partially written. */
 const lockName = /^lock\.(\d+)\.([0-9a-z]+)\.([0-9a-z]+)\.[0-9a-f]+$/;
 
 /**
- * @returns the function that releases the lock.
+ * @returns a function that releases the lock.
  * @throws StorageError LOCKED.
  */
 export async function lockDirectory(

@@ -1,9 +1,8 @@
 /**
- * Watches the free space of the data directory's disk, and reports that it is low while there is
- * still room for what must be written.
+ * Monitors free space on the data directory's disk, and reports low space early enough that pending writes still fit.
  *
  *              free < reserve
- *     roomy ------------------> low
+ *     normal -----------------> low
  *       ^                        |
  *       +------------------------+
  *         free >= reserve + reserve / 4
@@ -12,21 +11,21 @@ import { errnoOf } from "../../../lib/errors.js";
 import type { DiskSpace } from "../persister.js";
 import type { StorageFs } from "./storageFs.js";
 
-/** Part of the reserve that a new snapshot leaves free for the log, which grows meanwhile. */
+/** Fraction of the reserve that a new snapshot must leave free, because the log keeps growing. */
 const snapshotShare = 1 / 2;
 
-/** Whether a snapshot of `bytes` can be written without filling the disk. */
+/** Returns true if a snapshot of `bytes` can be written without filling the disk. */
 export function snapshotFits(bytes: number, { freeBytes, reserveBytes }: DiskSpace): boolean {
   return freeBytes >= bytes + reserveBytes * snapshotShare;
 }
 
-/** Free space above the reserve, as a part of it, that ends the low state. Prevents flapping. */
+/** Hysteresis: the low state is cleared once free space exceeds the reserve by this fraction. */
 const resumeShare = 1 / 4;
 
 export interface DiskReserveEnvironment {
   readonly fs: StorageFs;
   readonly diskReserveBytes: number;
-  /** Longest time between two checks. */
+  /** Maximum interval between checks. */
   readonly spaceCheckMs: number;
   /** Calls `task` every `ms` until the returned function is called. */
   readonly every: (ms: number, task: () => void) => () => void;
@@ -60,14 +59,14 @@ export class DiskReserve {
     return this.#space;
   }
 
-  /** Checks now, and then every `spaceCheckMs`. */
+  /** Checks immediately and then every `spaceCheckMs`. */
   async start(): Promise<void> {
     const { spaceCheckMs, every } = this.#environment;
     await this.check();
     if (!this.#stopped) this.#stop = every(spaceCheckMs, () => void this.check());
   }
 
-  /** Checks now, or joins a check that is under way. Never rejects. */
+  /** Checks immediately, or waits for the check in progress. Never rejects. */
   check(): Promise<void> {
     if (this.#stopped) return Promise.resolve();
     this.#checking ??= this.#measure().finally(() => {
@@ -88,9 +87,9 @@ export class DiskReserve {
       this.#update(await fs.freeBytes(directory));
       this.#hasWarned = false;
     } catch (error) {
-      // The disk may have room all the same; if not, a write will fail.
+      // Not fatal: if the disk really is full, a write will fail.
       if (!this.#hasWarned)
-        log("the free space on the disk is unknown", { directory, why: errnoOf(error) });
+        log("cannot determine the free disk space", { directory, why: errnoOf(error) });
       this.#hasWarned = true;
     }
   }

@@ -1,7 +1,6 @@
 /**
- * Stops a persister for good at its first failed write or sync. The content of the disk is unknown
- * from then on, and the kernel may report the failure only once, so a second try could acknowledge
- * data that is lost.
+ * Permanently stops a persister after its first failed write or fsync. The on-disk state is unknown from then on, and
+ * the kernel may report the error only once, so a retry could acknowledge data that was lost.
  */
 import { StorageError, systemError } from "./storageError.js";
 
@@ -14,7 +13,7 @@ export class FailureLatch {
     return this.#failure !== null;
   }
 
-  /** Stops the persister, and returns the first failure. Only that one is reported to the owner. */
+  /** Stops the persister and returns the first failure. Later failures are not reported to the owner. */
   fail(cause: unknown, file: string): StorageError {
     if (this.#failure !== null) return this.#failure;
     this.#failure = systemError(cause, "storage", file);
@@ -23,13 +22,13 @@ export class FailureLatch {
     return this.#failure;
   }
 
-  /** Calls `listener` at the first failure, unless the returned function was called before. */
+  /** Calls `listener` on the first failure. Returns a function that unsubscribes it. */
   whenFailed(listener: (error: StorageError) => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
   }
 
-  /** Makes every later call fail. The owner is not told, since it closed the persister itself. */
+  /** Causes all later calls to fail, without notifying the owner. */
   close(): void {
     this.#failure ??= closedError();
   }
@@ -39,7 +38,7 @@ export class FailureLatch {
     if (this.#failure !== null) throw this.#failure;
   }
 
-  /** Runs an operation that writes or syncs. Its failure stops the persister. */
+  /** Runs a write or fsync operation, and stops the persister if it fails. */
   async guard<T>(file: string, operation: () => Promise<T>): Promise<T> {
     this.check();
     try {
@@ -51,5 +50,5 @@ export class FailureLatch {
 }
 
 export function closedError(): StorageError {
-  return new StorageError("CLOSED", "nothing can be called after close()");
+  return new StorageError("CLOSED", "cannot be used after close()");
 }

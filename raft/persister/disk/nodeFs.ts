@@ -1,4 +1,4 @@
-/** `StorageFs` on the real file system. */
+/** Implements `StorageFs` with `node:fs`. */
 import * as fs from "node:fs";
 import { dirname, resolve } from "node:path";
 import { promisify } from "node:util";
@@ -24,7 +24,7 @@ async function attempt<T>(doing: string, path: string, operation: () => Promise<
   }
 }
 
-/** By path: how many times this process has the file open, or is opening it. */
+/** Number of open or opening descriptors in this process, by path. */
 const openFiles = new Map<string, number>();
 
 function countOpen(path: string, more: 1 | -1): void {
@@ -33,12 +33,12 @@ function countOpen(path: string, more: 1 | -1): void {
   else openFiles.delete(path);
 }
 
-/** Writes some of the bytes after the first `done`, at `position` of the file; returns how many. */
+/** Writes from buffer offset `done` to file offset `position`, and returns the number of bytes written. */
 type WriteSome<Result> = (done: number, position: number) => Result;
 
 /**
- * The loop around a system call that may write fewer bytes than it was given.
- * @throws StorageError IO when a write makes no progress: trying again might never end.
+ * Retries short writes until all bytes are written.
+ * @throws StorageError IO if a write makes no progress, to avoid looping forever.
  */
 export function writeFullySync(
   file: string,
@@ -51,7 +51,7 @@ export function writeFullySync(
   }
 }
 
-/** As `writeFullySync`. */
+/** Asynchronous version of `writeFullySync`. */
 export async function writeFully(
   file: string,
   length: number,
@@ -65,7 +65,7 @@ export async function writeFully(
 
 function progressOf(written: number, file: string, offset: number): number {
   if (written > 0) return written;
-  throw new StorageError("IO", "the system wrote 0 bytes", { file, offset });
+  throw new StorageError("IO", "write returned 0 bytes", { file, offset });
 }
 
 class NodeFile implements StorageFile {
@@ -143,14 +143,14 @@ async function openFile(path: string, how: keyof typeof flags): Promise<StorageF
   }
 }
 
-/** `platform.unlink` shortens the file, which would cut off a snapshot that is being sent. */
+/** `platform.unlink` truncates the file first, which would break a snapshot that is still being sent. */
 function unlink(path: string): Promise<void> {
   return openFiles.has(path) ? fs.promises.unlink(path) : platform.unlink(path);
 }
 
 /**
- * Syncs each directory before it makes the next one inside. When a directory exists already, the
- * process that made it may have been killed before this sync, so its parent is synced again.
+ * Creates directories recursively, syncing each parent. If the directory already exists, its parent is synced anyway,
+ * because the process that created it may have been killed before the fsync.
  */
 async function makeDirectory(path: string): Promise<void> {
   const parent = dirname(path);
@@ -167,7 +167,7 @@ async function makeDirectory(path: string): Promise<void> {
   await platform.syncDirectory(parent);
 }
 
-/** A directory that this user may not read, such as that of a mount, was made by somebody else. */
+/** Ignores directories that this user cannot sync, such as mount points: the node did not create them. */
 async function syncIfOwn(path: string): Promise<void> {
   try {
     await platform.syncDirectory(path);
@@ -178,7 +178,7 @@ async function syncIfOwn(path: string): Promise<void> {
 
 async function freeBytes(path: string): Promise<number> {
   const { blocks, bavail, bsize } = await fs.promises.statfs(path);
-  // Some file systems have no size of their own, and answer 0 to everything.
+  // Some virtual file systems report 0 for all sizes.
   return blocks === 0 ? Infinity : bavail * bsize;
 }
 

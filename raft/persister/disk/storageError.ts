@@ -1,16 +1,16 @@
 import { errnoOf } from "../../../lib/errors.js";
 
-/** Everything that can go wrong with a data directory. The codes are stable. */
+/** Storage error codes and their message prefixes. The codes are stable. */
 export const storageErrorCodes = {
   /** Another running process has the directory open. */
   LOCKED: "the data directory is in use",
-  /** The directory can't be created, read or written: permissions, read-only, not a directory. */
+  /** The directory is inaccessible: permission denied, read-only file system, or not a directory. */
   UNUSABLE: "the data directory can't be used",
-  /** The directory was created by a node with another id. */
+  /** The directory was created by a node with a different id. */
   WRONG_NODE: "the data directory belongs to another node",
-  /** Synced bytes have changed since they were written. */
-  CORRUPT: "the stored data is damaged",
-  /** A file is gone that other files refer to. */
+  /** Data changed on disk after it was synced. */
+  CORRUPT: "the stored data is corrupt",
+  /** A file that other files refer to does not exist. */
   MISSING: "stored data is missing",
   /** A file was copied here from another data directory. */
   FOREIGN: "a file belongs to another data directory",
@@ -18,27 +18,27 @@ export const storageErrorCodes = {
   UNSUPPORTED_FORMAT: "unsupported file format",
   DISK_FULL: "the disk is full",
   /** A read, write or sync failed. */
-  IO: "the disk failed",
+  IO: "disk I/O error",
   /** The persister was used after `close`. */
   CLOSED: "the persister is closed",
-  /** A call broke the rules of `Persister`: a gap between entries, a second writer. */
-  MISUSE: "the persister was used wrongly",
+  /** A call violated the `Persister` contract, e.g. noncontiguous entries or a second snapshot writer. */
+  MISUSE: "invalid use of the persister",
 } as const;
 
 export type StorageErrorCode = keyof typeof storageErrorCodes;
 
 export interface StorageErrorDetails {
   readonly file?: string;
-  /** The position of the first wrong byte in `file`. */
+  /** The offset of the first invalid byte in `file`. */
   readonly offset?: number;
   readonly cause?: unknown;
 }
 
-/** What the persister throws, rejects with and hands to `onFailure`. */
+/** The error type for all persister failures, including those passed to `onFailure`. */
 export class StorageError extends Error {
   override readonly name = "StorageError";
   readonly code: StorageErrorCode;
-  /** What is wrong, without the file and the offset. */
+  /** The problem description, without the file and offset. */
   readonly explanation: string;
   readonly file: string | null;
   readonly offset: number | null;
@@ -71,7 +71,7 @@ const codeOfErrno: Readonly<Record<string, StorageErrorCode>> = {
   EFBIG: "DISK_FULL",
 };
 
-/** Turns an error of the operating system into a `StorageError`. */
+/** Converts an operating system error to a `StorageError`. */
 export function systemError(cause: unknown, doing: string, file: string): StorageError {
   if (cause instanceof StorageError) return cause;
   const errno = errnoOf(cause);
@@ -81,10 +81,10 @@ export function systemError(cause: unknown, doing: string, file: string): Storag
   });
 }
 
-/** This directory alone can't repair damaged data, but the other nodes have it. */
+/** Corruption cannot be repaired locally, but the other nodes have a copy of the data. */
 export const damageAdvice =
-  "start the node with --rebuild while all others run: it then gets everything from them before it votes. " +
-  "A node that is alone needs a backup: see mprpc restore";
+  "start the node with --rebuild while all other nodes are running, to resync its data from them. " +
+  "A single-node cluster must be restored from a backup: see mprpc restore";
 
 export function damaged(explanation: string, file: string, offset: number): StorageError {
   return new StorageError("CORRUPT", `${explanation}; ${damageAdvice}`, { file, offset });

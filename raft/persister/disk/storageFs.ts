@@ -1,8 +1,8 @@
 /**
- * The file operations that the persister uses. Production runs on `nodeFs`; tests run on disks in
- * memory that lose unsynced data, tear writes and fail.
+ * The file operations that the persister uses. Production uses `nodeFs`; tests use in-memory disks that simulate loss
+ * of unsynced data, torn writes and I/O errors.
  *
- * Every operation fails with a `StorageError`.
+ * All operations report failures as `StorageError`.
  */
 import { dirname } from "node:path";
 
@@ -11,41 +11,41 @@ export interface StorageFile {
   /** Writes all of `bytes` at `position`. */
   writeSync(bytes: Uint8Array, position: number): void;
   write(bytes: Uint8Array, position: number): Promise<void>;
-  /** Fills `into` from `position`; returns the number of bytes read, fewer only at the file's end. */
+  /** Fills `into` from `position` and returns the number of bytes read, which is short only at EOF. */
   read(into: Uint8Array, position: number): Promise<number>;
-  /** fdatasync: what was written survives a crash, and so does the file's size. */
+  /** fdatasync: makes the written data and the file size durable. */
   dataSyncSync(): void;
-  /** As `dataSyncSync`; `done` runs later, never within this call. */
+  /** Like `dataSyncSync`, but `done` is always called asynchronously. */
   dataSync(done: (error: Error | null) => void): void;
   size(): Promise<number>;
   close(): Promise<void>;
 }
 
-/** "read" and "update" need an existing file; "create" empties an existing one. */
+/** "read" and "update" require an existing file; "create" creates or truncates it. */
 export type OpenMode = "read" | "update" | "create";
 
 export interface StorageFs {
-  /** Makes the directory and its parents so that they survive a crash. An existing one stays. */
+  /** Durably creates the directory and any missing parents. Succeeds if it already exists. */
   makeDirectory(path: string): Promise<void>;
   /**
-   * Locks the directory against other processes and against further calls in this one. The lock
-   * ends when the returned function is called, or with the process.
-   * @throws StorageError LOCKED, naming the holder.
+   * Locks the directory against other processes and other callers in this process. The lock is released when the
+   * returned function is called or the process exits.
+   * @throws StorageError LOCKED, with the holder's pid.
    */
   lock(directory: string): Promise<() => Promise<void>>;
-  /** Names of the files, in no order. */
+  /** Returns the file names in unspecified order. */
   list(directory: string): Promise<string[]>;
   open(path: string, mode: OpenMode): Promise<StorageFile>;
-  /** Replaces `to`. Survives a crash once the directory is synced. */
+  /** Atomically replaces `to`. Durable once the directory is synced. */
   rename(from: string, to: string): Promise<void>;
-  /** A file that is open can still be read to its end. */
+  /** Open handles to the file remain fully readable. */
   unlink(path: string): Promise<void>;
   syncDirectory(path: string): Promise<void>;
-  /** Free bytes on the file system of `path`; Infinity when it is not known. */
+  /** Returns the free bytes on the file system containing `path`, or Infinity if unknown. */
   freeBytes(path: string): Promise<number>;
 }
 
-/** Ends the name of a file that is still being written. Opening a data directory removes it. */
+/** Suffix of files that are still being written. They are removed when a data directory is opened. */
 export const temporarySuffix = ".tmp";
 
 export function dataSync(file: StorageFile): Promise<void> {
@@ -54,7 +54,7 @@ export function dataSync(file: StorageFile): Promise<void> {
   });
 }
 
-/** Up to `length` bytes from `position`; fewer only at the file's end. */
+/** Reads up to `length` bytes at `position`. The result is short only at EOF. */
 export async function readPart(
   file: StorageFile,
   position: number,
@@ -64,7 +64,7 @@ export async function readPart(
   return bytes.subarray(0, await file.read(bytes, position));
 }
 
-/** Opens a file for `use`, and closes it afterwards. */
+/** Opens a file, passes it to `use`, and closes it afterwards. */
 export async function withFile<T>(
   fs: StorageFs,
   path: string,
@@ -79,7 +79,7 @@ export async function withFile<T>(
   }
 }
 
-/** Replaces a file in one step: after a crash it has either its old content or all of the new. */
+/** Atomically replaces a file: after a crash, it has either the old or the complete new contents. */
 export async function replaceFile(
   fs: StorageFs,
   path: string,

@@ -1,4 +1,4 @@
-/** Encodes the records of one write. They go to one segment, and become durable with one sync. */
+/** Encodes the records of one write. A batch goes to a single segment and needs a single fsync. */
 import type { LogEntry, HardState } from "../../core/types.js";
 import { putU32, putU64 } from "../../../lib/bytes.js";
 import { crc32c } from "../../../lib/crc32c.js";
@@ -19,8 +19,8 @@ import {
 import type { SegmentIdentity } from "./segment.js";
 
 /**
- * Largest record of entries, unless a single entry is larger. Small enough to limit what is lost with
- * one damaged record, and large enough that the entries of a busy turn share one header and checksum.
+ * Maximum size of an entries record, unless one entry is larger. Small enough to limit the loss from one corrupt
+ * record, and large enough that a busy tick's entries share one header and checksum.
  */
 const entriesRecordBytes = 1024 * 1024;
 
@@ -30,7 +30,7 @@ const NONE = -1;
 const buffersKept = 2;
 const minBufferBytes = 64 * 1024;
 
-/** Keeps two buffers for reuse: one gathers records while the other is being written. */
+/** Double buffering: one buffer accumulates records while the other is being written. */
 export class BufferPool {
   readonly #free: Uint8Array[] = [];
   readonly #bytesKept: number;
@@ -41,18 +41,18 @@ export class BufferPool {
     this.#bytesKept = bytesKept;
   }
 
-  /** A buffer of any size and content. */
+  /** Returns an uninitialized buffer of unspecified size. */
   take(): Uint8Array {
-    // A third buffer means that the disk is slow. Its batch will be large, so begin with a large one.
+    // Needing a third buffer means that the disk is slow, so the batch will be large. Start with a large buffer.
     const bytes =
       this.#lent++ < buffersKept ? minBufferBytes : Math.max(minBufferBytes, this.#bytesKept);
     return this.#free.pop() ?? Buffer.allocUnsafeSlow(bytes);
   }
 
-  /** A buffer of at least `needed` bytes that begins with the first `used` bytes of `buffer`. */
+  /** Returns a buffer of at least `needed` bytes, containing the first `used` bytes of `buffer`. */
   grow(buffer: Uint8Array, used: number, needed: number): Uint8Array {
     const doubled = buffer.length * 2;
-    // A doubled buffer just above `bytesKept` could not be reused.
+    // Cap the growth at `bytesKept` if possible, because larger buffers are not pooled.
     const roomy = buffer.length < this.#bytesKept ? Math.min(doubled, this.#bytesKept) : doubled;
     const larger = Buffer.allocUnsafeSlow(Math.max(needed, roomy));
     larger.set(buffer.subarray(0, used));
@@ -68,19 +68,19 @@ export class BufferPool {
 
 export class Batch {
   readonly segment: SegmentIdentity;
-  /** Offset in the segment of the first byte. */
+  /** The batch's start offset in the segment. */
   readonly start: number;
   /** Called in order when the batch is durable. */
   readonly callbacks: (() => void)[] = [];
-  /** For the sync policy. */
+  /** Number of entries, used by the sync policy. */
   entryCount = 0;
-  /** The batch ends with the segment's seal. */
+  /** True if the batch ends with the segment's seal record. */
   seals = false;
 
   readonly #pool: BufferPool;
   #buffer: Uint8Array;
   #used = 0;
-  /** Payload offset of the record of entries that further entries may join. */
+  /** Payload offset of the open entries record, to which more entries can be appended. */
   #openAt = NONE;
   #openCount = 0;
   #openTerm = 0;
@@ -94,12 +94,12 @@ export class Batch {
     this.#buffer = pool.take();
   }
 
-  /** Offset in the segment of the next record. */
+  /** The segment offset of the next record. */
   get end(): number {
     return this.start + aligned(this.#used);
   }
 
-  /** How many bytes the batch grows when `entry` is added. */
+  /** Returns the number of bytes that `entry` would add to the batch. */
   cost(entry: LogEntry): number {
     const bytes = entryHeaderBytes + entry.command.length;
     return this.#joins(entry)
@@ -152,7 +152,7 @@ export class Batch {
     this.entryCount++;
   }
 
-  /** The bytes to write at `start`. Nothing may be added after this call. */
+  /** Finalizes the batch and returns the bytes to write at `start`. Nothing may be added afterwards. */
   bytes(): Uint8Array {
     this.#finishEntries();
     return this.#buffer.subarray(0, this.#used);
@@ -173,7 +173,7 @@ export class Batch {
     );
   }
 
-  /** Makes room for a record; returns the offset of its payload in the buffer. */
+  /** Reserves space for a record and returns the buffer offset of its payload. */
   #begin(payloadBytes: number): number {
     this.#finishEntries();
     this.#reserve(recordBytes(payloadBytes));
@@ -191,7 +191,7 @@ export class Batch {
     this.#openAt = NONE;
   }
 
-  /** Writes the header of the record whose payload lies from `payload` to `#used`. */
+  /** Writes the header of the record whose payload spans from `payload` to `#used`. */
   #finish(type: RecordType, payload: number): void {
     const at = payload - recordHeaderBytes;
     const length = this.#used - payload;

@@ -1,6 +1,6 @@
 /**
- * Distributes what is saved over batches and segments. `Batch` encodes it, and `GroupCommit` takes the
- * batches and writes them.
+ * Splits saved records into batches and assigns them to segments. `Batch` encodes the records, and `GroupCommit`
+ * dequeues and writes the batches.
  */
 import type { LogEntry, HardState } from "../../core/types.js";
 import { Batch, BufferPool } from "./batch.js";
@@ -14,10 +14,10 @@ import {
 } from "./record.js";
 import { type SegmentIdentity, segmentHeaderBytes, segmentIdentity } from "./segment.js";
 
-/** Every segment keeps room for its seal. */
+/** Every segment reserves space for its seal record. */
 const sealBytes = recordBytes(0);
 
-/** Where the log continues after recovery. */
+/** The position at which writing resumes after recovery. */
 export interface LogPosition {
   readonly sequence: number;
   readonly offset: number;
@@ -40,9 +40,9 @@ export class BatchQueue {
   readonly #maxBatchBytes: number;
   readonly #pool: BufferPool;
   #segment: SegmentIdentity;
-  /** Where the next batch begins; out of date while `#gathering` is not null. */
+  /** Start offset of the next batch. Stale while `#gathering` is non-null. */
   #offset: number;
-  /** Batches that take no more records: large enough, or the last of their segment. */
+  /** Closed batches: those that reached the size limit or that end their segment. */
   readonly #full: Batch[] = [];
   #gathering: Batch | null = null;
 
@@ -57,12 +57,12 @@ export class BatchQueue {
     this.last = position.last;
   }
 
-  /** The segment that the next record goes to, unless it is full. */
+  /** The sequence number of the current segment. */
   get sequence(): number {
     return this.#segment.sequence;
   }
 
-  /** Offset in that segment of the next record. */
+  /** The offset of the next record in the current segment. */
   get end(): number {
     return this.#gathering?.end ?? this.#offset;
   }
@@ -77,10 +77,10 @@ export class BatchQueue {
     batch.addHardState(state);
   }
 
-  /** Returns the bytes that the entry takes in the log. */
+  /** Returns the entry's encoded size in the WAL. */
   addEntry(entry: LogEntry): number {
     this.#closeIfLarge();
-    // In a new segment the entry may cost more, because it can't join a record there.
+    // Recompute the cost after a possible rotation: in a new segment, the entry needs its own record.
     const batch = this.#batchWithRoom(this.#batch().cost(entry));
     const bytes = batch.cost(entry);
     batch.addEntry(entry);
@@ -94,17 +94,17 @@ export class BatchQueue {
     batch.addReset(base);
   }
 
-  /** Does nothing when the segment is full: a missing close record does no harm. */
+  /** Skipped if the segment is full, because the close record is optional. */
   addClose(): void {
     if (this.#hasCapacity(sealBytes)) this.#batch().addMark(RecordType.close);
   }
 
-  /** Calls `callback` when everything that was added so far is durable. */
+  /** Calls `callback` once everything added so far is durable. */
   addCallback(callback: () => void): void {
     this.#batch().callbacks.push(callback);
   }
 
-  /** The next batch to write, or null. It takes no more records. */
+  /** Closes and dequeues the next batch to write, or returns null. */
   take(): Batch | null {
     const next = this.#full.shift();
     if (next !== undefined) return next;
@@ -115,7 +115,7 @@ export class BatchQueue {
   }
 
   #batchWithRoom(bytes: number): Batch {
-    // A record that is too large for any segment gets a new one, which grows for it.
+    // An oversized record goes into a new segment, which grows beyond the usual size.
     if (!this.#hasCapacity(bytes) && !this.#isFresh()) this.#rotate();
     return this.#batch();
   }

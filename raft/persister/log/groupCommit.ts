@@ -1,8 +1,8 @@
 /**
- * Writes and syncs one batch after the other. The next batch gathers meanwhile, so the number of
- * syncs depends on the speed of the disk, not on the number of `save` calls.
+ * Group commit: writes and syncs one batch at a time while the next one accumulates, so the fsync rate depends on disk
+ * speed rather than on the number of `save` calls.
  *
- *     add -> request -> (end of turn) -> write -> sync -> callbacks -> next
+ *     add -> request -> (end of tick) -> write -> sync -> callbacks -> next
  */
 import { Histogram } from "../../../lib/measure.js";
 import type { Batch } from "./batch.js";
@@ -14,30 +14,30 @@ import { dataSync, type StorageFile } from "../disk/storageFs.js";
 import type { SyncPolicy } from "./syncPolicy.js";
 
 export interface GroupCommitEnvironment {
-  /** Calls `task` once, later in this turn of the event loop or in the next. */
+  /** Calls `task` once, later in this event-loop iteration or in the next. */
   readonly schedule: (task: () => void) => void;
-  /** Milliseconds of a clock that never goes back. */
+  /** A monotonic clock, in milliseconds. */
   readonly now: () => number;
-  /** Larger batches are written in the thread pool, smaller ones while the event loop waits. */
+  /** Larger batches are written in the thread pool, smaller ones synchronously. */
   readonly maxWriteInlineBytes: number;
-  /** Least time between two marks of how far a segment is synced. */
+  /** Minimum interval between updates of a segment's sync mark. */
   readonly syncMarkMs: number;
-  /** Whether other large writes are under way, which a sync may have to wait for. */
+  /** Returns true if other large writes are in progress that could delay an fsync. */
   readonly diskIsBusy: () => boolean;
 }
 
-/** Weight of the newest batch in `batchBytes`. */
+/** Weight of the latest batch in the moving average `batchBytes`. */
 const NEWEST = 1 / 8;
 
 export class GroupCommit {
   /** The segment of the last durable batch. */
   durableSequence = 0;
-  /** Syncs since the start. */
+  /** Number of fsyncs since startup. */
   syncs = 0;
   readonly syncTimes = new Histogram();
-  /** When the write began that is in progress. */
+  /** Start time of the write in progress. */
   #startedAt = 0;
-  /** Moving average of a batch's size. */
+  /** Moving average of the batch size. */
   batchBytes = 0;
 
   readonly #queue: BatchQueue;
@@ -48,9 +48,9 @@ export class GroupCommit {
   #markedAt: number;
   #running = false;
   #scheduled = false;
-  /** The part of `files.steps` that happened while a batch waited for its file. */
+  /** The portion of `files.steps` that occurred while a batch was waiting for its segment file. */
   #stepsAwaited = 0;
-  /** `files.steps` when the current batch began to wait for its file; -1: no batch waits. */
+  /** `files.steps` when the current batch started waiting for its file, or -1 if it is not waiting. */
   #awaitsSince = -1;
 
   constructor(
@@ -69,20 +69,20 @@ export class GroupCommit {
   }
 
   /**
-   * Grows with what the disk does for the log. Making a file counts only while a batch waits for it;
-   * otherwise it would hide a sync that hangs.
+   * A disk progress counter. Segment preallocation counts only while a batch is waiting for it; otherwise it would mask
+   * a hung fsync.
    */
   get diskSteps(): number {
     const awaitedNow = this.#awaitsSince < 0 ? 0 : this.#files.steps - this.#awaitsSince;
     return this.syncs + this.#stepsAwaited + awaitedNow;
   }
 
-  /** For how long the disk has been busy with the write in progress; 0 without one. */
+  /** Elapsed time of the write in progress, or 0 if idle. */
   get syncingMs(): number {
     return this.#running ? this.#environment.now() - this.#startedAt : 0;
   }
 
-  /** Has the next batch written at the end of the turn. */
+  /** Schedules the next batch to be written at the end of the tick. */
   request(): void {
     if (this.#scheduled || this.#running) return;
     this.#scheduled = true;
@@ -107,10 +107,10 @@ export class GroupCommit {
     }
   }
 
-  /** The file to write the batch to; null while it, or the next one, is still being made. */
+  /** Returns the batch's segment file, or null while a file that it needs is still being created. */
   #fileFor(batch: Batch): StorageFile | null {
     const { sequence } = batch.segment;
-    // A seal says that the next segment exists, so that file must be durable first.
+    // A seal record implies that the next segment exists, so that file must be durable first.
     if (batch.seals && this.#files.ready(sequence + 1) === null) return null;
     return this.#files.ready(sequence);
   }
@@ -150,7 +150,7 @@ export class GroupCommit {
       return;
     }
     this.#synced(batch, startedAt);
-    // At the end of the turn, so that what the callbacks save shares the next sync.
+    // Defer to the end of the tick, so that saves issued by the callbacks share the next fsync.
     if (this.#queue.hasPending) this.request();
   }
 
@@ -161,7 +161,7 @@ export class GroupCommit {
     startedAt: number,
   ): Promise<void> {
     try {
-      // Copying a small batch into the page cache costs less than a trip through the thread pool.
+      // Copying a small batch into the page cache is cheaper than a round trip through the thread pool.
       if (bytes.length <= this.#environment.maxWriteInlineBytes) file.writeSync(bytes, batch.start);
       else await file.write(bytes, batch.start);
       await dataSync(file);
@@ -170,7 +170,7 @@ export class GroupCommit {
       return;
     }
     this.#synced(batch, startedAt);
-    // Not at the end of the turn: the next batch has waited for this sync already.
+    // Start immediately: the next batch has been accumulating during this fsync.
     this.#next();
   }
 
@@ -190,7 +190,7 @@ export class GroupCommit {
 
   #mark(batch: Batch, now: number): boolean {
     this.#markedAt = now;
-    // Another operation may have failed during the sync; then nothing more may be written.
+    // Another operation may have failed during the fsync, in which case no further writes are allowed.
     if (this.#latch.failed) return true;
     try {
       this.#files.mark(batch.segment.sequence, batch.end);
@@ -207,12 +207,15 @@ export class GroupCommit {
     batch.release();
     try {
       for (const callback of callbacks) {
-        // An earlier callback may have caused a failure; nothing is acknowledged after one.
+        // An earlier callback may have triggered a failure, after which nothing may be acknowledged.
         if (this.#latch.failed) return;
         callback();
       }
     } catch (cause) {
-      this.#fail(new StorageError("MISUSE", "a callback of save threw", { cause }), batch);
+      this.#fail(
+        new StorageError("MISUSE", "a save callback threw an exception", { cause }),
+        batch,
+      );
     }
   }
 

@@ -1,4 +1,4 @@
-/** Reads the whole log of a data directory and finds damage in it. Changes nothing. */
+/** Reads the entire WAL of a data directory and detects corruption, without modifying any file. */
 import { LogReplay } from "./logReplay.js";
 import {
   checkSegmentHeader,
@@ -14,7 +14,7 @@ import { type StorageFs, withFile } from "../disk/storageFs.js";
 export interface LogReaderOptions {
   readonly maxRecordBytes: number;
   readonly storageId: Uint8Array;
-  /** The path of a segment's file. */
+  /** Returns the path of a segment file. */
   readonly path: (sequence: number) => string;
 }
 
@@ -22,19 +22,19 @@ export interface SegmentReading extends ScanResult {
   readonly sequence: number;
   readonly bytes: Uint8Array;
   readonly sealed: boolean;
-  /** The smallest index of all entries in the segment, replaced ones included; 0 without entries. */
+  /** The lowest entry index in the segment, including overwritten entries; 0 if there are none. */
   readonly firstIndex: number;
-  /** The largest index of all entries in the segment, replaced ones included; 0 without entries. */
+  /** The highest entry index in the segment, including overwritten entries; 0 if there are none. */
   readonly lastIndex: number;
-  /** The segment's mark: everything before this offset was synced. 0 without a mark. */
+  /** The segment's sync mark: all data before this offset was synced. 0 if there is no mark. */
   readonly marked: number;
 }
 
-/** Called with damage that no crash explains; reading continues after it unless this throws. */
+/** Called for corruption that a crash cannot explain. Reading continues unless the callback throws. */
 export type OnDamage = (error: StorageError) => void;
 
 export class LogReader {
-  /** The log: a single part, or several when damage separates them. */
+  /** The replayed log: one part, or several if corruption splits it. */
   readonly parts: LogReplay[] = [];
   readonly #fs: StorageFs;
   readonly #options: LogReaderOptions;
@@ -44,7 +44,7 @@ export class LogReader {
     this.#options = options;
   }
 
-  /** Reads all segments among `names`, in order, and leaves out those with damage in a record. */
+  /** Reads all segments in `names` in order, omitting those with an invalid record. */
   async readAll(names: readonly string[], onDamage: OnDamage): Promise<SegmentReading[]> {
     const sequences = this.#sequences(names, onDamage);
     const readings: SegmentReading[] = [];
@@ -53,7 +53,7 @@ export class LogReader {
     for (const [at, sequence] of sequences.entries()) {
       const current = reading!;
       const next = sequences[at + 1];
-      // Read the next file while this one's checksums are computed.
+      // Read ahead while this file's checksums are being verified.
       if (next !== undefined) reading = this.#readBytes(next);
       if (before?.sequence !== sequence - 1) before = null;
       const found = await this.#scan(sequence, current, before?.sealed === true, onDamage);
@@ -77,8 +77,8 @@ export class LogReader {
   }
 
   /**
-   * Null when the file can't be read, or has a record that makes no sense.
-   * @param follows whether the segment must continue where the one before it ended.
+   * Returns null if the file is unreadable or contains an invalid record.
+   * @param follows true if the segment must continue where the previous one ended.
    */
   async #scan(
     sequence: number,
@@ -95,7 +95,7 @@ export class LogReader {
       replay.beginSegment(bytes, path, !follows);
       const identity = segmentIdentity(storageId, sequence);
       const result = scanSegment(bytes, identity, maxRecordBytes, replay.visit);
-      // A segment that was made in advance is empty, and belongs to no part of the log.
+      // A preallocated segment is empty and does not belong to any part of the log.
       if (result.end > segmentHeaderBytes && !follows) this.parts.push(replay);
       const { sealed, firstIndexOfSegment: firstIndex, lastIndexOfSegment: lastIndex } = replay;
       const marked = readSegmentMark(bytes, identity);
@@ -110,7 +110,7 @@ export class LogReader {
   #checkEnd({ sequence, end, provedBy, marked }: SegmentReading, onDamage: OnDamage): boolean {
     const path = this.#options.path(sequence);
     if (provedBy !== null) {
-      const why = `a synced record is damaged: the one at byte ${provedBy} was written after it`;
+      const why = `a synced record is corrupt: a later write follows it at byte ${provedBy}`;
       onDamage(damaged(why, path, end));
     } else if (marked > end) {
       onDamage(damaged(`the log was synced up to byte ${marked}, but ends here`, path, end));
@@ -122,7 +122,7 @@ export class LogReader {
 
   #readBytes(sequence: number): Promise<Uint8Array> {
     const reading = this.#readFile(this.#options.path(sequence));
-    // An earlier error may end `readAll` before it awaits this promise.
+    // Avoid an unhandled rejection if `readAll` throws before awaiting this promise.
     reading.catch(() => {});
     return reading;
   }
@@ -131,16 +131,16 @@ export class LogReader {
     return withFile(this.#fs, path, "read", async (file) => {
       const size = await file.size();
       const maxSize = 2 ** 30 + this.#options.maxRecordBytes;
-      if (size > maxSize) throw damaged(`the segment has ${size} bytes`, path, maxSize);
+      if (size > maxSize) throw damaged(`the segment is too large (${size} bytes)`, path, maxSize);
       const bytes = new Uint8Array(Buffer.allocUnsafeSlow(size).buffer);
       return bytes.subarray(0, await file.read(bytes, 0));
     });
   }
 
-  /** The seal of a segment is synced before anything is written to the next one. */
+  /** A segment's seal is always synced before anything is written to the next segment. */
   #checkSealed(before: SegmentReading, onDamage: OnDamage): void {
     if (before.sealed) return;
-    const why = "the segment has no seal, although the log continues in the next one";
+    const why = "the segment is not sealed, but the log continues in the next segment";
     onDamage(damaged(why, this.#options.path(before.sequence), before.end));
   }
 
@@ -153,16 +153,16 @@ export class LogReader {
     const [first] = sequences;
     if (last === undefined && readings.length === sequences.length && first !== undefined) {
       const path = this.#options.path(first);
-      onDamage(damaged("the log has no record at all", path, segmentHeaderBytes));
+      onDamage(damaged("the log contains no records", path, segmentHeaderBytes));
     }
-    // The next segment's file was made before the seal was written.
+    // The next segment is always created before the seal is written, so it must exist.
     if (last?.sealed === true && last.sequence === sequences.at(-1)) {
       onDamage(this.#missing(last.sequence + 1));
     }
   }
 
   #missing(sequence: number): StorageError {
-    const why = `segment ${sequence} of the log is missing; ${damageAdvice}`;
+    const why = `WAL segment ${sequence} is missing; ${damageAdvice}`;
     return new StorageError("MISSING", why, { file: this.#options.path(sequence) });
   }
 }
@@ -175,7 +175,7 @@ function hasContent({ contentEnd }: SegmentReading): boolean {
   return contentEnd > segmentHeaderBytes;
 }
 
-/** The segment whose last write a crash tore, or null. */
+/** Returns the segment that ends in a torn write, or null. */
 export function tornSegment(readings: readonly SegmentReading[]): SegmentReading | null {
   const newest = readings.findLast(hasContent);
   if (newest === undefined || newest.sealed || newest.contentEnd === newest.end) return null;

@@ -1,4 +1,4 @@
-/** Reads the log at a start, removes a last write that a crash tore, and syncs the rest. */
+/** WAL recovery at startup: reads the log, truncates a torn final write, and syncs the rest. */
 import { basename, dirname } from "node:path";
 import type { LogEntry, HardState } from "../../core/types.js";
 import { dataSync, replaceFile, type StorageFs, withFile } from "../disk/storageFs.js";
@@ -11,9 +11,9 @@ import { type SegmentFiles, writeZeros } from "./segmentFiles.js";
 const maxQuarantined = 9;
 
 /**
- * A new name for a damaged or torn file that recovery keeps for the operator. The first copies tell
- * most and are kept; after the ninth, each new copy replaces the last one.
- * @param names the files that are in the directory already.
+ * Returns the path under which a corrupt or torn file is quarantined. The earliest copies are the most useful for
+ * diagnosis, so once there are nine, each new copy overwrites the last.
+ * @param names the files already in the directory.
  */
 export function asidePath(path: string, names: readonly string[]): string {
   let aside = `${path}.broken`;
@@ -23,7 +23,7 @@ export function asidePath(path: string, names: readonly string[]): string {
   return aside;
 }
 
-/** Tells the operator what recovery has repaired. */
+/** Logs the repairs made during recovery. */
 export type StorageLog = (message: string, fields: Readonly<Record<string, unknown>>) => void;
 
 export interface LogRecoveryOptions {
@@ -53,7 +53,7 @@ export class LogRecovery {
     this.#reader = new LogReader(fs, { ...options, path: (sequence) => files.path(sequence) });
   }
 
-  /** @throws StorageError for everything that a crash alone can't have caused. */
+  /** @throws StorageError for any inconsistency that a crash alone cannot explain. */
   async run(names: readonly string[]): Promise<RecoveredLog> {
     const readings = await this.#reader.readAll(names, (error) => {
       throw error;
@@ -70,9 +70,9 @@ export class LogRecovery {
   }
 
   /**
-   * Writes and syncs the end of the log again. A killed process may have written it without a sync,
-   * so that it is only in the page cache, and from here on it counts as durable. A sync alone is not
-   * enough: after a failed sync the kernel takes pages for clean that never reached the disk.
+   * Rewrites and syncs the tail of the log, which is treated as durable from now on. A killed process may have left it
+   * only in the page cache. An fsync alone is not enough, because after a failed fsync the kernel marks pages as clean
+   * that never reached the disk.
    */
   async #makeDurable({ sequence, bytes, end, marked }: SegmentReading): Promise<void> {
     const from = Math.max(marked, segmentHeaderBytes);
@@ -84,15 +84,15 @@ export class LogRecovery {
   }
 
   /**
-   * Copies the torn bytes to another file, then replaces the segment by one that ends before them.
-   * Overwriting them with zeros would not do: if that sync failed, the next recovery could read the
-   * zeros from the page cache, while the disk still has the torn bytes.
+   * Quarantines the torn bytes, then atomically replaces the segment with a copy that omits them. Zeroing them in place
+   * would be unsafe: if that fsync failed, the next recovery could read zeros from the page cache while the disk still
+   * holds the torn bytes.
    */
   async #cut(tail: SegmentReading, names: readonly string[]): Promise<void> {
     const path = this.#files.path(tail.sequence);
     const torn = tail.bytes.subarray(tail.end, tail.contentEnd);
     const aside = asidePath(path, names);
-    this.#options.log("cut a torn write off the log", {
+    this.#options.log("truncated a torn write at the end of the WAL", {
       file: path,
       offset: tail.end,
       bytes: torn.length,
@@ -105,12 +105,12 @@ export class LogRecovery {
     await this.#fs.syncDirectory(dirname(aside));
     await replaceFile(this.#fs, path, async (file) => {
       await file.write(tail.bytes.subarray(0, tail.end), 0);
-      // Zeros, since a valid old record there would count again once the log has grown up to it.
+      // Zero the rest, or a stale record could become valid again once the log grows up to it.
       await writeZeros(file, tail.end, Math.max(this.#options.segmentBytes, tail.bytes.length));
     });
   }
 
-  /** Opens the segment where the log continues, and those that were made in advance after it. */
+  /** Opens the segment in which writing resumes, and any preallocated segments after it. */
   async #openCurrent(
     readings: readonly SegmentReading[],
   ): Promise<Pick<LogPosition, "sequence" | "offset">> {

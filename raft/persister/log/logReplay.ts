@@ -1,4 +1,4 @@
-/** Builds the log from its records, and checks that each record fits those before it. */
+/** Rebuilds the log from WAL records, checking that each record is consistent with its predecessors. */
 import type { LogEntry, HardState } from "../../core/types.js";
 import { getU32, getU64, noBytes } from "../../../lib/bytes.js";
 import {
@@ -19,7 +19,7 @@ export class LogReplay {
   hardState: HardState = { term: 0, votedFor: -1 };
   last: LogEnd = { index: 0, term: 0 };
   readonly entries: LogEntry[] = [];
-  /** These three describe the segment that is being read: see `SegmentReading`. */
+  /** These three fields describe the current segment. See `SegmentReading`. */
   sealed = false;
   firstIndexOfSegment = 0;
   lastIndexOfSegment = 0;
@@ -29,7 +29,7 @@ export class LogReplay {
   #isFirstSegment = true;
   #isFirstRecord = true;
 
-  /** The entries are views of `segment`, and keep it in memory. */
+  /** The replayed entries are views of `segment` and keep it in memory. */
   beginSegment(segment: Uint8Array, file: string, isFirst: boolean): void {
     this.#segment = segment;
     this.#file = file;
@@ -42,9 +42,8 @@ export class LogReplay {
 
   readonly visit = (record: RecordView): void => {
     const isStart = record.type === RecordType.start;
-    if (isStart !== this.#isFirstRecord)
-      this.#wrong("a segment does not begin with its one start record", record);
-    if (this.sealed) this.#wrong("a record follows the seal", record);
+    if (isStart !== this.#isFirstRecord) this.#wrong("missing or misplaced start record", record);
+    if (this.sealed) this.#wrong("unexpected record after the seal", record);
     this.#isFirstRecord = false;
     this.#apply(record);
   };
@@ -68,7 +67,7 @@ export class LogReplay {
       case RecordType.close:
         return;
       default:
-        throw new StorageError("UNSUPPORTED_FORMAT", `record type ${record.type} is not known`, {
+        throw new StorageError("UNSUPPORTED_FORMAT", `unknown record type ${record.type}`, {
           file: this.#file,
           offset: record.offset,
         });
@@ -91,7 +90,7 @@ export class LogReplay {
       last.index !== this.last.index ||
       last.term !== this.last.term
     ) {
-      this.#wrong("the segment does not continue where the one before it ends", record);
+      this.#wrong("the segment does not continue from the end of the previous segment", record);
     }
   }
 
@@ -107,7 +106,7 @@ export class LogReplay {
     const type = hasType ? { type: getU32(bytes, payloadStart + 20) } : null;
     const next = this.last.index + 1;
     if (count === 0 || first === 0 || first > next) {
-      this.#wrong(`entry ${first} comes where entry ${next} was expected`, record);
+      this.#wrong(`found entry ${first}, expected entry ${next}`, record);
     }
     this.#truncate(first);
     this.firstIndexOfSegment = Math.min(this.firstIndexOfSegment || first, first);
@@ -116,8 +115,8 @@ export class LogReplay {
     for (let i = 0; i < count; i++) {
       const commandAt = at + entryHeaderBytes;
       at = commandAt <= payloadEnd ? commandAt + getU32(bytes, commandAt - 4) : Infinity;
-      if (at > payloadEnd) this.#wrong("an entry ends after its record", record);
-      // The constructor is a fifth faster than `subarray`, which shortens a restart.
+      if (at > payloadEnd) this.#wrong("an entry extends past the end of its record", record);
+      // The constructor is 20% faster than `subarray`, which speeds up restarts.
       const command = new Uint8Array(buffer, byteOffset + commandAt, at - commandAt);
       const entry = { index: first + i, term, command };
       this.entries.push(type === null ? entry : { ...entry, ...type });
@@ -143,24 +142,23 @@ export class LogReplay {
 
   #needs(record: RecordView, bytes: number): void {
     if (record.payloadEnd - record.payloadStart !== bytes) {
-      this.#wrong("a record has the wrong length", record);
+      this.#wrong("invalid record length", record);
     }
   }
 
   #checkHardState(record: RecordView): void {
     const { term, votedFor } = this.hardState;
-    if (!Number.isSafeInteger(term) || votedFor < -1)
-      this.#wrong("the hard state is impossible", record);
+    if (!Number.isSafeInteger(term) || votedFor < -1) this.#wrong("invalid hard state", record);
   }
 
   #checkEnd(record: RecordView): void {
     const { index, term } = this.last;
     if (!Number.isSafeInteger(index) || !Number.isSafeInteger(term)) {
-      this.#wrong("an index or term is above 2^53", record);
+      this.#wrong("an index or term exceeds 2^53", record);
     }
   }
 
-  /** The record's checksum is right, so a faulty version of this program must have written it. */
+  /** The record's checksum is valid, so this indicates a bug in the binary that wrote it. */
   #wrong(explanation: string, record: RecordView): never {
     throw damaged(explanation, this.#file, record.offset);
   }

@@ -1,17 +1,17 @@
 /**
- * A log record: a header of 24 bytes, a payload, zeros up to the next multiple of 8.
+ * A WAL record consists of a 24-byte header and a payload, zero-padded to a multiple of 8 bytes.
  *
- *      0 tag          of the segment; never 0
+ *      0 tag          the segment's tag; never 0
  *      4 crc          CRC-32C of the rest, seeded with the segment's identity
- *      8 length       of the payload
- *     12 offset       of this record in its segment
+ *      8 length       payload length
+ *     12 offset       offset of this record in its segment
  *     16 batchStart   offset of the first record of the same write
  *     20 type, 0, 0, 0
  *
- * Everything before `batchStart` was synced when the record was written. This lets recovery tell a
- * torn write from damage to acknowledged data.
+ * All data before `batchStart` had been synced when the record was written. This lets recovery distinguish a torn write
+ * from corruption of acknowledged data.
  *
- * `Batch` writes records, and `readRecord` reads them.
+ * `Batch` encodes records, and `readRecord` decodes them.
  */
 import type { HardState } from "../../core/types.js";
 import { getU32, getU64, putU32, putU64 } from "../../../lib/bytes.js";
@@ -22,18 +22,18 @@ export const recordHeaderBytes = 24;
 export const recordAlignment = 8;
 
 export const RecordType = {
-  /** The first record of each segment: hard state and the log's last entry at this point. */
+  /** The first record of each segment. Holds the current hard state and the last index and term. */
   start: 1,
   hardState: 2,
-  /** Entries of one term. They replace all entries of the log from the first one's index on. */
+  /** Entries of a single term. They overwrite any entries at or after the first entry's index. */
   entries: 3,
-  /** Empties the log; the next entry follows the one named here. */
+  /** Clears the log. Holds the index and term that precede the next entry. */
   reset: 4,
-  /** The last record of a segment: the log continues in the next segment, which exists. */
+  /** The last record of a segment. Guarantees that the next segment exists. */
   seal: 5,
-  /** The persister was closed: everything before this record was synced. */
+  /** Marks a clean shutdown: all data before this record was synced. */
   close: 6,
-  /** As `entries`, for those with an `Entry.type`. Programs that know no types refuse this record. */
+  /** Like `entries`, but for entries with a `LogEntry.type`. */
   typedEntries: 7,
 } as const;
 export type RecordType = (typeof RecordType)[keyof typeof RecordType];
@@ -53,13 +53,13 @@ export function recordBytes(payloadBytes: number): number {
   return recordHeaderBytes + aligned(payloadBytes);
 }
 
-/** The last entry of the log; when the log is empty, the entry that the next one follows. */
+/** The index and term of the last entry or, if the log is empty, of the entry that precedes it. */
 export interface LogEnd {
   readonly index: number;
   readonly term: number;
 }
 
-/** Flag of a hard state: the node does not vote yet. */
+/** Hard state flag: the node is joining and may not vote yet. */
 const joiningFlag = 1;
 
 export function putHardState(bytes: Uint8Array, at: number, state: HardState): void {
@@ -69,7 +69,7 @@ export function putHardState(bytes: Uint8Array, at: number, state: HardState): v
 }
 
 export function getHardState(bytes: Uint8Array, at: number): HardState {
-  // votedFor is signed: -1 stands for nobody.
+  // votedFor is signed; -1 means no vote.
   const state = { term: getU64(bytes, at), votedFor: getU32(bytes, at + 8) | 0 };
   return (getU32(bytes, at + 12) & joiningFlag) === 0 ? state : { ...state, joining: true };
 }
@@ -83,7 +83,7 @@ export function getLogEnd(bytes: Uint8Array, at: number): LogEnd {
   return { index: getU64(bytes, at), term: getU64(bytes, at + 8) };
 }
 
-/** Where a record lies in its segment. */
+/** The location of a record within its segment. */
 export interface RecordView {
   readonly type: number;
   readonly offset: number;
@@ -94,7 +94,7 @@ export interface RecordView {
   readonly end: number;
 }
 
-/** The record at `offset` of the segment; null when there is none, or it is damaged. */
+/** Decodes the record at `offset`. Returns null if there is no valid record there. */
 export function readRecord(
   segment: Uint8Array,
   identity: SegmentIdentity,

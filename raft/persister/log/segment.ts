@@ -1,6 +1,6 @@
 /**
- * One file of the write-ahead log: its name, its header, its mark, and the identity that goes into
- * every checksum in it. docs/reference/storage.md has the layout.
+ * The format of a WAL segment: its file name, header, sync mark, and the identity that seeds all of its checksums. See
+ * docs/reference/storage.md for the layout.
  */
 import { getU32, getU64, putU32, putU64 } from "../../../lib/bytes.js";
 import { crc32c } from "../../../lib/crc32c.js";
@@ -8,24 +8,24 @@ import { damaged, StorageError } from "../disk/storageError.js";
 import { checkFileFormat, fileFormat } from "../fileFormat.js";
 import { storageIdBytes } from "../identity.js";
 
-/** Header and mark; records follow. */
+/** Combined size of the header and the sync mark. Records start at this offset. */
 export const segmentHeaderBytes = 128;
 const MAGIC = Buffer.from("RAFTWAL\0", "latin1");
-/** Offset of the header's checksum. It stays the same in all versions, as do magic and version. */
+/** Offset of the header checksum. Like the magic and version fields, it is fixed across format versions. */
 const CRC_AT = 60;
 
 const SIZE_AT = 40;
-/** The mark lies in the header's disk sector, away from the records at the end of the log. */
+/** The sync mark shares a disk sector with the header, away from the records at the tail of the log. */
 export const segmentMarkAt = 64;
 const MARK_BYTES = 64;
 const MARK_CRC_AT = 60;
 
-/** Ties records to their segment: a block that belongs to another segment has a wrong checksum. */
+/** Binds records to their segment, so that a block from another segment fails its checksum. */
 export interface SegmentIdentity {
   readonly sequence: number;
-  /** Checksum of storage id and sequence: the seed of every record's checksum. */
+  /** The checksum of the storage id and sequence number, used as the seed of every record checksum. */
   readonly seed: number;
-  /** The first bytes of each record, so that a scan finds places where a record may begin. */
+  /** The leading bytes of every record, which let a scan find candidate record boundaries. */
   readonly tag: number;
 }
 
@@ -34,7 +34,7 @@ export function segmentIdentity(storageId: Uint8Array, sequence: number): Segmen
   bytes.set(storageId);
   putU64(bytes, storageIdBytes, sequence);
   const seed = crc32c(bytes);
-  // Odd, because unused places in a segment are 0.
+  // Force the tag to be nonzero, because unused space in a segment is zero-filled.
   return { sequence, seed, tag: (seed | 1) >>> 0 };
 }
 
@@ -42,13 +42,13 @@ export function segmentName(sequence: number): string {
   return `wal-${sequence.toString().padStart(16, "0")}.log`;
 }
 
-/** The sequence in a segment's file name; null for another file. */
+/** Parses the sequence number from a segment file name. Returns null for other files. */
 export function segmentSequence(name: string): number | null {
   const match = /^wal-(\d{16})\.log$/.exec(name);
   return match === null ? null : Number(match[1]);
 }
 
-/** @param size initial bytes of the file, which never becomes shorter. */
+/** @param size the initial file size in bytes. A segment never shrinks. */
 export function encodeSegmentHeader(
   storageId: Uint8Array,
   sequence: number,
@@ -65,7 +65,7 @@ export function encodeSegmentHeader(
   return header;
 }
 
-/** @throws StorageError unless `bytes` begins with the header of this very segment. */
+/** @throws StorageError unless `bytes` starts with a valid header for this storage id and sequence. */
 export function checkSegmentHeader(
   bytes: Uint8Array,
   storageId: Uint8Array,
@@ -76,28 +76,31 @@ export function checkSegmentHeader(
   if (Buffer.compare(bytes.subarray(0, MAGIC.length), MAGIC) !== 0) {
     throw damaged("the file is not a log segment", file, 0);
   }
-  // Checked before the version, so that a flipped bit does not look like a later version.
+  // Verify the checksum first, so that a bit flip is not mistaken for a newer version.
   if (getU32(bytes, CRC_AT) !== crc32c(bytes, 0, CRC_AT)) {
-    throw damaged("the segment's header has a wrong checksum", file, 0);
+    throw damaged("checksum mismatch in the segment header", file, 0);
   }
   checkFileFormat(getU32(bytes, 8), file);
   const id = bytes.subarray(16, 16 + storageIdBytes);
   if (Buffer.compare(id, storageId) !== 0) {
-    throw new StorageError("FOREIGN", "the segment has another storage id", { file, offset: 16 });
+    throw new StorageError("FOREIGN", "the segment has a different storage id", {
+      file,
+      offset: 16,
+    });
   }
   const found = getU64(bytes, 32);
   if (found !== sequence) {
-    const explanation = `the segment says that it is number ${found}: was it renamed?`;
+    const explanation = `the segment header has sequence number ${found}, which does not match the file name`;
     throw new StorageError("FOREIGN", explanation, { file, offset: 32 });
   }
   const size = getU64(bytes, SIZE_AT);
   if (bytes.length < size) {
-    const explanation = `the segment was made with ${size} bytes and has ${bytes.length}`;
+    const explanation = `the segment is truncated: expected ${size} bytes, found ${bytes.length}`;
     throw damaged(explanation, file, bytes.length);
   }
 }
 
-/** The storage id in a segment's header, or null when the header is damaged. */
+/** Returns the storage id from a segment header, or null if the header is corrupt. */
 export function storageIdOf(header: Uint8Array): Uint8Array | null {
   const isWhole =
     header.length >= CRC_AT + 4 &&
@@ -107,8 +110,8 @@ export function storageIdOf(header: Uint8Array): Uint8Array | null {
 }
 
 /**
- * The mark says that everything before `end` was synced. It is overwritten now and then, and lets
- * recovery tell damage at the end of the log from a torn write.
+ * Encodes the sync mark, which records that all data before `end` was synced. It is updated periodically and lets
+ * recovery distinguish corruption at the tail of the log from a torn write.
  */
 export function encodeSegmentMark({ seed }: SegmentIdentity, end: number): Uint8Array {
   const mark = new Uint8Array(MARK_BYTES);
@@ -117,7 +120,7 @@ export function encodeSegmentMark({ seed }: SegmentIdentity, end: number): Uint8
   return mark;
 }
 
-/** The end that the mark names; 0 when there is no mark, or a crash tore it. */
+/** Returns the offset stored in the sync mark, or 0 if the mark is absent or torn. */
 export function readSegmentMark(segment: Uint8Array, { seed }: SegmentIdentity): number {
   const mark = segment.subarray(segmentMarkAt, segmentMarkAt + MARK_BYTES);
   if (mark.length < MARK_BYTES) return 0;

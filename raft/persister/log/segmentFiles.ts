@@ -1,8 +1,7 @@
 /**
- * The files of the log. The next file is made in advance and filled with zeros, so that a sync
- * changes no metadata: that is 1.3 times as fast as a sync of a growing or sparse file. With large
- * batches the zeros cost more than they save, because they double what is written. Then only the last
- * byte is written, and the file is sparse.
+ * Manages the WAL segment files. The next segment is preallocated and zero-filled, so that an fsync does not have to
+ * update metadata; this is 1.3 times as fast as syncing a growing or sparse file. With large batches, zero-filling
+ * costs more than it saves because it doubles the write volume, so a sparse file is created instead.
  */
 import { join } from "node:path";
 import {
@@ -15,30 +14,30 @@ import {
 import { StorageError } from "../disk/storageError.js";
 import { dataSync, type StorageFile, type StorageFs, temporarySuffix } from "../disk/storageFs.js";
 
-/** Written and synced in steps of this size, so that a sync of the log never waits for many zeros. */
+/** Zeros are written and synced in chunks of this size, which bounds the delay for concurrent WAL fsyncs. */
 const zeros = new Uint8Array(512 * 1024);
 
 interface Segment {
   readonly sequence: number;
-  /** The largest index of all entries that were written to the segment, replaced ones included. */
+  /** The highest entry index written to the segment, including overwritten entries. */
   lastIndex: number;
 }
 
 export class SegmentFiles {
-  /** Called before a file is made. */
+  /** Called before a segment file is created. */
   onMake: () => void = () => {};
-  /** Grows with each write while a file is being made. */
+  /** A progress counter, incremented for each write during preallocation. */
   steps = 0;
 
   readonly #fs: StorageFs;
   readonly #directory: string;
   readonly #storageId: Uint8Array;
   readonly #segmentBytes: number;
-  /** In order; the last one is being written. */
+  /** In sequence order. The last segment is the active one. */
   readonly #segments: Segment[] = [];
   readonly #open = new Map<number, StorageFile>();
   readonly #preparing = new Map<number, Promise<void>>();
-  /** Deletions run one after the other, in the order of the segments. */
+  /** Serializes deletions, so that segments are deleted oldest first. */
   #deleting: Promise<void> = Promise.resolve();
 
   constructor(fs: StorageFs, directory: string, storageId: Uint8Array, segmentBytes: number) {
@@ -52,23 +51,23 @@ export class SegmentFiles {
     return join(this.#directory, segmentName(sequence));
   }
 
-  /** Whether a file is being made. */
+  /** True while a segment is being preallocated. */
   get isPreparing(): boolean {
     return this.#preparing.size > 0;
   }
 
-  /** Adds a segment that recovery found, or that is about to be written. */
+  /** Registers a segment that was found during recovery or is about to be written. */
   add(sequence: number, lastIndex = 0): void {
     this.#segments.push({ sequence, lastIndex });
   }
 
-  /** Remembers that the newest segment has an entry with this index. */
+  /** Records that the active segment contains an entry with this index. */
   note(lastIndex: number): void {
     const newest = this.#segments.at(-1)!;
     if (lastIndex > newest.lastIndex) newest.lastIndex = lastIndex;
   }
 
-  /** The open file of a segment, or null while there is none. */
+  /** Returns the segment's open file, or null if it is not available. */
   ready(sequence: number): StorageFile | null {
     return this.#open.get(sequence) ?? null;
   }
@@ -80,14 +79,14 @@ export class SegmentFiles {
   }
 
   /**
-   * Makes a segment's file, once; resolves when the file would survive a crash.
-   * @param sparse whether to save the time for writing zeros.
+   * Creates a segment file and resolves when it is durable. Idempotent.
+   * @param sparse if true, skips zero-filling.
    */
   prepare(sequence: number, sparse = false): Promise<void> {
     if (this.#open.has(sequence)) return Promise.resolve();
     let made = this.#preparing.get(sequence);
     if (made === undefined) {
-      // In order: recovery takes a gap in the numbers for a lost file.
+      // Create segments in order, because recovery treats a gap in the sequence as a lost file.
       const before = this.#preparing.get(sequence - 1) ?? Promise.resolve();
       made = before
         .then(() => this.#make(sequence, sparse))
@@ -97,13 +96,13 @@ export class SegmentFiles {
     return made;
   }
 
-  /** Writes into an open segment that everything before `end` is synced. */
+  /** Updates an open segment's sync mark to `end`. */
   mark(sequence: number, end: number): void {
     const mark = encodeSegmentMark(segmentIdentity(this.#storageId, sequence), end);
     this.#open.get(sequence)?.writeSync(mark, segmentMarkAt);
   }
 
-  /** As `mark`, and syncs. */
+  /** Like `mark`, followed by an fsync. */
   async markDurably(sequence: number, end: number): Promise<void> {
     const file = this.#open.get(sequence);
     if (file === undefined) return;
@@ -118,13 +117,13 @@ export class SegmentFiles {
     await file?.close();
   }
 
-  /** Deletes the oldest segments: those before `sequence` without an entry after `throughIndex`. */
+  /** Deletes the oldest segments before `sequence` that contain no entry after `throughIndex`. */
   deleteThrough(throughIndex: number, sequence: number): Promise<void> {
     this.#deleting = this.#deleting.then(() => this.#deleteOldest(throughIndex, sequence));
     return this.#deleting;
   }
 
-  /** Waits until no file is being made or deleted, and closes the open ones. */
+  /** Waits for pending creations and deletions, then closes all open files. */
   async close(): Promise<void> {
     await Promise.allSettled([...this.#preparing.values(), this.#deleting]);
     for (const sequence of this.#open.keys()) await this.finish(sequence);
@@ -138,7 +137,7 @@ export class SegmentFiles {
       this.#segments.shift();
       await this.finish(oldest.sequence);
       await this.#fs.unlink(this.path(oldest.sequence));
-      // After each one: otherwise a crash could bring back an older file and leave a gap after it.
+      // Sync after each deletion, or a crash could resurrect an older segment and leave a gap after it.
       await this.#fs.syncDirectory(this.#directory);
     }
   }
@@ -164,8 +163,8 @@ export class SegmentFiles {
 }
 
 /**
- * Writes zeros in steps, and syncs each step except the last: a sync of the log has to wait for
- * everything that the disk has not stored yet.
+ * Writes zeros in chunks, syncing between chunks, because a concurrent WAL fsync has to wait for all outstanding writes
+ * on the disk.
  */
 export async function writeZeros(
   file: StorageFile,
@@ -180,7 +179,7 @@ export async function writeZeros(
   }
 }
 
-/** @throws StorageError MISUSE for a size that no log could have. */
+/** @throws StorageError MISUSE if the segment size is out of range. */
 export function checkSegmentBytes(segmentBytes: number): void {
   if (Number.isSafeInteger(segmentBytes) && segmentBytes >= 4096 && segmentBytes <= 2 ** 30) return;
   throw new StorageError("MISUSE", `segmentBytes is ${segmentBytes}; it must be 4 KiB to 1 GiB`);

@@ -1,23 +1,23 @@
 /**
- * Reads a segment's records, and finds out whether a crash or damage ended them.
+ * Scans a segment's records and determines whether they end in a torn write or in corruption.
  *
  *     | header | valid records ... | end: no valid record |  ... rest ...  |
  *
- * A crash can only tear the last batch, since a batch is written after all before it were synced.
- * The disk may have kept later blocks of the torn batch and lost earlier ones, so there may be valid
- * records in the rest. Their `batchStart` decides: at or before `end` they belong to the torn batch.
- * After `end` they belong to a later batch, so the bytes at `end` had been synced, and are damaged.
+ * A crash can tear only the last batch, because each batch is written after all earlier ones are synced. The disk may
+ * persist a torn batch's blocks out of order, so valid records can appear after `end`. If their `batchStart` is at or
+ * before `end`, they belong to the torn batch. Otherwise they belong to a later batch, which proves that the bytes at
+ * `end` had been synced and are corrupt.
  */
 import { endOfContent } from "../../../lib/bytes.js";
 import { readRecord, recordAlignment, type RecordView } from "./record.js";
 import { type SegmentIdentity, segmentHeaderBytes } from "./segment.js";
 
 export interface ScanResult {
-  /** Where the last valid record ends. */
+  /** The end offset of the last valid record. */
   readonly end: number;
-  /** Offset of a record that proves the bytes at `end` to be damaged; null when there is none. */
+  /** Offset of a later record that proves that the bytes at `end` are corrupt, or null. */
   readonly provedBy: number | null;
-  /** The offset after the last byte that is not 0, or `end`. */
+  /** The offset after the last nonzero byte, and at least `end`. */
   readonly contentEnd: number;
 }
 
@@ -39,14 +39,14 @@ export function scanSegment(
   return { end, provedBy, contentEnd: endOfContent(segment, end) };
 }
 
-/** The first valid record after `end` that belongs to a later batch than the bytes at `end`. */
+/** Finds the first valid record after `end` that belongs to a later batch than the bytes at `end`. */
 function findLaterBatch(
   segment: Uint8Array,
   identity: SegmentIdentity,
   end: number,
   maxRecordBytes: number,
 ): number | null {
-  // `indexOf` finds the tags fast; only places that have one are checked in full.
+  // Use `indexOf` to find candidate tags quickly, and fully validate only those offsets.
   const words = new Uint32Array(segment.buffer, segment.byteOffset, segment.length >>> 2);
   let word = end >>> 2;
   while ((word = words.indexOf(identity.tag, word)) !== -1) {

@@ -1,31 +1,31 @@
 /**
- * Decides whether the event loop waits for a batch's sync, or the sync runs in the thread pool.
+ * Decides whether a batch is synced inline, blocking the event loop, or in the thread pool.
  *
- * Waiting saves two passes through the thread pool. That gives 1.4 times the throughput with one
- * client, but only 0.87 times with hundreds, because the event loop could have worked meanwhile. On
- * a slow disk, or while a snapshot is written, waiting would also delay heartbeats.
+ * An inline fsync saves two thread pool round trips. That yields 1.4 times the throughput with one client, but only
+ * 0.87 times with hundreds, because the event loop could have done other work. On a slow disk, or while a snapshot is
+ * being written, it would also delay heartbeats.
  */
 export interface SyncPolicy {
-  /** Whether the event loop waits for the sync of this batch. */
+  /** Returns true if this batch should be synced inline. */
   waits(entries: number, bytes: number, diskIsBusy: boolean): boolean;
-  /** A batch was written and synced in `ms`. */
+  /** Records that a batch took `ms` to write and sync. */
   observe(entries: number, ms: number): void;
 }
 
 export interface SyncPolicyOptions {
-  /** If batches have more entries than this on average, the event loop does not wait for the disk. */
+  /** Inline fsync is disabled while the average number of entries per batch exceeds this value. */
   readonly maxSyncInlineEntries: number;
-  /** If a write and its sync take longer than this on average, the event loop does not wait for the disk. */
+  /** Inline fsync is suspended if its average latency, including the write, exceeds this value. */
   readonly maxSyncInlineMs: number;
-  /** The event loop does not wait for the disk for a batch with more bytes than this. */
+  /** Batches larger than this are never synced inline. */
   readonly maxSyncInlineBytes: number;
-  /** After waiting for the disk took too long, this many batches pass before the event loop tries waiting again. */
+  /** Number of batches after which a suspended inline fsync is tried again. */
   readonly syncRetryBatches: number;
 }
 
-/** Weight of the newest batch in the averages. */
+/** Weight of the latest batch in the moving averages. */
 const NEWEST = 1 / 8;
-/** A single stall counts as this many times the limit at most, so that it takes several to switch. */
+/** Latency samples are capped at this multiple of the limit, so that one outlier does not cause a switch. */
 const MAX_STALL = 4;
 /** A sync that takes this long on the event loop can cause an election, so a single one is enough to switch. */
 const SLOW_SYNC_MS = 250;
@@ -33,10 +33,10 @@ const SLOW_SYNC_MS = 250;
 export class AdaptiveSync implements SyncPolicy {
   readonly #options: SyncPolicyOptions;
   #entries = 0;
-  /** Average of the batches that the event loop waited for; a sync in the pool takes longer. */
+  /** Average latency of inline fsyncs only, because those in the thread pool take longer. */
   #ms = 0;
   #waiting = false;
-  /** Batches until the event loop tries to wait again. */
+  /** Number of batches until inline fsync is tried again. */
   #pause = 0;
 
   constructor(options: SyncPolicyOptions) {
@@ -57,7 +57,7 @@ export class AdaptiveSync implements SyncPolicy {
 
   observe(entries: number, ms: number): void {
     this.#entries += (entries - this.#entries) * NEWEST;
-    // This includes syncs in the pool, so that the event loop does not try again while the disk is slow.
+    // This includes fsyncs in the thread pool, so that inline fsync stays off while the disk is slow.
     if (ms >= SLOW_SYNC_MS) this.#pause = this.#options.syncRetryBatches;
     if (!this.#waiting) return;
     const { maxSyncInlineMs } = this.#options;

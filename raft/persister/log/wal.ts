@@ -1,4 +1,4 @@
-/** The write-ahead log: a queue of batches, group commit, and the files. */
+/** The write-ahead log, composed of a batch queue, group commit and the segment files. */
 import { isCount } from "../../../lib/bytes.js";
 import type { Histogram } from "../../../lib/measure.js";
 import type { HardState, SnapshotMeta } from "../../core/types.js";
@@ -14,22 +14,22 @@ import type { SyncPolicy } from "./syncPolicy.js";
 
 export interface WalOptions extends GroupCommitEnvironment {
   readonly segmentBytes: number;
-  /** When the newest segment has more bytes than this, the next file is made. */
+  /** The next segment is preallocated once the active segment exceeds this size. */
   readonly prepareFromBytes: number;
   readonly maxRecordBytes: number;
   readonly maxBatchBytes: number;
   readonly bufferBytesKept: number;
   readonly maxFilledBatchBytes: number;
-  /** Whether the disk has so much room that a sparse file can surely be filled later. */
+  /** Returns true if there is enough free space to safely create a sparse segment. */
   readonly diskIsRoomy: () => boolean;
 }
 
 /**
- * The bytes that entries take in the log since the last compaction. The size of the files would not
- * tell, because a file is only deleted when all of its entries are compacted.
+ * Tracks the WAL size of the uncompacted entries. File sizes would overestimate it, because a segment is deleted only
+ * when all of its entries have been compacted.
  */
 class EntrySizes {
-  /** `#ends[i]`: bytes of all entries up to entry `#first + i`, plus `#base`. */
+  /** Prefix sums: `#ends[i]` is `#base` plus the size of all entries through index `#first + i`. */
   #ends: number[] = [];
   #first = 1;
   #base = 0;
@@ -38,7 +38,7 @@ class EntrySizes {
     return (this.#ends.at(-1) ?? this.#base) - this.#base;
   }
 
-  /** Adds entry `index` in place of all entries from that index on. */
+  /** Appends entry `index`, replacing any entries at or after that index. */
   append(index: number, bytes: number): void {
     if (this.#ends.length === 0) this.#first = index;
     if (index < this.#first) this.#restart(index);
@@ -74,7 +74,7 @@ export class Wal {
   readonly #queue: BatchQueue;
   readonly #commit: GroupCommit;
   readonly maxCommandBytes: number;
-  /** The newest segment that has records, and the newest whose file was made or is being made. */
+  /** The last segment that has records, and the last segment whose creation has started. */
   #newestSequence: number;
   #preparedSequence: number;
 
@@ -114,7 +114,7 @@ export class Wal {
     return this.#commit.syncTimes;
   }
 
-  /** @throws StorageError MISUSE for entries that leave a gap or are too large. */
+  /** @throws StorageError MISUSE if the entries are not contiguous or are too large. */
   save(batch: SaveBatch, onDurable: () => void): void {
     this.#check(batch);
     if (batch.hardState !== null) this.#queue.addHardState(batch.hardState);
@@ -128,7 +128,7 @@ export class Wal {
     this.#wake();
   }
 
-  /** Empties the log; the next entry follows `base`. Resolves when that is durable. */
+  /** Clears the log so that the next entry follows `base`. Resolves when the reset is durable. */
   reset(base: SnapshotMeta): Promise<void> {
     this.#queue.addReset(base);
     this.sizes.clear();
@@ -136,13 +136,13 @@ export class Wal {
     return this.flush().then(() => this.#deleteThrough(Infinity, sequence));
   }
 
-  /** Deletes the segments that only hold entries up to `throughIndex`. */
+  /** Deletes the segments that contain only entries up to `throughIndex`. */
   compactThrough(throughIndex: number): Promise<void> {
     this.sizes.compactThrough(throughIndex);
     return this.#deleteThrough(throughIndex, this.#commit.durableSequence);
   }
 
-  /** Resolves when everything that was added so far is durable; rejects after a failure. */
+  /** Resolves when everything added so far is durable. Rejects after a failure. */
   flush(): Promise<void> {
     return new Promise((resolve, reject) => {
       const forget = this.#latch.whenFailed(reject);
@@ -154,7 +154,7 @@ export class Wal {
     });
   }
 
-  /** Waits for what was saved, and marks the log as synced up to its end. */
+  /** Flushes pending saves and advances the sync mark to the end of the log. */
   async close(): Promise<void> {
     await this.flush();
     this.#queue.addClose();
@@ -171,7 +171,7 @@ export class Wal {
     );
   }
 
-  /** Starts to write what was added, and to make the next file in good time. */
+  /** Schedules a write of the queued records, and preallocates the next segment when it is due. */
   #wake(): void {
     this.#beginSegments();
     const { sequence, end } = this.#queue;
@@ -179,7 +179,7 @@ export class Wal {
     this.#commit.request();
   }
 
-  /** Starts to make a file for each segment that was begun. */
+  /** Starts creating a file for each new segment that the queue has rotated to. */
   #beginSegments(): void {
     while (this.#newestSequence < this.#queue.sequence) {
       this.#newestSequence++;
@@ -206,11 +206,13 @@ export class Wal {
     }
     for (const { index, term, command } of entries) {
       if (index !== expected++)
-        throw misuse(`entry ${index} comes where entry ${expected - 1} was expected`);
+        throw misuse(`found entry ${index}, expected entry ${expected - 1}`);
       if (!isCount(index) || !isCount(term))
-        throw misuse(`an entry can't have index ${index} and term ${term}`);
+        throw misuse(`invalid entry: index ${index}, term ${term}`);
       if (command.length > this.maxCommandBytes) {
-        throw misuse(`entry ${index} has ${command.length} bytes, over ${this.maxCommandBytes}`);
+        throw misuse(
+          `entry ${index} has ${command.length} bytes, which exceeds the limit of ${this.maxCommandBytes}`,
+        );
       }
     }
   }
@@ -218,8 +220,7 @@ export class Wal {
 
 function checkHardState({ term, votedFor }: HardState): void {
   const isNode = Number.isInteger(votedFor) && votedFor >= -1 && votedFor < 2 ** 31;
-  if (!isCount(term) || !isNode)
-    throw misuse(`a node can't have term ${term} and vote ${votedFor}`);
+  if (!isCount(term) || !isNode) throw misuse(`invalid hard state: term ${term}, vote ${votedFor}`);
 }
 
 function misuse(explanation: string): StorageError {

@@ -1,10 +1,10 @@
 /**
- * A snapshot file: header, the state as it is, the checksums of its blocks, trailer.
+ * The snapshot file format:
  *
  *     header (64) | cluster | state (size) | CRC-32C of each block (4 each) | trailer (32)
  *
- * The state is stored as one piece, so that parts of it can be sent without a copy, and each block
- * can be verified alone. docs/reference/storage.md has every field.
+ * The state is stored contiguously, so that ranges of it can be sent without copying and each block
+ * can be verified independently. See docs/reference/storage.md for all fields.
  */
 import type { SnapshotMeta } from "../../core/types.js";
 import { clusterIdBytes, firstVersion } from "../../core/clusterVersions.js";
@@ -31,13 +31,13 @@ export function snapshotName(meta: SnapshotMeta): string {
   return `snapshot-${meta.term}-${meta.index}`;
 }
 
-/** The snapshot with this file name; null for another file. */
+/** Parses the term and index from a snapshot file name. Returns null for other files. */
 export function snapshotOfName(name: string): SnapshotMeta | null {
   const match = /^snapshot-(\d{1,16})-(\d{1,16})$/.exec(name);
   return match === null ? null : { term: Number(match[1]), index: Number(match[2]) };
 }
 
-/** The header, and the part about the cluster. */
+/** Encodes the header and the cluster section. */
 export function encodeSnapshotHeader(storageId: Uint8Array, meta: SnapshotMeta): Uint8Array {
   const { clusterVersion = firstVersion, members } = meta;
   const cluster = Buffer.concat([clusterVersion.id, members ? encodeMembers(members) : noBytes]);
@@ -56,19 +56,19 @@ export function encodeSnapshotHeader(storageId: Uint8Array, meta: SnapshotMeta):
   return header;
 }
 
-/** Bytes of the part about the cluster, after the header. */
+/** Returns the size of the cluster section that follows the header. */
 export function clusterPartBytes(header: Uint8Array): number {
   return getU32(header, CLUSTER_BYTES_AT);
 }
 
-/** What the snapshot says about its cluster. @throws StorageError CORRUPT. */
+/** Decodes the cluster section. @throws StorageError CORRUPT. */
 export function decodeCluster(
   header: Uint8Array,
   cluster: Uint8Array,
   file: string,
 ): Pick<SnapshotMeta, "clusterVersion" | "members"> {
   if (crc32c(cluster) !== getU32(header, CLUSTER_CRC_AT) || cluster.length < clusterIdBytes)
-    throw damaged("what the snapshot says about its cluster is damaged", file, snapshotHeaderBytes);
+    throw damaged("the snapshot's cluster section is corrupt", file, snapshotHeaderBytes);
   const version = getU32(header, CLUSTER_VERSION_AT);
   const record = cluster.subarray(clusterIdBytes);
   return {
@@ -77,12 +77,12 @@ export function decodeCluster(
   };
 }
 
-/** Seed of the other checksums in the file; ties blocks, table and trailer to this snapshot. */
+/** Returns the seed of the file's other checksums, which binds its blocks, table and trailer to the header. */
 export function snapshotSeed(header: Uint8Array): number {
   return getU32(header, HEADER_CRC_AT);
 }
 
-/** @throws StorageError unless `bytes` is the header of this very snapshot. */
+/** @throws StorageError unless `bytes` is a valid header for this storage id, index and term. */
 export function checkSnapshotHeader(
   bytes: Uint8Array,
   storageId: Uint8Array,
@@ -93,17 +93,19 @@ export function checkSnapshotHeader(
     bytes.length === snapshotHeaderBytes &&
     Buffer.compare(bytes.subarray(0, MAGIC.length), MAGIC) === 0 &&
     getU32(bytes, HEADER_CRC_AT) === crc32c(bytes, 0, HEADER_CRC_AT);
-  if (!isHeader) throw damaged("the snapshot's header is damaged", file, 0);
+  if (!isHeader) throw damaged("the snapshot header is corrupt", file, 0);
   checkFileFormat(getU32(bytes, 8), file);
   if (getU32(bytes, 12) !== snapshotBlockBytes)
     throw damaged("the snapshot has an unknown block size", file, 12);
   const id = bytes.subarray(16, 16 + storageIdBytes);
   if (Buffer.compare(id, storageId) !== 0) {
-    throw new StorageError("FOREIGN", "the snapshot has another storage id", { file, offset: 16 });
+    throw new StorageError("FOREIGN", "the snapshot has a different storage id", {
+      file,
+      offset: 16,
+    });
   }
   if (getU64(bytes, 32) !== meta.index || getU64(bytes, 40) !== meta.term) {
-    const explanation =
-      "the snapshot's index or term is not that of its file name: was it renamed?";
+    const explanation = "the index or term in the snapshot header does not match the file name";
     throw new StorageError("FOREIGN", explanation, { file, offset: 32 });
   }
 }
@@ -112,7 +114,7 @@ export function blockCount(size: number): number {
   return Math.ceil(size / snapshotBlockBytes);
 }
 
-/** The part of the file after the state: the table of checksums and the trailer. */
+/** Encodes the checksum table and the trailer, which follow the state. */
 export function encodeSnapshotEnd(size: number, crcs: readonly number[], seed: number): Uint8Array {
   const tableBytes = crcs.length * 4;
   const bytes = new Uint8Array(tableBytes + snapshotTrailerBytes);
@@ -126,8 +128,8 @@ export function encodeSnapshotEnd(size: number, crcs: readonly number[], seed: n
 }
 
 /**
- * Bytes of the state, and the checksum of the table.
- * @param stateAt where the state begins in the file.
+ * Returns the size of the state and the checksum of the checksum table.
+ * @param stateAt the file offset of the state.
  * @throws StorageError CORRUPT.
  */
 export function decodeSnapshotTrailer(
@@ -143,10 +145,14 @@ export function decodeSnapshotTrailer(
     Buffer.compare(trailer.subarray(0, END_MAGIC.length), END_MAGIC) === 0 &&
     getU32(trailer, TRAILER_CRC_AT) === crc32c(trailer, 0, TRAILER_CRC_AT, seed);
   if (!isTrailer)
-    throw damaged("the snapshot does not end with its trailer", file, Math.max(0, at));
+    throw damaged("the snapshot trailer is missing or corrupt", file, Math.max(0, at));
   const size = getU64(trailer, 8);
   if (stateAt + size + blockCount(size) * 4 !== at) {
-    throw damaged(`the snapshot's state of ${size} bytes does not fit its file`, file, at + 8);
+    throw damaged(
+      `the snapshot's state size of ${size} bytes does not match the file size`,
+      file,
+      at + 8,
+    );
   }
   return { size, tableCrc: getU32(trailer, 16) };
 }

@@ -18,7 +18,7 @@ import {
 import { damaged, StorageError } from "../disk/storageError.js";
 import { readPart, type StorageFile, type StorageFs } from "../disk/storageFs.js";
 
-/** Bytes verified in one turn of the event loop, which takes less than a millisecond. */
+/** Bytes verified per event-loop iteration, which takes less than a millisecond. */
 const verifyBytes = 16 * snapshotBlockBytes;
 
 export class FileSnapshotReader implements SnapshotReader {
@@ -27,9 +27,9 @@ export class FileSnapshotReader implements SnapshotReader {
 
   readonly #file: StorageFile;
   readonly #seed: number;
-  /** Where the state begins in the file. */
+  /** The file offset of the state. */
   readonly #stateAt: number;
-  /** The checksums of the blocks, as encoded in the file. */
+  /** The encoded table of block checksums. */
   readonly #table: Uint8Array;
   #closed = false;
 
@@ -50,8 +50,8 @@ export class FileSnapshotReader implements SnapshotReader {
   }
 
   /**
-   * @param meta as in the name of the file; the reader's `meta` also tells what the header says.
-   * @throws StorageError when the header, the trailer or the table is damaged. Reads no block.
+   * @param meta the index and term from the file name. The reader's `meta` adds the header's metadata.
+   * @throws StorageError if the header, trailer or checksum table is corrupt. Blocks are not verified here.
    */
   static async open(
     fs: StorageFs,
@@ -74,7 +74,7 @@ export class FileSnapshotReader implements SnapshotReader {
       const tableAt = stateAt + size;
       const table = await readPart(file, tableAt, end - tableAt);
       if (crc32c(table, 0, table.length, seed) !== tableCrc) {
-        throw damaged("the snapshot's table of checksums is damaged", path, tableAt);
+        throw damaged("the snapshot's checksum table is corrupt", path, tableAt);
       }
       return new FileSnapshotReader(file, whole, size, seed, stateAt, table);
     } catch (error) {
@@ -87,7 +87,7 @@ export class FileSnapshotReader implements SnapshotReader {
     return this.#readWith(offset, length, (bytes) => new Uint8Array(bytes));
   }
 
-  /** Reads the whole state. @throws StorageError CORRUPT, naming the block. */
+  /** Verifies all blocks. @throws StorageError CORRUPT, with the offset of the corrupt block. */
   async verify(): Promise<void> {
     const maxBytes = Math.min(verifyBytes, this.size);
     const memories = [new Uint8Array(maxBytes), new Uint8Array(maxBytes)];
@@ -131,7 +131,7 @@ export class FileSnapshotReader implements SnapshotReader {
         end <= bytes.length && crc32c(bytes, at, end, this.#seed) === this.#crc(block);
       if (isWhole) continue;
       const offset = this.#stateAt + block * snapshotBlockBytes;
-      throw damaged("a block of the snapshot has a wrong checksum", this.#file.path, offset);
+      throw damaged("checksum mismatch in a snapshot block", this.#file.path, offset);
     }
   }
 

@@ -1,7 +1,7 @@
 /**
- * The snapshots of a data directory: the newest committed one, and those being written.
+ * Manages the snapshots in a data directory: the latest committed one and those being written.
  *
- *     x.local.tmp -> synced -> renamed -> directory synced -> read back -> the older one removed
+ *     x.local.tmp -> fsync -> rename -> fsync directory -> verify -> delete older snapshot
  */
 import { join } from "node:path";
 import type { SnapshotMeta } from "../../core/types.js";
@@ -14,7 +14,7 @@ import { FileSnapshotReader } from "./snapshotReader.js";
 import { FileSnapshotWriter, type SnapshotWriterOptions } from "./snapshotWriter.js";
 
 export class SnapshotStore {
-  /** The newest snapshot that is durable and was read back. */
+  /** The latest snapshot that is durable and verified. */
   newest: SnapshotMeta | null = null;
   readonly directory: string;
 
@@ -23,7 +23,7 @@ export class SnapshotStore {
   readonly #latch: FailureLatch;
   readonly #options: SnapshotWriterOptions;
   readonly #writers = new Map<SnapshotKind, FileSnapshotWriter | null>();
-  /** Commits run one after the other; this settles with the last. */
+  /** Serializes commits. Settles when the last one finishes. */
   #committing: Promise<void> = Promise.resolve();
 
   constructor(
@@ -40,7 +40,7 @@ export class SnapshotStore {
     this.#options = options;
   }
 
-  /** Whether the disk is busy with a snapshot. */
+  /** True while a snapshot has unsynced data. */
   get isWriting(): boolean {
     for (const writer of this.#writers.values()) if (writer?.isSynced !== true) return true;
     return false;
@@ -50,7 +50,7 @@ export class SnapshotStore {
     return join(this.directory, snapshotName(meta));
   }
 
-  /** Reads all of a snapshot, and returns what it says of itself. @throws StorageError CORRUPT. */
+  /** Verifies an entire snapshot and returns its stored metadata. @throws StorageError CORRUPT. */
   async verify(meta: SnapshotMeta): Promise<SnapshotMeta> {
     const reader = await this.#openFile(meta);
     try {
@@ -64,13 +64,10 @@ export class SnapshotStore {
   async create(meta: SnapshotMeta, kind: SnapshotKind): Promise<SnapshotWriter> {
     this.#latch.check();
     if (this.#writers.has(kind)) {
-      throw new StorageError("MISUSE", `a ${kind} snapshot is being written already`);
+      throw new StorageError("MISUSE", `a ${kind} snapshot is already being written`);
     }
     if (!Number.isSafeInteger(meta.index) || meta.index < 1 || !Number.isSafeInteger(meta.term)) {
-      throw new StorageError(
-        "MISUSE",
-        `a snapshot can't have index ${meta.index} and term ${meta.term}`,
-      );
+      throw new StorageError("MISUSE", `invalid snapshot: index ${meta.index}, term ${meta.term}`);
     }
     this.#writers.set(kind, null);
     const path = `${this.path(meta)}.${kind}${temporarySuffix}`;
@@ -97,7 +94,7 @@ export class SnapshotStore {
       try {
         return await this.#openFile(meta);
       } catch (error) {
-        // Try again only if a newer snapshot has replaced this one meanwhile.
+        // Retry only if a newer snapshot has replaced this one in the meantime.
         if (this.newest === meta) throw error;
       }
     }
@@ -121,7 +118,7 @@ export class SnapshotStore {
   }
 
   async #makeNewest(meta: SnapshotMeta, path: string): Promise<void> {
-    // A newer snapshot was committed first, so this one is of no use.
+    // A newer snapshot was committed first, so this one is obsolete.
     if (this.newest !== null && this.newest.index >= meta.index) {
       await this.#fs.unlink(path);
       return;
@@ -133,7 +130,7 @@ export class SnapshotStore {
     await this.removeOlder(meta);
   }
 
-  /** Removes the snapshots that `than` replaces. Open ones stay readable. */
+  /** Deletes the snapshots superseded by `than`. Open readers are not affected. */
   async removeOlder(than: SnapshotMeta): Promise<void> {
     let removed = false;
     for (const name of await this.#fs.list(this.directory)) {
@@ -151,7 +148,7 @@ export class SnapshotStore {
     try {
       await this.#fs.unlink(path);
     } catch {
-      // The next open of the directory removes it.
+      // The file is removed the next time the directory is opened.
     }
   }
 }

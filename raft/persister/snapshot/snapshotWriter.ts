@@ -1,4 +1,4 @@
-/** Writes a snapshot file under a temporary name. `SnapshotStore` renames it at the commit. */
+/** Writes a snapshot to a temporary file, which `SnapshotStore` renames on commit. */
 import type { SnapshotMeta } from "../../core/types.js";
 import { crc32c } from "../../../lib/crc32c.js";
 import type { FailureLatch } from "../disk/failureLatch.js";
@@ -14,22 +14,22 @@ import { StorageError } from "../disk/storageError.js";
 import { dataSync, type StorageFile } from "../disk/storageFs.js";
 
 export interface SnapshotWriterOptions {
-  /** Bytes of a write: the least, and the most when the disk or the event loop is busy. */
+  /** Minimum and maximum write size. The size grows when the disk or the event loop is busy. */
   readonly snapshotBufferBytes: number;
   readonly maxSnapshotBufferBytes: number;
-  /** After a write that takes longer than this, the next one is twice as large. */
+  /** If a write takes longer than this, the write size is doubled. */
   readonly maxSnapshotWriteMs: number;
-  /** Bytes between two syncs. Small, because the syncs of the log have to wait for them. */
+  /** Bytes written between fsyncs. Kept small because WAL fsyncs queue behind them. */
   readonly snapshotSyncBytes: number;
-  /** Milliseconds of a clock that never goes back. */
+  /** A monotonic clock, in milliseconds. */
   readonly now: () => number;
 }
 
-/** What `SnapshotStore` does with the finished file. */
+/** Callbacks through which `SnapshotStore` commits or discards the file. */
 export interface SnapshotOutcome {
-  /** Called when the whole file is written, synced and closed. */
+  /** Called once the entire file has been written, synced and closed. */
   commit(): Promise<void>;
-  /** Removes the file. Does nothing the second time. */
+  /** Deletes the file. Idempotent. */
   abort(): Promise<void>;
 }
 
@@ -45,18 +45,18 @@ export class FileSnapshotWriter implements SnapshotWriter {
   readonly #seed: number;
   #buffer: Uint8Array;
   #buffered: number;
-  /** Bytes in the buffer at which it is written. */
+  /** Flush threshold, in bytes. */
   #bufferBytes: number;
-  /** Bytes of the file that are written, and how many of them are synced. */
+  /** Number of bytes written to the file, and number of bytes synced. */
   #written = 0;
   #synced = 0;
-  /** Checksums of the full blocks; `#crc` is that of the current block. */
+  /** Checksums of the completed blocks. `#crc` is the running checksum of the current block. */
   readonly #crcs: number[] = [];
   #crc: number;
   #stateBytes = 0;
   #state: State = "writing";
   #isOpen = true;
-  /** Settles with the last operation that was started. */
+  /** Settles when the last queued operation finishes. */
   #busy: Promise<void> = Promise.resolve();
 
   constructor(
@@ -91,7 +91,7 @@ export class FileSnapshotWriter implements SnapshotWriter {
     await this.#inTurn(() => this.#append(chunk));
   }
 
-  /** Whether everything that was written is on the disk. */
+  /** True if all written data is on disk. */
   get isSynced(): boolean {
     return this.#buffered === 0 && this.#synced === this.#written;
   }
@@ -122,7 +122,7 @@ export class FileSnapshotWriter implements SnapshotWriter {
     if (this.#state === "writing") this.#state = "aborted";
     await this.#busy;
     if (this.#state === "committed") return;
-    // An error of the close does no harm, since the file is removed.
+    // Close errors can be ignored, because the file is about to be deleted.
     await this.#closeFile().catch(() => {});
     await this.#outcome.abort();
   }
@@ -133,7 +133,7 @@ export class FileSnapshotWriter implements SnapshotWriter {
     await this.#file.close();
   }
 
-  /** Runs one operation after the other, so that the file is not closed during a write. */
+  /** Serializes operations, so that the file is never closed during a write. */
   #inTurn(operation: () => Promise<void>): Promise<void> {
     const done = this.#busy.then(() => this.#latch.guard(this.#file.path, operation));
     this.#busy = done.catch(() => {});
@@ -185,8 +185,8 @@ export class FileSnapshotWriter implements SnapshotWriter {
   }
 
   /**
-   * Each write takes a turn of the event loop. When turns are long, small writes would make the
-   * snapshot so slow that the log grows faster than the snapshot can replace it.
+   * Each write takes one event-loop iteration. When iterations are long, small writes would slow the snapshot so much
+   * that compaction could not keep up with log growth.
    */
   #adaptBuffer(writeMs: number): void {
     const { snapshotBufferBytes, maxSnapshotBufferBytes, maxSnapshotWriteMs } = this.#options;

@@ -242,7 +242,7 @@ describe("verify", () => {
     disk.remove(segmentPath(2));
     const gone = await run(disk, ["verify", directory]);
     expect(gone.code).toBe(65);
-    expect(gone.out).toContain(`${segmentPath(2)}: segment 2 of the log is missing`);
+    expect(gone.out).toContain(`${segmentPath(2)}: WAL segment 2 is missing`);
     disk.replace(segmentPath(2), third);
     const renamed = await run(disk, ["verify", directory]);
     expect(renamed.out).toContain(`${segmentPath(2)} at byte 32: `);

@@ -11,7 +11,7 @@ afterEach(() => cluster.stop());
 
 test("a cluster that may have C++ nodes changes no members, and says why", async () => {
   cluster = await KvCluster.start(3, ["commandCodec=boost"]);
-  const why = "the members of a cluster can't change while C++ nodes may take part";
+  const why = "the members can't change while the cluster is in C++-compatible mode";
   const removal = atLeader(cluster.addresses, (stub) => stub.RemoveMember({ id: 1, force: true }));
   await expect(removal).rejects.toMatchObject({ code: "FAILED_PRECONDITION", message: why });
 });

@@ -87,7 +87,7 @@ test("a leader that is handing over asks the node to try again", async () => {
   expect(raft.transferLeadership(next!.raft.id)).toBe(true);
   await expect(join(server)).rejects.toMatchObject({
     code: "UNAVAILABLE",
-    message: "the leader takes no writes at the moment: try again soon",
+    message: "the leader is temporarily not accepting writes: try again soon",
   });
   await server.stop();
 });

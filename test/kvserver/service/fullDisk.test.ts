@@ -73,7 +73,7 @@ it("refuses writes while the disk is nearly full, serves reads, and then resumes
   );
   expect(await server.read("x")).toBe("1");
   expect(await server.status()).toMatchObject({ DiskIsLow: true, DiskFreeBytes: reserve - 1 });
-  expect(warned).toEqual(["the disk is nearly full: no writes, no leadership"]);
+  expect(warned).toEqual(["the disk is nearly full: rejecting writes and avoiding leadership"]);
   await diskHas(5 * MiB);
   expect(await errOf(put("x", "2"))).toBe("OK");
   expect(await server.read("x")).toBe("2");

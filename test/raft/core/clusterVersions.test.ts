@@ -164,7 +164,7 @@ test("the version is not raised while leadership is handed over, but afterwards"
 
 test("an operator can raise the version without a member that is gone, but not past an old one", () => {
   const node = leader();
-  expect(newNode().core.raiseClusterVersion()).toMatch("does not lead");
+  expect(newNode().core.raiseClusterVersion()).toMatch("is not the leader");
   node.core.memberKnows(1, 2);
   expect(node.core.raiseClusterVersion()).toMatch("node 2 may be running");
   for (let halves = 1; halves < 8; halves++) {
@@ -236,7 +236,7 @@ test("the version of a received snapshot holds", () => {
 test("a program that does not know the version refuses to run", () => {
   const entry = versionEntry(1, 1, third);
   const snapshot = { index: 5, term: 1, clusterVersion: third };
-  const text = "the cluster has version 3, this program knows 2: install a newer version";
+  const text = "the cluster version is 3, but this binary supports only up to 2: upgrade this node";
   expect(() => newNode({ entries: [entry] })).toThrow(text);
   expect(() => newNode({ snapshot })).toThrow(text);
   expect(() => newNode({ entries: [] }).append(requestWith(entry))).toThrow(text);

@@ -96,7 +96,7 @@ describe("a leader", () => {
     });
 
     test("begins no other change before the new voters decide alone", () => {
-      const another = /another change of the members is under way/;
+      const another = /another membership change is in progress/;
       expect(node.core.changeMembers(first)).toMatch(another);
       acknowledge(1, 3, 4);
       expect(node.core.log).toMatchObject({ commitIndex: joint, lastIndex: joint + 1 });
@@ -184,14 +184,20 @@ describe("a leader", () => {
     const reply = { ...success(node.core.term), joining: 7 };
     node.core.appendEntriesReplied(1, toFirst!.context, reply);
     const without2 = record(first.members.filter(({ id }) => id !== 2));
-    expect(node.core.changeMembers(without2)).toMatch(/too many of these voters lack their data/);
+    expect(node.core.changeMembers(without2)).toMatch(
+      /too many of the new voters are unresponsive or have no data/,
+    );
     const without1 = record(first.members.filter(({ id }) => id !== 1));
     expect(node.core.changeMembers(without1)).toBe(node.core.log.lastIndex);
   });
 
   test.each([
-    ["no voter", record([member(0, "learner")]), /a cluster needs a voter/],
-    ["the id of a removed node", record([...first.members, member(7)]), /the id 7 was used before/],
+    ["no voter", record([member(0, "learner")]), /a cluster needs at least one voter/],
+    [
+      "the id of a removed node",
+      record([...first.members, member(7)]),
+      /member id 7 has already been used/,
+    ],
   ])("refuses members with %s", (_, next, why) => {
     expect(node.core.changeMembers(next)).toMatch(why);
   });

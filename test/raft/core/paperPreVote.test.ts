@@ -182,7 +182,7 @@ describe("CheckQuorum (thesis §6.2, original bug 10)", () => {
   test("a leader says why it stepped down", () => {
     const node = new TestNode().electAndSync();
     node.elapse(maxElectionTimeoutMs);
-    const steppedDown = "no quorum answers";
+    const steppedDown = "quorum lost";
     expect(node.ready().softState).toEqual({ role: "follower", term: 1, leader: -1, steppedDown });
   });
 
@@ -229,7 +229,7 @@ describe("CheckQuorum (thesis §6.2, original bug 10)", () => {
         for (const append of appendsOf(ready)) node.acknowledge(append);
     }
     expect(node.core.role).toBe("follower");
-    expect(ready?.softState?.steppedDown).toBe("its disk stalls");
+    expect(ready?.softState?.steppedDown).toBe("disk stalled");
   });
 
   test("a leader whose disk stalls goes on while the others are no faster, but not for ever", () => {

@@ -143,10 +143,10 @@ describe("RaftLog", () => {
     const log = new RaftLog({ index: 0, term: 0 }, [], three);
     for (const index of [1, 2, 3]) log.append(oneEntry(index, 1));
     log.commitTo(2);
-    expect(() => log.truncate(2)).toThrow("below commit");
-    expect(() => log.compact(3)).toThrow("above commit");
-    expect(() => log.commitTo(1)).toThrow("commit 2 -> 1");
-    expect(() => log.commitTo(4)).toThrow("commit 2 -> 4");
+    expect(() => log.truncate(2)).toThrow("cannot truncate at");
+    expect(() => log.compact(3)).toThrow("cannot compact at");
+    expect(() => log.commitTo(1)).toThrow("commit index 1 is out of range 2..3");
+    expect(() => log.commitTo(4)).toThrow("commit index 4 is out of range 2..3");
   });
 
   test("entries must follow each other, and their terms never fall", () => {

@@ -145,7 +145,7 @@ describe("a torn last write", () => {
     const { length } = disk.contents(`${path}.broken`);
     expect(disk.contents(`${path}.broken`)).toEqual(torn.subarray(cutAt, cutAt + length));
     expect(torn.subarray(cutAt + length).every((byte) => byte === 0)).toBe(true);
-    expect(log).toHaveBeenCalledWith("cut a torn write off the log", {
+    expect(log).toHaveBeenCalledWith("truncated a torn write at the end of the WAL", {
       file: path,
       offset: cutAt,
       bytes: length,

@@ -421,7 +421,7 @@ describe("API misuse", () => {
     const persister = await open(disk, { maxRecordBytes: 10_000 });
     const attempt = (batch: Parameters<WalPersister["save"]>[0]) => () =>
       persister.save(batch, () => {});
-    const misuse = /the persister was used wrongly/;
+    const misuse = /invalid use of the persister/;
     expect(attempt({ hardState: null, entries: [entry(2)] })).toThrow(misuse);
     expect(attempt({ hardState: null, entries: [entry(0)] })).toThrow(misuse);
     expect(attempt({ hardState: null, entries: [entry(1), entry(3)] })).toThrow(misuse);
@@ -464,7 +464,7 @@ describe("API misuse", () => {
     await (await open(disk, { fs })).close();
     const error = await refusal(disk, { fs, nodeId: 2 });
     expect(error.code).toBe("WRONG_NODE");
-    expect(error.message).toContain(`${directory} is that of node 1, this is node 2`);
+    expect(error.message).toContain(`${directory} belongs to node 1, but this is node 2`);
     await (await open(disk, { fs })).close();
   });
 

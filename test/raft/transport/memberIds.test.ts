@@ -104,7 +104,7 @@ test("a replaced node is denied access, even on an open connection", async () =>
   const send = connect(certificates[0]);
   expect(await send()).toBe("answered");
   change(({ members }) => members.map((member) => ({ ...member, certificateId: idOfNode(7) })));
-  expect(await send()).toMatch(/^UNAUTHENTICATED: node 0 was shut out/);
+  expect(await send()).toMatch(/^UNAUTHENTICATED: node 0 is no longer authorized/);
   expect(await send()).toMatch(
     /^UNAUTHENTICATED.*the client's certificate does not belong to node 0/,
   );
@@ -115,7 +115,7 @@ test("a removed node is denied access and notified of its removal", async () => 
   expect(await send()).toBe("answered");
   const before = book.introduction;
   change(({ members }) => members.slice(1));
-  expect(await send()).toMatch(/^UNAUTHENTICATED: node 0 was shut out/);
+  expect(await send()).toMatch(/^UNAUTHENTICATED: node 0 is no longer authorized/);
   const own = new PeerDirectory(0, decodeMembers(before.Members), []);
   let isTold = false;
   own.onRemoved = () => (isTold = true);
@@ -127,7 +127,7 @@ test("an open connection is closed when its cluster key is revoked", async () =>
   const send = connect(certificates[0]);
   expect(await send()).toBe("answered");
   key = secondKey;
-  expect(await send()).toMatch(/^UNAUTHENTICATED: node 0 was shut out/);
+  expect(await send()).toMatch(/^UNAUTHENTICATED: node 0 is no longer authorized/);
   expect(await send()).toMatch(/^UNAUTHENTICATED.*different keys/);
 });
 

@@ -94,7 +94,7 @@ describe("free disk space", () => {
     const persister = await watched.open();
     await watched.check();
     expect(persister.space.isLow).toBe(false);
-    expect(watched.logged).toEqual(["the free space on the disk is unknown"]);
+    expect(watched.logged).toEqual(["cannot determine the free disk space"]);
     await persister.close();
   });
 
