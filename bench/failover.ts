@@ -5,7 +5,7 @@
 import { parseArgs } from "node:util";
 import { Clerk } from "mprpc-raft/clerk";
 import { ProcessCluster } from "../test/support/processCluster.js";
-import { NamespaceCluster } from "../test/process/network/namespaceCluster.js";
+import { NamespaceNetwork } from "../test/process/network/namespaceNetwork.js";
 import { median } from "./median.js";
 import { orUsage } from "./usage.js";
 
@@ -39,10 +39,11 @@ const calmMs = 2_000;
 /** A gap that starts later than this after a fault has another cause, such as a disk stall. */
 const beginsWithinMs = 100;
 
-const network = signal === "VANISH" ? await NamespaceCluster.create(3) : null;
-const cluster = network ?? (await ProcessCluster.create(3));
-if (network === null) cluster.startAll();
-else await network.bootAll();
+const network = signal === "VANISH" ? new NamespaceNetwork() : null;
+const cluster = await (network
+  ? ProcessCluster.create(3, ["insecure=true"], { network })
+  : ProcessCluster.create(3));
+cluster.startAll();
 const clerk = new Clerk(cluster.nodes);
 await clerk.put("warm", "up");
 
@@ -87,9 +88,8 @@ interface Round {
 /** Stops a node and returns a function that restores it. */
 function end(node: number): () => Promise<void> {
   if (signal === "SIGSTOP") {
-    const { child } = cluster.processes.get(node)!;
-    child.kill("SIGSTOP");
-    return async () => void child.kill("SIGCONT");
+    cluster.pause(node);
+    return async () => cluster.resume(node);
   }
   if (network !== null) {
     network.isolate(node);
@@ -102,20 +102,11 @@ function end(node: number): () => Promise<void> {
   };
 }
 
-/** Retries, because a busy node may not respond in time. */
-async function leaderNow(): Promise<number> {
-  for (;;) {
-    const nodes = await clerk.status({ timeoutMs: 1_000 });
-    const leader = nodes.find(({ status }) => status?.Role === "leader");
-    if (leader !== undefined) return leader.id;
-  }
-}
-
 async function endLeader(): Promise<Round> {
   const begin = performance.now();
   await sleep(calmMs);
   const calm = longestGap(begin);
-  const leader = await leaderNow();
+  const leader = await cluster.leader();
   const endedAt = performance.now();
   const revive = end(leader);
   await sleep(calmMs);
@@ -153,4 +144,4 @@ console.log(
 console.log(`  baseline without faults: ${range(results.map((one) => one.calm))}`);
 console.log(`  ${acknowledgedAt.length} acknowledged appends, each applied exactly once`);
 await clerk.close();
-await cluster.destroy();
+await cluster.close();

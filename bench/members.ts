@@ -3,11 +3,11 @@
  * is lost.
  */
 import { parseArgs } from "node:util";
-import { Clerk } from "../clerk/index.js";
 import { ProcessCluster } from "../test/support/processCluster.js";
-import { Appenders, MovingCluster } from "../test/support/movingCluster.js";
+import { Appenders } from "../test/support/backgroundLoad.js";
 import { median } from "./median.js";
 import { orUsage } from "./usage.js";
+import { replaceNode, settledVoters } from "../test/support/clusterCalls.js";
 
 const help = `usage: npm run bench -- members [options]
 
@@ -26,22 +26,21 @@ const values = orUsage(help, () =>
 /** Duration of the baseline period without membership changes. */
 const calmMs = 3_000;
 
-const processes = await ProcessCluster.create(3);
-processes.startAll();
-const clerk = new Clerk(processes.nodes);
+const cluster = await ProcessCluster.create(3);
+cluster.startAll();
+const clerk = cluster.client;
 await clerk.put("warm", "up");
-const cluster = new MovingCluster(processes, clerk);
 const appenders = new Appenders(clerk, Number(values.writers));
 
 const calm: number[] = [];
 const pauses: number[] = [];
 for (let round = 1; round <= Number(values.rounds); round++) {
-  for (const id of await cluster.voters()) {
+  for (const id of await settledVoters(cluster)) {
     const calmFrom = performance.now();
     await new Promise((resolve) => setTimeout(resolve, calmMs));
     calm.push(appenders.longestPause(calmFrom));
     const from = performance.now();
-    await cluster.replace(id);
+    await replaceNode(cluster, id);
     pauses.push(appenders.longestPause(from));
     const seconds = ((performance.now() - from) / 1_000).toFixed(1);
     process.stderr.write(
@@ -60,5 +59,4 @@ console.log(`longest gap between acknowledged writes (${values.writers} writers)
 console.log(`  while a node is replaced, ${pauses.length} times: ${range(pauses)}`);
 console.log(`  baseline without changes: ${range(calm)}`);
 console.log(`  ${appenders.acknowledgedAt.length} acknowledged appends, each applied exactly once`);
-await clerk.close();
-await processes.destroy();
+await cluster.close();

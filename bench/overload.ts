@@ -165,4 +165,4 @@ if (values.out !== undefined)
 for (const [what, count] of others) console.log(`${count} times: ${what}`);
 for (const channel of channels) channel.close();
 await clerk.close();
-await cluster.destroy();
+await cluster.close();

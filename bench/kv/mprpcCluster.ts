@@ -131,6 +131,6 @@ export class MprpcCluster implements Target {
 
   async stop(): Promise<void> {
     await this.#clerk?.close();
-    await this.#cluster?.destroy();
+    await this.#cluster?.close();
   }
 }

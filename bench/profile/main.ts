@@ -127,6 +127,6 @@ try {
   );
   console.log(table(run, [times.at(-1)!, times[0]!]));
 } finally {
-  await cluster.destroy();
+  await cluster.close();
   await rm(folder, { recursive: true, force: true });
 }

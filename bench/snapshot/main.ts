@@ -144,4 +144,4 @@ console.log(
 console.log(markdownTable([columns, ...parts.map((part) => row(part, leader))], 1));
 await clerk.close();
 for (const node of nodes) node.kill("SIGKILL");
-await cluster.destroy();
+await cluster.close();

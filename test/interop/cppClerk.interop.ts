@@ -1,8 +1,11 @@
 import { afterAll, afterEach, describe, expect, it } from "vitest";
-import { Clerk } from "../../clerk/index.js";
+import type { Clerk } from "../../clerk/index.js";
 import { eventually } from "../support/eventually.js";
-import { leaderOf, ProcessCluster } from "../support/processCluster.js";
+import type { ProcessCluster } from "../support/processCluster.js";
 import { cppHost, CppClerk } from "./cppProcesses.js";
+import { startProcesses } from "../support/fixtures.js";
+import { BackgroundLoad } from "../support/backgroundLoad.js";
+import { cppStartSettings } from "./mixedCluster.js";
 
 /** C++ clerks on a cluster of this project. */
 
@@ -12,10 +15,9 @@ const cppClerks: CppClerk[] = [];
 const total = { operations: 0, restarts: 0, kills: 0 };
 
 async function start(options: readonly string[] = []): Promise<CppClerk> {
-  cluster = await ProcessCluster.create(3, options, cppHost);
-  cluster.startAll();
-  clerk = new Clerk(cluster.nodes);
-  await leaderOf(clerk);
+  cluster = await startProcesses(3, options, { host: cppHost });
+  clerk = cluster.client;
+  await cluster.leader();
   return newCppClerk();
 }
 
@@ -28,8 +30,6 @@ function newCppClerk(): CppClerk {
 afterEach(async () => {
   for (const { operations } of cppClerks) total.operations += operations;
   await Promise.all(cppClerks.splice(0).map((cppClerk) => cppClerk.kill()));
-  await clerk.close();
-  await cluster.destroy();
 });
 
 afterAll(() => {
@@ -45,45 +45,15 @@ afterAll(() => {
  */
 async function restart(id: number): Promise<void> {
   total.restarts++;
-  await cluster.stop(id, "SIGTERM");
-  cluster.start(id);
-  await eventually(`node ${id} follows a leader`, async () => {
-    const [answer] = await clerk.status({ node: id, timeoutMs: 500 });
-    return (answer?.status?.LeaderHint ?? 0) > 0;
-  });
+  await cluster.restart(id, "SIGTERM");
+  await eventually(
+    `node ${id} follows a leader`,
+    async () => ((await cluster.status(id))?.LeaderHint ?? 0) > 0,
+  );
 }
 
-/** Appends marks to one key, one after the other, until `stop`. */
-class Load {
-  marks = 0;
-  readonly #cppClerk: CppClerk;
-  #stopping = false;
-  readonly #running: Promise<void>;
-
-  constructor(cppClerk: CppClerk) {
-    this.#cppClerk = cppClerk;
-    this.#running = this.#run();
-    // `stop` reports an error.
-    this.#running.catch(() => {});
-  }
-
-  async more(count: number): Promise<void> {
-    const until = this.marks + count;
-    await eventually("more marks", async () => this.marks >= until || !this.#cppClerk.running);
-  }
-
-  async stop(): Promise<void> {
-    this.#stopping = true;
-    await this.#running;
-  }
-
-  async #run(): Promise<void> {
-    for (; !this.#stopping; this.marks++) await this.#cppClerk.append("marks", `${this.marks};`);
-  }
-}
-
-function marksUpTo(count: number): string {
-  return Array.from({ length: count }, (_, i) => `${i};`).join("");
+function appendMarks(cppClerk: CppClerk): BackgroundLoad {
+  return new BackgroundLoad((index) => cppClerk.append("marks", `${index};`));
 }
 
 describe("a C++ clerk", () => {
@@ -100,14 +70,14 @@ describe("a C++ clerk", () => {
 
   it("survives restarts of all nodes, and each of its writes is done once", async () => {
     const cppClerk = await start();
-    const load = new Load(cppClerk);
+    const load = appendMarks(cppClerk);
     await load.more(20);
     for (let round = 0; round < 3; round++) {
-      await restart(await leaderOf(clerk));
+      await restart(await cluster.leader());
       await load.more(20);
     }
     await load.stop();
-    expect(await clerk.getString("marks")).toBe(marksUpTo(load.marks));
+    expect(await clerk.getString("marks")).toBe(load.marks());
     expect(cppClerk.end).toBeNull();
   });
 
@@ -160,16 +130,16 @@ describe("a C++ clerk", () => {
 
   it("loses no acknowledged write when the leader is killed; the FIN may end the clerk", async () => {
     const cppClerk = await start();
-    const load = new Load(cppClerk);
+    const load = appendMarks(cppClerk);
     await load.more(50);
     total.kills++;
-    await cluster.stop(await leaderOf(clerk), "SIGKILL");
-    await leaderOf(clerk);
-    await load.more(20);
+    await cluster.stop(await cluster.leader(), "SIGKILL");
+    await cluster.leader();
+    await load.more(20).catch(() => {});
     await load.stop().catch(() => {});
     expect(["", "a send after the other side's FIN (SIGPIPE)"]).toContain(cppClerk.end?.rule ?? "");
     const marks = await clerk.getString("marks");
-    expect([marksUpTo(load.marks), marksUpTo(load.marks + 1)]).toContain(marks);
+    expect([load.marks(), load.marks(load.count + 1)]).toContain(marks);
   });
 });
 
@@ -187,7 +157,7 @@ const expectOwnWrites = async (cppClerk: CppClerk, key: string): Promise<void> =
 
 /** All C++ clerks have the same client id, and each process counts its requests from 1. */
 describe.each(["compact", "boost"])("several C++ clerks, commandCodec=%s", (codec) => {
-  const options = [`commandCodec=${codec}`, "cppStartMs=400", "cppStartMsPerNode=50"];
+  const options = [`commandCodec=${codec}`, ...cppStartSettings];
 
   it("read each value that they put, as callerMain does: twice in a row, then two at once", async () => {
     await expectOwnWrites(await start(options), "x");
@@ -216,7 +186,7 @@ describe.each(["compact", "boost"])("several C++ clerks, commandCodec=%s", (code
         const log = await clerk.getString("log");
         return (log ?? "").split(";").length > least;
       });
-      await restart(await leaderOf(clerk));
+      await restart(await cluster.leader());
     }
     await writing;
     const done = ((await clerk.getString("log")) ?? "").split(";").slice(0, -1);

@@ -1,30 +1,28 @@
-import { afterAll, afterEach, describe, expect, it } from "vitest";
-import { Clerk } from "../../clerk/index.js";
+import { afterAll, afterEach, beforeEach, describe, expect, it } from "vitest";
+import type { Clerk, ClerkSettings } from "../../clerk/index.js";
 import { runClerkProgram } from "../support/clerkProgram.js";
-import { ProcessCluster } from "../support/processCluster.js";
-import { eventually, patienceMs } from "../support/eventually.js";
-import { cppHost, cppLeaderOf, CppNode, readySoon } from "./cppProcesses.js";
+import type { ProcessCluster } from "../support/processCluster.js";
+import { patienceMs } from "../support/eventually.js";
+import { cppLeaderOf, type CppNode } from "./cppProcesses.js";
 import { Wiretap } from "./wiretap.js";
+import { startProcesses } from "../support/fixtures.js";
+import { BackgroundLoad } from "../support/backgroundLoad.js";
 
 /** The Clerk of this project on a cluster of C++ nodes. */
 
 let cluster: ProcessCluster;
 let cppNodes: CppNode[];
 let tap: Wiretap;
-const clerks: Clerk[] = [];
 
-async function startCppNodes(): Promise<void> {
-  cluster = await ProcessCluster.create(3, [], cppHost);
-  cppNodes = cluster.ports.map((_, id) => new CppNode(cluster.nodesFile, id, readySoon));
+beforeEach(async () => {
+  cluster = await startProcesses(["cpp", "cpp", "cpp"]);
+  cppNodes = cluster.ports.map((_, id) => cluster.cppNode(id));
   await cppLeaderOf(cppNodes);
   tap = await Wiretap.before(cluster.ports);
-}
+  cluster.defer(() => tap.close());
+});
 
-function newClerk(settings: ConstructorParameters<typeof Clerk>[1] = {}): Clerk {
-  const clerk = new Clerk(tap.nodes, settings);
-  clerks.push(clerk);
-  return clerk;
-}
+const newClerk = (settings?: ClerkSettings): Clerk => cluster.clerk(settings, tap.nodes);
 
 const total = { requests: 0, failovers: 0 };
 
@@ -32,21 +30,10 @@ afterAll(() => {
   console.log(`C++ cluster: ${total.requests} requests, ${total.failovers} failover`);
 });
 
-afterEach(async () => {
-  total.requests += tap.requests;
-  await Promise.all(clerks.splice(0).map((clerk) => clerk.close()));
-  await tap.close();
-  await Promise.all(cppNodes.map((cppNode) => cppNode.kill()));
-  await cluster.destroy();
-});
-
-function unwantedEnds(nodes: readonly CppNode[]): string[] {
-  return nodes.flatMap(({ id, end }) => (end === null ? [] : [`${id}: ${JSON.stringify(end)}`]));
-}
+afterEach(() => void (total.requests += tap.requests));
 
 describe("a Clerk on a C++ cluster", () => {
   it("detects revision 1, and puts, appends and gets for many callers", async () => {
-    await startCppNodes();
     const callers = [newClerk(), newClerk(), newClerk(), newClerk()];
     await Promise.all(
       callers.map(async (clerk, caller) => {
@@ -62,11 +49,10 @@ describe("a Clerk on a C++ cluster", () => {
     await clerk.append("0.0", "tail");
     expect(await clerk.getString("0.0")).toBe("tail");
     expect(tap.violations).toEqual([]);
-    expect(unwantedEnds(cppNodes)).toEqual([]);
+    expect(cluster.exits).toEqual([]);
   });
 
   it("runs the Clerk test program, twice", async () => {
-    await startCppNodes();
     for (const count of ["20", "10"]) {
       const { code, out } = await runClerkProgram("-f", cluster.nodesFile, "-n", count);
       expect(out).toContain(`OK: ${count} of ${count} values matched`);
@@ -75,10 +61,8 @@ describe("a Clerk on a C++ cluster", () => {
   });
 
   it("sends any bytes, and values as large as C++ nodes can take", async () => {
-    await startCppNodes();
     // Not through the tap, which might split a request: C++ nodes drop a request in two pieces.
-    const clerk = new Clerk(cluster.nodes);
-    clerks.push(clerk);
+    const clerk = cluster.client;
     const bytes = Buffer.from(Array.from({ length: 256 }, (_, i) => i));
     const large = Buffer.alloc(59_000, bytes);
     await clerk.put(bytes, bytes);
@@ -90,34 +74,26 @@ describe("a Clerk on a C++ cluster", () => {
       mayHaveHappened: false,
     });
     await clerk.put("small", "still served");
-    expect(unwantedEnds(cppNodes)).toEqual([]);
+    expect(cluster.exits).toEqual([]);
   });
 
   it("fails over when the leader is killed, and loses no acknowledged write", async () => {
-    await startCppNodes();
     const clerk = newClerk();
     const leader = await cppLeaderOf(cppNodes);
-    let written = 0;
-    const stopping = new AbortController();
-    const load = (async () => {
-      for (; !stopping.signal.aborted; written++) await clerk.put(`key ${written}`, `${written}`);
-    })();
-    await eventually("writes", async () => written >= 20);
-    await leader.kill();
-    const before = written;
-    await eventually("writes after the failover", async () => written >= before + 20);
+    const load = new BackgroundLoad((i) => clerk.put(`key ${i}`, `${i}`));
+    await load.more(20);
+    await cluster.stop(leader.id);
+    await load.more(20);
     total.failovers++;
-    stopping.abort();
-    await load;
+    const written = await load.stop();
     const keys = Array.from({ length: written }, (_, i) => `key ${i}`);
     const values = await Promise.all(keys.map((key) => clerk.getString(key)));
     expect(values).toEqual(keys.map((_, i) => `${i}`));
-    expect(unwantedEnds(cppNodes.filter((cppNode) => cppNode !== leader))).toEqual([]);
+    expect(cluster.exits).toEqual([]);
     expect(tap.violations).toEqual([]);
   });
 
   it("closes the connection of a call that timed out, so that its reply reaches no other call", async () => {
-    await startCppNodes();
     const clerk = newClerk({ attemptTimeoutMs: 300, timeoutMs: patienceMs });
     const leader = await cppLeaderOf(cppNodes);
     const keys = Array.from({ length: 20 }, (_, i) => `key ${i}`);
@@ -130,11 +106,10 @@ describe("a Clerk on a C++ cluster", () => {
     const values = await Promise.all(keys.map((key) => clerk.getString(key)));
     expect(values).toEqual(keys.map((key) => `value of ${key}`));
     expect(tap.violations).toEqual([]);
-    expect(unwantedEnds(cppNodes)).toEqual([]);
+    expect(cluster.exits).toEqual([]);
   });
 
   it("ends a call at its own deadline while no C++ node leads", async () => {
-    await startCppNodes();
     const clerk = newClerk();
     await clerk.put("x", "1");
     const leader = await cppLeaderOf(cppNodes);

@@ -1,12 +1,13 @@
 import { readFileSync } from "node:fs";
-import { connect, type Socket } from "node:net";
-import { afterEach, describe, expect, it } from "vitest";
+import { connect } from "node:net";
+import { setTimeout as sleep } from "node:timers/promises";
+import { describe, expect, it, onTestFinished } from "vitest";
 import { AppendEntriesArgsCodec } from "../../proto/index.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
-import { ProcessCluster } from "../support/processCluster.js";
 import { frame } from "../rpc/wireFrames.js";
 import { eventually } from "../support/eventually.js";
-import { cppHost, CppNode, readySoon } from "./cppProcesses.js";
+import { cppHost, readySoon, type CppNode } from "./cppProcesses.js";
+import { createProcesses } from "../support/fixtures.js";
 
 /**
  * The C++ program of `cpp/` must answer as the original did, or the other tests here would prove
@@ -27,25 +28,14 @@ const { vectors } = JSON.parse(readFileSync(followerFile, "utf8")) as {
   vectors: FollowerVector[];
 };
 
-const started: { cluster: ProcessCluster; node: CppNode; sockets: Socket[] }[] = [];
-
-afterEach(async () => {
-  for (const { cluster, node, sockets } of started.splice(0)) {
-    for (const socket of sockets) socket.destroy();
-    await node.kill();
-    await cluster.destroy();
-  }
-});
-
 /** Node 0 of three; the other two don't run. */
 async function startLoneNode(maxStateBytes = -1): Promise<{ node: CppNode; ask: Ask }> {
-  const cluster = await ProcessCluster.create(3, [], cppHost);
-  const node = new CppNode(cluster.nodesFile, 0, { ...readySoon, maxStateBytes });
-  const sockets: Socket[] = [];
-  started.push({ cluster, node, sockets });
+  const cluster = await createProcesses(["cpp", "cpp", "cpp"], [], {
+    cpp: { ...readySoon, maxStateBytes },
+  });
+  const node = cluster.start(0) as CppNode;
   await node.ready();
-  const ask = asker(cluster.ports[0]!, sockets);
-  return { node, ask };
+  return { node, ask: asker(cluster.ports[0]!) };
 }
 
 /**
@@ -56,10 +46,10 @@ type Ask = (pieces: readonly Buffer[], enoughBytes?: number) => Promise<Buffer>;
 
 const silenceMs = 150;
 
-function asker(port: number, sockets: Socket[]): Ask {
+function asker(port: number): Ask {
   return async (pieces, enoughBytes = Infinity) => {
     const socket = connect({ host: cppHost, port, noDelay: true });
-    sockets.push(socket);
+    onTestFinished(() => void socket.destroy());
     let received = Buffer.alloc(0);
     let heardAt = performance.now();
     socket.on("data", (chunk: Buffer) => {
@@ -68,16 +58,12 @@ function asker(port: number, sockets: Socket[]): Ask {
     });
     socket.on("error", () => {});
     for (const piece of pieces) {
-      if (piece !== pieces[0]) await pause(20);
+      if (piece !== pieces[0]) await sleep(20);
       socket.write(piece);
     }
-    while (received.length < enoughBytes && performance.now() - heardAt < silenceMs) await pause(5);
+    while (received.length < enoughBytes && performance.now() - heardAt < silenceMs) await sleep(5);
     return received;
   };
-}
-
-function pause(ms: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
 function diedOf(vector: FollowerVector): boolean {
@@ -152,11 +138,9 @@ describe("a C++ follower", () => {
   );
 
   it("ends when a Raft request comes before it is ready", async () => {
-    const cluster = await ProcessCluster.create(3, [], cppHost);
-    const node = new CppNode(cluster.nodesFile, 0);
-    const sockets: Socket[] = [];
-    started.push({ cluster, node, sockets });
-    const ask = asker(cluster.ports[0]!, sockets);
+    const cluster = await createProcesses(["cpp", "cpp", "cpp"], [], { cpp: {} });
+    const node = cluster.start(0) as CppNode;
+    const ask = asker(cluster.ports[0]!);
     await eventually("the end", async () => (await ask([heartbeat(1)], 1), !node.running));
     expect(node.end?.rule).toContain("before it is ready");
   });

@@ -1,6 +1,5 @@
 import { createServer, type Server, type Socket } from "node:net";
-import { afterEach, describe, expect, it } from "vitest";
-import { Clerk } from "../../clerk/index.js";
+import { describe, expect, it } from "vitest";
 import {
   AppendEntriesReplyCodec,
   RequestVoteReplyCodec,
@@ -8,9 +7,10 @@ import {
 } from "../../proto/index.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { eventually } from "../support/eventually.js";
-import { ProcessCluster } from "../support/processCluster.js";
-import { cppHost, CppNode, readySoon } from "./cppProcesses.js";
+import type { ProcessCluster } from "../support/processCluster.js";
+import { cppHost, type CppNode } from "./cppProcesses.js";
 import { framesIn, type SeenRequest } from "./seenRequests.js";
+import { closeAfterTest, createProcesses } from "../support/fixtures.js";
 
 /** The C++ program of `cpp/` must lead as the original does. */
 
@@ -63,31 +63,22 @@ class FakeFollower {
 let cluster: ProcessCluster;
 let node: CppNode;
 let followers: FakeFollower[] = [];
-const clerks: Clerk[] = [];
-
-afterEach(async () => {
-  for (const clerk of clerks.splice(0)) await clerk.close();
-  for (const follower of followers) follower.close();
-  await node.kill();
-  await cluster.destroy();
-});
 
 /** Makes node 0 the leader of two fake followers. */
 async function lead(answer: FakeFollower["answer"]): Promise<void> {
-  cluster = await ProcessCluster.create(3, [], cppHost);
-  followers = [new FakeFollower(), new FakeFollower()];
+  cluster = await createProcesses(["cpp", "cpp", "cpp"]);
+  followers = [new FakeFollower(), new FakeFollower()].map(closeAfterTest);
   for (const [i, follower] of followers.entries()) {
     follower.answer = answer;
     await follower.listen(cluster.ports[i + 1]!);
   }
-  node = new CppNode(cluster.nodesFile, 0, readySoon);
+  node = cluster.start(0) as CppNode;
   await eventually("the node to lead", async () => node.output.includes("leader") || !node.running);
 }
 
 /** Starts a put, and ignores its outcome. */
 function put(): void {
-  const clerk = new Clerk([cluster.nodes[0]!]);
-  clerks.push(clerk);
+  const clerk = cluster.clerk({}, [cluster.nodes[0]!]);
   clerk.put("key", "value", { timeoutMs: 2_000 }).catch(() => {});
 }
 
@@ -126,8 +117,7 @@ describe("a C++ leader", () => {
     await eventually("many rounds", async () => follower!.appends.length > 10);
     expect(node.end).toBeNull();
     for (const each of followers) each.answer = () => taken;
-    const clerk = new Clerk([cluster.nodes[0]!]);
-    clerks.push(clerk);
+    const clerk = cluster.clerk({}, [cluster.nodes[0]!]);
     await clerk.put("key", "value");
     expect(await clerk.getString("key")).toBe("value");
   });

@@ -38,18 +38,18 @@ class CppProcess {
   readonly exited: Promise<CppEnd>;
   /** Events, one a line. */
   output = "";
-  #errors = "";
+  errors = "";
   end: CppEnd | null = null;
 
   constructor(args: readonly string[]) {
     const child = spawn(cppBinary, args, { stdio: ["pipe", "pipe", "pipe"] });
     this.child = child;
     child.stdout.on("data", (chunk: Buffer) => this.heard(chunk.toString("latin1")));
-    child.stderr.on("data", (chunk: Buffer) => (this.#errors += chunk.toString()));
+    child.stderr.on("data", (chunk: Buffer) => (this.errors += chunk.toString()));
     child.stdin.on("error", () => {});
     this.exited = new Promise((resolve) =>
       child.once("close", (code, signal) => {
-        const rule = /ended by rule: (.*)/.exec(this.#errors)?.[1] ?? "";
+        const rule = /ended by rule: (.*)/.exec(this.errors)?.[1] ?? "";
         this.end = { code, signal, rule };
         resolve(this.end);
       }),
@@ -83,6 +83,11 @@ export class CppNode extends CppProcess {
     if (maxStateBytes !== undefined) args.push("-s", `${maxStateBytes}`);
     super(args);
     this.id = id;
+  }
+
+  /** Whether it exited because a put was slow, as the original does: see `docs/reference/interop.md`. */
+  get timedOut(): boolean {
+    return this.end?.rule.startsWith("a put was not committed within 500 ms") ?? false;
   }
 
   /** The term of its latest change of role. */

@@ -1,23 +1,22 @@
 /** What `doctor`, `status` and `member list` say about clusters with C++ nodes. */
-import { afterEach, expect, it, vi } from "vitest";
+import { expect, it, vi } from "vitest";
 import { command as doctor } from "../../cli/doctor.js";
 import { command as member } from "../../cli/member.js";
 import { command as status } from "../../cli/status.js";
 import type { Command } from "../../lib/commandLine.js";
 import { patienceMs } from "../support/eventually.js";
 import { runInTerminal, type Ran } from "../support/terminal.js";
-import { MixedProcessCluster, type Kind } from "./mixedProcessCluster.js";
+import { type Kind, type ProcessCluster } from "../support/processCluster.js";
+import { createMixedCluster, idsOf } from "./mixedCluster.js";
 
-let cluster: MixedProcessCluster;
-
-afterEach(() => cluster.destroy());
+let cluster: ProcessCluster;
 
 async function start(kinds: readonly Kind[]): Promise<void> {
-  cluster = await MixedProcessCluster.of(kinds);
+  cluster = await createMixedCluster(kinds);
   // The C++ nodes are a quorum, so one of them becomes the leader.
-  for (const id of cluster.idsOf("cpp")) cluster.boot(id);
+  for (const id of idsOf(cluster, "cpp")) cluster.start(id);
   await cluster.leader();
-  for (const id of cluster.idsOf("js")) cluster.boot(id);
+  for (const id of idsOf(cluster, "js")) cluster.start(id);
 }
 
 function expectOutput(command: Command, args: string[], code: number, text: string): Promise<Ran> {
@@ -48,14 +47,14 @@ it("a mixed cluster under a C++ leader is healthy, and a paused C++ node is not 
   );
 
   const leader = await cluster.leader();
-  const paused = cluster.idsOf("cpp").find((id) => id !== leader)!;
-  cluster.freeze(paused);
+  const paused = idsOf(cluster, "cpp").find((id) => id !== leader)!;
+  cluster.pause(paused);
   await expectOutput(doctor, [], 1, `but node ${paused} does not answer. If one more node fails`);
-  expect(cluster.unwantedEnds).toEqual([]);
+  expect(cluster.unexpectedExits).toEqual([]);
 });
 
 it("a cluster of only C++ nodes is healthy", async () => {
   await start(["cpp", "cpp", "cpp"]);
   await expectOutput(doctor, [], 0, "The C++ implementation runs on nodes 0, 1 and 2");
-  expect(cluster.unwantedEnds).toEqual([]);
+  expect(cluster.unexpectedExits).toEqual([]);
 });

@@ -1,12 +1,15 @@
 import { readFile, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
-import { afterEach, expect, it, onTestFinished } from "vitest";
-import { Clerk } from "../../clerk/index.js";
+import { expect, it } from "vitest";
+import type { Clerk } from "../../clerk/index.js";
 import { command as migrateCommand } from "../../cli/migrate.js";
 import { eventually } from "../support/eventually.js";
-import { ProcessCluster } from "../support/processCluster.js";
+import type { ProcessCluster } from "../support/processCluster.js";
 import { runInTerminal } from "../support/terminal.js";
-import { cppHost, CppClerk, cppLeaderOf, CppNode, readySoon } from "./cppProcesses.js";
+import { CppClerk, cppLeaderOf, readySoon, type CppNode } from "./cppProcesses.js";
+import { startProcesses } from "../support/fixtures.js";
+import { BackgroundLoad } from "../support/backgroundLoad.js";
+import { cppStartSettings } from "./mixedCluster.js";
 
 /** C++ nodes are replaced by the steps of docs/guides/migrating-from-cpp.md. */
 
@@ -16,53 +19,27 @@ let cluster: ProcessCluster;
 let cppNodes: CppNode[] = [];
 let clerk: Clerk;
 
-afterEach(async () => {
-  await clerk.close();
-  await Promise.all(cppNodes.map((cppNode) => cppNode.kill()));
-  await cluster.destroy();
-});
-
 async function startCppNodes(options = readySoon): Promise<void> {
-  const starts = ["cppStartMs=400", "cppStartMsPerNode=50"];
-  cluster = await ProcessCluster.create(3, [boost, ...starts], cppHost);
-  cppNodes = cluster.ports.map((_, id) => new CppNode(cluster.nodesFile, id, options));
-  clerk = new Clerk(cluster.nodes);
+  cluster = await startProcesses(["cpp", "cpp", "cpp"], [boost, ...cppStartSettings], {
+    cpp: options,
+  });
+  cppNodes = cluster.ports.map((_, id) => cluster.cppNode(id));
+  clerk = cluster.client;
 }
 
-/** Puts one new key after the other; `done` holds the acknowledged values. */
-class Load {
-  readonly done: string[] = [];
-  #stopping = false;
-  readonly #running: Promise<void>;
+const startLoad = (): BackgroundLoad =>
+  new BackgroundLoad((i) => clerk.put(`key.${i}`, `value.${i}`));
 
-  constructor() {
-    this.#running = this.#run();
-    // `stop` reports an error.
-    this.#running.catch(() => {});
-  }
-
-  async more(count: number): Promise<void> {
-    const until = this.done.length + count;
-    await eventually("more puts", async () => this.done.length >= until);
-  }
-
-  async stop(): Promise<void> {
-    this.#stopping = true;
-    await this.#running;
-  }
-
-  async #run(): Promise<void> {
-    for (let i = 0; !this.#stopping; i++) {
-      await clerk.put(`key.${i}`, `value.${i}`);
-      this.done.push(`value.${i}`);
-    }
-  }
+async function expectAllPuts({ count }: BackgroundLoad): Promise<void> {
+  const indexes = Array.from({ length: count }, (_, i) => i);
+  const values = await Promise.all(indexes.map((i) => clerk.getString(`key.${i}`)));
+  expect(values).toEqual(indexes.map((i) => `value.${i}`));
 }
 
-async function nodeSays(id: number, text: string): Promise<void> {
-  await eventually(`node ${id}: ${text}`, async () =>
-    cluster.processes.get(id)!.output.includes(text),
-  );
+/** Starts a JS node in the place of a C++ node. */
+function startJs(id: number, ...args: string[]): void {
+  cluster.kinds[id] = "js";
+  cluster.start(id, args);
 }
 
 /** Node `id` has applied nearly all that the leader has committed. */
@@ -74,30 +51,29 @@ async function caughtUp(id: number): Promise<void> {
   });
 }
 
-async function replace(cppNode: CppNode, load: Load): Promise<void> {
+async function replace(cppNode: CppNode, load: BackgroundLoad): Promise<void> {
   expect(cppNode.end).toBeNull();
-  await cppNode.kill();
-  cluster.start(cppNode.id);
-  await nodeSays(cppNode.id, "node can now vote");
+  await replaceWhilePaused(cppNode);
   await load.more(5);
 }
 
 /** Node 0 becomes a C++ node again for a while. */
-async function backAndForth(load: Load): Promise<void> {
+async function backAndForth(load: BackgroundLoad): Promise<void> {
   await cluster.stop(0, "SIGTERM");
-  const cppNode = new CppNode(cluster.nodesFile, 0, readySoon);
+  cluster.kinds[0] = "cpp";
+  const cppNode = cluster.start(0) as CppNode;
   cppNodes.push(cppNode);
-  const { length } = load.done;
+  const { count } = load;
   await eventually("the C++ node to have the log from its first entry", async () => {
     if (cppNode.role === "starting") return false;
-    return (await cppNode.pairs()).size >= length;
+    return (await cppNode.pairs()).size >= count;
   });
   await load.more(5);
   expect(cppNode.end).toBeNull();
   await cppNode.kill();
   // The old data directory doesn't know what the C++ node has acknowledged.
-  cluster.start(0, ["--rebuild"]);
-  await nodeSays(0, "node can now vote");
+  startJs(0, "--rebuild");
+  await cluster.logs(0, "node votes from now on");
   await load.more(5);
 }
 
@@ -111,23 +87,22 @@ it.each(["first", "second"])(
     await startCppNodes();
     const last = await cppLeaderOf(cppNodes);
     const [first, second] = cppNodes.filter((cppNode) => cppNode !== last);
-    const load = new Load();
+    const load = startLoad();
     await load.more(10);
     if (which === "second") await replace(first!, load);
     await load.stop();
     const { id } = which === "first" ? first! : second!;
     await cppNodes[id]!.kill();
     await last.kill();
-    cluster.start(id);
-    await nodeSays(id, "it will not vote until");
+    startJs(id);
+    await cluster.logs(id, "it asks all others");
 
     await cluster.stop(id, "SIGTERM");
-    await rm(path.join(cluster.dataDir, `node${id}`), { recursive: true });
-    cluster.start(id, ["--new-cluster"]);
-    const keys = load.done.map((_, i) => `key.${i}`);
-    expect(await Promise.all(keys.map((key) => clerk.getString(key)))).toEqual(load.done);
-    cluster.start(last.id);
-    await nodeSays(last.id, "node can now vote");
+    await rm(cluster.nodeDir(id), { recursive: true });
+    startJs(id, "--new-cluster");
+    await expectAllPuts(load);
+    startJs(last.id);
+    await cluster.logs(last.id, "node votes from now on");
     await clerk.put("after", "all");
     expect(cppNodes.filter(({ end }) => end?.rule)).toEqual([]);
   },
@@ -136,7 +111,7 @@ it.each(["first", "second"])(
 it("node by node, under load, and every acknowledged put is there", async () => {
   await startCppNodes();
   const last = await cppLeaderOf(cppNodes);
-  const load = new Load();
+  const load = startLoad();
   await load.more(10);
   for (const cppNode of cppNodes) if (cppNode !== last) await replace(cppNode, load);
   await replace(last, load);
@@ -146,16 +121,15 @@ it("node by node, under load, and every acknowledged put is there", async () => 
   await writeFile(cluster.nodesFile, list.replace(`${boost}\n`, ""));
   for (const id of cluster.nodes.keys()) {
     await cluster.stop(id, "SIGTERM");
-    cluster.start(id);
+    startJs(id);
     await caughtUp(id);
     await load.more(5);
   }
   await load.stop();
-  const keys = load.done.map((_, i) => `key.${i}`);
-  expect(await Promise.all(keys.map((key) => clerk.getString(key)))).toEqual(load.done);
+  await expectAllPuts(load);
   // Only nodes that know the new kinds of log entries are left.
-  expect(await clerk.delete({ prefix: "key." })).toMatchObject({ count: load.done.length });
-  console.log(`migration: ${load.done.length} puts, 5 nodes replaced, 3 restarted`);
+  expect(await clerk.delete({ prefix: "key." })).toMatchObject({ count: load.count });
+  console.log(`migration: ${load.count} puts, 5 nodes replaced, 3 restarted`);
 });
 
 const sampleKeys = Array.from({ length: 20 }, (_, i) => `key${i}`);
@@ -178,12 +152,12 @@ async function readAll(from = clerk): Promise<(string | undefined)[]> {
 
 async function replaceWhilePaused(cppNode: CppNode): Promise<void> {
   await cppNode.kill();
-  cluster.start(cppNode.id);
-  await nodeSays(cppNode.id, "node can now vote");
+  startJs(cppNode.id);
+  await cluster.logs(cppNode.id, "node votes from now on");
 }
 
 function check(id: number, ...flags: string[]) {
-  const directory = path.join(cluster.dataDir, `node${id}`);
+  const directory = cluster.nodeDir(id);
   return runInTerminal(migrateCommand, ["check", directory, "-f", cluster.nodesFile, ...flags]);
 }
 
@@ -255,20 +229,17 @@ it("copies the keys of C++ nodes that take snapshots, as those of raftCoreRun do
   expect(served).not.toContain(undefined);
 
   // A user who tries to replace a node is sent to the copy, which still works.
-  cluster.start(follower.id);
-  await nodeSays(follower.id, "mprpc migrate copy");
+  startJs(follower.id);
+  await cluster.logs(follower.id, "mprpc migrate copy");
   const tooEarly = await check(follower.id);
   expect(tooEarly.code).toBe(1);
   expect(tooEarly.err).toContain("use mprpc migrate copy");
 
-  const target = await ProcessCluster.create(1);
-  const targetClerk = new Clerk(target.nodes);
-  onTestFinished(() => targetClerk.close().then(() => target.destroy()));
-  target.startAll();
+  const target = await startProcesses(1);
   const keyFile = path.join(target.dir, "keys.txt");
   await writeFile(keyFile, sampleKeys.join("\n"));
   const args = ["copy", keyFile, "--from", cluster.nodesFile, "-f", target.nodesFile];
   const out = "Copied and verified 20 of 20 keys.\n";
   expect(await runInTerminal(migrateCommand, args)).toEqual({ code: 0, out, err: "" });
-  expect(await readAll(targetClerk)).toEqual(served);
+  expect(await readAll(target.client)).toEqual(served);
 });

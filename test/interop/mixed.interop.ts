@@ -1,68 +1,66 @@
-import { afterEach, describe, expect, it } from "vitest";
+import { describe, expect, it } from "vitest";
 import { eventually } from "../support/eventually.js";
 import { CppClerk } from "./cppProcesses.js";
 import { missingPuts, jsNodeLeads, cppNodeLeads } from "./leadership.js";
 import { Load, ClerkWriter, CppWriter } from "./load.js";
-import { MixedProcessCluster, type Kind } from "./mixedProcessCluster.js";
+import { closeAfterTest } from "../support/fixtures.js";
+import { type Kind, type ProcessCluster } from "../support/processCluster.js";
+import { createMixedCluster, idsOf } from "./mixedCluster.js";
 
 /** Clusters of C++ nodes and JS nodes, with C++ clerks and JS clerks. */
 
-let cluster: MixedProcessCluster;
+let cluster: ProcessCluster;
 let load: Load;
 let cppClerk: CppWriter;
 
-afterEach(async () => {
-  await load.close();
-  await cluster.destroy();
-});
-
 async function start(...kinds: readonly Kind[]): Promise<void> {
-  cluster = await MixedProcessCluster.of(kinds);
-  cluster.bootAll();
+  cluster = await createMixedCluster(kinds);
+  cluster.startAll();
   await cluster.leader();
   cppClerk = new CppWriter("cpp", cluster.nodesFile);
-  load = new Load([
-    ...ClerkWriter.together(["a", "b", "c"], cluster.nodes),
-    ...ClerkWriter.together(["d"], cluster.nodes),
-    cppClerk,
-  ]);
+  load = closeAfterTest(
+    new Load([
+      ...ClerkWriter.together(["a", "b", "c"], cluster.nodes),
+      ...ClerkWriter.together(["d"], cluster.nodes),
+      cppClerk,
+    ]),
+  );
   await load.more(30);
 }
 
 async function jsFollower(): Promise<number> {
   const leader = await cluster.leader();
-  return cluster.idsOf("js").find((id) => id !== leader)!;
+  return idsOf(cluster, "js").find((id) => id !== leader)!;
 }
 
 /** @returns the missing puts and the processes that ended unexpectedly. */
 async function finish(what: string): Promise<string[]> {
   const missing = await missingPuts(cluster, load);
-  const { failovers, restarts, kills, freezes } = cluster.counts;
+  const { failovers, starts, stops, pauses } = cluster.counts;
   console.log(
     `${what}: ${load.acknowledged} puts (${cppClerk.acknowledged} by C++ clerks), ${failovers} failovers, ` +
-      `${restarts} restarts, ${kills} ends by the test, ${freezes} pauses, ` +
-      `${cluster.lateEnds} C++ leaders ended by a late put, ${cppClerk.finEnds} C++ clerks by a FIN`,
+      `${starts} starts, ${stops} stops, ${pauses} pauses, ` +
+      `${cluster.exits.length} C++ leaders ended by a late put, ${cppClerk.finEnds} C++ clerks by a FIN`,
   );
-  return [...missing, ...cluster.unwantedEnds, cppClerk.badEnd].filter((text) => text !== "");
+  return [...missing, ...cluster.unexpectedExits, cppClerk.badEnd].filter((text) => text !== "");
 }
 
 describe("one C++ node and two JS nodes", () => {
   it("all store the first put of each C++ clerk process under a JS leader", async () => {
-    cluster = await MixedProcessCluster.of(["cpp", "js", "js"]);
-    load = new Load([]);
-    cluster.bootAll();
+    cluster = await createMixedCluster(["cpp", "js", "js"]);
+    cluster.startAll();
     await jsNodeLeads(cluster);
     for (const value of ["one", "two", "one"]) {
       const process = new CppClerk(cluster.nodesFile);
       await process.put("key", value);
       await process.finish();
-      expect(await cluster.clerk.getString("key")).toBe(value);
+      expect(await cluster.client.getString("key")).toBe(value);
       await eventually(`"${value}" on the C++ node`, async () => {
         const cppNode = cluster.cppNode(0);
         return cppNode.role !== "starting" && (await cppNode.pairs()).get("key") === value;
       });
     }
-    expect(cluster.unwantedEnds).toEqual([]);
+    expect(cluster.unexpectedExits).toEqual([]);
   });
 
   it("take turns as leaders, and keep every put", async () => {
@@ -75,9 +73,9 @@ describe("one C++ node and two JS nodes", () => {
       await cluster.restart(follower, signal);
       await load.more(50);
     }
-    cluster.freeze(follower);
+    cluster.pause(follower);
     await load.more(20);
-    cluster.thaw(follower);
+    cluster.resume(follower);
     await load.more(50);
     // The C++ node follows a JS leader, and restarts without data.
     await jsNodeLeads(cluster);
@@ -106,9 +104,9 @@ describe("two C++ nodes and one JS node", () => {
         await cluster.restart(2, signal);
         await load.more(50);
       }
-      cluster.freeze(2);
+      cluster.pause(2);
       await load.more(20);
-      cluster.thaw(2);
+      cluster.resume(2);
       await load.more(50);
       const leader = await jsNodeLeads(cluster);
       expect(leader).toBe(2);

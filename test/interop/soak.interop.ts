@@ -1,8 +1,10 @@
-import { afterEach, expect, it } from "vitest";
+import { expect, it } from "vitest";
 import { Prng } from "../support/prng.js";
 import { missingPuts, jsNodeLeads, cppNodeLeads } from "./leadership.js";
 import { Load, ClerkWriter, CppWriter } from "./load.js";
-import { MixedProcessCluster, type Kind } from "./mixedProcessCluster.js";
+import { closeAfterTest } from "../support/fixtures.js";
+import { type Kind, type ProcessCluster } from "../support/processCluster.js";
+import { createMixedCluster, describeNodes, idsOf, stoppedCppNodes } from "./mixedCluster.js";
 
 /**
  * Mixed clusters under load and faults, one after the other. `npm run soak -- interop` runs for
@@ -20,14 +22,6 @@ const mixtures: readonly (readonly Kind[])[] = [
 /** For one cluster, because its logs are never compacted. */
 const maxFaults = 25;
 const maxPauseMs = 1_500;
-
-let cluster: MixedProcessCluster | null = null;
-let load: Load | null = null;
-
-afterEach(async () => {
-  await load?.close();
-  await cluster?.destroy();
-});
 
 class Soak {
   readonly total = {
@@ -51,75 +45,79 @@ class Soak {
   }
 
   async runOne(): Promise<void> {
-    const current = await MixedProcessCluster.of(this.#prng.pick(mixtures));
-    cluster = current;
-    current.bootAll();
+    const current = await createMixedCluster(this.#prng.pick(mixtures));
+    current.startAll();
     await current.leader();
     const cppWriter = new CppWriter("cpp", current.nodesFile);
-    load = new Load([
-      cppWriter,
-      ...ClerkWriter.together(["a", "b", "c"], current.nodes),
-      ...ClerkWriter.together(["d"], current.nodes),
-    ]);
+    const load = closeAfterTest(
+      new Load([
+        cppWriter,
+        ...ClerkWriter.together(["a", "b", "c"], current.nodes),
+        ...ClerkWriter.together(["d"], current.nodes),
+      ]),
+    );
     for (let faults = 0; faults < maxFaults && !this.isOver; faults++) {
       await load.more(this.#prng.int(1, 100));
       await this.#fault(current, load);
-      this.#check(current, current.unwantedEnds);
+      this.#check(current, current.unexpectedExits);
       // After these puts a majority has all earlier puts again, so that the next fault is harmless.
       await load.more(30);
     }
     const missing = await missingPuts(current, load);
-    const ends = [...current.unwantedEnds, ...(cppWriter.badEnd === "" ? [] : [cppWriter.badEnd])];
+    const ends = [
+      ...current.unexpectedExits,
+      ...(cppWriter.badEnd === "" ? [] : [cppWriter.badEnd]),
+    ];
     this.#check(current, [...missing.map((put) => `lost: ${put}`), ...ends]);
-    this.#add(current, cppWriter);
+    this.#add(current, load, cppWriter);
     await load.close();
-    await current.destroy();
+    await current.close();
   }
 
-  #check(current: MixedProcessCluster, failures: readonly string[]): void {
+  #check(current: ProcessCluster, failures: readonly string[]): void {
     if (failures.length === 0) return;
-    this.failures.push(...failures, current.describe());
+    this.failures.push(...failures, describeNodes(current));
     throw new Error(`seed ${seed}: ${this.failures.join("\n")}`);
   }
 
-  async #fault(current: MixedProcessCluster, writing: Load): Promise<void> {
-    const jsNode = this.#prng.pick(current.idsOf("js"));
+  async #fault(current: ProcessCluster, writing: Load): Promise<void> {
+    const jsNode = this.#prng.pick(idsOf(current, "js"));
     switch (this.#prng.int(0, 5)) {
       case 0:
         return void (await cppNodeLeads(current, writing));
       case 1:
         return void (await jsNodeLeads(current));
       case 2:
-        return current.restart(jsNode, "SIGTERM");
+        return void (await current.restart(jsNode, "SIGTERM"));
       case 3:
-        return current.restart(jsNode, "SIGKILL");
+        return void (await current.restart(jsNode, "SIGKILL"));
       case 4: {
         // Only a JS leader waits until a C++ node is ready.
         await jsNodeLeads(current);
-        await current.restart(this.#prng.pick(current.idsOf("cpp")));
+        await current.restart(this.#prng.pick(idsOf(current, "cpp")));
         return void (await jsNodeLeads(current));
       }
       default: {
         const id = this.#prng.int(0, current.kinds.length - 1);
-        if (current.missing.includes(id)) return;
-        current.freeze(id);
+        if (stoppedCppNodes(current).includes(id)) return;
+        current.pause(id);
         await new Promise((resolve) => setTimeout(resolve, this.#prng.between(10, maxPauseMs)));
-        current.thaw(id);
+        current.resume(id);
         // The pause may have ended a C++ leader.
         await jsNodeLeads(current);
       }
     }
   }
 
-  #add({ counts, lateEnds }: MixedProcessCluster, cppWriter: CppWriter): void {
+  #add({ counts, exits, nodes }: ProcessCluster, load: Load, cppWriter: CppWriter): void {
     this.total.clusters++;
-    this.total.puts += load!.acknowledged;
+    this.total.puts += load.acknowledged;
     this.total.cppPuts += cppWriter.acknowledged;
     this.total.failovers += counts.failovers;
-    this.total.restarts += counts.restarts;
-    this.total.kills += counts.kills;
-    this.total.freezes += counts.freezes;
-    this.total.lateEnds += lateEnds;
+    this.total.restarts += counts.starts - nodes.length;
+    this.total.kills += counts.stops;
+    this.total.freezes += counts.pauses;
+    this.total.lateEnds += exits.length;
     this.total.clerkEnds += cppWriter.finEnds;
   }
 }

@@ -1,11 +1,12 @@
 import { connect, type Socket } from "node:net";
-import { afterEach, beforeEach, describe, expect, it } from "vitest";
-import { Clerk } from "../../clerk/index.js";
+import { beforeEach, describe, expect, it } from "vitest";
+import type { Clerk } from "../../clerk/index.js";
 import { PutAppendArgsCodec, PutAppendReplyCodec } from "../../proto/index.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { eventually } from "../support/eventually.js";
-import { leaderOf, ProcessCluster } from "../support/processCluster.js";
+import type { ProcessCluster } from "../support/processCluster.js";
 import { frame } from "../rpc/wireFrames.js";
+import { startProcesses } from "../support/fixtures.js";
 
 /**
  * Revision-1 clerks over plain sockets: all have the same ClientId, and count their requests from
@@ -83,15 +84,9 @@ let cluster: ProcessCluster;
 let clerk: Clerk;
 
 beforeEach(async () => {
-  cluster = await ProcessCluster.create(3);
-  cluster.startAll();
-  clerk = new Clerk(cluster.nodes);
-  await leaderOf(clerk);
-});
-
-afterEach(async () => {
-  await clerk.close();
-  await cluster.destroy();
+  cluster = await startProcesses(3);
+  clerk = cluster.client;
+  await cluster.leader();
 });
 
 async function statuses() {
@@ -121,7 +116,7 @@ describe("revision-1 clerks", () => {
     await other.append("b;");
     one.lose();
     await one.repeat();
-    await cluster.stop(await leaderOf(clerk), "SIGKILL");
+    await cluster.stop(await cluster.leader(), "SIGKILL");
     await other.repeat();
     await one.repeat();
     await one.append("c;");

@@ -1,23 +1,17 @@
-import { afterEach, describe, expect, it } from "vitest";
-import { Clerk } from "../../clerk/index.js";
+import { describe, expect, it } from "vitest";
 import { AppendEntriesReplyCodec } from "../../proto/index.js";
+import { eventually } from "../support/eventually.js";
 import { rpcDefaults } from "../../rpc/options.js";
-import { eventually, patienceMs } from "../support/eventually.js";
 import { jsNodeLeads, cppNodeLeads } from "./leadership.js";
 import { Load, ClerkWriter } from "./load.js";
-import { MixedProcessCluster } from "./mixedProcessCluster.js";
 import type { SeenRequest } from "./seenRequests.js";
+import { closeAfterTest } from "../support/fixtures.js";
+import type { ProcessCluster } from "../support/processCluster.js";
+import { createMixedCluster, tapAll } from "./mixedCluster.js";
 
 /** The messages between C++ nodes and JS nodes must be such that C++ nodes can handle them. */
 
-let cluster: MixedProcessCluster;
-let load = new Load([]);
-
-afterEach(async () => {
-  await load.close();
-  load = new Load([]);
-  await cluster.destroy();
-});
+let cluster: ProcessCluster;
 
 const archive = Buffer.from("22 serialization::archive ");
 
@@ -42,8 +36,8 @@ function wrongWith({ method, append, vote, bytes }: SeenRequest): string[] {
 describe("a JS node", () => {
   it("sends no Raft request to a C++ node before that is ready", async () => {
     // With the default times, and a C++ node that starts as slowly as the original.
-    cluster = await MixedProcessCluster.of(["cpp", "js", "js"], [], { maxStateBytes: -1 });
-    const tap = await cluster.tapAll([]);
+    cluster = await createMixedCluster(["cpp", "js", "js"], [], { maxStateBytes: -1 });
+    const tap = await tapAll(cluster);
     const raftRequests: string[] = [];
     let hellos = 0;
     let after = 0;
@@ -54,9 +48,9 @@ describe("a JS node", () => {
       else if (method === "Hello") hellos++;
       else raftRequests.push(method);
     };
-    cluster.bootAll();
-    await cluster.leader(cluster.leads("js"));
-    await cluster.clerk.put("early", "1");
+    cluster.startAll();
+    await cluster.leader((id) => cluster.kinds[id] === "js");
+    await cluster.client.put("early", "1");
     expect(cluster.cppNode(0).role).toBe("starting");
     await cluster.cppNode(0).ready();
     await eventually("the C++ node to have the put", async () =>
@@ -65,12 +59,12 @@ describe("a JS node", () => {
     expect(raftRequests).toEqual([]);
     expect(hellos).toBeGreaterThan(0);
     expect(after).toBeGreaterThan(0);
-    expect(cluster.unwantedEnds).toEqual([]);
+    expect(cluster.unexpectedExits).toEqual([]);
   });
 
   it("sends a C++ node one request at a time, with entries that it can handle, even if replies are lost", async () => {
-    cluster = await MixedProcessCluster.of(["cpp", "js", "js"]);
-    const tap = await cluster.tapAll();
+    cluster = await createMixedCluster(["cpp", "js", "js"]);
+    const tap = await tapAll(cluster);
     const wrong: string[] = [];
     let newestIndex = 0;
     let term = 0;
@@ -96,9 +90,9 @@ describe("a JS node", () => {
     tap.onReply = (_id, _reply, request) => {
       if (request === unanswered) unanswered = null;
     };
-    cluster.bootAll();
+    cluster.startAll();
     await cluster.leader();
-    load = new Load(ClerkWriter.together(["a", "b", "c"], cluster.nodes));
+    const load = closeAfterTest(new Load(ClerkWriter.together(["a", "b", "c"], cluster.nodes)));
     await jsNodeLeads(cluster);
     // Batches grow slowly, so go on until there were large ones.
     const isEnough = (rounds: number): boolean =>
@@ -109,7 +103,9 @@ describe("a JS node", () => {
       await eventually("a lost reply", async () => probes.length > before);
       // More than one batch can hold.
       const value = Buffer.alloc(2_000, "v");
-      const puts = Array.from({ length: 100 }, (_, i) => cluster.clerk.put(`${round}.${i}`, value));
+      const puts = Array.from({ length: 100 }, (_, i) =>
+        cluster.client.put(`${round}.${i}`, value),
+      );
       await Promise.all(puts);
       tap.hold(0, false);
       await load.more(100);
@@ -123,7 +119,7 @@ describe("a JS node", () => {
     expect(probes.length).toBeGreaterThan(4);
     expect(new Set(probes)).toEqual(new Set([true]));
     expect(largest).toBeGreaterThan(20_000);
-    expect(cluster.unwantedEnds).toEqual([]);
+    expect(cluster.unexpectedExits).toEqual([]);
   });
 });
 
@@ -132,22 +128,19 @@ describe("a JS node", () => {
  * that the leader ended, as can happen on a busy machine.
  */
 async function startCppNodesWith(count: number, value: Uint8Array): Promise<boolean> {
-  cluster = await MixedProcessCluster.of(["cpp", "cpp", "js"]);
-  cluster.boot(0);
-  cluster.boot(1);
+  cluster = await createMixedCluster(["cpp", "cpp", "js"]);
+  cluster.start(0);
+  cluster.start(1);
   await cluster.leader();
   // C++ nodes drop a request that is larger than one read, so keep the batches small.
-  const clerks = Array.from(
-    { length: 4 },
-    () => new Clerk(cluster.nodes, { timeoutMs: patienceMs }),
-  );
+  const clerks = Array.from({ length: 4 }, () => cluster.clerk());
   let isWritten = false;
   const puts = Array.from({ length: count }, (_, i) => clerks[i % 4]!.put(`key${i}`, value));
   const writing = Promise.all(puts).then(
     () => (isWritten = true),
     () => {},
   );
-  await eventually("all puts", async () => isWritten || cluster.lateEnds > 0);
+  await eventually("all puts", async () => isWritten || cluster.exits.length > 0);
   await Promise.all(clerks.map((clerk) => clerk.close()));
   await writing;
   return isWritten;
@@ -158,17 +151,17 @@ describe("a JS follower of a C++ leader", () => {
     const count = 600;
     const value = Buffer.alloc(9_000, "v");
     expect(count * value.length).toBeGreaterThan(rpcDefaults.maxRequestBytes);
-    while (!(await startCppNodesWith(count, value))) await cluster.destroy();
-    cluster.boot(2);
+    while (!(await startCppNodesWith(count, value))) await cluster.close();
+    cluster.start(2);
     await eventually("the follower to have all keys", async () => {
-      return ((await cluster.statusOf(2))?.Keys ?? 0) === count;
+      return ((await cluster.status(2))?.Keys ?? 0) === count;
     });
-    expect(cluster.unwantedEnds).toEqual([]);
+    expect(cluster.unexpectedExits).toEqual([]);
   });
 
   it("sends one small reply to each request, with an index that the leader can go on from", async () => {
-    cluster = await MixedProcessCluster.of(["cpp", "cpp", "js"]);
-    const tap = await cluster.tapAll();
+    cluster = await createMixedCluster(["cpp", "cpp", "js"]);
+    const tap = await tapAll(cluster);
     let end = 0;
     const seen = { requests: 0, replies: 0 };
     /** False while the follower is down or frozen. */
@@ -187,9 +180,9 @@ describe("a JS follower of a C++ leader", () => {
       seen.replies++;
       wrong.push(...wrongWithReply(reply, end));
     };
-    cluster.bootAll();
+    cluster.startAll();
     await cluster.leader();
-    load = new Load(ClerkWriter.together(["a"], cluster.nodes));
+    const load = closeAfterTest(new Load(ClerkWriter.together(["a"], cluster.nodes)));
     await cppNodeLeads(cluster, load);
     await load.more(50);
     for (const signal of ["SIGTERM", "SIGKILL"] as const) {
@@ -199,9 +192,9 @@ describe("a JS follower of a C++ leader", () => {
       await load.more(50);
     }
     runs = answers = false;
-    cluster.freeze(2);
+    cluster.pause(2);
     await load.more(10);
-    cluster.thaw(2);
+    cluster.resume(2);
     runs = true;
     await load.more(50);
     await load.stop();
@@ -210,7 +203,7 @@ describe("a JS follower of a C++ leader", () => {
     expect(seen.requests).toBeGreaterThan(50);
     // Some requests are on their way when the follower stops.
     expect(seen.replies).toBeGreaterThan(seen.requests / 2);
-    expect(cluster.unwantedEnds).toEqual([]);
+    expect(cluster.unexpectedExits).toEqual([]);
   });
 });
 
@@ -227,33 +220,31 @@ describe("a snapshot of a C++ leader", () => {
   it("is refused, so that the leader doesn't count it as installed, and the log says why", async () => {
     // By default C++ nodes take a snapshot every 50 bytes.
     const stock = { listMs: 200, peerMs: 50 };
-    cluster = await MixedProcessCluster.of(["cpp", "cpp", "js"], undefined, stock);
-    cluster.boot(0);
-    cluster.boot(1);
+    cluster = await createMixedCluster(["cpp", "cpp", "js"], undefined, stock);
+    cluster.start(0);
+    cluster.start(1);
     const leader = await cluster.leader();
-    for (let i = 0; i < 5; i++) await cluster.clerk.put(`key${i}`, "a value that fills the log");
+    for (let i = 0; i < 5; i++) await cluster.client.put(`key${i}`, "a value that fills the log");
     const cppNode = cluster.cppNode(leader);
     await eventually("a snapshot", async () => cppNode.snapshotIndex > 0);
-    cluster.boot(2);
+    cluster.start(2);
     await eventually("snapshots are sent", async () => cppNode.snapshotsSent > 20);
     // Several snapshots wait for the follower while it is paused.
     const before = cppNode.snapshotsSent;
-    cluster.freeze(2);
+    cluster.pause(2);
     await eventually("more are sent", async () => cppNode.snapshotsSent > before + 10);
-    cluster.thaw(2);
+    cluster.resume(2);
     const then = cppNode.snapshotsSent;
     await eventually("and again", async () => cppNode.snapshotsSent > then + 20);
     const complaint =
       "the C++ leader has compacted its log, and its snapshots contain no data, so this node can't catch up: " +
       "keep the remaining C++ nodes running, and copy the keys to a new cluster with mprpc migrate copy";
-    await eventually("the reason in the log", async () =>
-      cluster.processes.get(2)!.output.includes(complaint),
-    );
+    await cluster.logs(2, complaint);
     expect(cppNode.installations).toEqual([]);
     // The leader goes on, and serves clients.
-    await cluster.clerk.put("after", "1");
-    expect(await cluster.clerk.getString("after")).toBe("1");
+    await cluster.client.put("after", "1");
+    expect(await cluster.client.getString("after")).toBe("1");
     expect(await cluster.leader()).toBe(leader);
-    expect(cluster.unwantedEnds).toEqual([]);
+    expect(cluster.unexpectedExits).toEqual([]);
   });
 });

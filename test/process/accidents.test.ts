@@ -2,19 +2,22 @@
  * What somebody sees who is woken at night. Each accident happens to a real cluster, and `mprpc doctor`, the
  * page of the leader and the alerts of docs/alerts.yml must all name its cause, and nothing else.
  */
-import path from "node:path";
+import { existsSync } from "node:fs";
 import type { Browser } from "playwright-core";
-import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
-import { Authority } from "../../cli/cert/authority.js";
-import { writeIdentity } from "../../cli/cert/identityFolder.js";
+import { afterAll, beforeAll, expect, test } from "vitest";
 import { command as doctor } from "../../cli/doctor.js";
-import { MprpcConfig } from "../../config/index.js";
 import { chromiumPath, openPage, startBrowser } from "../ui/browser.js";
-import { DoomedCluster, type AccidentName } from "../support/accidents.js";
+import {
+  reissueCertificate,
+  startScenario,
+  type AccidentName,
+  type Scenario,
+} from "../support/accidents.js";
 import { eventually, patienceMs } from "../support/eventually.js";
-import { leaderOf } from "../support/processCluster.js";
 import { runInTerminal } from "../support/terminal.js";
 import { expectAlerts } from "./alerts.js";
+import { closeAfterTest } from "../support/fixtures.js";
+import type { ProcessCluster } from "../support/processCluster.js";
 
 interface Signs {
   readonly doctor: RegExp;
@@ -30,31 +33,28 @@ const healthy: Signs = {
 };
 
 let browser: Browser | null = null;
-let cluster: DoomedCluster | string;
 
 beforeAll(async () => {
   if (chromiumPath !== null) browser = await startBrowser();
 });
-afterEach(async () => {
-  if (typeof cluster !== "string") await cluster.destroy();
-});
 afterAll(() => browser?.close());
 
-async function start(accident: AccidentName): Promise<DoomedCluster | null> {
-  cluster = await DoomedCluster.start(accident);
-  return typeof cluster === "string" ? null : cluster;
+async function start(accident: AccidentName, skip: (reason: string) => never): Promise<Scenario> {
+  const scenario = await startScenario(accident);
+  if (typeof scenario === "string") return skip(scenario);
+  closeAfterTest(scenario.cluster);
+  return scenario;
 }
 
 /** @param leader whose page is read. */
-async function expectSigns(doomed: DoomedCluster, leader: number, signs: Signs): Promise<void> {
-  const { nodes, certs } = doomed;
-  const address = doomed.pageOf(leader);
-  const flags = certs === null ? [] : ["--certs", path.join(certs, "operator")];
+async function expectSigns(cluster: ProcessCluster, leader: number, signs: Signs): Promise<void> {
+  const address = cluster.adminUrl(leader);
+  const flags = existsSync(cluster.certs()) ? ["--certs", cluster.certs("me")] : [];
   // While somebody looks at the page, a node asks the others every second.
   const opened = browser === null ? null : await openPage(browser, address);
   let said = "";
   await eventually("the doctor names the cause", async () => {
-    said = (await runInTerminal(doctor, ["-f", nodes.nodesFile, ...flags])).out;
+    said = (await runInTerminal(doctor, ["-f", cluster.nodesFile, ...flags])).out;
     return signs.doctor.test(said);
   }).catch(() => {});
   expect(said).toMatch(signs.doctor);
@@ -66,7 +66,7 @@ async function expectSigns(doomed: DoomedCluster, leader: number, signs: Signs):
   await page.context().close();
 }
 
-test.each<readonly [AccidentName, Signs]>([
+test.for<readonly [AccidentName, Signs]>([
   [
     "fullDisk",
     {
@@ -91,40 +91,39 @@ test.each<readonly [AccidentName, Signs]>([
       alerts: ["MprpcOverload"],
     },
   ],
-])("%s", async (accident, signs) => {
-  const doomed = await start(accident);
-  if (doomed === null) return;
-  await expectSigns(doomed, await doomed.strike(), signs);
+])("%s", async ([accident, signs], { skip }) => {
+  const { cluster, strike } = await start(accident, skip);
+  await expectSigns(cluster, await strike(), signs);
 });
 
-test("two of five nodes are gone, and then a third", async () => {
-  const doomed = (await start("nodesGone"))!;
-  const leader = await doomed.strike();
-  await expectSigns(doomed, leader, {
+test("two of five nodes are gone, and then a third", async ({ skip }) => {
+  const { cluster, strike } = await start("nodesGone", skip);
+  const leader = await strike();
+  await expectSigns(cluster, leader, {
     doctor:
       /If one more node fails, the cluster stops\.\n[^]*^warning: Nodes? \d( and \d do| does) not answer$/m,
     page: /nodes \d and \d do not answer. If one more node fails, the cluster stops/,
     alerts: ["MprpcNoSpareNode", "MprpcNodeDown"],
   });
-  await doomed.nodes.stop((leader + 3) % 5, "SIGKILL");
-  await expectAlerts(doomed.pageOf(leader), ["MprpcNoLeader", "MprpcNoSpareNode", "MprpcNodeDown"]);
+  await cluster.stop((leader + 3) % 5, "SIGKILL");
+  await expectAlerts(cluster.adminUrl(leader), [
+    "MprpcNoLeader",
+    "MprpcNoSpareNode",
+    "MprpcNodeDown",
+  ]);
 });
 
-test("a certificate ends soon, and then another has expired", async () => {
-  const doomed = (await start("expiredCertificate"))!;
-  const certs = doomed.certs!;
-  const leader = await leaderOf(doomed.clerk);
-  await expectSigns(doomed, leader, healthy);
+test("a certificate ends soon, and then another has expired", async ({ skip }) => {
+  const { cluster, strike } = await start("expiredCertificate", skip);
+  const leader = await cluster.leader();
+  await expectSigns(cluster, leader, healthy);
 
   const endsSoon = (leader + 2) % 3;
-  const { nodeId } = MprpcConfig.loadFile(doomed.nodes.nodesFile).nodes[endsSoon]!;
-  const authority = await Authority.load(certs);
-  const folder = path.join(certs, `node${endsSoon}`);
-  await writeIdentity(folder, authority.ca, await authority.issueNode(nodeId!, { days: 5 }));
-  await expectAlerts(doomed.pageOf(leader), ["MprpcCertificateEnds"]);
-  await writeIdentity(folder, authority.ca, await authority.issueNode(nodeId!));
+  await reissueCertificate(cluster, endsSoon, { days: 5 });
+  await expectAlerts(cluster.adminUrl(leader), ["MprpcCertificateEnds"]);
+  await reissueCertificate(cluster, endsSoon);
 
-  await expectSigns(doomed, await doomed.strike(), {
+  await expectSigns(cluster, await strike(), {
     doctor: /^critical: The certificate of node \d has expired$/m,
     page: /^The cluster works, but the certificate of node \d has expired/,
     alerts: ["MprpcCertificateExpired", "MprpcNoSpareNode"],

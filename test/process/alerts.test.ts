@@ -1,38 +1,24 @@
 /** The alerts of docs/alerts.yml that no accident of `accidents.test.ts` fires. */
-import { afterEach, expect, test } from "vitest";
-import { Clerk } from "../../clerk/index.js";
+import { expect, test } from "vitest";
 import { diagnose } from "../../kvserver/admin/diagnosis.js";
 import { knownVersion } from "../../kvserver/process/node.js";
-import { freePorts } from "../support/freePorts.js";
-import { eventually, patienceMs } from "../support/eventually.js";
-import { changedProgram, leaderOf, ProcessCluster } from "../support/processCluster.js";
+import { eventually } from "../support/eventually.js";
+import { changedProgram } from "../support/processCluster.js";
 import { alertsFor, expectAlerts, hasPromtool } from "./alerts.js";
 import { FailingDisk } from "./failingDisk.js";
 import { wrongOnce } from "./wrongOnce.js";
-
-const cleanups: (() => Promise<void>)[] = [];
-
-afterEach(async () => {
-  for (const clean of cleanups.splice(0)) await clean();
-});
+import { createProcesses, startProcesses } from "../support/fixtures.js";
 
 test.skipIf(!hasPromtool)(
   "too much data, too many connections, and a node that falls behind",
   async () => {
-    const cluster = await ProcessCluster.create(3, ["maxDataBytes=2000000", "maxConnections=2"]);
-    cleanups.push(() => cluster.destroy());
-    const ports = await freePorts(3);
-    const disks: FailingDisk[] = [];
-    for (const [id, port] of ports.entries()) {
-      const disk = await FailingDisk.make(cluster.dir, id);
-      if (typeof disk === "string") return;
-      cluster.start(id, ["--set", `adminPort=${port}`], disk.shell);
-      disks.push(disk);
-    }
-    const clerks = [1, 2].map(() => new Clerk(cluster.nodes, { timeoutMs: patienceMs }));
-    cleanups.unshift(async () => {
-      await Promise.all(clerks.map((clerk) => clerk.close()));
+    const cluster = await createProcesses(3, ["maxDataBytes=2000000", "maxConnections=2"], {
+      admin: true,
     });
+    const disks = await FailingDisk.install(cluster);
+    if (typeof disks === "string") return console.log(`not tried: ${disks}`);
+    cluster.startAll();
+    const clerks = [cluster.client, cluster.clerk()];
     const clerk = clerks[0]!;
     // Both open their sessions, for which the log gets an entry.
     for (const each of clerks) await each.put("x", "1");
@@ -44,7 +30,7 @@ test.skipIf(!hasPromtool)(
         (state) => state?.ClusterVersion === knownVersion && state.LastApplied === applied,
       );
     });
-    const leader = await leaderOf(clerk);
+    const leader = await cluster.leader();
     await disks[(leader + 1) % 3]!.stall("fdatasync", ".log");
     // For a large write the node does not wait in its event loop.
     await clerk.put("large", "x".repeat(70_000));
@@ -57,31 +43,26 @@ test.skipIf(!hasPromtool)(
       "MprpcNoSpareNode",
       "MprpcNodeBehind",
     ];
-    await expectAlerts(`http://127.0.0.1:${ports[leader]}/`, alerts);
+    await expectAlerts(cluster.adminUrl(leader), alerts);
   },
 );
 
 test.skipIf(!hasPromtool)("nodes that have different data, and a backup that fails", async () => {
-  const cluster = await ProcessCluster.create(2);
-  cleanups.push(() => cluster.destroy());
-  const [port] = await freePorts(1);
+  const cluster = await createProcesses(2, [], { admin: true });
   const backupDir = cluster.nodesFile; // a file, not a folder
-  cluster.start(0, ["--set", `adminPort=${port}`, "--set", `backupDir=${backupDir}`]);
+  cluster.start(0, ["--set", `backupDir=${backupDir}`]);
   cluster.nodeFlags = wrongOnce();
   cluster.start(1);
-  const clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
-  cleanups.unshift(() => clerk.close());
+  const clerk = cluster.client;
   await clerk.put("key7", "7");
   // With two nodes there is no majority that agrees, so nothing repairs itself.
   const alerts = ["MprpcBackupFailed", "MprpcDataDiffers"];
-  await expectAlerts(`http://127.0.0.1:${port}/`, alerts);
+  await expectAlerts(cluster.adminUrl(0), alerts);
 });
 
 test.skipIf(!hasPromtool)("a wrong clock, another version, and a stalled watcher", async () => {
-  const cluster = await ProcessCluster.create(3);
-  cleanups.push(() => cluster.destroy());
-  const [port] = await freePorts(1);
-  cluster.start(0, ["--set", `adminPort=${port}`]);
+  const cluster = await createProcesses(3, [], { admin: true });
+  cluster.start(0);
   cluster.start(1);
   cluster.nodeFlags = changedProgram(`
     const { now } = Date;
@@ -92,14 +73,13 @@ test.skipIf(!hasPromtool)("a wrong clock, another version, and a stalled watcher
       return value?.name === "mprpc-raft" ? { ...value, version: "99.0.0" } : value;
     };`);
   cluster.start(2);
-  const clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
-  cleanups.unshift(() => clerk.close());
+  const clerk = cluster.client;
   const { revision: fromRevision } = await clerk.put("x", "1");
   // Reads one event, and then none.
   await clerk.watch("x", { fromRevision })[Symbol.asyncIterator]().next();
   for (let put = 0; put < 10; put++) await clerk.put("x", "x".repeat(100_000));
   const alerts = ["MprpcClockSkew", "MprpcMixedVersions", "MprpcWatcherStalled"];
-  await expectAlerts(`http://127.0.0.1:${port}/`, alerts);
+  await expectAlerts(cluster.adminUrl(0), alerts);
   const { findings } = diagnose(await clerk.status(), Date.now());
   expect(findings.map(({ what }) => what)).toContain(
     "The clock of node 2 is 3.0 h ahead of the other nodes",
@@ -107,25 +87,18 @@ test.skipIf(!hasPromtool)("a wrong clock, another version, and a stalled watcher
 });
 
 test.skipIf(!hasPromtool)("a leader that changes again and again", async () => {
-  const cluster = await ProcessCluster.create(3);
-  cleanups.push(() => cluster.destroy());
-  const [port] = await freePorts(1);
-  cluster.start(0, ["--set", `adminPort=${port}`]);
-  cluster.start(1);
-  cluster.start(2);
-  const clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
-  cleanups.unshift(() => clerk.close());
+  const cluster = await startProcesses(3, [], { admin: true });
+  const clerk = cluster.client;
   const electionsSeen = async (): Promise<number> =>
     Math.min(...(await clerk.status()).map(({ status }) => status?.Load?.Elections ?? 0));
   // How many are needed depends on when each node begins to count.
   while ((await electionsSeen()) < 6) {
-    const leader = await leaderOf(clerk);
-    const { child } = cluster.processes.get(leader)!;
-    child.kill("SIGSTOP");
-    await eventually("another leader", async () => (await leaderOf(clerk)) !== leader);
-    child.kill("SIGCONT");
+    const leader = await cluster.leader();
+    cluster.pause(leader);
+    await cluster.leader();
+    cluster.resume(leader);
   }
-  await expectAlerts(`http://127.0.0.1:${port}/`, ["MprpcManyElections"]);
+  await expectAlerts(cluster.adminUrl(0), ["MprpcManyElections"]);
 });
 
 test.skipIf(!hasPromtool)("all nodes are gone, so that none can tell", async () => {

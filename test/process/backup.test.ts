@@ -1,23 +1,16 @@
 import { rm } from "node:fs/promises";
 import path from "node:path";
 import { Readable } from "node:stream";
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { command } from "../../cli/data.js";
 import { command as user } from "../../cli/user.js";
-import { Clerk, type ClerkSettings } from "../../clerk/index.js";
 import { parseAddress } from "../../lib/address.js";
 import { membersAt, votersBecome } from "../support/clusterCalls.js";
-import { eventually, patienceMs } from "../support/eventually.js";
-import { ProcessCluster } from "../support/processCluster.js";
+import type { ProcessCluster } from "../support/processCluster.js";
 import { runInTerminal, type Ran } from "../support/terminal.js";
+import { createProcesses, startProcesses } from "../support/fixtures.js";
 
 /** A backup of a cluster, brought back as another one, by the commands of docs/guides/backup.md. */
-
-const undo: (() => Promise<unknown>)[] = [];
-
-afterEach(async () => {
-  for (const one of undo.splice(0).toReversed()) await one();
-});
 
 function data(...args: string[]): Promise<Ran> {
   return runInTerminal(command, args);
@@ -29,68 +22,53 @@ async function succeeds(...args: string[]): Promise<string> {
   return out;
 }
 
-async function newCluster(size: number, options?: readonly string[]): Promise<ProcessCluster> {
-  const cluster = await ProcessCluster.create(size, options);
-  undo.push(() => cluster.destroy());
-  return cluster;
-}
-
 /** Stops a node, and returns a backup of its data. */
 async function backupOf(cluster: ProcessCluster, id: number): Promise<string> {
   const backup = path.join(cluster.dir, "store.backup");
   await cluster.stop(id, "SIGTERM");
-  await succeeds("export", path.join(cluster.dataDir, `node${id}`), backup, "--through-log");
+  await succeeds("export", cluster.nodeDir(id), backup, "--through-log");
   return backup;
 }
 
-function newClerk({ nodes }: Pick<ProcessCluster, "nodes">, settings?: ClerkSettings): Clerk {
-  const clerk = new Clerk(nodes, { timeoutMs: patienceMs, ...settings });
-  undo.push(() => clerk.close());
-  return clerk;
-}
-
 test("a cluster's backup begins another cluster, which goes on from it", async () => {
-  const old = await newCluster(3, ["snapshotLogBytes=20000", "trailingEntries=5"]);
-  old.startAll();
-  const clerk = newClerk(old);
+  const old = await startProcesses(3, ["snapshotLogBytes=20000", "trailingEntries=5"]);
+  const clerk = old.clerk();
   const keys = Array.from({ length: 200 }, (_, i) => `key ${i}`);
   await Promise.all(keys.map((key) => clerk.put(key, `${key} `.repeat(30))));
   await clerk.append("log", "before");
   for (const id of [0, 1, 2]) await old.stop(id, "SIGTERM");
 
-  const directory = path.join(old.dataDir, "node1");
+  const directory = old.nodeDir(1);
   const backup = path.join(old.dir, "store.backup");
   expect(await succeeds("verify", directory)).toContain("good");
   expect(await succeeds("list", directory)).toMatch(/snapshot/);
   expect(await succeeds("export", directory, backup, "--through-log")).toContain("201 keys");
 
-  const fresh = await newCluster(3);
+  const fresh = await createProcesses(3);
   await succeeds("import", backup, "-f", fresh.nodesFile, "--data-dir", fresh.dataDir);
   fresh.startAll();
-  const second = newClerk(fresh);
+  const second = fresh.clerk();
   const values = await Promise.all(keys.map((key) => second.getString(key)));
   expect(values).toEqual(keys.map((key) => `${key} `.repeat(30)));
   await second.append("log", ", after");
   expect(await second.getString("log")).toBe("before, after");
 
   // A node that lost its disk gets all of it.
-  await fresh.stop(2, "SIGKILL");
-  await rm(path.join(fresh.dataDir, "node2"), { recursive: true });
-  const joining = fresh.start(2);
-  await eventually("it votes", async () => joining.output.includes("node can now vote"));
+  await fresh.wipe(2);
+  fresh.start(2);
+  await fresh.logs(2, "node votes from now on");
   await fresh.stop(0, "SIGKILL");
   expect(await second.getString("log")).toBe("before, after");
 });
 
 test("a Clerk keeps its lock through a restore, and can release it", async () => {
-  const cluster = await newCluster(1);
-  cluster.start(0);
-  const lock = await newClerk(cluster).lock("job", { ttlMs: 3_600_000 });
+  const cluster = await startProcesses(1);
+  const lock = await cluster.clerk().lock("job", { ttlMs: 3_600_000 });
   const backup = await backupOf(cluster, 0);
-  await rm(path.join(cluster.dataDir, "node0"), { recursive: true });
+  await rm(cluster.nodeDir(0), { recursive: true });
   await succeeds("import", backup, "-f", cluster.nodesFile, "--data-dir", cluster.dataDir);
   cluster.start(0);
-  const other = newClerk(cluster);
+  const other = cluster.clerk();
   expect(await other.tryLock("job")).toBeUndefined();
   expect(lock.signal.aborted).toBe(false);
   await lock.release();
@@ -99,25 +77,23 @@ test("a Clerk keeps its lock through a restore, and can release it", async () =>
 
 test("a restored cluster has the users of the old one, and is open to nobody else", async () => {
   const login = { user: "root", password: "long and secret" };
-  const old = await newCluster(1);
-  old.startAll();
+  const old = await startProcesses(1);
   const setRoot = ["set", login.user, "--admin", "--password", "-f", old.nodesFile];
   const stdin = Readable.from([Buffer.from(login.password)]);
   expect(await runInTerminal(user, setRoot, { stdin })).toMatchObject({ code: 0, err: "" });
-  await newClerk(old, { login }).put("key", "value");
+  await old.clerk({ login }).put("key", "value");
   const backup = await backupOf(old, 0);
 
-  const fresh = await newCluster(3);
+  const fresh = await createProcesses(3);
   await succeeds("import", backup, "-f", fresh.nodesFile, "--data-dir", fresh.dataDir);
   fresh.startAll();
-  expect(await newClerk(fresh, { login }).getString("key")).toBe("value");
-  await expect(newClerk(fresh).getString("key")).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
+  expect(await fresh.clerk({ login }).getString("key")).toBe("value");
+  await expect(fresh.clerk().getString("key")).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
 });
 
 test("a node that is restored alone does not harm the cluster that has grown from it", async () => {
-  const cluster = await newCluster(1);
-  cluster.start(0);
-  const clerk = newClerk(cluster);
+  const cluster = await startProcesses(1);
+  const clerk = cluster.clerk();
   await clerk.put("key", "old");
   const backup = await backupOf(cluster, 0);
   cluster.start(0);
@@ -127,8 +103,7 @@ test("a node that is restored alone does not harm the cluster that has grown fro
   await votersBecome(cluster, 0, 1, 2);
   const { members } = await membersAt(cluster.nodes);
   await clerk.put("key", "new");
-  await cluster.stop(0, "SIGKILL");
-  await rm(path.join(cluster.dataDir, "node0"), { recursive: true });
+  await cluster.wipe(0);
   await succeeds("import", backup, "-f", cluster.nodesFile, "--data-dir", cluster.dataDir);
   const restored = cluster.start(0);
   expect(await restored.exited).toMatchObject({ code: 65 });
@@ -137,20 +112,19 @@ test("a node that is restored alone does not harm the cluster that has grown fro
   await cluster.stop(2, "SIGKILL");
   await cluster.join(2);
   const others = members.flatMap(({ id, addresses }) => (id ? parseAddress(addresses![0]!)! : []));
-  const survivor = newClerk({ nodes: others });
+  const survivor = cluster.clerk({}, others);
   await survivor.put("after", "1");
   expect(await survivor.getString("key")).toBe("new");
 });
 
 // It would lead with the old data, because its log begins after all that the running cluster has.
 test("no single node is restored while others of its cluster run", async () => {
-  const cluster = await newCluster(3);
-  cluster.startAll();
-  const clerk = newClerk(cluster);
+  const cluster = await startProcesses(3);
+  const clerk = cluster.clerk();
   await clerk.put("key", "old");
   const backup = await backupOf(cluster, 1);
   await clerk.put("key", "new");
-  await rm(path.join(cluster.dataDir, "node1"), { recursive: true });
+  await rm(cluster.nodeDir(1), { recursive: true });
   const args = ["import", backup, "-f", cluster.nodesFile, "--data-dir", cluster.dataDir];
   expect(await data(...args, "-i", "1")).toMatchObject({
     code: 1,
@@ -161,10 +135,9 @@ test("no single node is restored while others of its cluster run", async () => {
 });
 
 test("a directory that is in use, or holds something, is left alone", async () => {
-  const cluster = await newCluster(1);
-  cluster.startAll();
-  await newClerk(cluster).put("key", "value");
-  const directory = path.join(cluster.dataDir, "node0");
+  const cluster = await startProcesses(1);
+  await cluster.clerk().put("key", "value");
+  const directory = cluster.nodeDir(0);
   const backup = path.join(cluster.dir, "store.backup");
   expect(await data("export", directory, backup, "--through-log")).toMatchObject({
     code: 77,

@@ -1,27 +1,21 @@
 import { expect, test } from "vitest";
-import { Clerk } from "../../clerk/index.js";
 import { startTestCluster } from "../../testing/index.js";
 import { runClerkProgram } from "../support/clerkProgram.js";
 import { freePorts } from "../support/freePorts.js";
-import { ProcessCluster } from "../support/processCluster.js";
+import { startProcesses } from "../support/fixtures.js";
 
 test("the Clerk test program verifies 500 values, also on its second run", async () => {
-  const cluster = await ProcessCluster.create(3);
-  try {
-    cluster.startAll();
-    const first = await runClerkProgram("-f", cluster.nodesFile);
-    expect(first).toMatchObject({ code: 0, err: "" });
-    expect(first.out).toMatch(/^put x=499, get returned 499\n[^]*\nOK: 500 of 500 values matched/);
-    const second = await runClerkProgram("-f", cluster.nodesFile, "-n", "2", "--key", "y");
-    expect(second.out).toMatch(/^put y=1, get returned 1\nput y=0, get returned 0\nOK: 2 of 2/);
-  } finally {
-    await cluster.destroy();
-  }
+  const cluster = await startProcesses(3);
+  const first = await runClerkProgram("-f", cluster.nodesFile);
+  expect(first).toMatchObject({ code: 0, err: "" });
+  expect(first.out).toMatch(/^put x=499, get returned 499\n[^]*\nOK: 500 of 500 values matched/);
+  const second = await runClerkProgram("-f", cluster.nodesFile, "-n", "2", "--key", "y");
+  expect(second.out).toMatch(/^put y=1, get returned 1\nput y=0, get returned 0\nOK: 2 of 2/);
 });
 
 test("it exits with 1 at the first mismatch", async () => {
   await using cluster = await startTestCluster();
-  await using intruder = new Clerk(cluster.nodes);
+  const intruder = cluster.clerk();
   const { host, port } = cluster.nodes[0]!;
   const running = runClerkProgram("-f", `${host}:${port}`, "-n", "1000000000");
   const hasExited = running.then(() => true);

@@ -1,9 +1,9 @@
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { Clerk } from "../../clerk/index.js";
-import { eventually, patienceMs } from "../support/eventually.js";
-import { assertLinearizable, HistoryRecorder } from "../linearizability/index.js";
-import { leaderOf, ProcessCluster } from "../support/processCluster.js";
+import type { Clerk } from "../../clerk/index.js";
+import { eventually } from "../support/eventually.js";
+import { ProcessCluster } from "../support/processCluster.js";
 import { Workload } from "./workload.js";
+import { closeAfterTest } from "../support/fixtures.js";
 
 /** Real processes, killed and paused under load; `killLoop.test.ts` kills them at random. */
 
@@ -15,50 +15,33 @@ const smallLogs = ["snapshotLogBytes=200000", "trailingEntries=20", "segmentByte
 async function start(options: readonly string[]): Promise<void> {
   cluster = await ProcessCluster.create(3, options);
   cluster.startAll();
-  clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
-  await leaderOf(clerk);
-}
-
-async function destroy(): Promise<void> {
-  await clerk.close();
-  await cluster.destroy();
-}
-
-function expectLinearizable(recorder: HistoryRecorder): void {
-  assertLinearizable(recorder.operations(), { drawTo: `${cluster.dir}-history.html` });
+  clerk = cluster.client;
+  await cluster.leader();
 }
 
 /** Pauses the leader twice, until another node leads; no client may read an old value from it. */
 async function expectNoStaleRead(): Promise<void> {
-  const recorder = new HistoryRecorder();
-  const workload = new Workload(cluster, { clients: 4, keys: 2, recorder });
+  const workload = new Workload(cluster, { clients: 4, keys: 2 });
   for (let round = 0; round < 2; round++) {
-    const paused = await leaderOf(clerk);
-    const { child } = cluster.processes.get(paused)!;
-    child.kill("SIGSTOP");
-    const before = workload.completed;
-    await eventually("operations without it", async () => workload.completed > before + 50);
-    expect(await leaderOf(clerk)).not.toBe(paused);
-    child.kill("SIGCONT");
-    const after = workload.completed;
-    await eventually("operations with all nodes", async () => workload.completed > after + 50);
+    const paused = await cluster.leader();
+    cluster.pause(paused);
+    await workload.more(51);
+    expect(await cluster.leader()).not.toBe(paused);
+    cluster.resume(paused);
+    await workload.more(51);
   }
-  await workload.stop();
-  expectLinearizable(recorder);
+  await workload.finish();
 }
 
 it("serves no stale read under a lease when a paused leader continues", async () => {
   await start(["readMode=lease"]);
-  try {
-    await expectNoStaleRead();
-  } finally {
-    await destroy();
-  }
+  closeAfterTest(cluster);
+  await expectNoStaleRead();
 });
 
 describe("a cluster of processes", () => {
   beforeAll(() => start(smallLogs));
-  afterAll(destroy);
+  afterAll(() => cluster.close());
 
   it("keeps every acknowledged write, once, when the leader and then all are killed", async () => {
     const acknowledged: string[] = [];
@@ -70,10 +53,10 @@ describe("a cluster of processes", () => {
       }
     };
     await append(0, 50);
-    const first = await leaderOf(clerk);
+    const first = await cluster.leader();
     await cluster.stop(first, "SIGKILL");
     await append(50, 100);
-    expect(await leaderOf(clerk)).not.toBe(first);
+    expect(await cluster.leader()).not.toBe(first);
     cluster.start(first);
     await append(100, 120);
     for (const id of [0, 1, 2]) await cluster.stop(id, "SIGKILL");
@@ -86,16 +69,14 @@ describe("a cluster of processes", () => {
   it("serves no stale read when a paused leader continues", expectNoStaleRead);
 
   it("sends a snapshot to a follower that needs entries from before the start of the log", async () => {
-    const away = ((await leaderOf(clerk)) + 1) % 3;
+    const away = await cluster.follower();
     await cluster.stop(away, "SIGKILL");
-    const recorder = new HistoryRecorder();
-    const workload = new Workload(cluster, { clients: 2, keys: 2, recorder });
+    const workload = new Workload(cluster, { clients: 2, keys: 2 });
     const value = Buffer.alloc(2_000, "v");
     for (let i = 0; i < 40; i++)
       await Promise.all(Array.from({ length: 10 }, (_, j) => clerk.put(`k${i}.${j}`, value)));
     cluster.start(away);
-    await workload.stop();
-    expectLinearizable(recorder);
+    await workload.finish();
     const caughtUp = await eventually("the follower to catch up", async () => {
       const states = await clerk.status({ timeoutMs: 1_000 });
       const target = Math.max(...states.map(({ status }) => status?.CommitIndex ?? 0));
@@ -109,20 +90,16 @@ describe("a cluster of processes", () => {
   });
 
   it("hands leadership over when the leader is asked to stop", async () => {
-    const recorder = new HistoryRecorder();
-    const workload = new Workload(cluster, { clients: 4, keys: 2, recorder });
-    await eventually("operations", async () => workload.completed > 100);
+    const workload = new Workload(cluster, { clients: 4, keys: 2 });
+    await workload.more(101);
     await clerk.put("x", "1");
-    const old = await leaderOf(clerk);
+    const old = await cluster.leader();
     const { child, exited } = cluster.processes.get(old)!;
     child.kill("SIGTERM");
     expect(await exited).toMatchObject({ code: 0 });
-    cluster.processes.delete(old);
     await clerk.put("x", "2");
     expect(await clerk.getString("x")).toBe("2");
-    const after = workload.completed;
-    await eventually("operations without it", async () => workload.completed > after + 50);
-    await workload.stop();
-    expectLinearizable(recorder);
+    await workload.more(51);
+    await workload.finish();
   });
 });

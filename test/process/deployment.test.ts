@@ -11,7 +11,8 @@ import { parseAllDocuments } from "yaml";
 import type { ClusterMembers } from "../../clerk/index.js";
 import { freePorts } from "../support/freePorts.js";
 import { eventually } from "../support/eventually.js";
-import { mprpcScript, ProcessCluster, root, temporaryFolder } from "../support/processCluster.js";
+import { mprpcScript, root, temporaryFolder } from "../support/processCluster.js";
+import { createProcesses } from "../support/fixtures.js";
 import { hasTool } from "../support/tools.js";
 
 const run = promisify(execFile);
@@ -55,16 +56,12 @@ afterEach(async () => {
 });
 
 test("a node that can't start yet stops in good order, also as the first process of a container", async () => {
-  const cluster = await ProcessCluster.create(1);
-  try {
-    const node = await cluster.join(1);
-    await eventually("the node tries to join", async () => node.output.includes("still trying"));
-    node.child.kill("SIGTERM");
-    // The kernel does not end the first process of a container, which must do so itself.
-    expect(await node.exited).toEqual({ code: 0, signal: null });
-  } finally {
-    await cluster.destroy();
-  }
+  const cluster = await createProcesses(1);
+  const node = await cluster.join(1);
+  await eventually("the node tries to join", async () => node.output.includes("still trying"));
+  node.child.kill("SIGTERM");
+  // The kernel does not end the first process of a container, which must do so itself.
+  expect(await node.exited).toEqual({ code: 0, signal: null });
 });
 
 test("the manifests have only fields that Kubernetes knows, with values of their types", async () => {

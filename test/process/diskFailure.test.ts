@@ -1,12 +1,10 @@
 /** A node whose disk is full ends at once, says why, and keeps all acknowledged writes. */
-import { mkdir } from "node:fs/promises";
-import path from "node:path";
-import { afterEach, describe, expect, it } from "vitest";
-import { Clerk, ClerkError } from "../../clerk/index.js";
+import { describe, expect, it } from "vitest";
+import { type Clerk, ClerkError } from "../../clerk/index.js";
 import { exitCodes } from "../../lib/commandLine.js";
-import { Tmpfs } from "../support/tmpfs.js";
-import { ProcessCluster, type NodeProcess } from "../support/processCluster.js";
-import { patienceMs } from "../support/eventually.js";
+import { type ProcessCluster, type NodeProcess } from "../support/processCluster.js";
+import { createProcesses } from "../support/fixtures.js";
+import { mountSmallDisks, type Tmpfs } from "../support/tmpfs.js";
 
 /** The smallest allowed segment. `ulimit -f` has the same value, so that one segment fits. */
 const segmentBytes = 65_536;
@@ -15,19 +13,11 @@ const options = [`segmentBytes=${segmentBytes}`, "diskReserveBytes=0"];
 
 let cluster: ProcessCluster;
 let clerk: Clerk;
-let disk: Tmpfs | null = null;
 
 async function prepare(...more: string[]): Promise<void> {
-  cluster = await ProcessCluster.create(1, [...options, ...more]);
-  clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
+  cluster = await createProcesses(1, [...options, ...more]);
+  clerk = cluster.client;
 }
-
-afterEach(async () => {
-  await clerk.close();
-  await disk?.unmount();
-  disk = null;
-  await cluster.destroy();
-});
 
 /** Puts keys until a put fails; returns the acknowledged keys. */
 async function putUntilItEnds(node: NodeProcess, value: Buffer, max: number): Promise<string[]> {
@@ -51,7 +41,6 @@ async function expectFull(node: NodeProcess, file: RegExp): Promise<void> {
   expect(await node.exited).toEqual({ code: exitCodes.diskFull, signal: null });
   expect(node.output).toMatch(/node 0 stopped: the disk is full: .* failed with (ENOSPC|EFBIG)/);
   expect(node.output).toMatch(file);
-  cluster.processes.delete(0);
 }
 
 async function expectAll(keys: readonly string[], value: Buffer): Promise<void> {
@@ -64,7 +53,6 @@ describe("a node that may write no larger file", () => {
     const node = cluster.start(0, [], "ulimit -f 32");
     expect(await node.exited).toEqual({ code: exitCodes.diskFull, signal: null });
     expect(node.output).toMatch(/the disk is full: write failed with EFBIG .*wal-0*1\.log/);
-    cluster.processes.delete(0);
     cluster.start(0);
     await clerk.put("x", "1");
   });
@@ -99,14 +87,8 @@ describe("a node that may write no larger file", () => {
 
 it("ends when there is no space for the next segment", async ({ skip }) => {
   await prepare();
-  const folder = path.join(cluster.dataDir, "node0");
-  await mkdir(folder, { recursive: true });
-  const mounted = await Tmpfs.mount(folder, 512);
-  if (typeof mounted === "string") {
-    skip(mounted);
-    return;
-  }
-  disk = mounted;
+  const disks = await mountSmallDisks(cluster, 512);
+  if (typeof disks === "string") skip(disks);
   const node = cluster.start(0);
   const value = Buffer.alloc(5_000, "v");
   const keys = await putUntilItEnds(node, value, 1_000);
@@ -114,7 +96,7 @@ it("ends when there is no space for the next segment", async ({ skip }) => {
   expect(keys.length).toBeGreaterThan(20);
   const again = cluster.start(0);
   expect(await again.exited, "still full").toEqual({ code: exitCodes.diskFull, signal: null });
-  await disk.resize(4096);
+  await (disks as Tmpfs[])[0]!.resize(4096);
   cluster.start(0);
   await expectAll(keys, value);
 });

@@ -1,11 +1,12 @@
 /** Nodes whose disks get full while they run: real processes, small real file systems. */
-import { mkdir, rm, writeFile } from "node:fs/promises";
+import { rm, writeFile } from "node:fs/promises";
 import path from "node:path";
-import { afterEach, expect, it } from "vitest";
-import { Clerk, ClerkError } from "../../clerk/index.js";
-import { eventually, patienceMs } from "../support/eventually.js";
-import { Tmpfs } from "../support/tmpfs.js";
-import { leaderOf, ProcessCluster } from "../support/processCluster.js";
+import { expect, it } from "vitest";
+import { type Clerk, ClerkError } from "../../clerk/index.js";
+import { eventually } from "../support/eventually.js";
+import type { ProcessCluster } from "../support/processCluster.js";
+import { createProcesses } from "../support/fixtures.js";
+import { mountSmallDisks } from "../support/tmpfs.js";
 
 const KiB = 1024;
 const diskKiB = 4_096;
@@ -16,35 +17,9 @@ const ballast = Buffer.alloc(3_300 * KiB);
 
 let cluster: ProcessCluster;
 let clerk: Clerk;
-const disks: Tmpfs[] = [];
-
-afterEach(async () => {
-  await clerk.close();
-  await cluster.stopAll("SIGKILL");
-  for (const disk of disks.splice(0)) await disk.unmount();
-  await cluster.destroy();
-});
-
-/** Why the test can't run here, or null. */
-async function startOnSmallDisks(size: number): Promise<string | null> {
-  cluster = await ProcessCluster.create(size, options);
-  clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
-  for (let id = 0; id < size; id++) {
-    await mkdir(folder(id), { recursive: true });
-    const mounted = await Tmpfs.mount(folder(id), diskKiB);
-    if (typeof mounted === "string") return mounted;
-    disks.push(mounted);
-  }
-  cluster.startAll();
-  return null;
-}
-
-function folder(id: number): string {
-  return path.join(cluster.dataDir, `node${id}`);
-}
 
 function ballastOf(id: number): string {
-  return path.join(folder(id), "ballast");
+  return path.join(cluster.nodeDir(id), "ballast");
 }
 
 async function lowDisks(): Promise<number[]> {
@@ -63,12 +38,15 @@ async function refusal(key: string, value: string): Promise<ClerkError> {
 }
 
 it("a leader with a full disk hands over to a node with space; without one, reads still work", async () => {
-  const why = await startOnSmallDisks(3);
-  if (why !== null) return;
+  cluster = await createProcesses(3, options);
+  const disks = await mountSmallDisks(cluster, diskKiB);
+  if (typeof disks === "string") return console.log(`not tried: ${disks}`);
+  cluster.startAll();
+  clerk = cluster.client;
   await clerk.put("x", "1");
-  const first = await leaderOf(clerk);
+  const first = await cluster.leader();
   await writeFile(ballastOf(first), ballast);
-  await eventually("another leads", async () => (await leaderOf(clerk)) !== first);
+  await eventually("another leads", async () => (await cluster.leader()) !== first);
   await clerk.put("x", "2");
   expect(await lowDisks()).toEqual([first]);
 
@@ -82,13 +60,13 @@ it("a leader with a full disk hands over to a node with space; without one, read
   await rm(ballastOf(first));
   await writing;
   expect(await clerk.getString("x")).toBe("4");
-  expect(await leaderOf(clerk)).toBe(first);
-  expect(cluster.processes.size).toBe(3);
+  expect(await cluster.leader()).toBe(first);
+  expect(cluster.unexpectedExits).toEqual([]);
 });
 
 it("a node whose log file is on a full disk works on", async () => {
-  cluster = await ProcessCluster.create(1);
-  clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
+  cluster = await createProcesses(1);
+  clerk = cluster.client;
   const node = cluster.start(0, [], "exec > /dev/full");
   const stop = new AbortController();
   void node.exited.then(() => stop.abort());

@@ -1,75 +1,25 @@
-import { appendFile, readFile, writeFile } from "node:fs/promises";
-import path from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { readFile, writeFile } from "node:fs/promises";
+import { expect, test } from "vitest";
 import { command as call } from "../../cli/call.js";
-import { command as cert } from "../../cli/cert.js";
-import { Clerk, type ClerkSettings } from "../../clerk/index.js";
+import type { Clerk } from "../../clerk/index.js";
 import type { Leases } from "../../kvserver/admin/api/types.js";
-import { freePorts } from "../support/freePorts.js";
 import { clientTlsOf } from "../../rpc/tls/tlsFolder.js";
 import { atLeader, membersAt } from "../support/clusterCalls.js";
-import { callPauseMs, eventually, patienceMs } from "../support/eventually.js";
-import { ProcessCluster } from "../support/processCluster.js";
+import { callPauseMs, eventually } from "../support/eventually.js";
+import type { ProcessCluster } from "../support/processCluster.js";
 import { runInTerminal } from "../support/terminal.js";
+import { startProcesses } from "../support/fixtures.js";
+import { BackgroundLoad } from "../support/backgroundLoad.js";
 
 /** How operators encrypt a cluster, and exchange its keys: docs/guides/cluster.md. */
 
 let cluster: ProcessCluster;
-let certs: string;
-const clerks: Clerk[] = [];
-const ids = [0, 1, 2];
-
-beforeEach(async () => {
-  cluster = await ProcessCluster.create(3);
-  certs = path.join(cluster.dir, "certs");
-});
-
-afterEach(async () => {
-  await Promise.all(clerks.splice(0).map((clerk) => clerk.close()));
-  await cluster.destroy();
-});
-
-function newClerk(settings: ClerkSettings = {}): Clerk {
-  const clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs, ...settings });
-  clerks.push(clerk);
-  return clerk;
-}
-
-/** A Clerk with the certificate of a user. */
-function encryptedClerk(): Clerk {
-  return newClerk({ tls: path.join(certs, "me") });
-}
-
-/** Runs `mprpc cert`. */
-async function runCert(...args: readonly string[]): Promise<void> {
-  expect(await runInTerminal(cert, args)).toMatchObject({ code: 0, err: "" });
-}
-
-async function makeCertificates(): Promise<void> {
-  await runCert("init", certs);
-  await renewCertificates();
-}
-
-async function renewCertificates(): Promise<void> {
-  await runCert("node", certs, "-f", cluster.nodesFile);
-  await runCert("client", certs, "me");
-}
-
-function startEncrypted(id: number): void {
-  cluster.start(id, ["--certs", path.join(certs, `node${id}`)]);
-}
-
-/** Changes the node list of all nodes. */
-async function edit(file: string, change: (text: string) => string): Promise<void> {
-  await writeFile(file, change(await readFile(file, "utf8")));
-}
 
 /** Restarts the nodes one after the other, each when the one before is up to date again. */
-async function restartEach(clerk: Clerk, start: (id: number) => void): Promise<void> {
-  for (const id of ids) {
+async function restartEach(clerk: Clerk): Promise<void> {
+  for (const id of cluster.nodes.keys()) {
     await cluster.stop(id, "SIGTERM");
-    start(id);
+    cluster.start(id, ["--certs", cluster.certs(`node${id}`)]);
     await eventually(`node ${id} is up to date`, async () => {
       const nodes = await clerk.status({ timeoutMs: 500 });
       const applied = nodes.map(({ status }) => status?.LastApplied ?? -1);
@@ -79,48 +29,25 @@ async function restartEach(clerk: Clerk, start: (id: number) => void): Promise<v
   }
 }
 
-/** Appends numbers to a key until `stop`. Each failed call is an error. */
-class Load {
-  readonly #running: Promise<string>;
-  #stopping = false;
-
-  constructor(clerk: Clerk, key: string) {
-    this.#running = this.#run(clerk, key);
-    // `stop` reports the error.
-    this.#running.catch(() => {});
-  }
-
-  /** Resolves to what the key must be. */
-  stop(): Promise<string> {
-    this.#stopping = true;
-    return this.#running;
-  }
-
-  async #run(clerk: Clerk, key: string): Promise<string> {
-    let expected = "";
-    for (let i = 0; !this.#stopping; i++) {
-      await clerk.append(key, `${i};`);
-      expected += `${i};`;
-      await sleep(callPauseMs);
-    }
-    return expected;
-  }
+function appendTo(clerk: Clerk, key: string): BackgroundLoad {
+  return new BackgroundLoad((index) => clerk.append(key, `${index};`), callPauseMs);
 }
 
 test("a plain cluster becomes encrypted node by node, and no call fails", async () => {
-  const plain = newClerk();
-  await appendFile(cluster.nodesFile, "insecure=true\n");
-  cluster.startAll();
+  cluster = await startProcesses(3, ["insecure=true"]);
+  const plain = cluster.client;
   await plain.put("x", "1");
-  const plainLoad = new Load(plain, "plain");
-  await makeCertificates();
-  await restartEach(plain, startEncrypted);
-  const encrypted = encryptedClerk();
-  const encryptedLoad = new Load(encrypted, "encrypted");
-  const plainValue = await plainLoad.stop();
-  await edit(cluster.nodesFile, (text) => text.replace("insecure=true\n", ""));
-  await restartEach(encrypted, startEncrypted);
-  const encryptedValue = await encryptedLoad.stop();
+  const plainLoad = appendTo(plain, "plain");
+  await cluster.runCert("init");
+  await cluster.issueCertificates();
+  await restartEach(plain);
+  const encrypted = cluster.clerk({ tls: cluster.certs("me") });
+  const encryptedLoad = appendTo(encrypted, "encrypted");
+  const plainValue = plainLoad.marks(await plainLoad.stop());
+  const config = await readFile(cluster.nodesFile, "utf8");
+  await writeFile(cluster.nodesFile, config.replace("insecure=true\n", ""));
+  await restartEach(encrypted);
+  const encryptedValue = encryptedLoad.marks(await encryptedLoad.stop());
   expect(encryptedValue).toMatch(/^0;1;/);
   expect(await encrypted.getString("plain")).toBe(plainValue);
   expect(await encrypted.getString("encrypted")).toBe(encryptedValue);
@@ -130,7 +57,7 @@ test("a plain cluster becomes encrypted node by node, and no call fails", async 
     `127.0.0.1:${cluster.ports[0]}`,
     "list",
     "--certs",
-    path.join(certs, "me"),
+    cluster.certs("me"),
   ]);
   expect(list.out).toContain("kvServerRpc");
   const late = await plain.status({ timeoutMs: 2_000 });
@@ -138,44 +65,42 @@ test("a plain cluster becomes encrypted node by node, and no call fails", async 
 });
 
 test("authority, certificates and cluster key are exchanged while the cluster serves", async () => {
-  await makeCertificates();
-  for (const id of ids) startEncrypted(id);
-  const clerk = encryptedClerk();
-  const load = new Load(clerk, "x");
+  cluster = await startProcesses(3, [], { tls: true });
+  const clerk = cluster.clerk();
+  const load = appendTo(clerk, "x");
   await clerk.put("y", "1");
 
-  await runCert("init", certs, "--add");
-  await renewCertificates();
-  await runCert("init", certs, "--only-newest");
+  await cluster.runCert("init", "--add");
+  await cluster.issueCertificates();
+  await cluster.runCert("init", "--only-newest");
   await cluster.rotateClusterKey();
 
   // All connections are made anew, with the new certificates alone.
-  await restartEach(clerk, startEncrypted);
-  expect(await encryptedClerk().getString("y")).toBe("1");
-  const expected = await load.stop();
+  await restartEach(clerk);
+  expect(await cluster.clerk().getString("y")).toBe("1");
+  const expected = load.marks(await load.stop());
   expect(await clerk.getString("x")).toBe(expected);
 });
 
 test("a node that was removed is shut out, whatever it has kept", async () => {
-  await makeCertificates();
-  for (const id of ids) startEncrypted(id);
-  const clerk = encryptedClerk();
+  cluster = await startProcesses(3, [], { tls: true });
+  const clerk = cluster.clerk();
   await clerk.put("x", "1");
-  const tls = clientTlsOf(path.join(certs, "me"));
+  const tls = clientTlsOf(cluster.certs("me"));
   const removal = atLeader(cluster.nodes, (stub) => stub.RemoveMember({ id: 2 }), tls);
   expect((await removal).members).toHaveLength(3);
   expect(await cluster.processes.get(2)!.exited).toEqual({ code: 78, signal: null });
-  startEncrypted(2);
+  cluster.start(2);
   expect(await cluster.processes.get(2)!.exited).toEqual({ code: 78, signal: null });
   await clerk.put("x", "2");
 
   // Its certificate does not help it to join as a new node. A new machine gets one of its own.
   const join = async (id: number, name: string) =>
-    cluster.join(id, ["--certs", path.join(certs, name)], cluster.nodes.slice(0, 2));
+    cluster.join(id, ["--certs", cluster.certs(name)], cluster.nodes.slice(0, 2));
   const thief = await join(3, "node2");
   expect(await thief.exited).toEqual({ code: 1, signal: null });
   expect(thief.errors).toContain("this is the certificate of a node that was removed");
-  await runCert("node", certs, "--new", "spare");
+  await cluster.runCert("node", "--new", "spare");
   await join(4, "spare");
   await eventually("the new node votes", async () => {
     const { members } = await membersAt(cluster.nodes, tls);
@@ -184,23 +109,18 @@ test("a node that was removed is shut out, whatever it has kept", async () => {
 });
 
 test("a program without a certificate does not learn what clients watch, also on a node's machine", async () => {
-  await makeCertificates();
-  const pages = (await freePorts(3)).map((port) => `http://127.0.0.1:${port}`);
-  for (const id of ids) {
-    const adminPort = `adminPort=${new URL(pages[id]!).port}`;
-    cluster.start(id, ["--certs", path.join(certs, `node${id}`), "--set", adminPort]);
-  }
+  cluster = await startProcesses(3, [], { tls: true, admin: true });
   const stopped = new AbortController();
-  const events = encryptedClerk().watch("secret plans", { signal: stopped.signal });
+  const events = cluster.clerk().watch("secret plans", { signal: stopped.signal });
   const watching = events.next().catch(() => {});
   const watchedPage = await eventually("a node has the watch", async () => {
-    for (const page of pages) {
-      const metrics = await fetch(`${page}/metrics`).catch(() => null);
+    for (const page of [0, 1, 2].map((id) => cluster.adminUrl(id))) {
+      const metrics = await fetch(`${page}metrics`).catch(() => null);
       if (/^mprpc_watchers 1$/m.test((await metrics?.text()) ?? "")) return page;
     }
     return undefined;
   });
-  const leases = (await (await fetch(`${watchedPage}/api/leases`)).json()) as Leases;
+  const leases = (await (await fetch(`${watchedPage}api/leases`)).json()) as Leases;
   expect(leases).toEqual({
     leases: [],
     leftOut: 0,

@@ -1,17 +1,15 @@
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { KVDescriptor } from "../../kvserver/etcd/gen/services.js";
 import { Caller, type Outcome } from "../kvserver/etcd/caller.js";
 import { eventually } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";
-import { ProcessCluster } from "../support/processCluster.js";
+import { closeAfterTest, createProcesses } from "../support/fixtures.js";
 
 test("clients of etcd can write at every node while the cluster key is exchanged", async () => {
-  const cluster = await ProcessCluster.create(3);
-  onTestFinished(() => cluster.destroy());
+  const cluster = await createProcesses(3);
   const ports = await freePorts(3);
   for (const [id, port] of ports.entries()) cluster.start(id, [], `export KV_ETCD_PORT=${port}`);
-  const callers = ports.map((port) => new Caller(`127.0.0.1:${port}`));
-  onTestFinished(() => callers.forEach((caller) => caller.close()));
+  const callers = ports.map((port) => closeAfterTest(new Caller(`127.0.0.1:${port}`)));
   const putEverywhere = (): Promise<Outcome[]> =>
     Promise.all(
       callers.map((caller) => caller.call(KVDescriptor, "Put", { key: Buffer.from("k") })),

@@ -1,10 +1,10 @@
 /** Lets a system call of a real node fail: see failingDisk.c. */
 import { execFile } from "node:child_process";
-import { access, rename, rm, writeFile } from "node:fs/promises";
+import { rename, rm, writeFile } from "node:fs/promises";
 import { constants } from "node:os";
 import path from "node:path";
 import { promisify } from "node:util";
-import { root } from "../support/processCluster.js";
+import { root, type ProcessCluster } from "../support/processCluster.js";
 import { reportMissing } from "../support/tools.js";
 
 const execute = promisify(execFile);
@@ -13,29 +13,26 @@ const source = path.join(root, "test/process/failingDisk.c");
 export type DiskCall = "fdatasync" | "pwrite" | "pread";
 
 export class FailingDisk {
-  readonly id: number;
-  /** A command for bash, which then starts the node. */
-  readonly shell: string;
   readonly #order: string;
 
-  private constructor(id: number, library: string, order: string) {
-    this.id = id;
-    this.shell = `export LD_PRELOAD='${library}' FAILING_DISK='${order}'`;
+  private constructor(order: string) {
     this.#order = order;
   }
 
-  /** For node `id`, with files in `folder`. Returns the reason if that is impossible here. */
-  static async make(folder: string, id: number): Promise<FailingDisk | string> {
+  /** One disk for each node, from its next start on. Returns the reason if that is not possible. */
+  static async install({ dir, nodes, shells }: ProcessCluster): Promise<FailingDisk[] | string> {
     if (process.platform !== "linux") return reportMissing(`no LD_PRELOAD on ${process.platform}`);
-    const library = path.join(folder, "failingDisk.so");
+    const library = path.join(dir, "failingDisk.so");
     try {
-      await access(library).catch(() =>
-        execute("gcc", ["-shared", "-fPIC", "-O1", "-o", library, source, "-ldl"]),
-      );
+      await execute("gcc", ["-shared", "-fPIC", "-O1", "-o", library, source, "-ldl"]);
     } catch (error) {
       return reportMissing(`gcc: ${(error as Error).message.split("\n")[0]}`);
     }
-    return new FailingDisk(id, library, path.join(folder, `order-${id}`));
+    return nodes.map((_, id) => {
+      const order = path.join(dir, `order-${id}`);
+      shells[id] = `export LD_PRELOAD='${library}' FAILING_DISK='${order}'`;
+      return new FailingDisk(order);
+    });
   }
 
   /** Only the next `call` on a file whose path contains `part` fails, with `errno`. */

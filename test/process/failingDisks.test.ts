@@ -2,15 +2,16 @@
  * The disk of one node fails. The node must end and say why, the other nodes must keep working without
  * losing an acknowledged write, and the node must work again after a restart.
  */
-import { mkdir, readFile, rm, writeFile } from "node:fs/promises";
+import { readFile, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
-import { Clerk } from "../../clerk/index.js";
+import type { Clerk } from "../../clerk/index.js";
 import { exitCodes } from "../../lib/commandLine.js";
-import { callPauseMs, eventually, patienceMs } from "../support/eventually.js";
-import { Tmpfs } from "../support/tmpfs.js";
-import { leaderOf, ProcessCluster, type NodeProcess } from "../support/processCluster.js";
+import { callPauseMs, eventually } from "../support/eventually.js";
+import { mountSmallDisks, type Tmpfs } from "../support/tmpfs.js";
+import { ProcessCluster, type NodeProcess } from "../support/processCluster.js";
 import { FailingDisk, type DiskCall } from "./failingDisk.js";
+import { BackgroundLoad } from "../support/backgroundLoad.js";
 
 /** Small, so that the nodes often make segments and snapshots. */
 const options = [
@@ -27,66 +28,33 @@ let appenders = 0;
 
 async function createCluster(): Promise<void> {
   cluster = await ProcessCluster.create(3, options);
-  clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
+  clerk = cluster.client;
 }
 
-/** Appends numbers to one key in order, and fills the log. */
-class Appender {
-  readonly key = `marks${++appenders}`;
-  acknowledged = "";
-  #count = 0;
-  #stopping = false;
-  readonly #done: Promise<void>;
-
-  constructor() {
-    this.#done = this.#run();
-    // `stop` reports a failure.
-    this.#done.catch(() => {});
-  }
-
-  /** Waits until `by` more appends are acknowledged. */
-  async advances(by: number): Promise<void> {
-    const goal = this.#count + by;
-    await eventually(`${by} more appends`, async () => this.#count >= goal);
-  }
-
-  async stop(): Promise<void> {
-    this.#stopping = true;
-    await this.#done;
-  }
-
-  async #run(): Promise<void> {
-    while (!this.#stopping) {
-      await clerk.append(this.key, `${this.#count};`);
-      this.acknowledged += `${this.#count++};`;
-      // New keys: with a history of replaced values, a snapshot would wait for much more log.
-      await clerk.put(`filling ${this.key} ${this.#count}`, filling);
-      await new Promise((resolve) => setTimeout(resolve, callPauseMs));
-    }
-  }
-}
-
-async function pick(role: "leader" | "follower"): Promise<number> {
-  const id = await leaderOf(clerk);
-  return role === "leader" ? id : (id + 1) % 3;
+/** Appends numbers to a new key, and fills the log. */
+function startAppender(): BackgroundLoad {
+  const key = `marks${++appenders}`;
+  return new BackgroundLoad(async (index) => {
+    await clerk.append(key, `${index};`);
+    // New keys: with a history of replaced values, a snapshot would wait for much more log.
+    await clerk.put(`filling ${key} ${index}`, filling);
+  }, callPauseMs);
 }
 
 async function expectEnd(node: NodeProcess, code: number, line: RegExp): Promise<void> {
   expect(await node.exited).toEqual({ code, signal: null });
   expect(node.errors.split("\n"), "one line").toHaveLength(2);
   expect(node.errors).toMatch(line);
-  cluster.processes.delete(node.id);
 }
 
 /** Checks that node `id` works again: with another node paused, the cluster needs its vote. */
-async function expectBack(id: number, appender: Appender): Promise<void> {
-  await appender.advances(20);
-  const other = cluster.processes.get((id + 1) % 3)!.child;
-  other.kill("SIGSTOP");
-  await appender.advances(20);
-  other.kill("SIGCONT");
+async function expectBack(id: number, appender: BackgroundLoad): Promise<void> {
+  await appender.more(20);
+  cluster.pause((id + 1) % 3);
+  await appender.more(20);
+  cluster.resume((id + 1) % 3);
   await appender.stop();
-  expect(await clerk.getString(appender.key)).toBe(appender.acknowledged);
+  expect(await clerk.getString(`marks${appenders}`)).toBe(appender.marks());
 }
 
 interface Case {
@@ -146,61 +114,55 @@ const cases: Case[] = [
 ];
 
 describe("a disk that fails", () => {
-  const disks: FailingDisk[] = [];
+  let disks: FailingDisk[] = [];
 
   beforeAll(async () => {
     await createCluster();
-    for (const id of [0, 1, 2]) {
-      const disk = await FailingDisk.make(cluster.dir, id);
-      if (typeof disk === "string") return;
-      disks.push(disk);
-    }
+    const installed = await FailingDisk.install(cluster);
+    if (typeof installed === "string") return console.log(`skipped: ${installed}`);
+    disks = installed;
   });
-  afterAll(destroyCluster);
+  afterAll(() => cluster.close());
 
   beforeEach(({ skip }) => {
     skip(disks.length < 3);
     // Also the nodes that an earlier test has left down because it failed.
-    for (const id of [0, 1, 2]) if (cluster.processes.get(id)?.child.exitCode !== null) start(id);
+    for (const id of [0, 1, 2])
+      if (cluster.processes.get(id)?.child.exitCode !== null) cluster.start(id);
   });
 
-  function start(id: number, extra: readonly string[] = []): NodeProcess {
-    return cluster.start(id, extra, disks[id]!.shell);
-  }
-
   test.each(cases)("$call with $errno on $file of a $who", async (one) => {
-    const appender = new Appender();
-    const id = await pick(one.who);
+    const appender = startAppender();
+    const id = await cluster[one.who]();
     const node = cluster.processes.get(id)!;
     await disks[id]!.fail(one.call, one.errno, one.file);
     const code = one.errno === "EIO" ? exitCodes.diskFailed : exitCodes.diskFull;
     await expectEnd(node, code, one.line);
-    await appender.advances(20);
-    const again = start(id, one.rebuild ? ["--rebuild"] : []);
-    if (one.rebuild)
-      await eventually("the node to vote", async () => again.output.includes("can now vote"));
+    await appender.more(20);
+    cluster.start(id, one.rebuild ? ["--rebuild"] : []);
+    if (one.rebuild) await cluster.logs(id, "votes from now on");
     await expectBack(id, appender);
   });
 
   test("pread with EIO while a node starts", async () => {
-    const appender = new Appender();
-    const id = await pick("follower");
+    const appender = startAppender();
+    const id = await cluster.follower();
     await cluster.stop(id, "SIGKILL");
     await disks[id]!.fail("pread", "EIO", ".log");
     const line = new RegExp(`^mprpc: disk I/O error: read failed with EIO ${ofLog}`);
-    await expectEnd(start(id), exitCodes.diskFailed, line);
-    await appender.advances(20);
-    start(id);
+    await expectEnd(cluster.start(id), exitCodes.diskFailed, line);
+    await appender.more(20);
+    cluster.start(id);
     await expectBack(id, appender);
   });
 
   test("a leader whose disk stalls gives up leadership, and follows when the disk works again", async () => {
-    const appender = new Appender();
-    const id = await pick("leader");
+    const appender = startAppender();
+    const id = await cluster.leader();
     const node = cluster.processes.get(id)!;
     await disks[id]!.stall("fdatasync", ".log");
-    await eventually("another leader", async () => (await pick("leader")) !== id);
-    await appender.advances(20);
+    await eventually("another leader", async () => (await cluster.leader()) !== id);
+    await appender.more(20);
     await disks[id]!.goOn();
     await expectBack(id, appender);
     expect(node.child.exitCode).toBeNull();
@@ -208,51 +170,33 @@ describe("a disk that fails", () => {
 });
 
 describe("a disk that is full", () => {
-  const disks: Tmpfs[] = [];
+  let disks: Tmpfs[] | string;
 
   beforeAll(async () => {
     await createCluster();
-    for (const id of [0, 1, 2]) {
-      await mkdir(folder(id), { recursive: true });
-      const mounted = await Tmpfs.mount(folder(id), 4_096);
-      if (typeof mounted === "string") return;
-      disks.push(mounted);
-    }
-    cluster.startAll();
+    disks = await mountSmallDisks(cluster, 4_096);
+    if (typeof disks !== "string") cluster.startAll();
   });
-  afterAll(async () => {
-    await cluster.stopAll("SIGKILL");
-    for (const disk of disks) await disk.unmount();
-    await destroyCluster();
-  });
-  beforeEach(({ skip }) => skip(disks.length < 3));
+  afterAll(() => cluster.close());
+  beforeEach(({ skip }) => skip(typeof disks === "string", disks as string));
 
   test.each(["follower", "leader"] as const)("of a %s", async (who) => {
-    const appender = new Appender();
-    await appender.advances(20);
-    const id = await pick(who);
+    const appender = startAppender();
+    await appender.more(20);
+    const id = await cluster[who]();
     const node = cluster.processes.get(id)!;
     await fill(ballastOf(id));
     const line = /^node \d stopped: the disk is full: \w+ failed with ENOSPC \(\/.*\)\n$/;
     await expectEnd(node, exitCodes.diskFull, line);
-    await appender.advances(20);
+    await appender.more(20);
     await rm(ballastOf(id));
     cluster.start(id);
     await expectBack(id, appender);
   });
 });
 
-async function destroyCluster(): Promise<void> {
-  await clerk.close();
-  await cluster.destroy();
-}
-
-function folder(id: number): string {
-  return path.join(cluster.dataDir, `node${id}`);
-}
-
 function ballastOf(id: number): string {
-  return path.join(folder(id), "ballast");
+  return path.join(cluster.nodeDir(id), "ballast");
 }
 
 /** Fills the disk that `file` is on. */

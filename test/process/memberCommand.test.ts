@@ -1,10 +1,12 @@
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { beforeEach, expect, test } from "vitest";
 import { command } from "../../cli/member.js";
-import { Clerk } from "../../clerk/index.js";
+import type { Clerk } from "../../clerk/index.js";
 import { freePorts } from "../support/freePorts.js";
-import { eventually, patienceMs } from "../support/eventually.js";
-import { ProcessCluster } from "../support/processCluster.js";
+import { eventually } from "../support/eventually.js";
+import type { ProcessCluster } from "../support/processCluster.js";
 import { runInTerminal } from "../support/terminal.js";
+import { startProcesses } from "../support/fixtures.js";
+import { votersBecome } from "../support/clusterCalls.js";
 
 /** `mprpc member`, while real nodes come and go. */
 
@@ -12,16 +14,10 @@ let cluster: ProcessCluster;
 let clerk: Clerk;
 
 beforeEach(async () => {
-  cluster = await ProcessCluster.create(3);
-  cluster.startAll();
-  clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
+  cluster = await startProcesses(3);
+  clerk = cluster.client;
   await clerk.put("x", "1");
   await eventually("the log names the members", async () => (await clerk.members.list()).index > 0);
-});
-
-afterEach(async () => {
-  await clerk.close();
-  await cluster.destroy();
 });
 
 /** What `mprpc member` prints, if it succeeds. */
@@ -33,21 +29,13 @@ async function member(...args: readonly string[]): Promise<string> {
   return out;
 }
 
-async function votersBecome(...ids: readonly number[]): Promise<void> {
-  await eventually(`the voters are ${ids.join()}`, async () => {
-    const { members, oldVoters } = await clerk.members.list();
-    const voters = members.filter(({ role }) => role === "voter").map(({ id }) => id);
-    return oldVoters.length === 0 && String(voters) === String(ids);
-  });
-}
-
 test("a node takes the place that was kept for it", async () => {
   const address = `127.0.0.1:${(await freePorts(1))[0]}`;
   const out = await member("replace", "2", address);
   expect(out).toContain("The cluster tolerates 1 failure now, and 1 afterwards.\nNode 3 was added");
   expect(out).toContain(`--listen ${address} --data-dir DIR --cluster-key FILE\n`);
   await cluster.join(3, ["--listen", address]);
-  await votersBecome(0, 1, 3);
+  await votersBecome(cluster, 0, 1, 3);
   expect(await member("list")).toContain(
     "3 of 3 voters are reachable: the cluster tolerates 1 failure.\n",
   );

@@ -1,25 +1,20 @@
-import { readFile, rm, writeFile } from "node:fs/promises";
+import { readFile, writeFile } from "node:fs/promises";
 import path from "node:path";
-import { afterEach, beforeEach, expect, test } from "vitest";
-import { Clerk } from "../../clerk/index.js";
+import { beforeEach, expect, test } from "vitest";
+import type { Clerk } from "../../clerk/index.js";
 import { freePorts } from "../support/freePorts.js";
 import { atLeader, membersAt, votersBecome } from "../support/clusterCalls.js";
-import { eventually, patienceMs } from "../support/eventually.js";
-import { leaderOf, ProcessCluster, type Address } from "../support/processCluster.js";
+import { eventually } from "../support/eventually.js";
+import type { ProcessCluster, Address } from "../support/processCluster.js";
+import { createProcesses, startProcesses } from "../support/fixtures.js";
 
 let cluster: ProcessCluster;
 let clerk: Clerk;
 
 beforeEach(async () => {
-  cluster = await ProcessCluster.create(3);
-  cluster.startAll();
-  clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
+  cluster = await startProcesses(3);
+  clerk = cluster.client;
   await clerk.put("x", "1");
-});
-
-afterEach(async () => {
-  await clerk.close();
-  await cluster.destroy();
 });
 
 /** Removes a member, and waits until the change is complete. */
@@ -32,7 +27,7 @@ async function remove(id: number): Promise<void> {
 }
 
 test.each(["a follower", "the leader"])("%s that is removed stops and says why", async (who) => {
-  const leader = await leaderOf(clerk);
+  const leader = await cluster.leader();
   const removed = who === "the leader" ? leader : (leader + 1) % 3;
   const node = cluster.processes.get(removed)!;
   await remove(removed);
@@ -87,7 +82,7 @@ test("a learner never votes, and one that does not start costs nothing", async (
     stub.AddMember({ addresses: [`127.0.0.1:${port}`] }),
   );
   expect(added.id).toBe(4);
-  const leader = await leaderOf(clerk);
+  const leader = await cluster.leader();
   await cluster.stop((leader + 1) % 3, "SIGKILL");
   await clerk.put("x", "2");
   await votersBecome(cluster, 0, 1, 2);
@@ -96,7 +91,7 @@ test("a learner never votes, and one that does not start costs nothing", async (
 });
 
 test("a new node takes the place of one that is gone for good", async () => {
-  const leader = await leaderOf(clerk);
+  const leader = await cluster.leader();
   const gone = (leader + 1) % 3;
   await cluster.stop(gone, "SIGKILL");
   const { host, port } = cluster.nodes[gone]!;
@@ -124,22 +119,15 @@ test("nodes that all come back with new addresses find each other, if each knows
     const { members: all } = await membersAt(nodes);
     return all.every(({ id, addresses }) => addresses?.[0] === `127.0.0.1:${ports[id ?? 0]}`);
   });
-  const moved = new Clerk(nodes, { timeoutMs: patienceMs });
-  expect(await moved.getString("x")).toBe("1");
-  await moved.close();
+  expect(await cluster.clerk({}, nodes).getString("x")).toBe("1");
 });
 
 test("first members without data begin no new cluster while a later one has the data", async () => {
   await cluster.join(3);
   await votersBecome(cluster, 0, 1, 2, 3);
-  for (const id of [0, 1, 2]) {
-    await cluster.stop(id, "SIGKILL");
-    await rm(path.join(cluster.dataDir, `node${id}`), { recursive: true });
-  }
+  for (const id of [0, 1, 2]) await cluster.wipe(id);
   const nodes = [cluster.start(0)];
-  await eventually("node 0 hears from node 3", async () =>
-    nodes[0]!.output.includes("found an existing cluster: waiting for its leader"),
-  );
+  await cluster.logs(0, "the cluster has data, so this node does not begin a new one");
   nodes.push(cluster.start(1), cluster.start(2));
   await eventually("the others have asked node 0", async () => {
     const states = await clerk.status();
@@ -149,47 +137,36 @@ test("first members without data begin no new cluster while a later one has the 
 });
 
 test("a single node grows to a cluster", async () => {
-  const single = await ProcessCluster.create(1);
-  try {
-    single.start(0);
-    await single.join(1);
-    await single.join(2);
-    await votersBecome(single, 0, 1, 2);
-    expect((await membersAt(single.nodes)).members).toHaveLength(3);
-    // With its old command line, a node without data would begin a new cluster, and serve an empty store.
-    await single.stop(0, "SIGKILL");
-    await rm(path.join(single.dataDir, "node0"), { recursive: true });
-    const forgetful = single.start(0);
-    expect(await forgetful.exited).toEqual({ code: 65, signal: null });
-    expect(forgetful.errors).toMatch(/node 0 has lost its data.*--join 127.0.0.1:\d+ --replace 0/);
-  } finally {
-    await single.destroy();
-  }
+  const single = await startProcesses(1);
+  await single.join(1);
+  await single.join(2);
+  await votersBecome(single, 0, 1, 2);
+  expect((await membersAt(single.nodes)).members).toHaveLength(3);
+  // With its old command line, a node without data would begin a new cluster, and serve an empty store.
+  await single.wipe(0);
+  const forgetful = single.start(0);
+  expect(await forgetful.exited).toEqual({ code: 65, signal: null });
+  expect(forgetful.errors).toMatch(/node 0 has lost its data.*--join 127.0.0.1:\d+ --replace 0/);
 });
 
 test("a new node with a longer node list does not stop the only node that has data", async () => {
-  const single = await ProcessCluster.create(1);
-  const writer = new Clerk(single.nodes, { timeoutMs: patienceMs });
-  try {
-    const first = single.start(0);
-    await writer.put("x", "1");
-    const longer = path.join(single.dir, "longer.conf");
-    const own = `node1ip=127.0.0.1\nnode1port=${(await deadAddress()).port}\n`;
-    await writeFile(longer, (await readFile(single.nodesFile, "utf8")) + own);
-    const second = single.start(1, ["-f", longer]);
-    await eventually(
-      "node 0 has answered, or ended",
-      async () =>
-        /authentication with .* failed/.test(second.output + first.errors) ||
+  const single = await createProcesses(1);
+  const writer = single.client;
+  const first = single.start(0);
+  await writer.put("x", "1");
+  const longer = path.join(single.dir, "longer.conf");
+  const own = `node1ip=127.0.0.1\nnode1port=${(await deadAddress()).port}\n`;
+  await writeFile(longer, (await readFile(single.nodesFile, "utf8")) + own);
+  const second = single.start(1, ["-f", longer]);
+  await eventually(
+    "node 0 has answered, or ended",
+    async () =>
+      /authentication with .* failed/.test(second.output + first.errors) ||
         first.child.exitCode !== null,
-    );
-    expect(first.errors).toBe("");
-    expect(second.output).toContain(`a new node joins with \\"mprpc server --join\\"`);
-    expect(await writer.getString("x")).toBe("1");
-  } finally {
-    await writer.close();
-    await single.destroy();
-  }
+  );
+  expect(first.errors).toBe("");
+  expect(second.output).toContain(`a new node joins with \\"mprpc server --join\\"`);
+  expect(await writer.getString("x")).toBe("1");
 });
 
 /** Whether the leader hears from a member. */

@@ -1,42 +1,24 @@
 /** Backups of a running cluster, and what becomes of them when something fails meanwhile. */
 import { existsSync } from "node:fs";
-import { mkdir, readdir, rm, writeFile } from "node:fs/promises";
+import { readdir, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { Readable } from "node:stream";
-import { setTimeout as sleep } from "node:timers/promises";
-import { afterEach, expect, test } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import { backupCommand, command as backup } from "../../cli/backup.js";
 import { command as restore } from "../../cli/restore.js";
 import { command as user } from "../../cli/user.js";
-import { Clerk, type ClerkSettings } from "../../clerk/index.js";
+import type { Clerk } from "../../clerk/index.js";
 import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
 import type { StorageFs } from "../../raft/persister/disk/storageFs.js";
 import { eventually, patienceMs } from "../support/eventually.js";
-import { leaderOf, ProcessCluster, temporaryFolder } from "../support/processCluster.js";
+import { temporaryFolder } from "../support/processCluster.js";
 import { runInTerminal } from "../support/terminal.js";
 import { Tmpfs } from "../support/tmpfs.js";
-
-const undo: (() => Promise<unknown>)[] = [];
-
-afterEach(async () => {
-  for (const one of undo.splice(0).toReversed()) await one();
-});
-
-async function newCluster(size: number, options?: readonly string[]): Promise<ProcessCluster> {
-  const cluster = await ProcessCluster.create(size, options);
-  undo.push(() => cluster.destroy());
-  cluster.startAll();
-  return cluster;
-}
+import { createProcesses, startProcesses } from "../support/fixtures.js";
+import { BackgroundLoad } from "../support/backgroundLoad.js";
 
 /** All nodes run, so only a busy machine delays their answers. */
 const patient = ["--timeout", String(patienceMs)];
-
-function newClerk({ nodes }: ProcessCluster, settings?: ClerkSettings): Clerk {
-  const clerk = new Clerk(nodes, { timeoutMs: patienceMs, ...settings });
-  undo.push(() => clerk.close());
-  return clerk;
-}
 
 /** Puts so many values of 10,000 bytes. */
 async function fill(clerk: Clerk, count: number): Promise<void> {
@@ -44,47 +26,31 @@ async function fill(clerk: Clerk, count: number): Promise<void> {
   await Promise.all(keys.map((key) => clerk.put(key, Buffer.alloc(10_000, key))));
 }
 
-/**
- * Moves money between two accounts until `stop` is called, so that each state of the store has the same sum.
- * `stop` resolves to the number of transfers.
- */
-function transfer(clerk: Clerk): () => Promise<number> {
-  const ending = new AbortController();
-  const done = (async () => {
-    let count = 0;
-    for (; !ending.signal.aborted; count++, await sleep(5)) {
-      const [a, b] = [String(count), String(-count)];
-      await clerk.transaction().put("account a", a).put("account b", b).commit();
-    }
-    return count;
-  })();
-  return () => {
-    ending.abort();
-    return done;
-  };
+/** Moves money between two accounts, so that the sum is the same at every revision. */
+function transfer(clerk: Clerk, amount: number): Promise<unknown> {
+  return clerk.transaction().put("account a", `${amount}`).put("account b", `${-amount}`).commit();
 }
 
 test("a backup under load is one moment of the store, and a new cluster begins with it", async () => {
-  const old = await newCluster(3, ["snapshotLogBytes=300000"]);
-  const clerk = newClerk(old);
+  const old = await startProcesses(3, ["snapshotLogBytes=300000"]);
+  const clerk = old.client;
   await fill(clerk, 300);
-  const stop = transfer(clerk);
+  const transfers = new BackgroundLoad((amount) => transfer(clerk, amount), 5);
   await eventually("transfers", async () => (await clerk.getString("account a")) !== undefined);
   await clerk.put("last", "acknowledged");
   const file = path.join(old.dir, "store.backup");
   const ran = await runInTerminal(backup, [file, "-f", old.nodesFile, ...patient]);
   expect(ran).toMatchObject({ code: 0, err: "" });
   expect(ran.out).toContain("303 keys");
-  expect(ran.out).not.toContain(`from node ${await leaderOf(clerk)}\n`);
-  expect(await stop()).toBeGreaterThan(1);
+  expect(ran.out).not.toContain(`from node ${await old.leader()}\n`);
+  expect(await transfers.stop()).toBeGreaterThan(1);
   await old.stopAll("SIGKILL");
 
-  const fresh = await ProcessCluster.create(3);
-  undo.push(() => fresh.destroy());
+  const fresh = await createProcesses(3);
   const args = [file, "-f", fresh.nodesFile, "--data-dir", fresh.dataDir];
   expect(await runInTerminal(restore, args)).toMatchObject({ code: 0, err: "" });
   fresh.startAll();
-  const second = newClerk(fresh);
+  const second = fresh.client;
   expect(await second.getString("last")).toBe("acknowledged");
   const accounts = ["account a", "account b"].map((key) => second.getString(key));
   const [a, b] = (await Promise.all(accounts)).map(Number);
@@ -93,12 +59,12 @@ test("a backup under load is one moment of the store, and a new cluster begins w
 });
 
 test("a backup that is cut off begins again at another node, or leaves nothing", async () => {
-  const cluster = await newCluster(3);
-  const clerk = newClerk(cluster);
+  const cluster = await startProcesses(3);
+  const clerk = cluster.client;
   await fill(clerk, 1_000);
   const file = path.join(cluster.dir, "store.backup");
   const args = [file, "-f", cluster.nodesFile, ...patient];
-  const leader = await leaderOf(clerk);
+  const leader = await cluster.leader();
   const [first, second] = [0, 1, 2].filter((id) => id !== leader) as [number, number];
   // With the first write, much of the data is still to come.
   const cutOff = backupCommand({ fs: onFirstWrite(() => cluster.stop(first, "SIGKILL")), now });
@@ -140,13 +106,12 @@ function onFirstWrite(event: () => Promise<void>): StorageFs {
 }
 
 test("a backup on a full disk fails, and leaves nothing", async () => {
-  const cluster = await newCluster(1);
-  await fill(newClerk(cluster), 200);
+  const cluster = await startProcesses(1);
+  await fill(cluster.client, 200);
   const folder = path.join(cluster.dir, "small");
-  await mkdir(folder);
   const disk = await Tmpfs.mount(folder, 1_024);
-  if (typeof disk === "string") return;
-  undo.push(() => disk.unmount());
+  if (typeof disk === "string") return console.log(`not tried: ${disk}`);
+  cluster.defer(() => disk.unmount());
   const ran = await runInTerminal(backup, [
     path.join(folder, "x"),
     "-f",
@@ -160,11 +125,11 @@ test("a backup on a full disk fails, and leaves nothing", async () => {
 
 test("a node makes the backups that its settings ask for, and keeps the newest", async () => {
   const folder = await temporaryFolder();
-  undo.push(() => rm(folder, { recursive: true }));
+  onTestFinished(() => rm(folder, { recursive: true }));
   const old = ["node0-20250101T000000Z.backup", "node0-20250102T000000Z.backup", "node7.backup"];
   for (const name of old) await writeFile(path.join(folder, name), "old");
-  const cluster = await newCluster(1, [`backupDir=${folder}`, "maxBackups=2"]);
-  const clerk = newClerk(cluster);
+  const cluster = await startProcesses(1, [`backupDir=${folder}`, "maxBackups=2"]);
+  const clerk = cluster.client;
   const made = await eventually("a new backup", async () => {
     const names = (await readdir(folder)).sort();
     return names.length === 3 && !names.includes(old[0]!) && names[1];
@@ -179,7 +144,7 @@ test("a node makes the backups that its settings ask for, and keeps the newest",
 });
 
 test("only administrators get a backup", async () => {
-  const cluster = await newCluster(1);
+  const cluster = await startProcesses(1);
   const login = { user: "root", password: "long and secret" };
   const stdin = Readable.from([Buffer.from(login.password)]);
   const setRoot = ["set", login.user, "--admin", "--password", "-f", cluster.nodesFile];

@@ -1,30 +1,19 @@
 /** More clients connect to a node than it may open files. */
-import { connect, type Socket } from "node:net";
-import { afterEach, expect, it } from "vitest";
-import { Clerk } from "../../clerk/index.js";
+import { connect } from "node:net";
+import { expect, it, onTestFinished } from "vitest";
 import { listens } from "../../kvserver/data/listens.js";
-import { eventually, patienceMs } from "../support/eventually.js";
+import { eventually } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";
-import { ProcessCluster } from "../support/processCluster.js";
+import { createProcesses } from "../support/fixtures.js";
 
 const maxFiles = 256;
 const KiB = 1024;
 /** Small, so that the node often has to open a new file. */
 const options = [`segmentBytes=${64 * KiB}`, `snapshotLogBytes=${64 * KiB}`];
 
-let cluster: ProcessCluster;
-let clerk: Clerk;
-const sockets: Socket[] = [];
-
-afterEach(async () => {
-  for (const socket of sockets.splice(0)) socket.destroy();
-  await clerk.close();
-  await cluster.destroy();
-});
-
 async function callIn(port: number): Promise<void> {
   const socket = connect(port, "127.0.0.1");
-  sockets.push(socket);
+  onTestFinished(() => void socket.destroy());
   socket.on("error", () => {});
   // The node resets connections beyond its limit, perhaps before "connect" is emitted.
   await new Promise((resolve) => socket.once("connect", resolve).once("close", resolve));
@@ -36,9 +25,9 @@ it.each([
   ["both ports", true, true],
 ])("the node can still write its log and its snapshots: %s", async (_, atOwn, atEtcd) => {
   const [etcdPort = 0] = await freePorts(1);
-  cluster = await ProcessCluster.create(1, atEtcd ? [...options, `etcdPort=${etcdPort}`] : options);
+  const cluster = await createProcesses(1, atEtcd ? [...options, `etcdPort=${etcdPort}`] : options);
   const node = cluster.start(0, [], `ulimit -n ${maxFiles}`);
-  clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
+  const clerk = cluster.client;
   await clerk.put("k", "v");
   if (atEtcd) await eventually("the port of etcd", async () => listens("127.0.0.1", etcdPort));
   for (let i = 0; i < 2 * maxFiles; i++) {

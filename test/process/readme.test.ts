@@ -8,8 +8,9 @@ import { promisify } from "node:util";
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { freePorts } from "../support/freePorts.js";
 import { startTestCluster } from "../../testing/index.js";
-import { ProcessCluster, mprpcScript } from "../support/processCluster.js";
+import { mprpcScript } from "../support/processCluster.js";
 import { patienceMs } from "../support/eventually.js";
+import { startProcesses } from "../support/fixtures.js";
 
 /** Runs the code of README.md and of some guides; only ports and paths differ. */
 
@@ -66,11 +67,9 @@ async function run(code: string): Promise<string> {
 }
 
 it("the Clerk", async () => {
-  const cluster = await ProcessCluster.create(1);
-  cluster.start(0);
+  const cluster = await startProcesses(1);
   const code = snippet("The Clerk", "ts").replace("config/nodes.conf", cluster.nodesFile);
   expect(await runTyped(code)).toBe("true\n1 Grace\n2 Barbara\nreset\n");
-  await cluster.destroy();
 });
 
 it("the RPC service example", async () => {

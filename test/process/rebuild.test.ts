@@ -1,35 +1,26 @@
 /** Real processes whose data directories are missing or damaged. */
-import { readdir, readFile, rm, writeFile } from "node:fs/promises";
+import { readdir, readFile, writeFile } from "node:fs/promises";
 import path from "node:path";
-import { afterEach, expect, test } from "vitest";
-import { Clerk } from "../../clerk/index.js";
-import { eventually, patienceMs } from "../support/eventually.js";
+import { expect, test } from "vitest";
+import type { Clerk } from "../../clerk/index.js";
+import { eventually } from "../support/eventually.js";
 import { votersBecome } from "../support/clusterCalls.js";
-import { leaderOf, ProcessCluster } from "../support/processCluster.js";
+import type { ProcessCluster } from "../support/processCluster.js";
 import { wrongOnce } from "./wrongOnce.js";
+import { createProcesses, startProcesses } from "../support/fixtures.js";
 
 let cluster: ProcessCluster;
 let clerk: Clerk;
 
-afterEach(async () => {
-  await clerk.close();
-  await cluster.destroy();
-});
-
 async function start(): Promise<number> {
-  cluster = await ProcessCluster.create(3);
-  cluster.startAll();
-  clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
+  cluster = await startProcesses(3);
+  clerk = cluster.client;
   for (let i = 0; i < 20; i++) await clerk.put(`key${i}`, `${i}`);
-  return ((await leaderOf(clerk)) + 1) % 3;
+  return await cluster.follower();
 }
 
-const directoryOf = (id: number): string => path.join(cluster.dir, "data", `node${id}`);
-
 async function votesAgain(id: number): Promise<void> {
-  await eventually("the node to vote", async () =>
-    cluster.processes.get(id)!.output.includes("node can now vote"),
-  );
+  await cluster.logs(id, "node votes from now on");
 }
 
 async function expectAllWithout(other: number): Promise<void> {
@@ -40,15 +31,12 @@ async function expectAllWithout(other: number): Promise<void> {
 
 test("a node without its data gets all of it back before it votes", async () => {
   const id = await start();
-  await cluster.stop(id, "SIGKILL");
-  await rm(directoryOf(id), { recursive: true });
+  await cluster.wipe(id);
   // With another node down, the two that are left may lack committed entries: neither may lead.
   const other = (id + 1) % 3;
   await cluster.stop(other, "SIGKILL");
   cluster.start(id);
-  await eventually("it to ask", async () =>
-    cluster.processes.get(id)!.output.includes("it will not vote until"),
-  );
+  await cluster.logs(id, "it asks all others");
   const tooEarly = clerk.put("too early", "1", { timeoutMs: 1_500 });
   await expect(tooEarly).rejects.toBeInstanceOf(Error);
   cluster.start(other);
@@ -59,7 +47,7 @@ test("a node without its data gets all of it back before it votes", async () => 
 test("a node with a damaged log refuses to start, and --rebuild brings it back", async () => {
   const id = await start();
   await cluster.stop(id, "SIGKILL");
-  const directory = directoryOf(id);
+  const directory = cluster.nodeDir(id);
   const segment = path.join(directory, "wal-0000000000000001.log");
   const bytes = await readFile(segment);
   bytes.writeUInt8(bytes.readUInt8(160) ^ 1, 160);
@@ -77,12 +65,11 @@ test("a node with a damaged log refuses to start, and --rebuild brings it back",
 
 // Its node list names no other node, so the old command line alone would begin a new cluster.
 test("--rebuild also brings back the node that was alone in the cluster at first", async () => {
-  cluster = await ProcessCluster.create(1);
-  cluster.start(0);
+  cluster = await startProcesses(1);
   await cluster.join(1);
   await cluster.join(2);
   await votersBecome(cluster, 0, 1, 2);
-  clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
+  clerk = cluster.client;
   await clerk.put("x", "1");
   await cluster.stop(0, "SIGKILL");
   const rebuilt = cluster.start(0, ["--rebuild"]);
@@ -92,11 +79,10 @@ test("--rebuild also brings back the node that was alone in the cluster at first
 });
 
 test("--rebuild brings back a node that has joined later", async () => {
-  cluster = await ProcessCluster.create(1);
-  cluster.start(0);
+  cluster = await startProcesses(1);
   await cluster.join(1);
   await votersBecome(cluster, 0, 1);
-  clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
+  clerk = cluster.client;
   await cluster.join(2);
   await votersBecome(cluster, 0, 1, 2);
   await clerk.put("x", "1");
@@ -121,13 +107,12 @@ const killedWhileRebuilding = [
 
 // Without its directory, node 0 would begin a new cluster, and node 2 would join as another node.
 test("a rebuild that is killed goes on at the next start", async () => {
-  cluster = await ProcessCluster.create(1);
-  cluster.start(0);
+  cluster = await startProcesses(1);
   await cluster.join(1);
   await votersBecome(cluster, 0, 1);
   await cluster.join(2);
   await votersBecome(cluster, 0, 1, 2);
-  clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
+  clerk = cluster.client;
   await clerk.put("x", "1");
   const starts = {
     0: (extra: string[] = []) => cluster.start(0, extra),
@@ -147,14 +132,14 @@ test("a rebuild that is killed goes on at the next start", async () => {
 });
 
 test("a node whose data differs from that of the others rebuilds itself", async () => {
-  cluster = await ProcessCluster.create(3);
+  cluster = await createProcesses(3);
   const id = 1;
   cluster.nodeFlags = wrongOnce();
   const wrong = cluster.start(id);
   cluster.nodeFlags = [];
   cluster.start(0);
   cluster.start(2);
-  clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
+  clerk = cluster.client;
   for (let i = 0; i < 20; i++) await clerk.put(`key${i}`, `${i}`);
   const text = "node 1 rebuilds itself from the others: the data of this node differs";
   await eventually("the node to notice", async () => wrong.errors.includes(text));

@@ -1,19 +1,14 @@
 import path from "node:path";
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { command } from "../../cli/data.js";
-import { Clerk } from "../../clerk/index.js";
 import { membersAt, votersBecome } from "../support/clusterCalls.js";
-import { eventually, patienceMs } from "../support/eventually.js";
-import { ProcessCluster } from "../support/processCluster.js";
+import { eventually } from "../support/eventually.js";
 import { runInTerminal } from "../support/terminal.js";
-
-let cluster: ProcessCluster;
-afterEach(() => cluster.destroy());
+import { startProcesses } from "../support/fixtures.js";
 
 test("a cluster that has lost two of three nodes goes on with new ones", async () => {
-  cluster = await ProcessCluster.create(3);
-  cluster.startAll();
-  const clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
+  const cluster = await startProcesses(3);
+  const clerk = cluster.client;
   for (const value of ["1;", "2;", "3;"]) await clerk.append("log", value);
   await clerk.close();
   await eventually("all nodes have all data", async () =>
@@ -22,7 +17,7 @@ test("a cluster that has lost two of three nodes goes on with new ones", async (
   await cluster.stopAll("SIGKILL");
 
   const to = path.join(cluster.dir, "new");
-  const left = path.join(cluster.dataDir, "node0");
+  const left = cluster.nodeDir(0);
   const recovered = await runInTerminal(command, ["recover", left, "--to", to, "--yes"]);
   expect(recovered).toMatchObject({ code: 0, err: "" });
 
@@ -35,26 +30,19 @@ test("a cluster that has lost two of three nodes goes on with new ones", async (
   await votersBecome({ nodes: seed }, 0, 3, 4);
 
   // A node of the old cluster comes back with its data.
-  const old = cluster.start(1);
-  await eventually("the old node is refused", async () =>
-    old.output.includes("different clusters"),
-  );
-  const reader = new Clerk(seed, { timeoutMs: patienceMs });
-  try {
-    expect(await reader.getString("log")).toBe("1;2;3;");
-    await reader.put("x", "1");
-  } finally {
-    await reader.close();
-  }
+  cluster.start(1);
+  await cluster.logs(1, "different clusters");
+  const reader = cluster.clerk({}, seed);
+  expect(await reader.getString("log")).toBe("1;2;3;");
+  await reader.put("x", "1");
   await votersBecome({ nodes: seed }, 0, 3, 4);
 });
 
 test("a node that is in no node list goes on alone", async () => {
-  cluster = await ProcessCluster.create(1);
-  cluster.start(0);
+  const cluster = await startProcesses(1);
   await cluster.join(1);
   await votersBecome(cluster, 0, 1);
-  const clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
+  const clerk = cluster.client;
   await clerk.put("x", "1");
   await clerk.close();
   const [own] = (await membersAt(cluster.nodes)).members[1]!.addresses!;
@@ -68,7 +56,6 @@ test("a node that is in no node list goes on alone", async () => {
   const nodes = [{ host, port: Number(port) }];
   await cluster.join(1, ["--data-dir", to], nodes);
   await votersBecome({ nodes }, 1);
-  const reader = new Clerk(nodes, { timeoutMs: patienceMs });
+  const reader = cluster.clerk({}, nodes);
   expect(await reader.getString("x")).toBe("1");
-  await reader.close();
 });

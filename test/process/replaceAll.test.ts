@@ -1,21 +1,16 @@
 /** Replaces all machines of a cluster under load, and lets it grow and shrink. */
 import { setTimeout as sleep } from "node:timers/promises";
-import { afterEach, expect, test } from "vitest";
-import { Clerk } from "../../clerk/index.js";
+import { expect, test } from "vitest";
+import type { Clerk } from "../../clerk/index.js";
 import { callPauseMs } from "../support/eventually.js";
-import { ProcessCluster } from "../support/processCluster.js";
-import { Appenders, MovingCluster } from "../support/movingCluster.js";
+import { Appenders } from "../support/backgroundLoad.js";
+import { startProcesses } from "../support/fixtures.js";
+import { addNode, removeNode, replaceNode, settledVoters } from "../support/clusterCalls.js";
 
 /** `npm run soak -- members` sets this. */
 const rounds = Number(process.env["MEMBER_ROUNDS"] ?? 1);
 
-let processes: ProcessCluster;
 let clerk: Clerk;
-
-afterEach(async () => {
-  await clerk.close();
-  await processes.destroy();
-});
 
 /** Expects each number of a counter once, in order, until `last` says how far it was counted. */
 async function followCounter(fromRevision: number, last: Promise<number>): Promise<number> {
@@ -33,11 +28,9 @@ async function followCounter(fromRevision: number, last: Promise<number>): Promi
 test(
   `no write is lost and no event is missed while all nodes are replaced ${rounds} times`,
   async () => {
-    processes = await ProcessCluster.create(3, ["snapshotLogBytes=100000"]);
-    processes.startAll();
-    clerk = new Clerk(processes.nodes, { timeoutMs: 60_000 });
+    const cluster = await startProcesses(3, ["snapshotLogBytes=100000"]);
+    clerk = cluster.client;
     const { revision } = await clerk.put("counter", "0");
-    const cluster = new MovingCluster(processes, clerk);
     const over = { now: false };
     const appenders = new Appenders(clerk, 4, callPauseMs);
     const counting = (async () => {
@@ -49,16 +42,16 @@ test(
     })();
     const following = followCounter(revision + 1, counting);
     for (let round = 0; round < rounds; round++)
-      for (const id of await cluster.voters()) await cluster.replace(id);
-    await cluster.add();
-    await cluster.add();
-    expect(await cluster.voters()).toHaveLength(5);
-    const [last, ...others] = await cluster.voters();
-    for (const id of others) await cluster.remove(id);
-    expect(await cluster.voters()).toEqual([last]);
-    await cluster.add();
-    await cluster.add();
-    expect(await cluster.voters()).toHaveLength(3);
+      for (const id of await settledVoters(cluster)) await replaceNode(cluster, id);
+    await addNode(cluster);
+    await addNode(cluster);
+    expect(await settledVoters(cluster)).toHaveLength(5);
+    const [last, ...others] = await settledVoters(cluster);
+    for (const id of others) await removeNode(cluster, id);
+    expect(await settledVoters(cluster)).toEqual([last]);
+    await addNode(cluster);
+    await addNode(cluster);
+    expect(await settledVoters(cluster)).toHaveLength(3);
     over.now = true;
     expect(await following).toBe(await counting);
     await appenders.finish();

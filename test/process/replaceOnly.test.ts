@@ -1,17 +1,14 @@
-import { expect, onTestFinished, test } from "vitest";
-import { Clerk } from "../../clerk/index.js";
-import { patienceMs } from "../support/eventually.js";
-import { ProcessCluster } from "../support/processCluster.js";
+import { expect, test } from "vitest";
+import { startProcesses } from "../support/fixtures.js";
 
 test("watching, locking and idle Clerks follow when their only node is replaced", async () => {
-  const cluster = await ProcessCluster.create(1);
-  onTestFinished(() => cluster.destroy());
-  cluster.startAll();
-  const connect = (): Clerk => new Clerk(cluster.nodes.slice(0, 1), { timeoutMs: patienceMs });
-  await using idle = connect();
-  await using watcher = connect();
-  await using holder = connect();
-  await using waiter = connect();
+  const cluster = await startProcesses(1);
+  const [idle, watcher, holder, waiter] = [
+    cluster.clerk(),
+    cluster.clerk(),
+    cluster.clerk(),
+    cluster.clerk(),
+  ];
   await idle.touch("flag", 1);
   const events = watcher.watch("flag", { initial: true });
   await events.next();

@@ -3,7 +3,6 @@ import { afterEach, beforeEach, expect, it } from "vitest";
 import { command as call } from "../../cli/call.js";
 import { Clerk } from "../../clerk/index.js";
 import { knownVersion as current } from "../../kvserver/process/node.js";
-import { assertLinearizable, HistoryRecorder } from "../linearizability/index.js";
 import { eventually, patienceMs } from "../support/eventually.js";
 import { changedProgram, leaderOf, ProcessCluster } from "../support/processCluster.js";
 import { runInTerminal } from "../support/terminal.js";
@@ -38,14 +37,9 @@ async function install(id: number, version: number) {
   return cluster.start(id);
 }
 
-/** Waits until all running nodes can vote and have the cluster version. */
-async function waitForVersion(version: number): Promise<void> {
-  await eventually(`version ${version} on all nodes`, async () => {
-    const nodes = await clerk.status({ timeoutMs: 1_000 });
-    const ready = nodes.filter(
-      ({ status }) => status?.ClusterVersion === version && !status.Joining,
-    );
-    return ready.length === cluster.processes.size;
+  afterEach(async () => {
+    await clerk.close();
+    await cluster.close();
   });
 }
 
@@ -64,19 +58,29 @@ it("upgrades under load, and allows a downgrade only until the version rises", a
     await eventually("more operations", async () => workload.completed > completed + 100);
   }
 
-  for (const binary of [next, current, next])
-    for (const id of [0, 1]) await replace(id, binary, current);
-  await replace(2, next, next);
+  it(
+    "is updated node by node under load, also after the first nodes went back",
+    async () => {
+      // So small that nodes also read the snapshots of the other program.
+      cluster = await ProcessCluster.create(3, ["snapshotLogBytes=30000", "trailingEntries=50"]);
+      cluster.script = olderScript;
+      cluster.startAll();
+      clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
+      await clerk.put("before", "1");
+      await allAreWell(olderVersion);
+      const workload = new Workload(cluster, { clients: 4, keys: 5 });
 
   const downgraded = await install(1, current);
   expect(await downgraded.exited).toMatchObject({ code: 65 });
   expect(downgraded.errors).toMatch(reason);
   await replace(1, next, next);
 
-  await workload.stop();
-  assertLinearizable(recorder.operations());
-  expect(await clerk.getString("before")).toBe("1");
-});
+      await workload.more(100);
+      await workload.finish();
+      expect(await clerk.getString("before")).toBe("1");
+    },
+    3 * patienceMs,
+  );
 
 it("an operator raises the version while an old node is down, which is then rejected", async () => {
   for (const id of [0, 1]) {

@@ -1,59 +1,59 @@
-import { Clerk, ClerkError } from "../../clerk/index.js";
-import type { HistoryRecorder, OperationHandle } from "../linearizability/index.js";
-import { callPauseMs } from "../support/eventually.js";
+import { ClerkError, type Clerk } from "../../clerk/index.js";
+import {
+  assertLinearizable,
+  HistoryRecorder,
+  type OperationHandle,
+} from "../linearizability/index.js";
+import { callPauseMs, eventually } from "../support/eventually.js";
 import type { ProcessCluster } from "../support/processCluster.js";
-
-export interface WorkloadOptions {
-  readonly clients: number;
-  readonly keys: number;
-  readonly recorder: HistoryRecorder;
-}
+import { BackgroundLoad } from "../support/backgroundLoad.js";
 
 /** Gives each workload new keys, because a history must begin with missing keys. */
 let workloads = 0;
 
-/**
- * Clerks that put, append and get on a few shared keys, each one call at a time, until `stop`. The
- * recorder gets every operation.
- */
+/** Clerks that put, append and get on a few shared keys, each one call at a time, until `finish`. */
 export class Workload {
   /** Operations that succeeded. */
   completed = 0;
   readonly #name = ++workloads;
-  readonly #cluster: ProcessCluster;
-  readonly #options: WorkloadOptions;
-  #stopping = false;
-  readonly #running: Promise<void>[] = [];
+  readonly #recorder = new HistoryRecorder();
+  readonly #drawTo: string;
+  readonly #keys: number;
+  readonly #clerks: Clerk[];
+  readonly #loads: BackgroundLoad[];
 
-  constructor(cluster: ProcessCluster, options: WorkloadOptions) {
-    this.#cluster = cluster;
-    this.#options = options;
-    for (let client = 0; client < options.clients; client++) this.#running.push(this.#run(client));
+  constructor(cluster: ProcessCluster, { clients, keys }: { clients: number; keys: number }) {
+    this.#drawTo = `${cluster.dir}-history.html`;
+    this.#keys = keys;
+    this.#clerks = Array.from({ length: clients }, () => cluster.clerk({ timeoutMs: 10_000 }));
+    this.#loads = this.#clerks.map(
+      (clerk, client) => new BackgroundLoad((step) => this.#step(clerk, client, step), callPauseMs),
+    );
+    cluster.defer(() => Promise.allSettled(this.#loads.map((load) => load.stop())));
   }
 
-  async stop(): Promise<void> {
-    this.#stopping = true;
-    await Promise.all(this.#running);
+  /** Waits until `count` more operations have succeeded. */
+  async more(count: number, what = "more operations"): Promise<void> {
+    const goal = this.completed + count;
+    await eventually(what, async () => this.completed >= goal);
   }
 
-  async #run(client: number): Promise<void> {
-    const clerk = new Clerk(this.#cluster.nodes, { timeoutMs: 10_000 });
-    for (let step = 0; !this.#stopping; step++) {
-      await this.#step(clerk, client, step);
-      await new Promise((resolve) => setTimeout(resolve, callPauseMs));
-    }
-    await clerk.close();
+  /** Stops the clients, and asserts that their history is linearizable. */
+  async finish(): Promise<void> {
+    await Promise.all(this.#loads.map((load) => load.stop()));
+    await Promise.all(this.#clerks.map((clerk) => clerk.close()));
+    assertLinearizable(this.#recorder.operations(), { drawTo: this.#drawTo });
   }
 
   async #step(clerk: Clerk, client: number, step: number): Promise<void> {
-    const key = Buffer.from(`${this.#name}.${(client * 7 + step) % this.#options.keys}`);
+    const key = Buffer.from(`${this.#name}.${(client * 7 + step) % this.#keys}`);
     const value = Buffer.from(`${client}.${step};`);
     const kind = (["append", "get", "put", "get"] as const)[step % 4]!;
     const who = { client: `${client}`, key };
     const handle =
       kind === "get"
-        ? this.#options.recorder.begin({ ...who, kind })
-        : this.#options.recorder.begin({ ...who, kind, value });
+        ? this.#recorder.begin({ ...who, kind })
+        : this.#recorder.begin({ ...who, kind, value });
     try {
       if (kind === "get") handle.ok(await clerk.get(key));
       else {

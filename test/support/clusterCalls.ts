@@ -1,7 +1,8 @@
+import { parseAddress } from "../../lib/address.js";
 import { Cluster_Stub, type mprpc } from "../../proto/index.js";
 import { MprpcChannel, RpcError, RpcStatus, type ClientTlsOptions } from "../../rpc/index.js";
 import { eventually } from "./eventually.js";
-import type { Address } from "./processCluster.js";
+import type { Address, ProcessCluster } from "./processCluster.js";
 
 /** Calls the service `Cluster` of the node that leads, which may be any of `nodes`. */
 export function atLeader<T extends object>(
@@ -48,4 +49,41 @@ export async function votersBecome(
     const voters = all.filter(({ role }) => (role ?? 0) === 0).map(({ id }) => id ?? 0);
     return old_voters.length === 0 && String(voters.toSorted((a, b) => a - b)) === String(ids);
   });
+}
+
+/** The IDs of the voters, once no membership change is in progress. */
+export function settledVoters({ client }: ProcessCluster): Promise<number[]> {
+  return eventually("the membership is settled", async () => {
+    const { members, oldVoters, leader } = await client.members.list();
+    const isSettled = oldVoters.length === 0 && members.every(({ role }) => role === "voter");
+    return leader !== undefined && isSettled && members.map(({ id }) => id);
+  });
+}
+
+/** Starts a new node, and waits until it is a voter. */
+export async function addNode(cluster: ProcessCluster, ...args: readonly string[]): Promise<void> {
+  const { members } = await cluster.client.members.list();
+  const seeds = members.flatMap(({ addresses }) => addresses.map((text) => parseAddress(text)!));
+  const node = await cluster.join(cluster.nextId, args, seeds);
+  await eventually(`node ${node.id} is a voter`, async () => {
+    if (cluster.exits.includes(node)) throw new Error(`node ${node.id} exited: ${node.output}`);
+    return (await settledVoters(cluster)).includes(node.id);
+  });
+}
+
+export async function replaceNode(cluster: ProcessCluster, id: number): Promise<void> {
+  await addNode(cluster, "--replace", `${id}`);
+  await expectRemoved(cluster, id);
+}
+
+export async function removeNode(cluster: ProcessCluster, id: number): Promise<void> {
+  await cluster.client.members.remove(id);
+  await expectRemoved(cluster, id);
+}
+
+async function expectRemoved({ processes }: ProcessCluster, id: number): Promise<void> {
+  const node = processes.get(id)!;
+  const { code } = await node.exited;
+  if (code !== 78)
+    throw new Error(`node ${id} exited with ${code}, not as removed: ${node.output}`);
 }

@@ -4,10 +4,16 @@ import { cp, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
-import type { Clerk } from "../../clerk/index.js";
+import { command as cert } from "../../cli/cert.js";
+import { Clerk, type ClerkSettings, type ServerStatus } from "../../clerk/index.js";
+import { formatConfigFile } from "../../config/index.js";
+
 import { freePorts } from "./freePorts.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
-import { eventually } from "./eventually.js";
+import { cppHost, CppNode, readySoon, type CppNodeOptions } from "../interop/cppProcesses.js";
+import type { NamespaceNetwork } from "../process/network/namespaceNetwork.js";
+import { eventually, patienceMs } from "./eventually.js";
+import { runInTerminal } from "./terminal.js";
 
 /** Finds the package, because this file also runs from the folder of compiled tools. */
 function packageRoot(from: string): string {
@@ -46,133 +52,250 @@ export interface NodeProcess {
   errors: string;
 }
 
-/** Only so many characters of the output of a node are kept. */
-const outputKept = 20_000;
+/** `cpp`: the C++ program in `test/interop/cpp/`; `js`: a node of this project. */
+export type Kind = "cpp" | "js";
 
-/** Real node processes on loopback, with their data in a temporary folder. */
+export interface ProcessClusterOptions {
+  /** Default: 127.0.0.1, or the only address that C++ nodes listen on if there are any. */
+  readonly host?: string;
+  /** Puts each node in its own network namespace, so that tests can partition the network. */
+  readonly network?: NamespaceNetwork;
+  /** Serves the admin UI of each node at `adminUrl(id)`. */
+  readonly admin?: boolean;
+  /** Issues certificates for the nodes and for the client "me": see `certs`. */
+  readonly tls?: boolean;
+  /** Command-line arguments for every JS node. */
+  readonly args?: readonly string[];
+  readonly cpp?: CppNodeOptions;
+}
+
+const maxOutputChars = 20_000;
+
+/** The multi-process harness: real node processes, with their data in a temporary directory. */
 export class ProcessCluster {
   readonly dir: string;
-  readonly nodes: readonly Address[];
+  readonly dataDir: string;
   readonly nodesFile: string;
+  readonly nodes: readonly Address[];
+  /** By node: the implementation that `start` runs. */
+  readonly kinds: Kind[];
+  /** The latest process of each node, until the test stops it. */
   readonly processes = new Map<number, NodeProcess>();
+  /** Processes that exited without `stop`. */
+  readonly exits: NodeProcess[] = [];
+  readonly paused = new Set<number>();
+  /** For the summaries of soak tests. */
+  readonly counts = { starts: 0, stops: 0, pauses: 0, failovers: 0 };
+  /** By node: a config file to use instead of `nodesFile`. */
+  readonly configFiles: string[] = [];
+  /** By node: the default `shell` of `start`. */
+  readonly shells: string[] = [];
   /** Flags for Node.js, such as `--cpu-prof`. */
   nodeFlags: readonly string[] = [];
-  /** The program of the nodes that start next. */
+  /** The script that nodes run from their next start on. */
   script = mainScript;
+  /** The ID that the next joining node will get. */
+  nextId: number;
+  /** Called for each process in `exits`. */
+  onExit: (node: NodeProcess) => void = () => {};
+  readonly #options: ProcessClusterOptions;
+  readonly #clerks: Clerk[] = [];
+  readonly #cleanups: (() => unknown)[] = [];
+  #adminPorts: readonly number[] = [];
+  #client: Clerk | undefined;
+  #leaderTerm: number | undefined;
 
-  protected constructor(dir: string, nodes: readonly Address[]) {
+  private constructor(
+    dir: string,
+    nodes: Address[],
+    kinds: Kind[],
+    options: ProcessClusterOptions,
+  ) {
     this.dir = dir;
-    this.nodes = nodes;
+    this.dataDir = path.join(dir, "data");
     this.nodesFile = path.join(dir, "nodes.conf");
+    this.nodes = nodes;
+    this.kinds = kinds;
+    this.nextId = nodes.length;
+    this.#options = options;
   }
 
-  /** @param options extra lines of the node list, such as `snapshotLogBytes=65536`. */
+  /**
+   * Writes the config file and the cluster key, and starts no node.
+   * @param size the number of JS nodes, or the kind of each node.
+   * @param settings lines of the config file, such as `snapshotLogBytes=65536`.
+   */
   static async create(
-    size: number,
-    options: readonly string[] = [],
-    host = "127.0.0.1",
+    size: number | readonly Kind[],
+    settings: readonly string[] = [],
+    options: ProcessClusterOptions = {},
   ): Promise<ProcessCluster> {
-    const ports = await freePorts(size);
-    const dir = await temporaryFolder();
-    const cluster = new ProcessCluster(
-      dir,
-      ports.map((port) => ({ host, port })),
-    );
-    await cluster.writeFiles(options);
+    const kinds = typeof size === "number" ? Array<Kind>(size).fill("js") : [...size];
+    const { network, host = kinds.includes("cpp") ? cppHost : "127.0.0.1" } = options;
+    const ports = await freePorts(kinds.length);
+    const nodes = ports.map((port, id) => network?.addressOf(id) ?? { host, port });
+    const cluster = new ProcessCluster(await temporaryFolder(), nodes, kinds, options);
+    await ClusterKey.create(path.join(cluster.dataDir, "cluster.key"));
+    await writeFile(cluster.nodesFile, formatConfigFile(nodes) + [...settings, ""].join("\n"));
+    if (network) cluster.defer(() => network.close());
+    if (options.admin) cluster.#adminPorts = await freePorts(nodes.length);
+    if (options.tls) {
+      await cluster.runCert("init");
+      await cluster.issueCertificates();
+    }
     return cluster;
-  }
-
-  /** The node list for node `id`. */
-  nodesFileOf(_id: number): string {
-    return this.nodesFile;
-  }
-
-  get dataDir(): string {
-    return path.join(this.dir, "data");
   }
 
   get ports(): number[] {
     return this.nodes.map(({ port }) => port);
   }
 
-  /**
-   * @param shell a command that bash runs first, such as `ulimit -f 64`.
-   * @param wrapper a command that starts the node, such as `unshare --net`, and becomes its
-   *   process.
-   */
-  start(
-    id: number,
-    extra: readonly string[] = [],
-    shell = "",
-    wrapper: readonly string[] = [],
-  ): NodeProcess {
-    const args = ["-f", this.nodesFileOf(id), "-i", `${id}`, "--data-dir", this.dataDir, ...extra];
-    return this.#run(id, args, shell, wrapper);
+  nodeDir(id: number): string {
+    return path.join(this.dataDir, `node${id}`);
   }
 
-  /** Starts a node that joins the cluster, with a folder of its own. `id`: the one that it will get. */
+  adminUrl(id: number): string {
+    return `http://127.0.0.1:${this.#adminPorts[id]}/`;
+  }
+
+  /** The directory of an identity such as "node0" or "me", or that of the CA. */
+  certs(name = ""): string {
+    return path.join(this.dir, "certs", name);
+  }
+
+  /** Runs a subcommand of `mprpc cert` on `certs()`. */
+  async runCert(subcommand: string, ...args: readonly string[]): Promise<void> {
+    const { code, err } = await runInTerminal(cert, [subcommand, this.certs(), ...args]);
+    if (code !== 0 || err !== "") throw new Error(`cert ${subcommand} exited with ${code}: ${err}`);
+  }
+
+  async issueCertificates(): Promise<void> {
+    await this.runCert("node", "-f", this.nodesFile);
+    await this.runCert("client", "me");
+  }
+
+  /** A new Clerk, which is closed with the cluster. */
+  clerk(settings: ClerkSettings = {}, nodes = this.nodes): Clerk {
+    const tls = this.#options.tls ? { tls: this.certs("me") } : {};
+    const clerk = new Clerk(nodes, { timeoutMs: patienceMs, ...tls, ...settings });
+    this.#clerks.push(clerk);
+    return clerk;
+  }
+
+  /** The Clerk that the test shares with `leader` and `status`. */
+  get client(): Clerk {
+    return (this.#client ??= this.clerk());
+  }
+
+  /** @param shell a command that bash runs first, such as `ulimit -f 64`. */
+  start(id: number, extra: readonly string[] = [], shell = this.shells[id]): NodeProcess {
+    const { admin, tls, cpp = readySoon, args: common = [] } = this.#options;
+    const file = this.configFiles[id] ?? this.nodesFile;
+    if (this.kinds[id] === "cpp") return this.#register(new CppNode(file, id, cpp));
+    const args = ["-f", file, "-i", `${id}`, "--data-dir", this.dataDir, ...common];
+    if (admin) args.push("--set", `adminPort=${this.#adminPorts[id]}`);
+    if (tls) args.push("--certs", this.certs(`node${id}`));
+    return this.#spawn(id, [...args, ...extra], shell);
+  }
+
+  startAll(): void {
+    for (const id of this.nodes.keys()) this.start(id);
+  }
+
+  /** Starts a node that joins the cluster, in its own directory. `id` is the ID that it will get. */
   async join(id: number, extra: readonly string[] = [], seeds = this.nodes): Promise<NodeProcess> {
+    this.nextId = Math.max(this.nextId, id + 1);
     const dataDir = path.join(this.dir, `joined${id}`);
     await cp(path.join(this.dataDir, "cluster.key"), path.join(dataDir, "cluster.key"));
     const join = seeds.map(({ host, port }) => `${host}:${port}`).join(",");
     // The default port can't serve several nodes on one machine. A restart remembers its port.
     const isRestart = existsSync(path.join(dataDir, `node${id}`)) || extra.includes("--data-dir");
     const listen = isRestart ? [] : ["--listen", `127.0.0.1:${(await freePorts(1))[0]}`];
-    return this.#run(id, ["--join", join, "--data-dir", dataDir, ...listen, ...extra]);
+    return this.#spawn(id, ["--join", join, "--data-dir", dataDir, ...listen, ...extra]);
   }
 
-  #run(
-    id: number,
-    args: readonly string[],
-    shell = "",
-    wrapper: readonly string[] = [],
-  ): NodeProcess {
-    const bundle = this.script === mainScript ? process.env["NODE_BUNDLE"] : undefined;
-    const node = [
-      process.execPath,
-      ...this.nodeFlags,
-      bundle ?? this.script,
-      ...args,
-      "--log-level",
-      "info",
-    ];
-    const shelled = shell === "" ? node : ["bash", "-c", `${shell}; exec "$@"`, "bash", ...node];
-    const [command, ...rest] = [...wrapper, ...shelled];
-    // By default the admin page takes the port 1000 above the node's, which may be that of another node.
-    const env = { ...process.env, KV_ADMIN_PORT: "0" };
-    const child = spawn(command!, rest, { env, stdio: ["ignore", "pipe", "pipe"] });
-    const exited = new Promise<{ code: number | null; signal: NodeJS.Signals | null }>((resolve) =>
-      child.once("close", (code, signal) => resolve({ code, signal })),
-    );
-    const started: NodeProcess = { id, child, exited, output: "", errors: "" };
-    const keep = (chunk: Buffer): void => {
-      started.output = (started.output + chunk.toString()).slice(-outputKept);
-    };
-    child.stdout.on("data", keep);
-    child.stderr.on("data", keep);
-    child.stderr.on("data", (chunk: Buffer) => {
-      started.errors = (started.errors + chunk.toString()).slice(-outputKept);
-    });
-    this.processes.set(id, started);
-    return started;
-  }
-
-  startAll(): void {
-    for (let id = 0; id < this.nodes.length; id++) this.start(id);
-  }
-
-  /** Sends `signal`, and waits until the process has ended. */
-  async stop(id: number, signal: NodeJS.Signals): Promise<void> {
+  /** Sends `signal`, and waits until the process has exited. */
+  async stop(id: number, signal: NodeJS.Signals = "SIGKILL"): Promise<void> {
     const node = this.processes.get(id);
     if (node === undefined) return;
+    this.processes.delete(id);
+    this.paused.delete(id);
+    this.counts.stops++;
     node.child.kill(signal);
     if (signal === "SIGKILL") node.child.kill("SIGCONT");
     await node.exited;
-    this.processes.delete(id);
+    this.#options.network?.detach(id);
   }
 
-  stopAll(signal: NodeJS.Signals): Promise<unknown> {
+  stopAll(signal?: NodeJS.Signals): Promise<unknown> {
     return Promise.all([...this.processes.keys()].map((id) => this.stop(id, signal)));
+  }
+
+  async restart(id: number, signal?: NodeJS.Signals): Promise<NodeProcess> {
+    await this.stop(id, signal);
+    return this.start(id);
+  }
+
+  /** Kills a node and deletes its data directory. */
+  async wipe(id: number): Promise<void> {
+    await this.stop(id);
+    await rm(this.nodeDir(id), { recursive: true });
+  }
+
+  pause(id: number): void {
+    this.counts.pauses++;
+    this.paused.add(id);
+    this.processes.get(id)?.child.kill("SIGSTOP");
+  }
+
+  resume(id: number): void {
+    this.paused.delete(id);
+    this.processes.get(id)?.child.kill("SIGCONT");
+  }
+
+  cppNode(id: number): CppNode {
+    return this.processes.get(id) as CppNode;
+  }
+
+  /** Waits until the current process of a node has logged `text`. */
+  async logs(id: number, text: string): Promise<void> {
+    await eventually(`node ${id} logs "${text}"`, async () =>
+      this.processes.get(id)!.output.includes(text),
+    );
+  }
+
+  /** Null if the node does not respond in time. */
+  async status(id: number): Promise<ServerStatus | null> {
+    const [node] = await this.client.status({ node: id, timeoutMs: 500 });
+    return node?.status ?? null;
+  }
+
+  /** Waits until one of the initial nodes is the leader of the highest term, and `accept`s it. */
+  leader(accept: (id: number) => boolean = () => true): Promise<number> {
+    return eventually("a leader", async () => {
+      const running = [...this.processes.values()].filter(
+        (node) => !this.paused.has(node.id) && !this.exits.includes(node),
+      );
+      const terms = await Promise.all(running.map((node) => this.#termAsLeader(node)));
+      const term = Math.max(0, ...terms);
+      const leader = running[terms.indexOf(term)];
+      if (leader === undefined || !accept(leader.id)) return false;
+      if (term !== (this.#leaderTerm ?? term)) this.counts.failovers++;
+      this.#leaderTerm = term;
+      return leader.id;
+    });
+  }
+
+  /** Waits for a leader, and returns the next of the initial nodes. */
+  async follower(): Promise<number> {
+    return ((await this.leader()) + 1) % this.nodes.length;
+  }
+
+  /** One line for each process in `exits`, except for C++ leaders whose put timed out. */
+  get unexpectedExits(): string[] {
+    return this.exits
+      .filter((node) => !(node instanceof CppNode && node.timedOut))
+      .map(({ id, output, errors }) => `node ${id} exited: ${output.slice(-2_000)}${errors}`);
   }
 
   /** In the three steps that the file explains. `afterStep` is called when all running nodes have taken a step. */
@@ -192,26 +315,57 @@ export class ProcessCluster {
     }
   }
 
-  /** Writes the node list and the cluster key. */
-  protected async writeFiles(options: readonly string[]): Promise<void> {
-    await ClusterKey.create(path.join(this.dataDir, "cluster.key"));
-    const nodes = this.nodes.map(
-      ({ host, port }, id) => `node${id}ip=${host}\nnode${id}port=${port}`,
-    );
-    await writeFile(this.nodesFile, [...nodes, ...options, ""].join("\n"));
+  /** Runs `cleanup` in `close`, after the nodes have exited and before their files are deleted. */
+  defer(cleanup: () => unknown): void {
+    this.#cleanups.push(cleanup);
   }
 
-  async destroy(): Promise<void> {
-    await this.stopAll("SIGKILL");
+  async close(): Promise<void> {
+    await Promise.all(this.#clerks.map((clerk) => clerk.close()));
+    await this.stopAll();
+    for (const cleanup of this.#cleanups.splice(0).toReversed()) await cleanup();
     await rm(this.dir, { recursive: true, force: true });
   }
-}
 
-/** The id of the node that leads the newest term, once there is one. */
-export function leaderOf(clerk: Clerk): Promise<number> {
-  return eventually("a leader", async () => {
-    const states = await clerk.status({ timeoutMs: 500 });
-    const leaders = states.filter(({ status }) => status?.Role === "leader");
-    return leaders.sort((a, b) => b.status!.Term - a.status!.Term)[0]?.id;
-  });
+  /** -1 unless the node considers itself the leader. */
+  async #termAsLeader(node: NodeProcess): Promise<number> {
+    if (node instanceof CppNode) return node.role === "leader" ? node.term : -1;
+    const status = node.id < this.nodes.length ? await this.status(node.id) : null;
+    return status?.Role === "leader" ? status.Term : -1;
+  }
+
+  #spawn(id: number, args: readonly string[], shell = ""): NodeProcess {
+    const bundle = this.script === mainScript ? process.env["NODE_BUNDLE"] : undefined;
+    // With any flag of V8, Node.js compiles its own modules at each start.
+    const program = bundle === undefined ? [...nodeFlags, this.script] : [bundle];
+    const node = [process.execPath, ...this.nodeFlags, ...program, ...args, "--log-level", "info"];
+    const shelled = shell === "" ? node : ["bash", "-c", `${shell}; exec "$@"`, "bash", ...node];
+    const [command, ...rest] = [...(this.#options.network?.wrapper ?? []), ...shelled];
+    // By default the admin page takes the port 1000 above the node's, which may be that of another node.
+    const env = { ...allocatorSettings, ...process.env, KV_ADMIN_PORT: "0" };
+    const child = spawn(command!, rest, { env, stdio: ["ignore", "pipe", "pipe"] });
+    const exited: NodeProcess["exited"] = new Promise((resolve) =>
+      child.once("close", (code, signal) => resolve({ code, signal })),
+    );
+    const started: NodeProcess = { id, child, exited, output: "", errors: "" };
+    const append = (field: "output" | "errors") => (chunk: Buffer) => {
+      started[field] = (started[field] + chunk.toString()).slice(-maxOutputChars);
+    };
+    child.stdout.on("data", append("output"));
+    child.stderr.on("data", append("output")).on("data", append("errors"));
+    this.#register(started);
+    this.#options.network?.attach(id, child.pid!);
+    return started;
+  }
+
+  #register(node: NodeProcess): NodeProcess {
+    this.counts.starts++;
+    this.processes.set(node.id, node);
+    void node.exited.then(() => {
+      if (this.processes.get(node.id) !== node) return;
+      this.exits.push(node);
+      return this.onExit(node);
+    });
+    return node;
+  }
 }

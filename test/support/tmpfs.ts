@@ -1,6 +1,7 @@
 import { execFile } from "node:child_process";
 import { mkdir } from "node:fs/promises";
 import { promisify } from "node:util";
+import type { ProcessCluster } from "./processCluster.js";
 import { reportMissing } from "./tools.js";
 
 /** A small real file system that a test can fill. Only root can mount one. */
@@ -37,4 +38,19 @@ export class Tmpfs {
   async unmount(): Promise<void> {
     await execute("umount", ["-l", this.path]);
   }
+}
+
+/** Puts each node's data directory on its own tmpfs. Returns the reason if that is not possible. */
+export async function mountSmallDisks(
+  cluster: ProcessCluster,
+  kibibytes: number,
+): Promise<Tmpfs[] | string> {
+  const disks: Tmpfs[] = [];
+  for (const id of cluster.nodes.keys()) {
+    const disk = await Tmpfs.mount(cluster.nodeDir(id), kibibytes);
+    if (typeof disk === "string") return disk;
+    cluster.defer(() => disk.unmount());
+    disks.push(disk);
+  }
+  return disks;
 }

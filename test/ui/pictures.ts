@@ -5,8 +5,9 @@
 import { mkdir } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Browser } from "playwright-core";
-import { DoomedCluster, type AccidentName } from "../support/accidents.js";
+import { startScenario, type AccidentName } from "../support/accidents.js";
 import { openPage, startBrowser } from "./browser.js";
+import type { ProcessCluster } from "../support/processCluster.js";
 
 interface Picture {
   readonly name: string;
@@ -36,7 +37,7 @@ function base64(text: string): string {
 }
 
 /** What there is to see in the views of keys and locks. */
-async function fill({ clerk }: DoomedCluster): Promise<void> {
+async function fill({ client: clerk }: ProcessCluster): Promise<void> {
   await clerk.put("config/currency", "EUR");
   for (const perMinute of [300, 450, 600])
     await clerk.put("config/limits", JSON.stringify({ orders: { perMinute }, itemsPerOrder: 50 }));
@@ -47,20 +48,21 @@ async function fill({ clerk }: DoomedCluster): Promise<void> {
   void watchConfig(clerk).catch(() => {});
 }
 
-async function watchConfig(clerk: DoomedCluster["clerk"]): Promise<void> {
+async function watchConfig(clerk: ProcessCluster["client"]): Promise<void> {
   for await (const event of clerk.watch({ prefix: "config/" })) void event;
 }
 
 async function take(browser: Browser, accident: AccidentName, wanted: readonly Picture[]) {
-  const cluster = await DoomedCluster.start(accident);
-  if (typeof cluster === "string") throw new Error(cluster);
+  const scenario = await startScenario(accident);
+  if (typeof scenario === "string") throw new Error(scenario);
+  const { cluster } = scenario;
   try {
     await fill(cluster);
     await sleep(beforeMs);
-    const leader = await cluster.strike();
+    const leader = await scenario.strike();
     await sleep(afterMs);
     for (const { name, view = "", colorScheme = "light" } of wanted) {
-      const address = `${cluster.pageOf(leader)}${view}`;
+      const address = `${cluster.adminUrl(leader)}${view}`;
       const { page } = await openPage(browser, address, { viewport, colorScheme });
       await page.locator("section").last().waitFor();
       await sleep(1000);
@@ -68,7 +70,7 @@ async function take(browser: Browser, accident: AccidentName, wanted: readonly P
       console.log(`${folder}/${name}.png`);
     }
   } finally {
-    await cluster.destroy();
+    await cluster.close();
   }
 }
 

@@ -1,66 +1,54 @@
 /** Real nodes whose machines vanish, or reach only some of the others. Run by `network.test.ts`. */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { Clerk, ClerkError } from "../../../clerk/index.js";
+import { type Clerk, ClerkError } from "../../../clerk/index.js";
 import { command as doctor } from "../../../cli/doctor.js";
 import { runInTerminal } from "../../support/terminal.js";
 import { eventually } from "../../support/eventually.js";
-import { assertLinearizable, HistoryRecorder } from "../../linearizability/index.js";
 import { Prng } from "../../support/prng.js";
-import { leaderOf } from "../../support/processCluster.js";
 import { Workload } from "../workload.js";
-import { NamespaceCluster } from "./namespaceCluster.js";
+import { NamespaceNetwork } from "./namespaceNetwork.js";
+import { ProcessCluster } from "../../support/processCluster.js";
 
 /** `npm run soak -- network` sets them. */
 const faults = Number(process.env["NETWORK_FAULTS"] ?? 5);
 const seed = Number(process.env["NETWORK_SEED"] ?? 1);
 const maxFaultMs = 2_500;
-const maxWaitMs = 60_000;
 const ids = [0, 1, 2];
 
-let cluster: NamespaceCluster;
+let cluster: ProcessCluster;
+let network: NamespaceNetwork;
 let clerk: Clerk;
-let recorder: HistoryRecorder;
 let workload: Workload;
 
 beforeAll(async () => {
   const smallLogs = ["snapshotLogBytes=50000", "trailingEntries=20", "segmentBytes=65536"];
-  cluster = await NamespaceCluster.create(ids.length, smallLogs);
-  await cluster.bootAll();
-  clerk = new Clerk(cluster.nodes, { timeoutMs: maxWaitMs });
+  network = new NamespaceNetwork();
+  cluster = await ProcessCluster.create(ids.length, ["insecure=true", ...smallLogs], { network });
+  cluster.startAll();
+  clerk = cluster.client;
   await clerk.put("x", "0");
 });
 
-afterAll(async () => {
-  await clerk.close();
-  await cluster.destroy();
-});
+afterAll(() => cluster.close());
 
 function startWorkload(): void {
-  recorder = new HistoryRecorder();
-  workload = new Workload(cluster, { clients: 5, keys: 4, recorder });
-}
-
-async function operations(what: string, count: number): Promise<void> {
-  const goal = workload.completed + count;
-  await eventually(what, async () => workload.completed >= goal, maxWaitMs);
+  workload = new Workload(cluster, { clients: 5, keys: 4 });
 }
 
 async function expectAllInOrder(): Promise<void> {
-  await workload.stop();
-  assertLinearizable(recorder.operations(), { drawTo: `${cluster.dir}-history.html` });
-  const ended = [...cluster.processes.values()].filter(({ child }) => child.exitCode !== null);
-  expect(ended.map(({ id, output }) => `node ${id}: ${output}`)).toEqual([]);
+  await workload.finish();
+  expect(cluster.unexpectedExits).toEqual([]);
 }
 
 it("the test network loses what it is told to", async () => {
-  cluster.cut(0, 1);
-  cluster.isolate(2);
-  const reached = Promise.all([cluster.reaches(0, 1), cluster.reaches(2, 0)]);
+  network.cut(0, 1);
+  network.isolate(2);
+  const reached = Promise.all([network.reaches(0, 1), network.reaches(2, 0)]);
   await expect(clerk.get("x", { timeoutMs: 1_000 })).rejects.toThrow(ClerkError);
   expect(await reached).toEqual([false, false]);
-  cluster.heal();
-  expect(await cluster.reaches(0, 1)).toBe(true);
-  expect(await cluster.reaches(2, 0)).toBe(true);
+  network.heal();
+  expect(await network.reaches(0, 1)).toBe(true);
+  expect(await network.reaches(2, 0)).toBe(true);
   expect(await clerk.getString("x")).toBe("0");
 });
 
@@ -68,12 +56,12 @@ describe("a machine that vanishes without a FIN or a reset", () => {
   it("had the leader: another node leads, and the old leader follows when it is back", async () => {
     startWorkload();
     for (let round = 0; round < 2; round++) {
-      await operations("operations", 100);
-      const gone = await leaderOf(clerk);
-      cluster.isolate(gone);
-      await operations("operations without the leader", 50);
-      expect(await leaderOf(clerk)).not.toBe(gone);
-      cluster.heal();
+      await workload.more(100, "operations");
+      const gone = await cluster.leader();
+      network.isolate(gone);
+      await workload.more(50, "operations without the leader");
+      expect(await cluster.leader()).not.toBe(gone);
+      network.heal();
       await eventually("the old leader to follow", async () => {
         const states = await clerk.status({ timeoutMs: 500 });
         return states[gone]?.status?.Role === "follower";
@@ -84,14 +72,13 @@ describe("a machine that vanishes without a FIN or a reset", () => {
 
   it("had a node that was killed meanwhile: it comes back with all that it acknowledged", async () => {
     startWorkload();
-    await operations("operations", 100);
-    const gone = await leaderOf(clerk);
-    cluster.isolate(gone);
-    await operations("operations without it", 50);
-    await cluster.stop(gone, "SIGKILL");
-    await cluster.boot(gone);
-    await operations("more operations without it", 50);
-    cluster.heal();
+    await workload.more(100, "operations");
+    const gone = await cluster.leader();
+    network.isolate(gone);
+    await workload.more(50, "operations without it");
+    await cluster.restart(gone);
+    await workload.more(50, "more operations without it");
+    network.heal();
     await eventually("the node to catch up", async () => {
       const states = await clerk.status({ timeoutMs: 500 });
       const commit = Math.max(...states.map(({ status }) => status?.CommitIndex ?? 0));
@@ -108,11 +95,11 @@ it("doctor reports no fault tolerance while one follower's packets to the other 
       return ran.code === code && ran.out.includes(text);
     });
   await expectVerdict(0, "Healthy. One more node may fail.");
-  const leader = await leaderOf(clerk);
+  const leader = await cluster.leader();
   const [a, b] = ids.filter((id) => id !== leader) as [number, number];
-  cluster.cut(a, b);
+  network.cut(a, b);
   await expectVerdict(1, `nodes ${a} and ${b} can't reach each other. If one more node fails`);
-  cluster.heal();
+  network.heal();
   await expectVerdict(0, "Healthy. One more node may fail.");
 });
 
@@ -121,28 +108,28 @@ async function strike(prng: Prng): Promise<string> {
   const [a, b, c] = shuffled(prng);
   switch (prng.int(0, 5)) {
     case 0: {
-      const gone = await leaderOf(clerk);
-      cluster.isolate(gone);
+      const gone = await cluster.leader();
+      network.isolate(gone);
       return `leader ${gone} gone`;
     }
     case 1:
-      cluster.isolate(a);
+      network.isolate(a);
       return `node ${a} gone`;
     case 2:
-      cluster.cut(a, b);
+      network.cut(a, b);
       return `${a} does not reach ${b}`;
     case 3:
-      cluster.cut(a, b);
-      cluster.cut(b, a);
+      network.cut(a, b);
+      network.cut(b, a);
       return `${a} and ${b} only by way of ${c}`;
     case 4:
-      cluster.cut(a, b);
-      cluster.cut(b, c);
-      cluster.cut(c, a);
+      network.cut(a, b);
+      network.cut(b, c);
+      network.cut(c, a);
       return `${a}, ${c}, ${b} in a ring, one way`;
     default:
-      cluster.isolate(a);
-      cluster.isolate(b);
+      network.isolate(a);
+      network.isolate(b);
       return `only ${c} is there`;
   }
 }
@@ -164,12 +151,11 @@ it(
       await new Promise((resolve) => setTimeout(resolve, prng.between(0, maxFaultMs)));
       if (prng.chance(0.3)) {
         const victim = prng.int(0, 2);
-        await cluster.stop(victim, "SIGKILL");
-        await cluster.boot(victim);
+        await cluster.restart(victim);
         told.push(`node ${victim} killed`);
       }
-      cluster.heal();
-      await operations(`operations after: ${told.join(", ")}`, prng.int(1, 100));
+      network.heal();
+      await workload.more(prng.int(1, 100), `operations after: ${told.join(", ")}`);
     }
     await expectAllInOrder();
     console.log(`${told.length} faults, ${workload.completed} operations in order`);

@@ -1,0 +1,20 @@
+/** Clusters and other resources that are released when the current test finishes. */
+import { onTestFinished } from "vitest";
+import { ProcessCluster } from "./processCluster.js";
+
+/** Call this in a test or in `beforeEach`. Resources are closed in reverse order. */
+export function closeAfterTest<T extends { close(): unknown }>(resource: T): T {
+  onTestFinished(async () => void (await resource.close()));
+  return resource;
+}
+
+/** `ProcessCluster.create` for one test. */
+export const createProcesses: typeof ProcessCluster.create = async (...args) =>
+  closeAfterTest(await ProcessCluster.create(...args));
+
+/** `createProcesses`, and starts all nodes. */
+export const startProcesses: typeof ProcessCluster.create = async (...args) => {
+  const cluster = await createProcesses(...args);
+  cluster.startAll();
+  return cluster;
+};
