@@ -1,5 +1,3 @@
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { Authority } from "../../cli/cert/authority.js";
@@ -8,13 +6,15 @@ import { Clerk, type ClerkSettings } from "../../clerk/index.js";
 import { tlsFolder } from "../../rpc/tls/tlsFolder.js";
 import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
 import { failureOf } from "./harness.js";
-import { ServiceCluster } from "../support/kvServices.js";
 import { OneUser } from "./oneUser.js";
+import { closeAfterTest } from "../support/fixtures.js";
+import { shareTempDir } from "../support/tempDir.js";
+import { serveModel, type ModelServer } from "../support/kvServices.js";
 
 describe("a Clerk of a node with TLS and users", () => {
-  const folder = mkdtempSync(join(tmpdir(), "mprpc-login-"));
+  const folder = shareTempDir();
   const access = new OneUser();
-  let cluster: ServiceCluster;
+  let server: ModelServer;
 
   beforeAll(async () => {
     const authority = await Authority.create();
@@ -24,39 +24,26 @@ describe("a Clerk of a node with TLS and users", () => {
     const strange = await Authority.create();
     await writeIdentity(join(folder, "strange"), strange.ca, await strange.issueClient("alice"));
     const tls = { credentials: tlsFolder(join(folder, "node")) };
-    cluster = await ServiceCluster.start(1, new ExactlyOnceModel(), { tls }, [access]);
+    server = await serveModel(new ExactlyOnceModel(), { tls, services: [access] });
   });
-  afterAll(async () => {
-    await cluster.stop();
-    rmSync(folder, { recursive: true, force: true });
-  });
+  afterAll(() => server.close());
 
-  const withClerk = async <T>(
-    settings: ClerkSettings,
-    use: (clerk: Clerk) => Promise<T>,
-  ): Promise<T> => {
-    const clerk = new Clerk(cluster.nodes, { timeoutMs: 2_000, ...settings });
-    try {
-      return await use(clerk);
-    } finally {
-      await clerk.close();
-    }
-  };
+  const connect = (settings: ClerkSettings): Clerk =>
+    closeAfterTest(new Clerk([server.address], { timeoutMs: 2_000, ...settings }));
   const alice = { user: "alice", password: "secret" };
 
   it("logs in once for all calls of a connection", async () => {
     const tls = join(folder, "alice");
     access.logins.length = 0;
-    await withClerk({ tls, login: alice }, async (clerk) => {
-      await clerk.put("x", "1");
-      expect(await clerk.getString("x")).toBe("1");
-    });
+    const clerk = connect({ tls, login: alice });
+    await clerk.put("x", "1");
+    expect(await clerk.getString("x")).toBe("1");
     expect(access.logins).toEqual(["alice"]);
   });
 
   it("says at once that the password is wrong", async () => {
     const settings = { tls: join(folder, "alice"), login: { ...alice, password: "guess" } };
-    const failure = await withClerk(settings, (clerk) => failureOf(clerk.put("x", "1")));
+    const failure = await failureOf(connect(settings).put("x", "1"));
     expect(failure).toMatchObject({ code: "UNAUTHENTICATED", mayHaveHappened: false });
     expect(failure.message).toContain("wrong user or password");
     expect(failure.message).not.toContain("guess");
@@ -65,13 +52,13 @@ describe("a Clerk of a node with TLS and users", () => {
   it("sends no password to a node that another authority has made", async () => {
     access.logins.length = 0;
     const settings = { tls: join(folder, "strange"), login: alice };
-    const failure = await withClerk(settings, (clerk) => failureOf(clerk.put("x", "1")));
+    const failure = await failureOf(connect(settings).put("x", "1"));
     expect(failure).toMatchObject({ code: "UNREACHABLE" });
     expect(access.logins).toEqual([]);
   });
 
   it("says at once that there are no certificates", () => {
-    expect(() => new Clerk(cluster.nodes, { tls: join(folder, "bob") })).toThrow(/ca\.crt/);
+    expect(() => new Clerk([server.address], { tls: join(folder, "bob") })).toThrow(/ca\.crt/);
   });
 });
 

@@ -1,24 +1,24 @@
-import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import { beforeEach, describe, expect, it } from "vitest";
 import { Clerk } from "../../clerk/clerk.js";
 import { formatStatus, jsonLines } from "../../cli/status.js";
 import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
 import { failureOf } from "./harness.js";
-import { V1Server, ServiceCluster } from "../support/kvServices.js";
+import { serveModel, V1Server, type ModelServer } from "../support/kvServices.js";
+import { closeAfterTest } from "../support/fixtures.js";
 
 describe("over TCP", () => {
   let model: ExactlyOnceModel;
-  let cluster: ServiceCluster;
+  let leadership: { leader: number; hints: boolean };
+  let servers: ModelServer[];
   let clerk: Clerk;
+  const serve = async (id: number, port = 0) =>
+    closeAfterTest(await serveModel(model, { id, port, leadership }));
 
   beforeEach(async () => {
     model = new ExactlyOnceModel();
-    cluster = await ServiceCluster.start(3, model);
-    clerk = new Clerk(cluster.nodes);
-  });
-
-  afterEach(async () => {
-    await clerk.close();
-    await cluster.stop();
+    leadership = { leader: 0, hints: true };
+    servers = await Promise.all([0, 1, 2].map((id) => serve(id)));
+    clerk = closeAfterTest(new Clerk(servers.map(({ address }) => address)));
   });
 
   it("puts, appends and gets", async () => {
@@ -31,10 +31,10 @@ describe("over TCP", () => {
   });
 
   it("finds the leader with and without hints", async () => {
-    cluster.leadership.leader = 2;
+    leadership.leader = 2;
     await clerk.put("x", "1");
-    cluster.leadership.leader = 1;
-    cluster.leadership.hints = false;
+    leadership.leader = 1;
+    leadership.hints = false;
     await clerk.append("x", "2");
     expect(await clerk.getString("x")).toBe("12");
   });
@@ -54,8 +54,8 @@ describe("over TCP", () => {
     model.apply = (write) => {
       const result = apply(write);
       if (++executions !== 100) return result;
-      cluster.leadership.leader = 1;
-      void cluster.stopNode(0);
+      leadership.leader = 1;
+      void servers[0]!.close();
       throw new Error("injected: the node stops after it has executed this write");
     };
     await Promise.all(Array.from({ length: 1_000 }, (_, n) => clerk.append("x", `<${n}>`)));
@@ -67,9 +67,9 @@ describe("over TCP", () => {
 
   it("reconnects to a node that was restarted", async () => {
     await clerk.put("x", "1");
-    await cluster.stopNode(0);
+    await servers[0]!.close();
     const put = clerk.put("x", "2");
-    await cluster.restartNode(0);
+    await serve(0, servers[0]!.address.port);
     await put;
     expect(model.data.get("x")).toBe("2");
   });
@@ -84,7 +84,7 @@ describe("over TCP", () => {
 
   it("reports the status of each node", async () => {
     await clerk.put("x", "1");
-    await cluster.stopNode(2);
+    await servers[2]!.close();
     const [first, second, third] = await clerk.status();
     expect(first).toMatchObject({ id: 0, problem: null });
     expect(first!.status).toMatchObject({ Role: "leader", Term: 7, Keys: 1, CommitIndex: 0 });
@@ -106,7 +106,7 @@ describe("over TCP", () => {
   });
 
   it("says that a write did not happen when no node can be reached", async () => {
-    await cluster.stop();
+    await Promise.all(servers.map((server) => server.close()));
     const failure = await failureOf(clerk.put("x", "1", { timeoutMs: 200 }));
     expect(failure).toMatchObject({ code: "UNREACHABLE", mayHaveHappened: false });
   });
@@ -115,42 +115,32 @@ describe("over TCP", () => {
 describe("over TCP, with a limit on one side only", () => {
   it("fails at once when a frame is too large for the node or for this process", async () => {
     const model = new ExactlyOnceModel();
-    const cluster = await ServiceCluster.start(1, model, { maxRequestBytes: 1_000 });
-    const clerk = new Clerk(cluster.nodes, { rpc: { maxReplyBytes: 500 } });
-    try {
-      await clerk.put("x", "1");
-      const put = await failureOf(clerk.put("x", "v".repeat(2_000)));
-      expect(put).toMatchObject({ code: "TOO_LARGE", mayHaveHappened: false });
-      await clerk.put("x", "v".repeat(800));
-      expect((await failureOf(clerk.get("x"))).code).toBe("TOO_LARGE");
-      await clerk.put("x", "2");
-      expect(await clerk.getString("x")).toBe("2");
-    } finally {
-      await clerk.close();
-      await cluster.stop();
-    }
+    const server = closeAfterTest(await serveModel(model, { maxRequestBytes: 1_000 }));
+    const clerk = closeAfterTest(new Clerk([server.address], { rpc: { maxReplyBytes: 500 } }));
+    await clerk.put("x", "1");
+    const put = await failureOf(clerk.put("x", "v".repeat(2_000)));
+    expect(put).toMatchObject({ code: "TOO_LARGE", mayHaveHappened: false });
+    await clerk.put("x", "v".repeat(800));
+    expect((await failureOf(clerk.get("x"))).code).toBe("TOO_LARGE");
+    await clerk.put("x", "2");
+    expect(await clerk.getString("x")).toBe("2");
   });
 });
 
 describe("over TCP, with a revision-1 server", () => {
   it("sends one request at a time, and only PutAppend and Get", async () => {
     const model = new ExactlyOnceModel();
-    const server = await V1Server.start(model);
-    const clerk = new Clerk([{ host: "127.0.0.1", port: server.port }]);
-    try {
-      const writes = ["1", "2", "3"].map((digit) => clerk.append("x", digit));
-      await Promise.all(writes);
-      expect(await clerk.getString("x")).toBe("123");
-      expect(await clerk.get("y")).toBeUndefined();
-      expect(new Set(server.methods)).toEqual(new Set(["Get", "PutAppend"]));
-      expect(server.writes.map(({ RequestId }) => RequestId)).toEqual([1, 2, 3]);
-      const failure = await failureOf(clerk.put("x", new Uint8Array(60_001)));
-      expect(failure).toMatchObject({ code: "TOO_LARGE", mayHaveHappened: false });
-      const [status] = await clerk.status();
-      expect(status!.problem).toContain("protocol v1");
-    } finally {
-      await clerk.close();
-      server.stop();
-    }
+    const server = closeAfterTest(await V1Server.start(model));
+    const clerk = closeAfterTest(new Clerk([{ host: "127.0.0.1", port: server.port }]));
+    const writes = ["1", "2", "3"].map((digit) => clerk.append("x", digit));
+    await Promise.all(writes);
+    expect(await clerk.getString("x")).toBe("123");
+    expect(await clerk.get("y")).toBeUndefined();
+    expect(new Set(server.methods)).toEqual(new Set(["Get", "PutAppend"]));
+    expect(server.writes.map(({ RequestId }) => RequestId)).toEqual([1, 2, 3]);
+    const failure = await failureOf(clerk.put("x", new Uint8Array(60_001)));
+    expect(failure).toMatchObject({ code: "TOO_LARGE", mayHaveHappened: false });
+    const [status] = await clerk.status();
+    expect(status!.problem).toContain("protocol v1");
   });
 });

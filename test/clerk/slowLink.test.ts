@@ -1,9 +1,10 @@
-import { afterEach, describe, expect, it } from "vitest";
+import { describe, expect, it } from "vitest";
 import { Clerk } from "../../clerk/index.js";
 import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
 import { openedHarness } from "./harness.js";
-import { ServiceCluster } from "../support/kvServices.js";
 import { SlowLink } from "./slowLink.js";
+import { closeAfterTest } from "../support/fixtures.js";
+import { serveModel } from "../support/kvServices.js";
 
 const MiB = 1024 * 1024;
 const value = Buffer.alloc(MiB, "v");
@@ -43,32 +44,20 @@ describe("an attempt", () => {
 });
 
 describe("over a slow link", () => {
-  const closers: (() => unknown)[] = [];
-  afterEach(async () => {
-    for (const close of closers.splice(0).toReversed()) await close();
-  });
-
   it("large values arrive in both directions, even with a short attemptTimeoutMs", async () => {
-    const model = new ExactlyOnceModel();
-    const cluster = await ServiceCluster.start(1, model);
-    closers.push(() => cluster.stop());
-    const link = new SlowLink(cluster.nodes[0]!, 2 * MiB);
-    closers.push(() => link.close());
-    const clerk = new Clerk([await link.open()], { attemptTimeoutMs: 300 });
-    closers.push(() => clerk.close());
+    const server = closeAfterTest(await serveModel(new ExactlyOnceModel()));
+    const link = closeAfterTest(new SlowLink(server.address, 2 * MiB));
+    const clerk = closeAfterTest(new Clerk([await link.open()], { attemptTimeoutMs: 300 }));
     const large = Buffer.alloc(3 * MiB, "v");
     await clerk.put("x", large);
     expect((await clerk.get("x"))?.equals(large)).toBe(true);
   });
 
   it("sending a large value does not count as silence, although the kernel accepts it at once", async () => {
-    const cluster = await ServiceCluster.start(1, new ExactlyOnceModel());
-    closers.push(() => cluster.stop());
-    const link = new SlowLink(cluster.nodes[0]!, MiB);
-    closers.push(() => link.close());
+    const server = closeAfterTest(await serveModel(new ExactlyOnceModel()));
+    const link = closeAfterTest(new SlowLink(server.address, MiB));
     const rpc = { keepaliveMs: 200, keepaliveTimeoutMs: 100 };
-    const clerk = new Clerk([await link.open()], { rpc, timeoutMs: 20_000 });
-    closers.push(() => clerk.close());
+    const clerk = closeAfterTest(new Clerk([await link.open()], { rpc, timeoutMs: 20_000 }));
     await clerk.put("small", "1");
     await clerk.put("x", Buffer.alloc(2 * MiB, "v"));
     // After a lost connection everything would have been sent again.

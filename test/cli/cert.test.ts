@@ -1,15 +1,15 @@
 import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { readFileSync, statSync, writeFileSync } from "node:fs";
 import type { AddressInfo } from "node:net";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { connect, createServer } from "node:tls";
-import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import { beforeEach, describe, expect, it } from "vitest";
 import { command } from "../../cli/cert.js";
 import { MprpcConfig } from "../../config/mprpcConfig.js";
 import { anyNodeName, nodeNameOf } from "../../rpc/tls/tlsFolder.js";
 import { runInTerminal } from "../support/terminal.js";
+import { tempDir } from "../support/tempDir.js";
 
 async function cert(...args: string[]): Promise<void> {
   const { code, err } = await runInTerminal(command, args);
@@ -29,12 +29,11 @@ describe("mprpc cert", () => {
   const idOf = (node: number): string => MprpcConfig.loadFile(nodeList).nodes[node]!.nodeId!;
 
   beforeEach(() => {
-    folder = mkdtempSync(join(tmpdir(), "mprpc-cert-"));
+    folder = tempDir();
     nodeList = join(folder, "nodes.conf");
     const nodes = "node0ip=127.0.0.1\nnode0port=1\nnode1ip=127.0.0.1\nnode1port=2";
     writeFileSync(nodeList, nodes);
   });
-  afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
   const filesOf = (owner: string) => ({
     ca: read(owner, "ca.crt"),

@@ -1,6 +1,6 @@
 /** `mprpc doctor` against real nodes, so that the diagnosis is tested with the errors that really occur. */
 import path from "node:path";
-import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from "vitest";
+import { afterAll, beforeAll, describe, expect, it, vi } from "vitest";
 import { Authority } from "../../cli/cert/authority.js";
 import { writeIdentity } from "../../cli/cert/identityFolder.js";
 import { command as doctor } from "../../cli/doctor.js";
@@ -10,10 +10,11 @@ import { kvServerRpcMethods } from "../../proto/index.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { patienceMs } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";
-import { KvCluster } from "../support/kvCluster.js";
 import type { Address } from "../support/processCluster.js";
-import { SecuredCluster } from "../support/securedCluster.js";
 import { runInTerminal } from "../support/terminal.js";
+import { startNodes } from "../support/fixtures.js";
+import type { InProcessCluster } from "../support/inProcessCluster.js";
+import { startSecured } from "../support/access.js";
 
 /** Runs the doctor until its verdict contains all `texts`, and returns that verdict. */
 function expectDiagnosis(
@@ -32,9 +33,7 @@ function expectDiagnosis(
 }
 
 describe("a cluster without TLS", () => {
-  let cluster: KvCluster;
-
-  afterEach(() => cluster.stop());
+  let cluster: InProcessCluster;
 
   it.each([
     { size: 3, mayFail: 0, isOneWay: false },
@@ -42,8 +41,8 @@ describe("a cluster without TLS", () => {
     { size: 5, mayFail: 1, isOneWay: true },
   ])("with a broken link between followers gets one verdict everywhere: %o", async (given) => {
     const { size, mayFail, isOneWay } = given;
-    cluster = await KvCluster.start(size, ["adminPort=0"]);
-    await expectDiagnosis(cluster.addresses, ["Healthy.", `"mayFail":${mayFail + 1}`]);
+    cluster = await startNodes(size);
+    await expectDiagnosis(cluster.nodes, ["Healthy.", `"mayFail":${mayFail + 1}`]);
     const leader = await cluster.leader();
     const [a, b] = [...cluster.nodes.keys()].filter((id) => id !== leader) as [number, number];
     cluster.cutLink(a, b);
@@ -54,41 +53,41 @@ describe("a cluster without TLS", () => {
       `"mayFail":${mayFail}`,
     ];
     await vi.waitFor(async () => {
-      const { sentence } = await expectDiagnosis(cluster.addresses, texts);
-      for (const node of cluster.nodes) {
-        const { nodes, atMs } = await observe(node);
+      const { sentence } = await expectDiagnosis(cluster.nodes, texts);
+      for (const id of cluster.nodes.keys()) {
+        const { nodes, atMs } = await observe(cluster.node(id));
         expect(diagnose(nodes, atMs)).toMatchObject({ sentence, mayFail });
       }
     }, patienceMs);
   });
 
   it("that is new names the node that it is waiting for", async () => {
-    cluster = await KvCluster.start(3, ["adminPort=0"]);
+    cluster = await startNodes(3);
     await cluster.stopAll();
     const folder = path.join(cluster.dataDir, "new");
     await ClusterKey.create(path.join(folder, "cluster.key"));
     for (const id of [0, 1]) await cluster.startIn(folder, id);
-    await expectDiagnosis(cluster.addresses, [
+    await expectDiagnosis(cluster.nodes, [
       "The cluster is new, and is waiting for node 2.",
       "Start node 2",
     ]);
   });
 
   it("names a wrong cluster key", async () => {
-    cluster = await KvCluster.start(3, ["adminPort=0"]);
-    await cluster.nodes[2]!.stop();
+    cluster = await startNodes(3);
+    await cluster.stop(2);
     const folder = path.join(cluster.dataDir, "other");
     await ClusterKey.create(path.join(folder, "cluster.key"));
     await cluster.startIn(folder, 2);
     const texts = ["Node 2 is cut off", "Give all nodes the same cluster key", '"mayFail":0'];
-    await expectDiagnosis(cluster.addresses, texts);
+    await expectDiagnosis(cluster.nodes, texts);
   });
 
   it("names needless certificates and a wrong port, and forwards nothing for clients", async () => {
-    cluster = await KvCluster.start(1);
+    cluster = await startNodes(1);
     const certs = path.join(cluster.dataDir, "certs");
     await writeIdentity(certs, (await Authority.create()).ca);
-    await expectDiagnosis(cluster.addresses, ["Can't connect", "omit --certs"], ["--certs", certs]);
+    await expectDiagnosis(cluster.nodes, ["Can't connect", "omit --certs"], ["--certs", certs]);
     const host = "127.0.0.1";
     await expectDiagnosis(
       [{ host, port: (await freePorts(1))[0]! }],
@@ -101,15 +100,15 @@ describe("a cluster without TLS", () => {
 });
 
 describe("a healthy cluster with TLS is not reported as down", () => {
-  let cluster: SecuredCluster;
+  let cluster: InProcessCluster;
 
   beforeAll(async () => {
-    cluster = await SecuredCluster.start(3, "adminPort=0\n");
+    cluster = await startSecured(3);
   });
-  afterAll(() => cluster.stop());
+  afterAll(() => cluster.close());
 
   async function expectRejection(advice: string, flags: string[], env = {}): Promise<void> {
-    const { findings } = await expectDiagnosis(cluster.nodeList.nodes, [advice], flags, env);
+    const { findings } = await expectDiagnosis(cluster.nodes, [advice], flags, env);
     expect(findings).toMatchObject([{ id: "cannot-connect", severity: "warning" }]);
   }
 
@@ -127,16 +126,16 @@ describe("a healthy cluster with TLS is not reported as down", () => {
 
   it("without permissions", async () => {
     const texts = ["Log in as a user", "Fault tolerance can't be verified"];
-    await expectDiagnosis(cluster.nodeList.nodes, texts, ["--certs", cluster.certs("stranger")]);
+    await expectDiagnosis(cluster.nodes, texts, ["--certs", cluster.certs("stranger")]);
   });
 
   it("when a node rejects the certificate of a peer, which names the server's clock", async () => {
-    const { nodeId, host } = cluster.nodeList.nodes[2]!;
-    const expired = await cluster.authority.issueNode(nodeId!, { host, days: -0.5 });
-    await writeIdentity(cluster.certs("node2"), cluster.authority.ca, expired);
+    const { nodeId, host } = cluster.config.nodes[2]!;
+    const expired = await cluster.authority!.issueNode(nodeId!, { host, days: -0.5 });
+    await writeIdentity(cluster.certs("node2"), cluster.authority!.ca, expired);
     await vi.waitFor(async () => {
-      cluster.nodes[2]!.reconnect();
-      expect(await cluster.nodes[2]!.raft.probe(0)).toContain(
+      cluster.node(2).reconnect();
+      expect(await cluster.node(2).raft.probe(0)).toContain(
         "CERT_HAS_EXPIRED (the clock of node 0 shows",
       );
     }, patienceMs);

@@ -24,8 +24,8 @@ const asLeader: Answer = (request, model) => {
   return request.reply("OK", 0, value);
 };
 
-/** The commands on nodes whose answers a test chooses. */
-class FakeCluster {
+/** Runs commands in virtual time against one `FakeNode`, whose responses the test chooses. */
+class ScriptedCli {
   readonly model = new ExactlyOnceModel();
   answer: Answer = asLeader;
   stdoutIsTty = false;
@@ -64,7 +64,7 @@ class FakeCluster {
 
 describe("put, append, get", () => {
   it("store and print values", async () => {
-    const cluster = new FakeCluster();
+    const cluster = new ScriptedCli();
     expect(await cluster.kv(["put", "x", "1"])).toMatchObject({ code: 0, err: "" });
     expect(await cluster.kv(["append", "x", "-2"])).toMatchObject({ code: 0 });
     expect(await cluster.kv(["append", "x", "--", "-y"])).toMatchObject({ code: 0 });
@@ -72,14 +72,14 @@ describe("put, append, get", () => {
   });
 
   it("print a newline after the value on a terminal only", async () => {
-    const cluster = new FakeCluster();
+    const cluster = new ScriptedCli();
     cluster.stdoutIsTty = true;
     await cluster.kv(["put", "x", "12"]);
     expect((await cluster.kv(["get", "x"])).out).toBe("12\n");
   });
 
   it("copy any bytes with --escaped and --hex", async () => {
-    const cluster = new FakeCluster();
+    const cluster = new ScriptedCli();
     await cluster.kv(["put", "x", "--escaped", "a\\x20\\x5c\\x0a"]);
     const printed = (await cluster.kv(["get", "x", "--escaped"])).out;
     expect(printed).toBe("a\\x20\\x5c\\x0a\n");
@@ -89,12 +89,12 @@ describe("put, append, get", () => {
   });
 
   it("say so when there is no such key", async () => {
-    const ran = await new FakeCluster().kv(["get", "x"]);
+    const ran = await new ScriptedCli().kv(["get", "x"]);
     expect(ran).toEqual({ code: 1, out: "", err: "mprpc: key not found\n" });
   });
 
   it("read a value from standard input", async () => {
-    const cluster = new FakeCluster();
+    const cluster = new ScriptedCli();
     await cluster.kv(["put", "x", "-"], "from\nstdin\n");
     expect(cluster.model.data.get("x")).toBe("from\nstdin\n");
     await cluster.kv(["put", "--hex", "78", "-"], "6869\n");
@@ -121,13 +121,13 @@ describe("put, append, get", () => {
     // Node.js reads each byte that is not UTF-8 as this character.
     [["put", "k", "a\ufffd"], /invalid UTF-8.*--escaped/],
   ])("refuse %j", async (args, message) => {
-    const ran = await new FakeCluster().kv(args);
+    const ran = await new ScriptedCli().kv(args);
     expect(ran).toMatchObject({ code: 2, out: "" });
     expect(ran.err).toMatch(message);
   });
 
   it("find the nodes by -f or KV_NODES", async () => {
-    const cluster = new FakeCluster();
+    const cluster = new ScriptedCli();
     expect((await cluster.kv(["-f", "none.conf", "get", "x"])).err).toContain("none.conf: no such");
     cluster.env = {};
     expect((await cluster.kv(["get", "x"])).err).toContain("-f FILE or KV_NODES");
@@ -136,7 +136,7 @@ describe("put, append, get", () => {
 
 describe("a failure", () => {
   it("is one line, and exit code 1 when the write did not happen", async () => {
-    const cluster = new FakeCluster();
+    const cluster = new ScriptedCli();
     cluster.answer = (request) => request.fail(RpcStatus.UNAVAILABLE, "connection\nrefused", false);
     const ran = await cluster.kv(["put", "x", "1", "--timeout", "100"]);
     expect(ran).toMatchObject({ code: 1, out: "" });
@@ -146,13 +146,13 @@ describe("a failure", () => {
   });
 
   it("shows control characters from a node escaped", async () => {
-    const cluster = new FakeCluster();
+    const cluster = new ScriptedCli();
     cluster.answer = (request) => request.fail(RpcStatus.INVALID_ARGUMENT, "\x1b[2Jgone\x9b");
     expect((await cluster.kv(["get", "x"])).err).toContain("\\x1b[2Jgone\\x9b");
   });
 
   it("is exit code 3 when the write may have happened", async () => {
-    const cluster = new FakeCluster();
+    const cluster = new ScriptedCli();
     cluster.answer = (request, model) => {
       if (request.method !== "Write") asLeader(request, model);
     };
@@ -163,7 +163,7 @@ describe("a failure", () => {
 });
 
 it("status names the nodes that did not answer, and fails then", async () => {
-  const cluster = new FakeCluster();
+  const cluster = new ScriptedCli();
   cluster.answer = (request) => request.fail(RpcStatus.UNAVAILABLE, "connection refused", false);
   const ran = await cluster.run(statusCommand, []);
   expect(ran.code).toBe(1);
@@ -174,7 +174,7 @@ it("status names the nodes that did not answer, and fails then", async () => {
 });
 
 it("doctor says what is wrong, why, and what to do", async () => {
-  const cluster = new FakeCluster();
+  const cluster = new ScriptedCli();
   cluster.answer = (request) => request.fail(RpcStatus.UNAVAILABLE, "connection refused", false);
   const ran = await cluster.run(doctorCommand, []);
   expect(ran).toMatchObject({ code: 1, err: "" });
@@ -191,7 +191,7 @@ critical: Can't connect to any node, so the state of the cluster is unknown
 
 describe("bench", () => {
   it("puts and gets, and prints rates and percentiles", async () => {
-    const cluster = new FakeCluster();
+    const cluster = new ScriptedCli();
     const args = ["-n", "50", "-c", "4", "--key-count", "7", "--value-bytes", "3"];
     const ran = await cluster.run(benchCommand, args);
     expect(ran).toMatchObject({ code: 0, err: "" });
@@ -204,7 +204,7 @@ describe("bench", () => {
   });
 
   it("counts failures, quotes the first and fails", async () => {
-    const cluster = new FakeCluster();
+    const cluster = new ScriptedCli();
     cluster.answer = (request, model) => {
       if (request.key === "bench-1") request.fail(RpcStatus.INVALID_ARGUMENT, "not that key");
       else asLeader(request, model);
@@ -219,7 +219,7 @@ describe("bench", () => {
     ["-n 0", /--count/],
     ["-c 99999999999", /--concurrency/],
   ])("refuses %s", async (line, message) => {
-    const ran = await new FakeCluster().run(benchCommand, line.split(" "));
+    const ran = await new ScriptedCli().run(benchCommand, line.split(" "));
     expect(ran).toMatchObject({ code: 2, out: "" });
     expect(ran.err).toMatch(message);
   });

@@ -1,36 +1,30 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
-import { mkdtemp, rm, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { writeFile } from "node:fs/promises";
 import path from "node:path";
 import { Readable } from "node:stream";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { command } from "../../cli/kv.js";
 import type { Clerk } from "../../clerk/index.js";
-import { formatConfigFile } from "../../config/mprpcConfig.js";
-import { startTestCluster, type TestCluster } from "../../testing/index.js";
 import { eventually } from "../support/eventually.js";
 import { mprpcScript } from "../support/processCluster.js";
 import { runInTerminal, type Ran } from "../support/terminal.js";
+import { shareTempDir } from "../support/tempDir.js";
+import { InProcessCluster } from "../support/inProcessCluster.js";
 
 /** `mprpc kv` with a real node. */
 
-let cluster: TestCluster;
+let cluster: InProcessCluster;
 let clerk: Clerk;
-let folder: string;
+const folder = shareTempDir();
 let env: Record<string, string>;
 
 beforeAll(async () => {
-  cluster = await startTestCluster({ nodes: 1 });
+  cluster = await InProcessCluster.start(1);
   clerk = cluster.clerk();
-  folder = await mkdtemp(path.join(tmpdir(), "kv-cli-"));
-  env = { KV_NODES: path.join(folder, "nodes.conf") };
-  await writeFile(env["KV_NODES"]!, formatConfigFile(cluster.nodes));
+  env = { KV_NODES: cluster.nodesFile };
 });
-afterAll(async () => {
-  await cluster.close();
-  await rm(folder, { recursive: true });
-});
+afterAll(() => cluster.close());
 
 function kv(args: readonly string[], stdin = ""): Promise<Ran> {
   return runInTerminal(command, args, { env, stdin: Readable.from([Buffer.from(stdin)]) });

@@ -1,5 +1,4 @@
-import { chmodSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { chmodSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { Authority } from "../../cli/cert/authority.js";
@@ -8,27 +7,25 @@ import { command } from "../../cli/kv.js";
 import { formatConfigFile } from "../../config/mprpcConfig.js";
 import { tlsFolder } from "../../rpc/tls/tlsFolder.js";
 import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
-import { ServiceCluster } from "../support/kvServices.js";
 import { OneUser } from "../clerk/oneUser.js";
 import { runInTerminal, type Ran } from "../support/terminal.js";
+import { shareTempDir } from "../support/tempDir.js";
+import { serveModel, type ModelServer } from "../support/kvServices.js";
 
 describe("the credentials of a command", () => {
-  const folder = mkdtempSync(join(tmpdir(), "mprpc-cli-login-"));
+  const folder = shareTempDir();
   const access = new OneUser();
   const loginFile = join(folder, "login");
-  let cluster: ServiceCluster;
+  let server: ModelServer;
 
   beforeAll(async () => {
     const authority = await Authority.create();
     await writeIdentity(folder, authority.ca, await authority.issueNode("a".repeat(32)));
     const tls = { credentials: tlsFolder(folder) };
-    cluster = await ServiceCluster.start(1, new ExactlyOnceModel(), { tls }, [access]);
-    writeFileSync(join(folder, "nodes.conf"), formatConfigFile(cluster.nodes));
+    server = await serveModel(new ExactlyOnceModel(), { tls, services: [access] });
+    writeFileSync(join(folder, "nodes.conf"), formatConfigFile([server.address]));
   });
-  afterAll(async () => {
-    await cluster.stop();
-    rmSync(folder, { recursive: true, force: true });
-  });
+  afterAll(() => server.close());
 
   const put = (args: readonly string[], env: Readonly<Record<string, string>>): Promise<Ran> => {
     access.logins.length = 0;

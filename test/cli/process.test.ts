@@ -1,12 +1,8 @@
 import { spawn } from "node:child_process";
-import { mkdtemp, rm, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { formatConfigFile } from "../../config/mprpcConfig.js";
-import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
-import { ServiceCluster } from "../support/kvServices.js";
 import { mprpcScript } from "../support/processCluster.js";
+import { InProcessCluster } from "../support/inProcessCluster.js";
 
 interface Ran {
   readonly code: number | null;
@@ -15,24 +11,13 @@ interface Ran {
 }
 
 describe("mprpc kv as a process", () => {
-  const model = new ExactlyOnceModel();
-  let cluster: ServiceCluster;
-  let folder: string;
+  let cluster: InProcessCluster;
 
-  beforeAll(async () => {
-    cluster = await ServiceCluster.start(2, model);
-    folder = await mkdtemp(path.join(tmpdir(), "clerk-cli-"));
-    await writeFile(path.join(folder, "nodes.conf"), formatConfigFile(cluster.nodes));
-  });
-
-  afterAll(async () => {
-    await cluster.stop();
-    await rm(folder, { recursive: true });
-  });
+  beforeAll(async () => (cluster = await InProcessCluster.start(1)));
+  afterAll(() => cluster.close());
 
   function run(args: readonly string[], stdin: Uint8Array = Buffer.alloc(0)): Promise<Ran> {
-    const list = path.join(folder, "nodes.conf");
-    const child = spawn(process.execPath, [mprpcScript, "kv", "-f", list, ...args]);
+    const child = spawn(process.execPath, [mprpcScript, "kv", "-f", cluster.nodesFile, ...args]);
     const out: Buffer[] = [];
     const err: Buffer[] = [];
     child.stdout.on("data", (chunk: Buffer) => out.push(chunk));
@@ -70,8 +55,14 @@ describe("mprpc kv as a process", () => {
 
   it("ends quietly when nobody reads its output", async () => {
     await run(["put", "large", "-"], Buffer.alloc(3_000_000, "v"));
-    const list = path.join(folder, "nodes.conf");
-    const child = spawn(process.execPath, [mprpcScript, "kv", "-f", list, "get", "large"]);
+    const child = spawn(process.execPath, [
+      mprpcScript,
+      "kv",
+      "-f",
+      cluster.nodesFile,
+      "get",
+      "large",
+    ]);
     let err = "";
     child.stderr.on("data", (chunk: Buffer) => (err += chunk.toString()));
     child.stdout.once("data", () => child.stdout.destroy());

@@ -1,5 +1,4 @@
-import { mkdtemp, rm, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { writeFile } from "node:fs/promises";
 import path from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { command as backup } from "../../cli/backup.js";
@@ -8,6 +7,7 @@ import { command as top } from "../../cli/top.js";
 import { ClusterDescriptor } from "../../proto/index.js";
 import { RpcProvider, RpcStatus, type RpcService } from "../../rpc/index.js";
 import { runInTerminal } from "../support/terminal.js";
+import { shareTempDir } from "../support/tempDir.js";
 
 /** How long the clients wait for the members, in ms. */
 const waits: number[] = [];
@@ -22,20 +22,16 @@ const busyCluster: RpcService = {
 };
 
 const provider = new RpcProvider();
-let folder: string;
+const folder = shareTempDir();
 let nodes: string;
 
 beforeAll(async () => {
   provider.notifyService(busyCluster);
   const { port } = await provider.run("127.0.0.1", 0);
-  folder = await mkdtemp(path.join(tmpdir(), "mprpc-timeout-"));
   nodes = path.join(folder, "nodes.conf");
   await writeFile(nodes, `node0ip=127.0.0.1\nnode0port=${port}\n`);
 });
-afterAll(async () => {
-  await provider.close(0);
-  await rm(folder, { recursive: true });
-});
+afterAll(() => provider.close(0));
 
 test.each([
   ["backup", () => runInTerminal(backup, [path.join(folder, "x.backup"), ...options()])],

@@ -1,40 +1,29 @@
-import { setTimeout as sleep } from "node:timers/promises";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { command } from "../../cli/top.js";
-import { startTestCluster } from "../../testing/index.js";
 import { callPauseMs, eventually, patienceMs } from "../support/eventually.js";
 import { runInTerminal } from "../support/terminal.js";
+import { startNodes } from "../support/fixtures.js";
+import { BackgroundLoad } from "../support/backgroundLoad.js";
 
 test("top names the busiest client and key of a cluster", async () => {
-  const cluster = await startTestCluster();
+  const cluster = await startNodes();
   const clerk = cluster.clerk({ timeoutMs: patienceMs });
-  const nodes = cluster.nodes.map(({ host, port }) => `${host}:${port}`).join(",");
-  const ending = new AbortController();
-  const writing = (async () => {
-    while (!ending.signal.aborted) {
-      await clerk.put("hot-key", "1");
-      await sleep(callPauseMs);
-    }
-  })();
+  const load = new BackgroundLoad(() => clerk.put("hot-key", "1"), callPauseMs);
   const first = await eventually("both are known", async () => {
-    const { out } = await runInTerminal(command, [], { env: { KV_NODES: nodes } });
+    const { out } = await runInTerminal(command, [], { env: { KV_NODES: cluster.nodesFile } });
     const [clients, keys] = out.split("\n\n");
     const [, client] = clients!.split("\n");
     return client !== undefined && client !== "" && { client, keys };
   });
-  ending.abort();
-  await writing;
-  await cluster.close();
+  await load.stop();
   expect(first.client).toMatch(/^[\d.]+ +[\d.]+ \w+ +\d +127\.0\.0\.1:\d+$/);
   // Clerks also read the empty key, to find the leader.
   expect(first.keys).toMatch(/^reads\/s +writes\/s +key\n[\d.]+ +[\d.]+ +hot-key\n/);
 });
 
 test("top names the nodes that its figures leave out", async () => {
-  const cluster = await startTestCluster();
-  onTestFinished(() => cluster.close());
-  const nodes = cluster.nodes.map(({ host, port }) => `${host}:${port}`).join(",");
+  const cluster = await startNodes();
   await cluster.stop(2);
-  const { out } = await runInTerminal(command, [], { env: { KV_NODES: nodes } });
+  const { out } = await runInTerminal(command, [], { env: { KV_NODES: cluster.nodesFile } });
   expect(out).toContain("Incomplete: node 2 did not report its load.");
 });

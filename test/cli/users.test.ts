@@ -1,7 +1,6 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Readable } from "node:stream";
 import { afterAll, beforeAll, expect, it } from "vitest";
@@ -11,26 +10,19 @@ import { command as kv } from "../../cli/kv.js";
 import { command as role } from "../../cli/role.js";
 import { command as status } from "../../cli/status.js";
 import { command as user } from "../../cli/user.js";
-import { formatConfigFile } from "../../config/mprpcConfig.js";
 import type { Command } from "../../lib/commandLine.js";
 import { endOfKeys } from "../../proto/keyValue.js";
-import { startTestCluster, type TestCluster } from "../../testing/index.js";
 import { mprpcScript } from "../support/processCluster.js";
 import { runInTerminal, type Ran, type TestTerminal } from "../support/terminal.js";
+import { shareTempDir } from "../support/tempDir.js";
+import { InProcessCluster } from "../support/inProcessCluster.js";
 import { hasTool } from "../support/tools.js";
 
-const folder = mkdtempSync(join(tmpdir(), "mprpc-users-"));
-const nodeList = join(folder, "nodes.conf");
-let cluster: TestCluster;
+const folder = shareTempDir();
+let cluster: InProcessCluster;
 
-beforeAll(async () => {
-  cluster = await startTestCluster();
-  writeFileSync(nodeList, formatConfigFile(cluster.nodes));
-});
-afterAll(async () => {
-  await cluster.close();
-  rmSync(folder, { recursive: true, force: true });
-});
+beforeAll(async () => (cluster = await InProcessCluster.start()));
+afterAll(() => cluster.close());
 
 function run(
   command: Command,
@@ -39,7 +31,7 @@ function run(
   given: Partial<TestTerminal> = {},
 ): Promise<Ran> {
   const args = line.split(" ").map((arg) => (arg === '""' ? "" : arg));
-  const env = { KV_NODES: nodeList, KV_LOGIN: login };
+  const env = { KV_NODES: cluster.nodesFile, KV_LOGIN: login };
   return runInTerminal(command, [...args, "--timeout", "10000"], { env, ...given });
 }
 
@@ -56,7 +48,7 @@ it("show rights for single keys and ranges, and keep them when a role is set", a
     { key: a, end: b, read: true },
     { key: b, end: endOfKeys, write: true },
   ];
-  const terminal = { env: { KV_NODES: nodeList } } as unknown as TestTerminal;
+  const terminal = { env: { KV_NODES: cluster.nodesFile } } as unknown as TestTerminal;
   const change = { set_role: { name: "ranger", range_grants }, sets_range_grants: true };
   await withAccess({}, terminal, (access) => access.change(change));
   await output(role, "set ranger --read c/");
@@ -105,7 +97,7 @@ it("make users, give them rights and take them away", async () => {
 it("write a token into a file that only its owner can read, and show it nowhere", async () => {
   const file = join(folder, "token");
   const printed = await run(user, `set bob --token ${file}`, "", {
-    env: { KV_NODES: nodeList, KV_USER: "root", KV_PASSWORD: "new" },
+    env: { KV_NODES: cluster.nodesFile, KV_USER: "root", KV_PASSWORD: "new" },
   });
   expect(printed).toMatchObject({ code: 0, err: "" });
   expect(statSync(file).mode & 0o777).toBe(0o600);
@@ -114,26 +106,26 @@ it("write a token into a file that only its owner can read, and show it nowhere"
 });
 
 it("let the doctor examine the nodes, which say nearly nothing to others", async () => {
-  const stranger = await run(doctor, `-f ${nodeList}`);
+  const stranger = await run(doctor, `-f ${cluster.nodesFile}`);
   expect(stranger).toMatchObject({ code: 1, err: "" });
   expect(stranger.out).not.toContain("Healthy");
   expect(stranger.out).toContain("Log in as a user who may read all keys");
   const env = { KV_USER: "root", KV_PASSWORD: "new" };
-  const { code, out } = await run(doctor, `-f ${nodeList}`, "", { env });
+  const { code, out } = await run(doctor, `-f ${cluster.nodesFile}`, "", { env });
   expect({ code, out }).toEqual({ code: 0, out: "Healthy. One more node may fail.\n" });
 });
 
 it("make status show only what the nodes report to a user with limited permissions", async () => {
-  const [, row] = (await output(status, `-f ${nodeList}`)).split("\n");
+  const [, row] = (await output(status, `-f ${cluster.nodesFile}`)).split("\n");
   expect(row).toMatch(/^0 +\S+ +[a-z-]+ +\d+( +-){7} +\d+\.\d+\S+( +-){2} +details require/);
-  const [json] = (await output(status, `-f ${nodeList} --json`)).split("\n");
+  const [json] = (await output(status, `-f ${cluster.nodesFile} --json`)).split("\n");
   expect(JSON.parse(json!)).toHaveProperty("status.Term");
   expect(JSON.parse(json!)).not.toHaveProperty("status.Keys");
 });
 
 it("change nothing when the second password differs from the first", async () => {
   const { err } = await run(user, "set root --password", "", {
-    env: { KV_NODES: nodeList, KV_USER: "root", KV_PASSWORD: "new" },
+    env: { KV_NODES: cluster.nodesFile, KV_USER: "root", KV_PASSWORD: "new" },
     secrets: ["newer", "never"],
   });
   expect(err).toContain("the passwords do not match");
@@ -141,7 +133,7 @@ it("change nothing when the second password differs from the first", async () =>
 
 it.runIf(hasTool("script"))("don't show a password that is typed on a terminal", async () => {
   const line = `${process.execPath} ${mprpcScript} user set root --password`;
-  const env = { ...process.env, KV_NODES: nodeList, KV_USER: "root", KV_PASSWORD: "new" };
+  const env = { ...process.env, KV_NODES: cluster.nodesFile, KV_USER: "root", KV_PASSWORD: "new" };
   // `script` gives the command a terminal.
   const child = spawn("script", ["-qec", line, "/dev/null"], { env });
   let shown = "";

@@ -1,11 +1,11 @@
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import * as fc from "fast-check";
-import { afterAll, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { ConfigError, formatConfigFile, MprpcConfig } from "../../config/index.js";
 import { maxConfigFileBytes } from "../../config/mprpcConfig.js";
 import { canonicalAddress, formatAddress, parseAddress } from "../../lib/address.js";
+import { shareTempDir } from "../support/tempDir.js";
 
 const two = "node0ip=127.0.0.1\nnode0port=29016\nnode1ip=127.0.0.1\nnode1port=29017\n";
 
@@ -165,8 +165,7 @@ describe("a faulty node list", () => {
 });
 
 describe("loadFile", () => {
-  const folder = mkdtempSync(join(tmpdir(), "nodelist-"));
-  afterAll(() => rmSync(folder, { recursive: true }));
+  const folder = shareTempDir();
 
   test("reads a file", () => {
     const path = join(folder, "nodes.conf");

@@ -1,24 +1,12 @@
-import { afterEach, beforeEach, expect, it } from "vitest";
-import { MprpcChannel } from "../../rpc/index.js";
+import { expect, it } from "vitest";
 import { Health_Stub, Reflection_Stub, ServingStatus } from "../../rpc/services/index.js";
-import { startTestCluster, type TestCluster } from "../../testing/index.js";
+import { startNodes } from "../support/fixtures.js";
 
 /** The health and reflection services of a node, for load balancers and `mprpc call`. */
 
-let cluster: TestCluster;
-let channel: MprpcChannel;
-
-beforeEach(async () => {
-  cluster = await startTestCluster({ nodes: 1 });
-  channel = new MprpcChannel(cluster.nodes[0]!);
-});
-
-afterEach(async () => {
-  channel.close();
-  await cluster.close();
-});
-
 it("a node reports its health until it stops, and its services with their schema", async () => {
+  const cluster = await startNodes(1);
+  const channel = cluster.channel(0);
   const health = new Health_Stub(channel);
   expect(await health.Check({})).toMatchObject({ status: ServingStatus.SERVING });
   const reflection = new Reflection_Stub(channel);

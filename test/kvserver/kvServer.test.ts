@@ -1,5 +1,3 @@
-import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
 import { encodeAccess } from "../../kvserver/op/entries.js";
@@ -16,6 +14,7 @@ import { interceptService } from "../../rpc/server/interceptService.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { eventually } from "../support/eventually.js";
 import { errOf, v1, v2, TestServer, textOf, type Outcome, type Write } from "./testServer.js";
+import { tempDir } from "../support/tempDir.js";
 
 /** One KvServer on a real data directory, called without a network. */
 
@@ -51,14 +50,11 @@ async function lead(...config: Parameters<typeof start>): Promise<void> {
   await server.leads();
 }
 
-beforeEach(async () => {
-  dir = await mkdtemp(path.join(tmpdir(), "kv-server-"));
-});
+beforeEach(() => void (dir = tempDir()));
 
 afterEach(async () => {
   vi.restoreAllMocks();
   await server.stop();
-  await rm(dir, { recursive: true, force: true });
 });
 
 const alice = "alice";

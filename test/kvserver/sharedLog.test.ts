@@ -1,6 +1,3 @@
-import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
-import path from "node:path";
 import { expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../proto/index.js";
 import { realEnvironment } from "../../lib/environment.js";
@@ -8,6 +5,7 @@ import { WalPersister } from "../../raft/persister/walPersister.js";
 import { MprpcChannel, RpcProvider } from "../../rpc/index.js";
 import { eventually } from "../support/eventually.js";
 import { TestServer } from "./testServer.js";
+import { tempDir } from "../support/tempDir.js";
 
 const MiB = 1024 * 1024;
 
@@ -17,7 +15,7 @@ function put(client: kvServerRpc_Stub, key: string, bytes: number): Promise<unkn
 }
 
 test("one client's large puts leave room in the log for another's small one", async () => {
-  const dir = await mkdtemp(path.join(tmpdir(), "shared-log-"));
+  const dir = tempDir();
   const persister = await WalPersister.open(dir, { nodeId: 0, newNodeVotes: true });
   // The node is elected at once, and does not step down when this test stops its disk.
   const server = new TestServer(persister, {
@@ -48,6 +46,5 @@ test("one client's large puts leave room in the log for another's small one", as
     for (const channel of clients) channel.close();
     await provider.close(0);
     await server.stop();
-    await rm(dir, { recursive: true, force: true });
   }
 });

@@ -1,10 +1,10 @@
 import { fork } from "node:child_process";
 import { once } from "node:events";
-import { mkdtemp, readdir, readFile, rm, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { readdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { Platform } from "../../lib/platform.js";
+import { tempDir } from "../support/tempDir.js";
 
 test("the file descriptor limit is only available on Linux", () => {
   expect(new Platform("linux").maxOpenFiles()).toBeGreaterThan(64);
@@ -22,7 +22,7 @@ describe.each(["linux", "darwin", "win32"] as const)("%s", (name) => {
   const platform = new Platform(name);
 
   test("files are renamed, replaced and removed, and their directory synced", async () => {
-    const dir = await mkdtemp(join(tmpdir(), "platform-"));
+    const dir = tempDir();
     const [from, to] = [join(dir, "from"), join(dir, "to")];
     await writeFile(from, "new");
     await writeFile(to, "old");
@@ -32,7 +32,6 @@ describe.each(["linux", "darwin", "win32"] as const)("%s", (name) => {
     await platform.unlink(to);
     expect(await readdir(dir)).toEqual([]);
     await expect(platform.unlink(to)).rejects.toMatchObject({ code: "ENOENT" });
-    await rm(dir, { recursive: true });
   });
 
   test("stops a child process gracefully and detects its exit", async () => {

@@ -1,12 +1,12 @@
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { afterEach, beforeEach, describe, expect, test } from "vitest";
+import { beforeEach, describe, expect, test } from "vitest";
 import { distinctValue, generateHistory } from "./generator.js";
 import { append, failed, get, hardHistory, put, unknown } from "./handMade.js";
 import type { Illegal, Operation } from "./index.js";
 import { assertLinearizable, checkHistory, drawHtml } from "./index.js";
 import { drawingDefaults } from "./limits.js";
+import { tempDir } from "../support/tempDir.js";
 
 function illegal(history: readonly Operation[]): Illegal {
   const verdict = checkHistory(history);
@@ -79,10 +79,7 @@ describe("the visualization of an illegal history", () => {
 
 describe("assertLinearizable", () => {
   let directory = "";
-  beforeEach(() => {
-    directory = mkdtempSync(join(tmpdir(), "linearizability-"));
-  });
-  afterEach(() => rmSync(directory, { recursive: true }));
+  beforeEach(() => void (directory = tempDir()));
 
   test("explains the violation and writes the visualization to drawTo", () => {
     const drawTo = join(directory, "history.html");

@@ -1,6 +1,5 @@
 import { spawn, type ChildProcess } from "node:child_process";
-import { mkdtemp, readdir, rm, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { readdir, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import { command as kv } from "../../cli/kv.js";
@@ -9,6 +8,7 @@ import { freePorts } from "../support/freePorts.js";
 import { eventually } from "../support/eventually.js";
 import { mainScript, mprpcScript } from "../support/processCluster.js";
 import { runInTerminal, type Ran } from "../support/terminal.js";
+import { tempDir } from "../support/tempDir.js";
 
 /**
  * The commands as a user types them. What needs no process of its own runs in this one, which saves the
@@ -18,13 +18,10 @@ import { runInTerminal, type Ran } from "../support/terminal.js";
 let dir: string;
 const children = new Set<ChildProcess>();
 
-beforeEach(async () => {
-  dir = await mkdtemp(path.join(tmpdir(), "kv-cli-"));
-});
+beforeEach(() => void (dir = tempDir()));
 
 afterEach(async () => {
   for (const child of children) child.kill("SIGKILL");
-  await rm(dir, { recursive: true, force: true, maxRetries: 10 });
 });
 
 interface Run {

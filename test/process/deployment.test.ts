@@ -6,13 +6,14 @@ import path from "node:path";
 import { pathToFileURL } from "node:url";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { beforeEach, expect, test } from "vitest";
 import { parseAllDocuments } from "yaml";
 import type { ClusterMembers } from "../../clerk/index.js";
 import { freePorts } from "../support/freePorts.js";
 import { eventually } from "../support/eventually.js";
-import { mprpcScript, root, temporaryFolder } from "../support/processCluster.js";
+import { mprpcScript, root } from "../support/processCluster.js";
 import { createProcesses } from "../support/fixtures.js";
+import { tempDir } from "../support/tempDir.js";
 import { hasTool } from "../support/tools.js";
 
 const run = promisify(execFile);
@@ -47,13 +48,7 @@ async function manifests(): Promise<Manifest[]> {
 
 let dir: string;
 
-beforeEach(async () => {
-  dir = await temporaryFolder();
-});
-
-afterEach(async () => {
-  await rm(dir, { recursive: true, force: true });
-});
+beforeEach(() => void (dir = tempDir()));
 
 test("a node that can't start yet stops in good order, also as the first process of a container", async () => {
   const cluster = await createProcesses(1);

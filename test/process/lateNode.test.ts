@@ -1,5 +1,3 @@
-import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { formatConfigFile, MprpcConfig } from "../../config/index.js";
@@ -10,18 +8,14 @@ import { silentLogger } from "../../lib/logger.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { eventually } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";
+import { tempDir } from "../support/tempDir.js";
 
 let dataDir: string;
 const nodes: KvNode[] = [];
 
-beforeEach(async () => {
-  dataDir = await mkdtemp(path.join(tmpdir(), "late-node-"));
-});
+beforeEach(() => void (dataDir = tempDir()));
 
-afterEach(async () => {
-  await Promise.all(nodes.splice(0).map((node) => node.stop()));
-  await rm(dataDir, { recursive: true });
-});
+afterEach(() => Promise.all(nodes.splice(0).map((node) => node.stop())));
 
 /** Returns what the node logs. */
 async function start(nodeList: MprpcConfig, id: number, clusterKey: ClusterKey): Promise<string[]> {

@@ -1,9 +1,9 @@
 /** Backups of a running cluster, and what becomes of them when something fails meanwhile. */
 import { existsSync } from "node:fs";
-import { readdir, rm, writeFile } from "node:fs/promises";
+import { readdir, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { Readable } from "node:stream";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { backupCommand, command as backup } from "../../cli/backup.js";
 import { command as restore } from "../../cli/restore.js";
 import { command as user } from "../../cli/user.js";
@@ -11,11 +11,11 @@ import type { Clerk } from "../../clerk/index.js";
 import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
 import type { StorageFs } from "../../raft/persister/disk/storageFs.js";
 import { eventually, patienceMs } from "../support/eventually.js";
-import { temporaryFolder } from "../support/processCluster.js";
 import { runInTerminal } from "../support/terminal.js";
 import { Tmpfs } from "../support/tmpfs.js";
 import { createProcesses, startProcesses } from "../support/fixtures.js";
 import { BackgroundLoad } from "../support/backgroundLoad.js";
+import { tempDir } from "../support/tempDir.js";
 
 /** All nodes run, so only a busy machine delays their answers. */
 const patient = ["--timeout", String(patienceMs)];
@@ -124,8 +124,7 @@ test("a backup on a full disk fails, and leaves nothing", async () => {
 });
 
 test("a node makes the backups that its settings ask for, and keeps the newest", async () => {
-  const folder = await temporaryFolder();
-  onTestFinished(() => rm(folder, { recursive: true }));
+  const folder = tempDir();
   const old = ["node0-20250101T000000Z.backup", "node0-20250102T000000Z.backup", "node7.backup"];
   for (const name of old) await writeFile(path.join(folder, name), "old");
   const cluster = await startProcesses(1, [`backupDir=${folder}`, "maxBackups=2"]);

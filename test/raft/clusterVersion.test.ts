@@ -1,15 +1,13 @@
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { eventually } from "../support/eventually.js";
-import { RaftCluster, takeSnapshot, type RaftNode } from "../support/raftCluster.js";
+import { RaftDrivers, takeSnapshot, type RaftNode } from "../support/raftDrivers.js";
+import { closeAfterTest } from "../support/fixtures.js";
 
-let cluster: RaftCluster;
-afterEach(async () => {
-  await cluster.destroy();
-});
+let cluster: RaftDrivers;
 
 /** Three nodes whose programs know these versions of the cluster. */
 async function startCluster(...programs: number[]): Promise<void> {
-  cluster = new RaftCluster(3);
+  cluster = closeAfterTest(new RaftDrivers(3));
   programs.forEach((version, id) => (cluster.programs[id] = version));
   await cluster.startAll();
   await cluster.commit("first");
@@ -27,7 +25,7 @@ async function allHave(version: number): Promise<void> {
 async function restart(id: number, program = cluster.programs[id]!): Promise<RaftNode> {
   await cluster.stop(id);
   cluster.programs[id] = program;
-  return cluster.start(id);
+  return cluster.launch(id);
 }
 
 test("all nodes learn at the same entry that the version was raised", async () => {
@@ -57,13 +55,13 @@ test("the version waits for the last member's new program, and survives its rest
 test("the version survives in a snapshot, also one that a leader sends", async () => {
   await startCluster(2, 2, 2);
   await allHave(2);
-  const leader = await cluster.whoLeads();
+  const leader = await cluster.leaderNode();
   const away = (leader.raft.id + 1) % 3;
   await cluster.stop(away);
   cluster.disks[away]!.wipe();
   await cluster.commit("second");
   expect(await takeSnapshot(leader)).toBe(true);
-  const late = await cluster.start(away);
+  const late = await cluster.launch(away);
   await eventually("the snapshot", async () => late.installed === 1);
   expect(late.raft.clusterVersion).toBe(2);
   expect(late.raised).toEqual([]);

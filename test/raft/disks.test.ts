@@ -1,21 +1,23 @@
 /** Whole drivers on disks that stall, fail or are full. */
-import { afterEach, beforeEach, expect, it } from "vitest";
+import { beforeEach, expect, it } from "vitest";
 import { StorageError } from "../../raft/persister/disk/storageError.js";
 import { eventually } from "../support/eventually.js";
 import type { MemoryDisk } from "../support/memoryDisk.js";
 import { Prng } from "../support/prng.js";
-import { RaftCluster, takeSnapshot, type RaftNode } from "../support/raftCluster.js";
+import {
+  startDrivers,
+  takeSnapshot,
+  type RaftDrivers,
+  type RaftNode,
+} from "../support/raftDrivers.js";
 
 const much = 1 << 30;
 
-let cluster: RaftCluster;
+let cluster: RaftDrivers;
 
 beforeEach(async () => {
-  cluster = new RaftCluster(3);
-  await cluster.startAll();
+  cluster = await startDrivers(3);
 });
-
-afterEach(() => cluster.destroy());
 
 function diskOf(node: RaftNode): MemoryDisk {
   return cluster.disks[node.raft.id]!;
@@ -34,7 +36,7 @@ async function allHave(command: string): Promise<void> {
 
 it("a leader whose disk stalls steps down, and follows when the disk works again", async () => {
   await cluster.commit("a");
-  const old = await cluster.whoLeads();
+  const old = await cluster.leaderNode();
   const { term } = old.raft.getState();
   diskOf(old).stall();
   old.raft.start(Buffer.from("b"));
@@ -53,7 +55,7 @@ it("a leader whose disk stalls steps down, and follows when the disk works again
 
 it("a follower whose disk stalls delays nobody, and catches up later", async () => {
   await cluster.commit("a");
-  const leader = await cluster.whoLeads();
+  const leader = await cluster.leaderNode();
   const [slow] = others(leader);
   diskOf(slow!).stall();
   for (let i = 0; i < 20; i++) await cluster.commit(`b${i}`);
@@ -65,9 +67,9 @@ it("a follower whose disk stalls delays nobody, and catches up later", async () 
 
 it("a leader whose sync fails stops, acknowledges nothing more, and is replaced", async () => {
   await cluster.commit("a");
-  const old = await cluster.whoLeads();
+  const old = await cluster.leaderNode();
   diskOf(old).fault = (operation) => (operation === "sync" ? "EIO" : null);
-  for (const { raft } of others(old)) cluster.cut.add(raft.id);
+  cluster.cutOff(...others(old).map(({ raft }) => raft.id));
   const { index } = old.raft.start(Buffer.from("b"));
   expect(index).toBeGreaterThan(0);
   const failure = await eventually("its end", async () => old.failure ?? false);
@@ -76,7 +78,7 @@ it("a leader whose sync fails stops, acknowledges nothing more, and is replaced"
   expect(old.raft.isRunning).toBe(false);
   expect(old.applied).not.toContain("b");
   expect(old.raft.start(Buffer.from("c"))).toMatchObject({ index: -1, isLeader: false });
-  cluster.cut.clear();
+  cluster.reconnect();
   await eventually("another leader", async () =>
     others(old).some(({ raft }) => raft.getState().isLeader),
   );
@@ -84,15 +86,15 @@ it("a leader whose sync fails stops, acknowledges nothing more, and is replaced"
 
 it("a follower without room for the leader's snapshot goes on, and takes it later", async () => {
   await cluster.commit("a");
-  const leader = await cluster.whoLeads();
+  const leader = await cluster.leaderNode();
   const [behind] = others(leader);
   const id = behind!.raft.id;
   await cluster.stop(id);
   for (let i = 0; i < 30; i++) await cluster.commit(`b${i}`);
-  expect(await takeSnapshot(await cluster.whoLeads())).toBe(true);
+  expect(await takeSnapshot(await cluster.leaderNode())).toBe(true);
   await cluster.commit("c");
   cluster.disks[id]!.freeBytes = () => 10;
-  const back = await cluster.start(id);
+  const back = await cluster.launch(id);
   const warnings = await eventually("its complaint", async () =>
     cluster.warnings.includes("not enough disk space for a snapshot"),
   );
@@ -106,7 +108,7 @@ it("a follower without room for the leader's snapshot goes on, and takes it late
 /** Whether a leader confirms a read: without room, too. */
 async function readsGoOn(): Promise<void> {
   await eventually("a read", async () => {
-    const leader = cluster.leader();
+    const leader = cluster.currentLeader();
     if (leader === undefined) return false;
     return await new Promise<boolean>((done) => leader.raft.readIndex((index) => done(index >= 0)));
   });
@@ -120,19 +122,19 @@ it("leadership moves to a node with room, and without one nobody can write", asy
     // One after the other, at any moment of the hand-over that the one before set off.
     const from = prng.int(0, 2);
     const inTurn = nodes.map((_, i) => nodes[(from + i) % 3]!);
-    for (const node of [await cluster.whoLeads(), ...inTurn]) {
+    for (const node of [await cluster.leaderNode(), ...inTurn]) {
       diskOf(node).freeBytes = () => 0;
       await new Promise((resolve) => setTimeout(resolve, prng.int(0, 30)));
     }
     await eventually("a refusal for want of room", async () => {
-      const started = cluster.leader()?.raft.start(Buffer.from("perhaps"));
+      const started = cluster.currentLeader()?.raft.start(Buffer.from("perhaps"));
       return started?.refusal === "diskIsLow";
     });
     for (const { raft } of nodes) raft.start(Buffer.from("refused"));
     await readsGoOn();
     const roomy = prng.pick(nodes);
     diskOf(roomy).freeBytes = () => much;
-    await eventually("it to lead", async () => cluster.leader() === roomy);
+    await eventually("it to lead", async () => cluster.currentLeader() === roomy);
     await cluster.commit(`b${round}`);
     for (const node of nodes) diskOf(node).freeBytes = () => much;
   }

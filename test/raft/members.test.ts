@@ -1,17 +1,17 @@
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import type { Member } from "../../raft/core/index.js";
 import { eventually } from "../support/eventually.js";
+import { RaftDrivers, takeSnapshot, type RaftNode } from "../support/raftDrivers.js";
+import { closeAfterTest } from "../support/fixtures.js";
 import { nativeVersion } from "../../raft/core/clusterVersions.js";
-import { RaftCluster, takeSnapshot, type RaftNode } from "../support/raftCluster.js";
 
-let cluster: RaftCluster;
-afterEach(async () => {
-  await cluster.destroy();
-});
+
+
+let cluster: RaftDrivers;
 
 /** Starts `size` nodes, whose log names them as members. */
 async function startCluster(size: number, spare: number): Promise<void> {
-  cluster = new RaftCluster(size, {}, spare);
+  cluster = closeAfterTest(new RaftDrivers(size, {}, spare));
   cluster.programs.fill(nativeVersion);
   await cluster.startAll();
   await cluster.commit("first");
@@ -26,13 +26,13 @@ const newcomer = (id: number): Member => ({ ...voter(id), role: "learner", becom
 /** Repeats the change until a leader makes it, and waits until it is complete. */
 async function change(to: readonly Member[], expected = to.map(({ id }) => id)): Promise<void> {
   await eventually("the change begins", async () => {
-    const leader = cluster.leader();
+    const leader = cluster.currentLeader();
     if (leader === undefined) return false;
     const next = { ...leader.raft.members, members: to };
     return typeof leader.raft.changeMembers(next) === "number";
   });
   await eventually(`${expected.join()} vote`, async () => {
-    const members = cluster.leader()?.raft.committedMembers;
+    const members = cluster.currentLeader()?.raft.committedMembers;
     if (members === undefined || members.oldVoters.length > 0) return false;
     const voters = members.members.filter(({ role }) => role === "voter");
     return voters.length === expected.length && voters.every(({ id }) => expected.includes(id));
@@ -48,14 +48,14 @@ async function allHave(nodes: readonly (RaftNode | null)[], command: string): Pr
 
 test("a new node gets all entries, becomes a voter, and replaces the leader", async () => {
   await startCluster(3, 1);
-  const joined = await cluster.start(3);
-  const leaving = (await cluster.whoLeads()).raft.id;
+  const joined = await cluster.launch(3);
+  const leaving = (await cluster.leaderNode()).raft.id;
   const stay = [0, 1, 2].filter((id) => id !== leaving);
   const members = [voter(0), voter(1), voter(2), { ...newcomer(3), replaces: leaving }];
   await change(members, [...stay, 3]);
   await cluster.stop(leaving);
   await cluster.commit("second");
-  await allHave([joined, ...stay.map((id) => cluster.nodes[id]!)], "second");
+  await allHave([joined, ...stay.map((id) => cluster.node(id))], "second");
   expect(joined.applied).toEqual(["first", "second"]);
 });
 
@@ -65,7 +65,7 @@ test("a cluster shrinks to one node and grows again", async () => {
   await cluster.stop(0);
   await cluster.stop(2);
   await cluster.commit("alone");
-  const joined = await Promise.all([cluster.start(3), cluster.start(4)]);
+  const joined = await Promise.all([cluster.launch(3), cluster.launch(4)]);
   await change([voter(1), newcomer(3), newcomer(4)]);
   await allHave(joined, "alone");
   await cluster.stop(1);
@@ -74,24 +74,24 @@ test("a cluster shrinks to one node and grows again", async () => {
 
 test("a snapshot brings the members to a node that was away", async () => {
   await startCluster(3, 1);
-  const away = (await cluster.whoLeads()).raft.id === 0 ? 1 : 0;
+  const away = (await cluster.leaderNode()).raft.id === 0 ? 1 : 0;
   await cluster.stop(away);
   await cluster.start(3);
   await change([voter(0), voter(1), voter(2), newcomer(3)], [0, 1, 2, 3]);
   await cluster.commit("second");
-  expect(await takeSnapshot(await cluster.whoLeads())).toBe(true);
-  const late = await cluster.start(away);
+  expect(await takeSnapshot(await cluster.leaderNode())).toBe(true);
+  const late = await cluster.launch(away);
   await allHave([late], "second");
   expect(late.installed).toBe(1);
   expect(late.raft.members.members.map(({ id }) => id)).toEqual([0, 1, 2, 3]);
   await cluster.stop(away);
-  const { snapshot } = (await cluster.start(away)).persister.recovered;
+  const { snapshot } = (await cluster.launch(away)).persister.recovered;
   expect(snapshot?.members?.members).toHaveLength(4);
 });
 
 test("a change waits for the one before, and is refused by other nodes", async () => {
   await startCluster(3, 0);
-  const { raft } = await cluster.whoLeads();
+  const { raft } = await cluster.leaderNode();
   const { members } = raft;
   expect(raft.changeMembers(members)).toBeTypeOf("number");
   expect(raft.changeMembers(members)).toContain("another membership change");

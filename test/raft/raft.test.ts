@@ -1,19 +1,9 @@
-import { afterEach, describe, expect, it } from "vitest";
+import { describe, expect, it } from "vitest";
 import { eventually } from "../support/eventually.js";
-import { RaftCluster, takeSnapshot, type RaftNode } from "../support/raftCluster.js";
+import { RaftDrivers, startDrivers, takeSnapshot, type RaftNode } from "../support/raftDrivers.js";
+import { closeAfterTest } from "../support/fixtures.js";
 
-let cluster: RaftCluster;
-afterEach(async () => {
-  await cluster.destroy();
-});
-
-function leaderOf(): Promise<RaftNode> {
-  return cluster.whoLeads();
-}
-
-function commit(command: string): Promise<void> {
-  return cluster.commit(command);
-}
+let cluster: RaftDrivers;
 
 async function allHave(commands: readonly string[]): Promise<void> {
   for (const node of cluster.running())
@@ -30,73 +20,69 @@ function names(from: number, to: number): string[] {
 
 /** Three nodes, of which one stops before a snapshot that covers `count` commands. */
 async function snapshotWithoutOne(count: number): Promise<{ leader: RaftNode; away: number }> {
-  cluster = new RaftCluster(3, { snapshotChunkBytes: 100 });
-  await cluster.startAll();
-  await commit("c0");
-  const leader = await leaderOf();
+  cluster = await startDrivers(3, { snapshotChunkBytes: 100 });
+  await cluster.commit("c0");
+  const leader = await cluster.leaderNode();
   const away = (leader.raft.id + 1) % 3;
   await cluster.stop(away);
-  for (const name of names(1, count)) await commit(name);
+  for (const name of names(1, count)) await cluster.commit(name);
   await takeSnapshot(leader);
   return { leader, away };
 }
 
 describe("Raft", () => {
   it("elects itself and works when it is alone", async () => {
-    cluster = new RaftCluster(1);
-    await cluster.startAll();
-    await commit("a");
+    cluster = await startDrivers(1);
+    await cluster.commit("a");
     await allHave(["a"]);
   });
 
   it("refuses a command on a node that does not lead", async () => {
-    cluster = new RaftCluster(3);
+    cluster = closeAfterTest(new RaftDrivers(3));
     await cluster.start(0);
-    expect(cluster.nodes[0]!.raft.start(Buffer.from("x"))).toMatchObject({
+    expect(cluster.node(0).raft.start(Buffer.from("x"))).toMatchObject({
       index: -1,
       isLeader: false,
     });
   });
 
   it("applies the same commands everywhere, through changes of the leader", async () => {
-    cluster = new RaftCluster(3);
-    await cluster.startAll();
-    for (const name of names(0, 20)) await commit(name);
-    const first = await leaderOf();
-    cluster.cut.add(first.raft.id);
-    for (const name of names(20, 40)) await commit(name);
+    cluster = await startDrivers(3);
+    for (const name of names(0, 20)) await cluster.commit(name);
+    const first = await cluster.leaderNode();
+    cluster.cutOff(first.raft.id);
+    for (const name of names(20, 40)) await cluster.commit(name);
     expect(first.applied).not.toContain("c20");
-    cluster.cut.clear();
-    for (const name of names(40, 50)) await commit(name);
+    cluster.reconnect();
+    for (const name of names(40, 50)) await cluster.commit(name);
     await allHave(names(0, 50));
   });
 
   it("remembers everything when all nodes restart", async () => {
-    cluster = new RaftCluster(3);
-    await cluster.startAll();
-    for (const name of names(0, 10)) await commit(name);
-    const { term } = (await leaderOf()).raft.getState();
+    cluster = await startDrivers(3);
+    for (const name of names(0, 10)) await cluster.commit(name);
+    const { term } = (await cluster.leaderNode()).raft.getState();
     for (const id of [0, 1, 2]) await cluster.stop(id);
     await cluster.startAll();
-    await commit("c10");
+    await cluster.commit("c10");
     await allHave(names(0, 11));
-    expect((await leaderOf()).raft.getState().term).toBeGreaterThan(term);
+    expect((await cluster.leaderNode()).raft.getState().term).toBeGreaterThan(term);
   });
 
   it("keeps an acknowledged entry when one of the nodes that hold it loses its disk", async () => {
-    cluster = new RaftCluster(3);
-    await cluster.startAll();
-    await commit("c0");
-    const leader = await leaderOf();
+    cluster = await startDrivers(3);
+    await cluster.commit("c0");
+    const leader = await cluster.leaderNode();
     const [wiped, behind] = [1, 2].map((step) => (leader.raft.id + step) % 3) as [number, number];
     await cluster.stop(behind);
-    await commit("acknowledged");
+    await cluster.commit("acknowledged");
     await cluster.stop(leader.raft.id);
-    await cluster.wipe(wiped);
+    await cluster.stop(wiped);
+    cluster.disks[wiped]!.wipe();
     await cluster.start(wiped);
     await cluster.start(behind);
     // These two are a majority, but neither of them has the entry any more.
-    const elected = eventually("a leader", async () => cluster.leader(), 1_000);
+    const elected = eventually("a leader", async () => cluster.currentLeader(), 1_000);
     await expect(elected).rejects.toThrow("not within");
     await cluster.start(leader.raft.id);
     await allHave(["c0", "acknowledged"]);
@@ -105,15 +91,13 @@ describe("Raft", () => {
   it("brings a follower back with the log, or with a snapshot when that is gone", async () => {
     const { leader, away } = await snapshotWithoutOne(60);
     expect(leader.raft.status().firstLogIndex).toBeGreaterThan(50);
-    for (const name of names(60, 65)) await commit(name);
+    for (const name of names(60, 65)) await cluster.commit(name);
     await cluster.start(away);
     await allHave(names(0, 65));
-    expect(cluster.nodes[away]!.raft.status().snapshotIndex).toBe(
-      leader.raft.status().snapshotIndex,
-    );
+    expect(cluster.node(away).raft.status().snapshotIndex).toBe(leader.raft.status().snapshotIndex);
     // What came by snapshot is there after a restart, too.
     await cluster.stop(away);
-    const back = await cluster.start(away);
+    const back = await cluster.launch(away);
     await eventually("the restarted node", async () => back.applied.length >= 65);
     expect(back.applied).toEqual(names(0, 65));
   });
@@ -122,9 +106,9 @@ describe("Raft", () => {
     const { leader, away } = await snapshotWithoutOne(50);
     const { snapshotIndex } = leader.raft.status();
     const pass = cluster.holdChunks();
-    const back = await cluster.start(away);
+    const back = await cluster.launch(away);
     await eventually("a chunk", async () => cluster.chunks.some(({ to }) => to === away));
-    for (const name of names(50, 60)) await commit(name);
+    for (const name of names(50, 60)) await cluster.commit(name);
     expect(await takeSnapshot(leader)).toBe(true);
     expect(leader.raft.status().snapshotIndex).toBeGreaterThan(snapshotIndex);
     pass();
@@ -132,22 +116,21 @@ describe("Raft", () => {
     expect(back.installed).toBe(1);
     expect(back.raft.status().snapshotIndex).toBe(snapshotIndex);
     // Nobody needs it any more.
-    await commit("c60");
+    await cluster.commit("c60");
     await allHave(names(0, 61));
     await takeSnapshot(leader);
     expect(leader.raft.status().firstLogIndex).toBeGreaterThan(snapshotIndex + 1);
   });
 
   it("keeps the log and the last snapshot until the next one may replace them", async () => {
-    cluster = new RaftCluster(1);
-    await cluster.startAll();
-    for (const name of names(0, 10)) await commit(name);
-    const leader = await leaderOf();
+    cluster = await startDrivers(1);
+    for (const name of names(0, 10)) await cluster.commit(name);
+    const leader = await cluster.leaderNode();
     let decide!: (replaces: boolean) => void;
     const waiting = (): Promise<boolean> =>
       takeSnapshot(leader, 0, new Promise((resolve) => (decide = resolve)));
     const first = waiting();
-    for (const name of names(10, 20)) await commit(name);
+    for (const name of names(10, 20)) await cluster.commit(name);
     expect(leader.raft.status()).toMatchObject({ snapshotIndex: 0, firstLogIndex: 1 });
     decide(true);
     expect(await first).toBe(true);
@@ -165,10 +148,9 @@ describe("Raft", () => {
   });
 
   it("keeps a trailing window of the log before a snapshot", async () => {
-    cluster = new RaftCluster(1);
-    await cluster.startAll();
-    for (const name of names(0, 30)) await commit(name);
-    const leader = await leaderOf();
+    cluster = await startDrivers(1);
+    for (const name of names(0, 30)) await cluster.commit(name);
+    const leader = await cluster.leaderNode();
     expect(await takeSnapshot(leader, 10)).toBe(true);
     const { snapshotIndex, firstLogIndex } = leader.raft.status();
     expect(snapshotIndex - firstLogIndex + 1).toBe(10);
@@ -176,38 +158,35 @@ describe("Raft", () => {
   });
 
   it("confirms a read on the leader only, and never on one that was cut off", async () => {
-    cluster = new RaftCluster(3);
-    await cluster.startAll();
-    await commit("a");
-    const leader = await leaderOf();
+    cluster = await startDrivers(3);
+    await cluster.commit("a");
+    const leader = await cluster.leaderNode();
     const index = await new Promise<number>((resolve) => leader.raft.readIndex(resolve));
     expect(index).toBeGreaterThanOrEqual(leader.lastApplied);
     const follower = cluster.running().find((node) => node !== leader)!;
     expect(await new Promise((resolve) => follower.raft.readIndex(resolve))).toBe(-1);
-    cluster.cut.add(leader.raft.id);
+    cluster.cutOff(leader.raft.id);
     expect(await new Promise((resolve) => leader.raft.readIndex(resolve))).toBe(-1);
   });
 
   it("hands leadership over when asked to", async () => {
-    cluster = new RaftCluster(3);
-    await cluster.startAll();
-    await commit("a");
-    const leader = await leaderOf();
+    cluster = await startDrivers(3);
+    await cluster.commit("a");
+    const leader = await cluster.leaderNode();
     expect(leader.raft.transferLeadership()).toBe(true);
     const next = await eventually("another leader", async () => {
-      const now = cluster.leader();
+      const now = cluster.currentLeader();
       return now !== undefined && now !== leader && now;
     });
     expect(next.raft.getState().term).toBe(leader.raft.getState().term);
-    await commit("b");
+    await cluster.commit("b");
     await allHave(["a", "b"]);
   });
 
   it("stops when its disk fails, and acknowledges nothing after it", async () => {
-    cluster = new RaftCluster(1);
-    await cluster.startAll();
-    await commit("a");
-    const node = cluster.nodes[0]!;
+    cluster = await startDrivers(1);
+    await cluster.commit("a");
+    const node = cluster.node(0);
     node.persister.onFailure(new Error("injected: EIO"));
     expect(node.failure?.message).toContain("EIO");
     expect(node.raft.start(Buffer.from("b"))).toMatchObject({ index: -1, isLeader: false });

@@ -1,14 +1,13 @@
 import { spawnSync } from "node:child_process";
-import { mkdir, mkdtemp, rm, utimes, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { mkdir, utimes, writeFile } from "node:fs/promises";
 import path from "node:path";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
+import { tempDir } from "../support/tempDir.js";
 
 const script = new URL("../../scripts/build.mjs", import.meta.url).pathname;
 
 test("a build is stale after a source change, but not after npm start has written data", async () => {
-  const folder = await mkdtemp(path.join(tmpdir(), "is-built-"));
-  onTestFinished(() => rm(folder, { recursive: true }));
+  const folder = tempDir();
   const write = async (file: string, minutesAgo: number): Promise<void> => {
     const name = path.join(folder, file);
     await mkdir(path.dirname(name), { recursive: true });

@@ -8,7 +8,7 @@ import {
   type Socket,
 } from "node:net";
 import { connect as connectTls, createServer as createTlsServer } from "node:tls";
-import { afterAll, afterEach, beforeAll, describe, expect, it } from "vitest";
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
 import { Authority } from "../../cli/cert/authority.js";
 import { Clerk } from "../../clerk/index.js";
 import { realEnvironment } from "../../lib/environment.js";
@@ -19,25 +19,34 @@ import { tlsFolder } from "../../rpc/tls/tlsFolder.js";
 import { eventually, patienceMs } from "../support/eventually.js";
 import { sampleOf } from "../support/thorough.js";
 import { failureOf } from "../clerk/harness.js";
-import { SecuredCluster } from "../support/securedCluster.js";
+import { closeAfterTest } from "../support/fixtures.js";
+import type { InProcessCluster } from "../support/inProcessCluster.js";
+import { addUser, changeAccess, nodeCredentials, startSecured } from "../support/access.js";
 
 /** Attacks on whole nodes. The attacker has whatever secret the test names. */
 
 /** On a busy machine the process of the nodes may stand still for a second. Attacks that work last far longer. */
-const electionTimeouts = "minElectionTimeoutMs=2000\nmaxElectionTimeoutMs=4000\n";
+const electionTimeouts = { minElectionTimeoutMs: 2_000, maxElectionTimeoutMs: 4_000 };
 
-let cluster: SecuredCluster;
-const ends: (() => unknown)[] = [];
+let cluster: InProcessCluster;
 
 beforeAll(async () => {
-  cluster = await SecuredCluster.start(3, electionTimeouts);
-  await cluster.addUser("ada", [{ prefix: Buffer.from("a/"), read: true, write: true }]);
+  cluster = await startSecured(3, electionTimeouts);
+  await addUser(cluster, "ada", [{ prefix: Buffer.from("a/"), read: true, write: true }]);
   await cluster.addCertificate("mallory", await Authority.create());
 });
-afterEach(async () => {
-  for (const end of ends.splice(0).toReversed()) await end();
-});
-afterAll(() => cluster?.stop());
+afterAll(() => cluster?.close());
+
+/** The certificate of the node `member` must name `certificateId` from now on. */
+async function replaceCertificate(member: number, certificateId: string): Promise<void> {
+  await eventually("the leader takes the change", async () => {
+    const { raft } = cluster.node(await cluster.leader());
+    const members = raft.members.members.map((each) =>
+      each.id === member ? { ...each, certificateId } : each,
+    );
+    return typeof raft.changeMembers({ ...raft.members, members }) === "number" || undefined;
+  });
+}
 
 function codeOf(error: unknown): string {
   return error instanceof RpcError ? error.code : String(error);
@@ -46,8 +55,8 @@ function codeOf(error: unknown): string {
 /** Votes as node `me`, with the cluster key and the certificate of `certs`. */
 async function voteAs(me: number, certs: string): Promise<string> {
   const to = (me + 1) % 3;
-  const credentials = cluster.nodeCredentials(me, to);
-  const stub = new raftRpc_Stub(cluster.channel(to, { certs, credentials }));
+  const credentials = await nodeCredentials(cluster, me, to);
+  const stub = new raftRpc_Stub(cluster.connect(to, { certs, credentials }));
   return stub.RequestVote({ CandidateId: me }).then(() => "answered", codeOf);
 }
 
@@ -63,14 +72,14 @@ async function received(server: Server, sockets: "connection" | "secureConnectio
     });
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
-  ends.push(() => server.close());
+  closeAfterTest(server);
   const { port } = server.address() as AddressInfo;
   const clerk = new Clerk([{ host: "127.0.0.1", port }], {
     tls: cluster.certs("stranger"),
     login: { user: "ada", password: "sesame" },
     timeoutMs: 1_000,
   });
-  ends.push(() => clerk.close());
+  onTestFinished(() => clerk.close());
   // The time may end while the Clerk waits, or while it tries once more.
   expect((await failureOf(clerk.get("a/x"))).code).toMatch(/UNREACHABLE|TIMEOUT/);
   return Buffer.concat(bytes);
@@ -86,14 +95,12 @@ describe("Raft messages are refused", () => {
   it("from a node that was replaced, on the connection that it has", async () => {
     const leader = await cluster.leader();
     const follower = (leader + 1) % 3;
-    const credentials = cluster.nodeCredentials(follower, leader);
+    const credentials = await nodeCredentials(cluster, follower, leader);
     const certs = `node${follower}`;
-    const stub = new raftRpc_Stub(cluster.channel(leader, { certs, credentials }));
+    const stub = new raftRpc_Stub(cluster.connect(leader, { certs, credentials }));
     await stub.RequestVote({ CandidateId: follower });
-    await cluster.replaceCertificate(follower, "f".repeat(32));
-    ends.push(() =>
-      cluster.replaceCertificate(follower, cluster.nodeList.nodes[follower]!.nodeId!),
-    );
+    await replaceCertificate(follower, "f".repeat(32));
+    onTestFinished(() => replaceCertificate(follower, cluster.config.nodes[follower]!.nodeId!));
     const refused = await eventually("a refusal", async () => {
       const answer = await stub.RequestVote({ CandidateId: follower }).catch(codeOf);
       return typeof answer === "string" ? answer : undefined;
@@ -105,33 +112,32 @@ describe("Raft messages are refused", () => {
 describe("a client", () => {
   it("is nobody with a certificate of another authority, or of a node", async () => {
     for (const certs of ["mallory", "node0"])
-      expect(await failureOf(cluster.clerk(certs).get("a/x"))).toMatchObject({
+      expect(await failureOf(cluster.clerkAs(certs).get("a/x"))).toMatchObject({
         code: "UNAUTHENTICATED",
       });
   });
 
   it("can't connect with a chain of certificates of 1 MB", async () => {
-    const { cert, key } = await cluster.authority.issueClient("ada");
-    const { host, port } = cluster.nodeList.nodes[0]!;
+    const { cert, key } = await cluster.authority!.issueClient("ada");
+    const { host, port } = cluster.nodes[0]!;
     const socket = connectTls({
       host,
       port,
-      ca: cluster.authority.ca,
+      ca: cluster.authority!.ca,
       cert: cert.repeat(3_000),
       key,
       checkServerIdentity: () => undefined,
     });
     const [error] = (await once(socket, "error")) as [NodeJS.ErrnoException];
     expect(error.code).toMatch(/ECONNRESET|EPIPE|ERR_SSL/);
-    await cluster.clerk("ada").put("a/x", "1");
+    await cluster.clerkAs("ada").put("a/x", "1");
   });
 
   it("can't connect without TLS, or with an older version of it", async () => {
-    const plain = new Clerk(cluster.nodeList.nodes, { timeoutMs: 500 });
-    ends.push(() => plain.close());
+    const plain = cluster.clerk({ timeoutMs: 500 });
     expect((await failureOf(plain.get("a/x"))).code).toMatch(/UNREACHABLE|TIMEOUT/);
-    const { host, port } = cluster.nodeList.nodes[0]!;
-    const { ca } = cluster.authority;
+    const { host, port } = cluster.nodes[0]!;
+    const { ca } = cluster.authority!;
     const old = connectTls({
       host,
       port,
@@ -158,23 +164,23 @@ describe("a Clerk with a password sends nothing", () => {
 });
 
 function takeRights(): Promise<void> {
-  return cluster.change({ set_user: { name: "ada", roles: [] } });
+  return changeAccess(cluster, { set_user: { name: "ada", roles: [] } });
 }
 
 function giveRights(): Promise<void> {
-  return cluster.change({ set_user: { name: "ada", roles: ["ada"] } });
+  return changeAccess(cluster, { set_user: { name: "ada", roles: ["ada"] } });
 }
 
 describe("rights that are taken away", () => {
   it("end a watch at each node before its next event", async () => {
-    const root = cluster.clerk("root");
+    const root = cluster.clerkAs("root");
     const { revision: fromRevision } = await root.put("a/x", "1");
     const signal = AbortSignal.timeout(patienceMs);
-    const watches = cluster.nodeList.nodes.map(({ id }) => {
+    const watches = cluster.nodes.map((_, id) => {
       // A watch begins at a random node.
       const environment = { ...realEnvironment, random: () => (id + 0.5) / 3 };
       return cluster
-        .clerk("ada", { environment })
+        .clerkAs("ada", { environment })
         .watch({ prefix: "a/" }, { fromRevision, signal });
     });
     for (const watch of watches) expect((await watch.next()).value).toMatchObject({ key: "a/x" });
@@ -186,7 +192,7 @@ describe("rights that are taken away", () => {
   });
 
   it("end a lock", async () => {
-    const lock = await cluster.clerk("ada").namespace("a/").lock("x", { ttlMs: 1_500 });
+    const lock = await cluster.clerkAs("ada").namespace("a/").lock("x", { ttlMs: 1_500 });
     await takeRights();
     if (!lock.signal.aborted) await once(lock.signal, "abort");
     expect(lock.signal.reason).toMatchObject({ code: "LEASE_EXPIRED" });
@@ -194,11 +200,11 @@ describe("rights that are taken away", () => {
   });
 
   it("are gone also when another node begins to lead", async () => {
-    const ada = cluster.clerk("ada");
+    const ada = cluster.clerkAs("ada");
     for (let round = 0; round < 5; round++) {
       await ada.put("a/x", "allowed");
       await takeRights();
-      await cluster.handOver();
+      await cluster.changeLeader();
       expect(await failureOf(ada.put("a/x", "refused"))).toMatchObject({
         code: "PERMISSION_DENIED",
       });
@@ -211,10 +217,10 @@ describe("rights that are taken away", () => {
 describe("hundreds of wrong passwords at once", () => {
   it("keep out nobody whose password the node knows, and change no leader", async () => {
     const login = { user: "ada", password: "sesame" };
-    await cluster.change({ add_secret: { ...login, id: randomBytes(16) } });
+    await changeAccess(cluster, { add_secret: { ...login, id: randomBytes(16) } });
     const leader = await cluster.leader();
-    const { term } = cluster.nodes[leader]!.raft.status();
-    const connect = () => new Access_Stub(cluster.channel(leader, { certs: "stranger" }));
+    const { term } = cluster.node(leader).raft.status();
+    const connect = () => new Access_Stub(cluster.connect(leader, { certs: "stranger" }));
     await connect().Login(login);
     const guesses = Array.from({ length: 30 }, connect).flatMap((stub, client) =>
       Array.from({ length: 10 }, (_, guess) =>
@@ -223,8 +229,8 @@ describe("hundreds of wrong passwords at once", () => {
     );
     expect(await Promise.race(guesses)).toMatch(/UNAVAILABLE|UNAUTHENTICATED/);
     await connect().Login(login);
-    await cluster.clerk("stranger", { login }).put("a/x", "1");
-    expect(cluster.nodes[leader]!.raft.status()).toMatchObject({ role: "leader", term });
+    await cluster.clerkAs("stranger", { login }).put("a/x", "1");
+    expect(cluster.node(leader).raft.status()).toMatchObject({ role: "leader", term });
   });
 });
 
@@ -243,13 +249,13 @@ describe("thousands of clients that don't finish their handshake", () => {
 
   it("keep nobody out, and change no leader", async () => {
     const leader = await cluster.leader();
-    const { term } = cluster.nodes[leader]!.raft.status();
+    const { term } = cluster.node(leader).raft.status();
     const count = Math.min(sampleOf(10_000), platform.maxOpenFiles() - 1_000);
-    const { port } = cluster.nodeList.nodes[leader]!;
+    const { port } = cluster.nodes[leader]!;
     const child = spawn(process.execPath, ["-e", script, `${port}`, `${count}`]);
-    ends.push(() => child.kill("SIGKILL"));
+    onTestFinished(() => void child.kill("SIGKILL"));
     await once(child.stdout, "data");
-    await cluster.clerk("ada").put("a/x", "1");
-    expect(cluster.nodes[leader]!.raft.status()).toMatchObject({ role: "leader", term });
+    await cluster.clerkAs("ada").put("a/x", "1");
+    expect(cluster.node(leader).raft.status()).toMatchObject({ role: "leader", term });
   });
 });

@@ -12,22 +12,17 @@ import { NodeHandshake } from "../../raft/transport/nodeHandshake.js";
 import type { MethodDescriptor } from "../../rpc/api/service.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
-import { KvCluster } from "../support/kvCluster.js";
 import { mutate } from "../rpc/fuzz/mutate.js";
 import { bytes, closeAll, rawClient, until, type RawSocket } from "../rpc/support.js";
 import { frame, readReplies } from "../rpc/wireFrames.js";
 import { Prng } from "../support/prng.js";
 import { sampleOf } from "../support/thorough.js";
+import { startNodes } from "../support/fixtures.js";
 
 const inputs = sampleOf(1_500);
 const inParallel = 16;
 
-let cluster: KvCluster | undefined;
-
-afterEach(async () => {
-  await closeAll();
-  await cluster?.stop();
-});
+afterEach(closeAll);
 
 /** A call, and its encoded request. */
 interface Message {
@@ -76,16 +71,15 @@ function lastStatus({ received }: RawSocket, calls: number): number | undefined 
 }
 
 test("nobody becomes a node or an administrator by damaged messages, and the node serves on", async () => {
-  cluster = await KvCluster.start(1);
-  await cluster.leader();
-  const [node] = cluster.nodes;
+  const cluster = await startNodes(1);
+  const node = cluster.node(0);
   const token = "0123456789abcdef0123456789abcdef";
   const secret = { user: "root", id: new Uint8Array(16), password: token, is_token: true };
-  const access = new Access_Stub(cluster.channels[0]!);
+  const access = new Access_Stub(cluster.channel(0));
   await access.Change({ set_user: { name: "root", admin: true }, add_secret: secret });
   await access.Login({ user: "root", password: token });
   const before = await access.List({});
-  const { term } = node!.raft.status();
+  const { term } = node.raft.status();
 
   const sequences: readonly (readonly Message[])[] = [
     [
@@ -103,7 +97,7 @@ test("nobody becomes a node or an administrator by damaged messages, and the nod
       messageOf(AccessMethods.List, {}),
     ],
   ];
-  const { port } = cluster.addresses[0]!;
+  const { port } = cluster.nodes[0]!;
   const statuses = new Set<number>();
   let next = 0;
   let corrupted = 0;
@@ -127,5 +121,5 @@ test("nobody becomes a node or an administrator by damaged messages, and the nod
   expect(corrupted).toBeGreaterThan(inputs / 4);
   expect(statuses).toEqual(new Set([RpcStatus.UNAUTHENTICATED]));
   expect(await access.List({})).toEqual(before);
-  expect(node!.raft.status()).toMatchObject({ term, role: "leader" });
+  expect(node.raft.status()).toMatchObject({ term, role: "leader" });
 });

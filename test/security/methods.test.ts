@@ -19,7 +19,8 @@ import { callServerStream } from "../../rpc/client/messageStream.js";
 import { HealthMethods, Reflection_Stub, ReflectionMethods } from "../../rpc/services/index.js";
 import type { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { patienceMs } from "../support/eventually.js";
-import { SecuredCluster } from "../support/securedCluster.js";
+import type { InProcessCluster } from "../support/inProcessCluster.js";
+import { addUser, changeAccess, nodeCredentials, startSecured } from "../support/access.js";
 
 /**
  * The table in the guide says who may call which method. Here each method of a real node is called in each role,
@@ -59,7 +60,7 @@ interface Role {
   readonly credentials?: ChannelCredentials;
 }
 
-let cluster: SecuredCluster;
+let cluster: InProcessCluster;
 let leader: number;
 /** The node that has the role "node". */
 let other: number;
@@ -67,23 +68,23 @@ let other: number;
 let roles: readonly Role[];
 
 beforeAll(async () => {
-  cluster = await SecuredCluster.start(3);
-  await cluster.addUser("ada", [{ prefix: Buffer.from("own/"), read: true, write: true }]);
+  cluster = await startSecured(3);
+  await addUser(cluster, "ada", [{ prefix: Buffer.from("own/"), read: true, write: true }]);
   leader = await cluster.leader();
   other = (leader + 1) % 3;
-  const credentials = cluster.nodeCredentials(other, leader);
+  const credentials = await nodeCredentials(cluster, other, leader);
   const node = { certs: `node${other}`, credentials };
   roles = [{ certs: "stranger" }, { certs: "ada" }, { certs: "root" }, node];
   const add_secret = { user: "ada", id: randomBytes(8), password: token, is_token: true };
-  await cluster.change({ add_secret });
+  await changeAccess(cluster, { add_secret });
   const operations = [
     { kind: OperationKind.grant, lease: foreignLease, ttl_ms: 60_000 },
     { key: Buffer.from("foreign/leased"), lease: foreignLease },
   ];
-  const root = cluster.channel(leader, { certs: "root" });
+  const root = cluster.connect(leader, { certs: "root" });
   await callUnary(root, KeyValueMethods.Write, { operations });
 });
-afterAll(() => cluster?.stop());
+afterAll(() => cluster?.close());
 
 /** @param folder "own" for keys that the user may use. Methods without keys ignore it. */
 function requestOf(name: string, folder: "own" | "foreign"): object {
@@ -129,8 +130,8 @@ async function mayCall(
   try {
     if (name.startsWith("nodeHandshake.")) {
       // Everybody has stolen the cluster key here.
-      const unproved = cluster.channel(leader, { certs: role.certs });
-      await cluster.nodeCredentials(other, leader).authenticate(unproved);
+      const unproved = cluster.connect(leader, { certs: role.certs });
+      await (await nodeCredentials(cluster, other, leader)).authenticate(unproved);
     } else if (method.kind === "server_stream") {
       const stream = callServerStream(channel, method, requestOf(name, folder), options);
       await stream.next();
@@ -146,7 +147,7 @@ async function mayCall(
 }
 
 test("the table has a row for each method of a node", async () => {
-  const { services } = await new Reflection_Stub(cluster.channel(0, roles[0])).ListServices({});
+  const { services } = await new Reflection_Stub(cluster.connect(0, roles[0])).ListServices({});
   const offered = services.flatMap((service) =>
     service.methods!.map((method) => `${service.name}.${method.name}`),
   );
@@ -157,7 +158,7 @@ test.each(rows)("$name may be called as the table says: $allowed", async ({ name
   for (const [at, expected] of allowed.entries()) {
     const role = roles[at]!;
     // A login must not outlast the calls of this method.
-    const channel = cluster.channel(leader, role);
+    const channel = cluster.connect(leader, role);
     const own = await mayCall(channel, role, name, "own");
     const foreign = await mayCall(channel, role, name, "foreign");
     const found = own && !foreign ? "roles" : own ? "yes" : "no";

@@ -1,6 +1,7 @@
 /** Clusters and other resources that are released when the current test finishes. */
 import { onTestFinished } from "vitest";
 import { ProcessCluster } from "./processCluster.js";
+import { InProcessCluster } from "./inProcessCluster.js";
 
 /** Call this in a test or in `beforeEach`. Resources are closed in reverse order. */
 export function closeAfterTest<T extends { close(): unknown }>(resource: T): T {
@@ -18,3 +19,7 @@ export const startProcesses: typeof ProcessCluster.create = async (...args) => {
   cluster.startAll();
   return cluster;
 };
+
+/** `InProcessCluster.start` for one test. */
+export const startNodes: typeof InProcessCluster.start = async (...args) =>
+  closeAfterTest(await InProcessCluster.start(...args));

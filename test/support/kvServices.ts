@@ -67,58 +67,30 @@ class ModelService extends kvServerRpc {
   }
 }
 
-/** `ModelService`s on real ports. */
-export class ServiceCluster {
-  readonly nodes: { host: string; port: number }[] = [];
-  readonly leadership: Leadership = { leader: 0, hints: true };
-  readonly #model: ExactlyOnceModel;
-  readonly #providers: RpcProvider[] = [];
-
-  readonly #options: RpcProviderOptions;
-  readonly #more: readonly RpcService[];
-
-  private constructor(
-    model: ExactlyOnceModel,
-    options: RpcProviderOptions,
-    more: readonly RpcService[],
-  ) {
-    this.#model = model;
-    this.#options = options;
-    this.#more = more;
-  }
-
-  static async start(
-    count: number,
-    model: ExactlyOnceModel,
-    options: RpcProviderOptions = {},
-    more: readonly RpcService[] = [],
-  ): Promise<ServiceCluster> {
-    const cluster = new ServiceCluster(model, options, more);
-    for (let id = 0; id < count; id++) await cluster.#startNode(id, 0);
-    return cluster;
-  }
-
-  /** Resets all connections of the node. */
-  async stopNode(id: number): Promise<void> {
-    await this.#providers[id]!.close(0);
-  }
-
-  async restartNode(id: number): Promise<void> {
-    await this.#startNode(id, this.nodes[id]!.port);
-  }
-
-  async stop(): Promise<void> {
-    await Promise.all(this.#providers.map((provider) => provider.close(0)));
-  }
-
-  async #startNode(id: number, port: number): Promise<void> {
-    const provider = new RpcProvider(this.#options);
-    for (const service of [new ModelService(id, this.#model, this.leadership), ...this.#more])
-      provider.notifyService(service);
-    this.nodes[id] = await provider.run("127.0.0.1", port);
-    this.#providers[id] = provider;
-  }
+export interface ModelServerOptions extends RpcProviderOptions {
+  readonly id?: number;
+  readonly port?: number;
+  /** Shared by the servers that act as one cluster. Default: server 0 is the leader. */
+  readonly leadership?: Leadership;
+  readonly services?: readonly RpcService[];
 }
+
+/** Serves `model` on loopback. `close` resets all connections. */
+export async function serveModel(model: ExactlyOnceModel, options: ModelServerOptions = {}) {
+  const {
+    id = 0,
+    port = 0,
+    leadership = { leader: 0, hints: true },
+    services = [],
+    ...rpc
+  } = options;
+  const provider = new RpcProvider(rpc);
+  for (const service of [new ModelService(id, model, leadership), ...services])
+    provider.notifyService(service);
+  return { address: await provider.run("127.0.0.1", port), close: () => provider.close(0) };
+}
+
+export type ModelServer = Awaited<ReturnType<typeof serveModel>>;
 
 /**
  * A server that behaves like that of a C++ node: it sends replies without their length, reads one request
@@ -155,7 +127,7 @@ export class V1Server {
     });
   }
 
-  stop(): void {
+  close(): void {
     this.#server.close();
     for (const socket of this.#sockets) socket.destroy();
   }

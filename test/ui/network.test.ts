@@ -3,11 +3,12 @@ import { join } from "node:path";
 import type { Browser, BrowserContextOptions, Page } from "playwright-core";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { freePorts } from "../support/freePorts.js";
-import { SecuredCluster } from "../support/securedCluster.js";
 import { chromiumPath, openPage, startBrowser } from "./browser.js";
+import type { InProcessCluster } from "../support/inProcessCluster.js";
+import { addUser, changeAccess, startSecured } from "../support/access.js";
 
 describe.skipIf(chromiumPath === null)("to other machines, the page", () => {
-  let cluster: SecuredCluster;
+  let cluster: InProcessCluster;
   let browser: Browser;
   let address: string;
 
@@ -16,18 +17,18 @@ describe.skipIf(chromiumPath === null)("to other machines, the page", () => {
     vi.spyOn(BlockList.prototype, "check").mockReturnValue(false);
     const [adminPort] = await freePorts(1);
     address = `https://127.0.0.1:${adminPort}/`;
-    cluster = await SecuredCluster.start(1, `adminPort=${adminPort}\n`);
-    await cluster.addUser("ada", [{ prefix: Buffer.from("shop/"), read: true }]);
+    cluster = await startSecured(1, { adminPort });
+    await addUser(cluster, "ada", [{ prefix: Buffer.from("shop/"), read: true }]);
     const secret = { user: "ada", id: Buffer.from("1"), password: "ada's password" };
-    await cluster.change({ add_secret: secret });
-    const clerk = cluster.clerk("root");
+    await changeAccess(cluster, { add_secret: secret });
+    const clerk = cluster.clerkAs("root");
     for (const key of ["shop/price", "staff/salary"]) await clerk.put(key, "100");
     browser = await startBrowser();
   });
 
   afterAll(async () => {
     await browser?.close();
-    await cluster?.stop();
+    await cluster?.close();
     vi.restoreAllMocks();
   });
 

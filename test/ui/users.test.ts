@@ -1,30 +1,23 @@
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
-import path from "node:path";
 import { Readable } from "node:stream";
 import type { Browser, Page } from "playwright-core";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { command as role } from "../../cli/role.js";
 import { command as user } from "../../cli/user.js";
-import { formatConfigFile } from "../../config/mprpcConfig.js";
 import type { Command } from "../../lib/commandLine.js";
 import { freePorts } from "../support/freePorts.js";
-import { startTestCluster, type TestCluster } from "../../testing/index.js";
 import { runInTerminal } from "../support/terminal.js";
 import { chromiumPath, openPage, startBrowser } from "./browser.js";
+import { InProcessCluster } from "../support/inProcessCluster.js";
 
 describe.skipIf(chromiumPath === null)("in a cluster with users, the page", () => {
-  const folder = mkdtempSync(path.join(tmpdir(), "mprpc-page-"));
-  const nodeList = path.join(folder, "nodes.conf");
-  let cluster: TestCluster;
+  let cluster: InProcessCluster;
   let browser: Browser;
   let address: string;
 
   beforeAll(async () => {
     const [adminPort = 0] = await freePorts(1);
     address = `http://127.0.0.1:${adminPort}/`;
-    cluster = await startTestCluster({ nodes: 1, settings: { adminPort } });
-    writeFileSync(nodeList, formatConfigFile(cluster.nodes));
+    cluster = await InProcessCluster.start(1, { adminPort });
     const clerk = cluster.clerk();
     for (const key of ["shop/price", "staff/salary"]) await clerk.put(key, "100");
     await run(role, "set seller --read shop/");
@@ -37,13 +30,12 @@ describe.skipIf(chromiumPath === null)("in a cluster with users, the page", () =
   afterAll(async () => {
     await browser?.close();
     await cluster?.close();
-    rmSync(folder, { recursive: true, force: true });
   });
 
   async function run(command: Command, line: string, password = ""): Promise<void> {
     const stdin = Readable.from([Buffer.from(`${password}\n`)]);
     const ran = await runInTerminal(command, line.split(" "), {
-      env: { KV_NODES: nodeList },
+      env: { KV_NODES: cluster.nodesFile },
       stdin,
     });
     expect(ran).toMatchObject({ code: 0, err: "" });

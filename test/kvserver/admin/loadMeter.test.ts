@@ -10,7 +10,7 @@ import { RpcProvider } from "../../../rpc/rpcProvider.js";
 import { startTestCluster } from "../../../testing/index.js";
 import { eventually } from "../../support/eventually.js";
 import { Caller } from "../etcd/caller.js";
-import { startEtcdPorts } from "../etcd/etcdPorts.js";
+import { closeAfterTest, startNodes } from "../../support/fixtures.js";
 
 it("does not take writes for a flood that are refused because there is too much data", async () => {
   const cluster = await startTestCluster({ nodes: 1, settings: { maxDataBytes: 1 } });
@@ -36,10 +36,8 @@ it("does not take writes for a flood that are refused because there is too much 
 });
 
 it("counts what etcd's clients do", async () => {
-  const { cluster, addresses } = await startEtcdPorts(1);
-  onTestFinished(() => cluster.close());
-  const caller = new Caller(addresses[0]!);
-  onTestFinished(() => caller.close());
+  const cluster = await startNodes(1, {}, { etcd: true });
+  const caller = closeAfterTest(new Caller(cluster.etcdAddresses[0]!));
   const clerk = cluster.clerk();
   const reads = 100;
   const load = await eventually("a report about these reads", async () => {

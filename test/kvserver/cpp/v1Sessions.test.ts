@@ -1,5 +1,3 @@
-import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
 import path from "node:path";
 import * as fc from "fast-check";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
@@ -11,6 +9,7 @@ import { eventually } from "../../support/eventually.js";
 import { commandOf } from "../commands.js";
 import { TestServer } from "../testServer.js";
 import { sampleOf } from "../../support/thorough.js";
+import { tempDir } from "../../support/tempDir.js";
 
 /** C++ clerks, which share one ClientId, and one node that is restarted at times. */
 
@@ -33,14 +32,9 @@ async function restart(): Promise<void> {
   await start();
 }
 
-beforeEach(async () => {
-  dir = await mkdtemp(path.join(tmpdir(), "v1-sessions-"));
-});
+beforeEach(() => void (dir = tempDir()));
 
-afterEach(async () => {
-  await server.stop();
-  await rm(dir, { recursive: true, force: true });
-});
+afterEach(() => server.stop());
 
 const sharedId = Buffer.from("171463691516816927778469308861804289383");
 

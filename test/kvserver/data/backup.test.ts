@@ -1,10 +1,9 @@
 /** `export` and `import`: the imported cluster has the exported data, or nothing is imported. */
 import { createHash } from "node:crypto";
 import fc from "fast-check";
-import { mkdtemp, mkdir, readdir, rm, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { mkdir, readdir, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
-import { afterEach, beforeEach, describe, expect, test } from "vitest";
+import { beforeEach, describe, expect, test } from "vitest";
 import { encodeAccess } from "../../../kvserver/op/entries.js";
 import { BackupReader } from "../../../kvserver/data/backupReader.js";
 import { BackupError } from "../../../kvserver/data/backupFormat.js";
@@ -21,6 +20,8 @@ import { directory, flip, readSnapshot } from "../../raft/persister/support.js";
 import type { Ran } from "../../support/terminal.js";
 import { bytes, type World, run, Store } from "./support.js";
 import { sampleOf } from "../../support/thorough.js";
+import { tempDir } from "../../support/tempDir.js";
+
 
 const file = "/backups/b";
 const hex = (part: Uint8Array): string => Buffer.from(part).toString("hex");
@@ -253,13 +254,11 @@ describe("import", () => {
   let nodes: string;
 
   beforeEach(async () => {
-    dir = await mkdtemp(path.join(tmpdir(), "kv-import-"));
+    dir = tempDir();
     nodes = path.join(dir, "nodes.conf");
     const list = [0, 1, 2].map((id) => `node${id}ip=127.0.0.1\nnode${id}port=${7001 + id}\n`);
     await writeFile(nodes, `${list.join("")}segmentBytes=65536\n`);
   });
-
-  afterEach(() => rm(dir, { recursive: true, force: true }));
 
   async function importBackup(
     disk: MemoryDisk,

@@ -1,9 +1,8 @@
 /** `list`, `dump` and `verify`: they report what a directory holds, and change nothing. */
 import fc from "fast-check";
-import { mkdtemp, readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
 import path from "node:path";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { encodeAccess } from "../../../kvserver/op/entries.js";
 import { escapeBytes } from "../../../lib/escape.js";
 import { lockDirectory } from "../../../raft/persister/disk/dirLock.js";
@@ -14,6 +13,7 @@ import { MemoryDisk } from "../../support/memoryDisk.js";
 import { directory, flip, recordsOf, segmentPath } from "../../raft/persister/support.js";
 
 import { bytes, fieldsOf, linesOf, run, Store, unescape } from "./support.js";
+import { tempDir } from "../../support/tempDir.js";
 
 /** Entries 1 (no-op) to 5, a snapshot at 3, closed in order. */
 async function someStore(): Promise<Store> {
@@ -266,8 +266,7 @@ describe("verify", () => {
 });
 
 async function onRealDisk(): Promise<string> {
-  const dir = await mkdtemp(path.join(tmpdir(), "kv-data-"));
-  onTestFinished(() => rm(dir, { recursive: true, force: true }));
+  const dir = tempDir();
   const { disk } = await someStore();
   disk.kill();
   damage(disk, segmentPath(1), recordsOf(disk, 1).at(-1)!.payloadStart);
@@ -319,8 +318,7 @@ describe("a data directory", () => {
   });
 
   test("without a node's data is refused, and not locked", async () => {
-    const dir = await mkdtemp(path.join(tmpdir(), "kv-data-"));
-    onTestFinished(() => rm(dir, { recursive: true, force: true }));
+    const dir = tempDir();
     await nodeFs.makeDirectory(path.join(dir, "node0"));
     const outcome = await run(null, ["list", dir], { fs: nodeFs });
     expect(outcome.code).toBe(77);

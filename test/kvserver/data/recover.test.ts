@@ -1,8 +1,7 @@
 /** A cluster that has lost its majority for good goes on as a new one. */
-import { cp, mkdtemp, readdir, rm, truncate } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { cp, readdir, truncate } from "node:fs/promises";
 import path from "node:path";
-import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { beforeAll, describe, expect, test } from "vitest";
 import { kvServerRpcMethods } from "../../../proto/index.js";
 import { OperationKind, Outcome, type KvEntry } from "../../../proto/keyValue.js";
 import { watchMethod } from "../../../proto/keyValueCodecs.js";
@@ -13,17 +12,17 @@ import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { callServerStream } from "../../../rpc/client/messageStream.js";
 import type { Ran } from "../../support/terminal.js";
 import { eventually } from "../../support/eventually.js";
-import { bytes, KvCluster } from "../../support/kvCluster.js";
+import { bytes } from "../../support/inProcessCluster.js";
 import { save } from "../../raft/persister/support.js";
 import { run } from "./support.js";
+import { startNodes } from "../../support/fixtures.js";
+import { shareTempDir } from "../../support/tempDir.js";
 
 const recover = (args: readonly string[], answers: string[] = []): Promise<Ran> =>
   run(null, ["recover", ...args], { fs: nodeFs, answers });
 
 test("the new cluster has everything of the newest directory, and later revisions", async () => {
-  const cluster = await KvCluster.start(3);
-  onTestFinished(() => cluster.stop());
-  await cluster.leader();
+  const cluster = await startNodes(3);
   const directoryOf = (id: number): string => path.join(cluster.dataDir, `node${id}`);
   const clientId = bytes("client");
   const hourMs = 3_600_000;
@@ -36,8 +35,8 @@ test("the new cluster has everything of the newest directory, and later revision
     operations: [{ kind: OperationKind.add, key: bytes("count"), number: 1 }],
   };
   const counted = await cluster.write(add);
-  const lost = ((await cluster.leader()) + 1) % 3;
-  await cluster.nodes[lost]!.stop();
+  const lost = await cluster.follower();
+  await cluster.stop(lost);
   await cluster.write({ operations: [{ key: bytes("leased"), lease }] });
   const { revision } = await cluster.write({
     operations: [{ key: bytes("count"), value: bytes("5") }],
@@ -56,8 +55,8 @@ test("the new cluster has everything of the newest directory, and later revision
   expect(await readdir(dataDir)).toEqual(["cluster.key", `node${left}`]);
 
   await cluster.startIn(dataDir, left);
-  await eventually("the new cluster", async () => cluster.nodes[left]!.raft.getState().isLeader);
-  expect(cluster.nodes[left]!.raft.members.members).toMatchObject([{ id: left, role: "voter" }]);
+  await eventually("the new cluster", async () => cluster.node(left).raft.getState().isLeader);
+  expect(cluster.node(left).raft.members.members).toMatchObject([{ id: left, role: "voter" }]);
   const entryOf = async (key: string): Promise<KvEntry> =>
     (await cluster.read({ reads: [{ key: bytes(key) }] }, left)).results[0]!.entries[0]!;
   expect(await entryOf("count")).toMatchObject({ value: bytes("5"), modRevision: revision });
@@ -68,23 +67,22 @@ test("the new cluster has everything of the newest directory, and later revision
   const lostRevision = { reads: [{ key: bytes("count") }], revision: revision + 1 };
   expect(await cluster.read(lostRevision, left)).toMatchObject({ outcome: Outcome.revisionGone });
   const resumed = { ranges: [{ key: bytes("count") }], from: revision + 2 };
-  const watch = callServerStream(cluster.channels[left]!, watchMethod, resumed);
+  const watch = callServerStream(cluster.channel(left), watchMethod, resumed);
   expect((await watch.next()).value).toMatchObject({ outcome: Outcome.revisionGone });
   const next = await cluster.write({ operations: [{ key: bytes("new") }] }, left);
   expect(next.revision).toBeGreaterThan(revision + 1e9);
 
   // The old node can't join, and does not disturb.
-  const before = cluster.nodes[left]!.raft.getState();
-  await cluster.restart(other);
+  const before = cluster.node(left).raft.getState();
+  await cluster.start(other);
   await cluster.write({ operations: [{ key: bytes("new") }] }, left);
-  expect(cluster.nodes[left]!.raft.getState()).toEqual(before);
-  expect(cluster.nodes[other]!.raft.status().leader).toBe(-1);
+  expect(cluster.node(left).raft.getState()).toEqual(before);
+  expect(cluster.node(other).raft.status().leader).toBe(-1);
 });
 
 describe("what may be missing", () => {
-  let folder: string;
+  const folder = shareTempDir();
   beforeAll(async () => {
-    folder = await mkdtemp(path.join(tmpdir(), "recover-"));
     const ends = [
       [0, 3, 1],
       [1, 9, 1],
@@ -94,7 +92,6 @@ describe("what may be missing", () => {
     for (const [id, lastIndex, term] of ends) await write(id, lastIndex, term);
     await truncate(path.join(folder, "node1", "identity"), 10);
   });
-  afterAll(() => rm(folder, { recursive: true }));
 
   /** A log that begins with a record of the members: 0, 1 and 2 vote, and 3 is a learner. */
   async function write(nodeId: number, lastIndex: number, term: number): Promise<void> {

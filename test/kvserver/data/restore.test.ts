@@ -1,41 +1,31 @@
 /** A backup of a cluster with revisions, restored as a new cluster of real nodes. */
 import { writeFile } from "node:fs/promises";
 import path from "node:path";
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { formatConfigFile } from "../../../config/index.js";
 import { kvServerRpcMethods } from "../../../proto/index.js";
 import { OperationKind, Outcome, promisedMs, type KvEntry } from "../../../proto/keyValue.js";
 import { keepAliveMethod, watchMethod } from "../../../proto/keyValueCodecs.js";
 import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
 import { callServerStream } from "../../../rpc/client/messageStream.js";
-import { KvCluster } from "../../support/kvCluster.js";
 import { bytes, run } from "./support.js";
+import { startNodes } from "../../support/fixtures.js";
+import type { InProcessCluster } from "../../support/inProcessCluster.js";
 
-const clusters: KvCluster[] = [];
-afterEach(async () => {
-  // The last one first: its files lie in the folder of the other.
-  for (const cluster of clusters.splice(0).toReversed()) await cluster.stop();
-});
-
-async function startCluster(size: number, dataDir?: string): Promise<KvCluster> {
-  const cluster = await KvCluster.start(size, [], [], dataDir);
-  clusters.push(cluster);
-  await cluster.leader();
-  return cluster;
-}
-
-async function historyOf({ channels }: KvCluster): Promise<Uint8Array> {
-  const watch = callServerStream(channels[0]!, watchMethod, { ranges: [{ key: bytes("a") }] });
+async function historyOf(cluster: InProcessCluster): Promise<Uint8Array> {
+  const watch = callServerStream(cluster.channel(0), watchMethod, {
+    ranges: [{ key: bytes("a") }],
+  });
   for await (const { history } of watch) return history;
   throw new Error("the watch ended");
 }
 
-async function entryOf(cluster: KvCluster, key: string): Promise<KvEntry> {
+async function entryOf(cluster: InProcessCluster, key: string): Promise<KvEntry> {
   return (await cluster.read({ reads: [{ key: bytes(key) }] })).results[0]!.entries[0]!;
 }
 
 test("a restored cluster has the old versions, leases and sessions, and a history of its own", async () => {
-  const old = await startCluster(1);
+  const old = await startNodes(1);
   const lease = bytes("lease");
   const hourMs = 3_600_000;
   await old.write({ operations: [{ kind: OperationKind.grant, lease, ttlMs: hourMs }] });
@@ -60,7 +50,7 @@ test("a restored cluster has the old versions, leases and sessions, and a histor
   ])
     expect(await run(null, argv, { fs: nodeFs })).toMatchObject({ code: 0 });
 
-  const restored = await startCluster(1, dataDir);
+  const restored = await startNodes(1, {}, { dataDir });
   const [a, b] = [await entryOf(restored, "a"), await entryOf(restored, "b")];
   expect({ ...a, ttlMs: 0 }).toEqual({ ...before, ttlMs: 0 });
   expect(a.ttlMs).toBeGreaterThan(hourMs / 2);

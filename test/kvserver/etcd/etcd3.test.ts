@@ -3,18 +3,18 @@ import { Etcd3 } from "etcd3";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { AuthDescriptor } from "../../../kvserver/etcd/gen/services.js";
 import { Caller } from "./caller.js";
-import { startEtcdPorts, type EtcdCluster } from "./etcdPorts.js";
+import { InProcessCluster } from "../../support/inProcessCluster.js";
 
-let ports: EtcdCluster;
+let cluster: InProcessCluster;
 let client: Etcd3;
 
 beforeAll(async () => {
-  ports = await startEtcdPorts();
-  client = new Etcd3({ hosts: [...ports.addresses] });
+  cluster = await InProcessCluster.start(3, {}, { etcd: true });
+  client = new Etcd3({ hosts: [...cluster.etcdAddresses] });
 });
 afterAll(async () => {
   client.close();
-  await ports.cluster.close();
+  await cluster.close();
 });
 
 test("the npm package etcd3 puts, gets, lists and deletes", async () => {
@@ -36,7 +36,7 @@ function create(): Promise<{ succeeded: boolean }> {
 test("its transactions compare, and a Clerk sees what they have written", async () => {
   expect((await create()).succeeded).toBe(true);
   expect((await create()).succeeded).toBe(false);
-  expect(await ports.cluster.clerk().getString("a")).toBe("new");
+  expect(await cluster.clerk().getString("a")).toBe("new");
 });
 
 test("it hears of changes, and its leases, locks and elections work", async () => {
@@ -62,7 +62,7 @@ test("it hears of changes, and its leases, locks and elections work", async () =
 });
 
 test("with users, a client logs in, and has the rights of its user at each node", async () => {
-  const caller = new Caller(ports.addresses[0]!);
+  const caller = new Caller(cluster.etcdAddresses[0]!);
   const change = async (method: string, request: object): Promise<void> => {
     expect(await caller.call(AuthDescriptor, method, request)).toHaveProperty("reply");
   };
@@ -77,11 +77,11 @@ test("with users, a client logs in, and has the rights of its user at each node"
 
   await expect(client.get("own/a")).rejects.toThrow("user name is empty");
   const auth = { username: "ada", password: "secret" };
-  const ada = new Etcd3({ hosts: [...ports.addresses], auth });
+  const ada = new Etcd3({ hosts: [...cluster.etcdAddresses], auth });
   const watcher = await ada.watch().prefix("own/").create();
   const heard = once(watcher, "put");
   // The client goes on to the next node with each call.
-  for (let i = 0; i < ports.addresses.length; i++) await ada.put(`own/${i}`).value("1");
+  for (let i = 0; i < cluster.etcdAddresses.length; i++) await ada.put(`own/${i}`).value("1");
   await heard;
   await expect(ada.put("other").value("1")).rejects.toThrow("permission denied");
   await expect(ada.watch().key("other").create()).rejects.toThrow("permission denied");

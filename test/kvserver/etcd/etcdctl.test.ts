@@ -2,12 +2,12 @@ import { execFile, spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { promisify } from "node:util";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { SecuredCluster } from "../../support/securedCluster.js";
 import { eventually } from "../../support/eventually.js";
 import { freePorts } from "../../support/freePorts.js";
-import { hasTool } from "../../support/tools.js";
-import { startEtcdPorts, type EtcdCluster } from "./etcdPorts.js";
 import { RealEtcd } from "./realEtcd.js";
+import { InProcessCluster } from "../../support/inProcessCluster.js";
+import { addUser, changeAccess, startSecured } from "../../support/access.js";
+import { hasTool } from "../../support/tools.js";
 
 const run = promisify(execFile);
 
@@ -34,12 +34,15 @@ async function etcdctl(endpoints: string, command: string): Promise<string> {
 
 describe.skipIf(!hasTool("etcdctl", "version") || !hasTool("etcd"))("etcdctl", () => {
   let etcd: RealEtcd;
-  let ports: EtcdCluster;
+  let cluster: InProcessCluster;
 
   beforeAll(async () => {
-    [etcd, ports] = await Promise.all([RealEtcd.start(), startEtcdPorts()]);
+    [etcd, cluster] = await Promise.all([
+      RealEtcd.start(),
+      InProcessCluster.start(3, {}, { etcd: true }),
+    ]);
   });
-  afterAll(() => Promise.all([etcd.stop(), ports.cluster.close()]));
+  afterAll(() => Promise.all([etcd.stop(), cluster.close()]));
 
   test("prints for a cluster what it prints for etcd", async () => {
     const commands = [
@@ -92,7 +95,7 @@ describe.skipIf(!hasTool("etcdctl", "version") || !hasTool("etcd"))("etcdctl", (
     ];
     for (const command of commands) {
       const [ofEtcd, own] = await Promise.all(
-        [etcd.address, ports.addresses.join(",")].map((address) => etcdctl(address, command)),
+        [etcd.address, cluster.etcdAddresses.join(",")].map((address) => etcdctl(address, command)),
       );
       expect({ command, prints: withoutIds(own!) }).toEqual({
         command,
@@ -102,9 +105,9 @@ describe.skipIf(!hasTool("etcdctl", "version") || !hasTool("etcd"))("etcdctl", (
   });
 
   test("copies all keys of etcd to a cluster, and goes on with each change", async () => {
-    const args = ["make-mirror", ports.addresses[0]!, "--prefix=moved/"];
+    const args = ["make-mirror", cluster.etcdAddresses[0]!, "--prefix=moved/"];
     const mirror = spawn("etcdctl", args, { env: environment(etcd.address), stdio: "ignore" });
-    const clerk = ports.cluster.clerk();
+    const clerk = cluster.clerk();
     for (const key of ["moved/1", "moved/2"]) {
       await etcdctl(etcd.address, `put ${key} value`);
       expect(await eventually(`${key} is copied`, () => clerk.getString(key))).toBe("value");
@@ -113,21 +116,21 @@ describe.skipIf(!hasTool("etcdctl", "version") || !hasTool("etcd"))("etcdctl", (
   });
 
   test("holds a lock while a command runs", async () => {
-    expect(await etcdctl(ports.addresses[1]!, "lock door echo held")).toContain("held");
+    expect(await etcdctl(cluster.etcdAddresses[1]!, "lock door echo held")).toContain("held");
   });
 });
 
 describe.skipIf(!hasTool("etcdctl", "version"))("etcdctl over TLS", () => {
-  let cluster: SecuredCluster;
+  let cluster: InProcessCluster;
   let endpoint: string;
 
   beforeAll(async () => {
     const [port] = await freePorts(1);
     endpoint = `https://127.0.0.1:${port}`;
-    cluster = await SecuredCluster.start(1, `etcdPort=${port}\n`);
-    await cluster.addUser("ada", [{ prefix: Buffer.from("ada/"), read: true, write: true }]);
+    cluster = await startSecured(1, { etcdPort: port });
+    await addUser(cluster, "ada", [{ prefix: Buffer.from("ada/"), read: true, write: true }]);
   });
-  afterAll(() => cluster.stop());
+  afterAll(() => cluster.close());
 
   const trusting = (): string => `--cacert ${cluster.certs("stranger")}/ca.crt`;
 
@@ -145,7 +148,7 @@ describe.skipIf(!hasTool("etcdctl", "version"))("etcdctl over TLS", () => {
   test("needs a password if it has only the certificate of the authority", async () => {
     expect(await etcdctl(endpoint, `${trusting()} put ada/2 x`)).toContain("user name is empty");
     const id = randomBytes(8);
-    await cluster.change({ add_secret: { user: "ada", password: "secret", id } });
+    await changeAccess(cluster, { add_secret: { user: "ada", password: "secret", id } });
     expect(await etcdctl(endpoint, `${trusting()} --user ada:secret put ada/2 x`)).toBe("OK\n");
   });
 });

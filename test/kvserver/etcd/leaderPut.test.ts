@@ -2,37 +2,32 @@ import { expect, test } from "vitest";
 import { KVDescriptor, MaintenanceDescriptor } from "../../../kvserver/etcd/gen/services.js";
 import { eventually } from "../../support/eventually.js";
 import { Caller } from "./caller.js";
-import { startEtcdPorts } from "./etcdPorts.js";
+import { closeAfterTest, startNodes } from "../../support/fixtures.js";
 
 const timeout = { status: 14, text: "etcdserver: request timed out" };
 
 const key = Buffer.from("key");
 
 test("a put that the leader has logged before it stepped down is repeated, and counts once", async () => {
-  const { cluster, addresses } = await startEtcdPorts();
+  const cluster = await startNodes(3, {}, { etcd: true });
   const old = await cluster.leader();
-  const caller = new Caller(addresses[old]!);
-  try {
-    // The first put opens the session.
-    expect(await caller.call(KVDescriptor, "Put", { key })).toHaveProperty("reply");
-    const followers = [(old + 1) % 3, (old + 2) % 3];
-    await Promise.all(followers.map((id) => cluster.stop(id)));
-    const put = caller.call(KVDescriptor, "Put", { key, value: key });
-    await eventually("that the leader steps down", async () => {
-      const status = await caller.call(MaintenanceDescriptor, "Status", {});
-      return "reply" in status && !Object.hasOwn(status.reply as object, "leader");
-    });
-    // The old leader has the longer log, so it wins, and commits the first attempt.
-    await cluster.start(followers[0]!);
-    const outcome = await put;
-    // On a busy machine, the election may take longer than a put waits.
-    expect([undefined, timeout]).toContainEqual("reply" in outcome ? undefined : outcome);
-    await eventually("a leader", async () => (await cluster.leader()) === old);
-    expect(await caller.call(KVDescriptor, "Range", { key })).toMatchObject({
-      reply: { kvs: [{ version: 2 }] },
-    });
-  } finally {
-    caller.close();
-    await cluster.close();
-  }
+  const caller = closeAfterTest(new Caller(cluster.etcdAddresses[old]!));
+  // The first put opens the session.
+  expect(await caller.call(KVDescriptor, "Put", { key })).toHaveProperty("reply");
+  const followers = [(old + 1) % 3, (old + 2) % 3];
+  await Promise.all(followers.map((id) => cluster.stop(id)));
+  const put = caller.call(KVDescriptor, "Put", { key, value: key });
+  await eventually("that the leader steps down", async () => {
+    const status = await caller.call(MaintenanceDescriptor, "Status", {});
+    return "reply" in status && !Object.hasOwn(status.reply as object, "leader");
+  });
+  // The old leader has the longer log, so it wins, and commits the first attempt.
+  await cluster.start(followers[0]!);
+  const outcome = await put;
+  // On a busy machine, the election may take longer than a put waits.
+  expect([undefined, timeout]).toContainEqual("reply" in outcome ? undefined : outcome);
+  await eventually("a leader", async () => (await cluster.leader()) === old);
+  expect(await caller.call(KVDescriptor, "Range", { key })).toMatchObject({
+    reply: { kvs: [{ version: 2 }] },
+  });
 });

@@ -10,28 +10,33 @@ import {
 import { Prng } from "../../support/prng.js";
 import { hasTool } from "../../support/tools.js";
 import { Caller, type Outcome, type Stream } from "./caller.js";
-import { startEtcdPorts, type EtcdCluster } from "./etcdPorts.js";
 import { RandomRequests } from "./randomRequests.js";
 import { RealEtcd } from "./realEtcd.js";
+import { InProcessCluster } from "../../support/inProcessCluster.js";
 
 const seed = Number(process.env.ETCD_SEED ?? 1);
 const requestCount = Number(process.env.ETCD_REQUESTS ?? 300);
 
 describe.skipIf(!hasTool("etcd"))("clients of etcd", () => {
   let etcd: RealEtcd;
-  let ports: EtcdCluster;
+  let cluster: InProcessCluster;
   let callers: Caller[];
 
   beforeAll(async () => {
-    [etcd, ports] = await Promise.all([RealEtcd.start(), startEtcdPorts()]);
+    [etcd, cluster] = await Promise.all([
+      RealEtcd.start(),
+      InProcessCluster.start(3, {}, { etcd: true }),
+    ]);
     // A node that does not lead has to ask the leader, too.
-    const follower = ((await ports.cluster.leader()) + 1) % 3;
-    callers = [etcd.address, ports.addresses[follower]!].map((address) => new Caller(address));
+    const follower = await cluster.follower();
+    callers = [etcd.address, cluster.etcdAddresses[follower]!].map(
+      (address) => new Caller(address),
+    );
   });
 
   afterAll(async () => {
     for (const caller of callers) caller.close();
-    await Promise.all([etcd.stop(), ports.cluster.close()]);
+    await Promise.all([etcd.stop(), cluster.close()]);
   });
 
   test(`get the same answers to random requests (ETCD_SEED=${seed})`, async () => {

@@ -1,10 +1,6 @@
-import { mkdtemp, rm, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
-import path from "node:path";
 import { Readable } from "node:stream";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { command as user } from "../../../cli/user.js";
-import { formatConfigFile } from "../../../config/index.js";
 import {
   AuthDescriptor,
   ClusterDescriptor,
@@ -18,7 +14,8 @@ import type { ServiceDescriptor } from "../../../rpc/api/service.js";
 import { eventually } from "../../support/eventually.js";
 import { runInTerminal } from "../../support/terminal.js";
 import { Caller, type Outcome } from "./caller.js";
-import { startEtcdPorts, type EtcdCluster } from "./etcdPorts.js";
+import { closeAfterTest, startNodes } from "../../support/fixtures.js";
+import { InProcessCluster } from "../../support/inProcessCluster.js";
 
 const stranger = { status: 3, text: "etcdserver: user name is empty" };
 const denied = { status: 7, text: "etcdserver: permission denied" };
@@ -29,7 +26,7 @@ const [inbox, inboxEnd, letter] = ["inbox/", "inbox0", "inbox/letter"].map((text
 const logged: object[] = [];
 const write = (fields: object): void => void logged.push(fields);
 const log: Logger = { debug: write, info: write, warn: write, error: write };
-let ports: EtcdCluster;
+let cluster: InProcessCluster;
 /** The administrator, at the leader. */
 let root: Caller;
 /** May only write, and only letters. */
@@ -43,8 +40,8 @@ let lagging: number;
 let early: Outcome[];
 
 beforeAll(async () => {
-  ports = await startEtcdPorts(3, log);
-  const { cluster, addresses } = ports;
+  cluster = await InProcessCluster.start(3, {}, { etcd: true, log });
+  const addresses = cluster.etcdAddresses;
   const leader = await cluster.leader();
   lagging = (leader + 1) % addresses.length;
   root = new Caller(addresses[leader]!);
@@ -78,7 +75,7 @@ beforeAll(async () => {
 afterAll(async () => {
   root.close();
   ada.close();
-  await ports.cluster.close();
+  await cluster.close();
 });
 
 async function must(service: ServiceDescriptor, method: string, request: object): Promise<void> {
@@ -90,27 +87,22 @@ test("a node that does not know the users yet lets no stranger write", () => {
 });
 
 test("a leader that was replaced passes on no write that the present users forbid", async () => {
-  const { cluster, addresses } = await startEtcdPorts();
-  const callers = addresses.map((address) => new Caller(address));
-  try {
-    const old = await cluster.leader();
-    const [client, admin] = [callers[old]!, callers[(old + 1) % callers.length]!];
-    expect(await client.call(KVDescriptor, "Put", { key: inbox })).toHaveProperty("reply");
-    cluster.cutOff(old);
-    const put = client.call(KVDescriptor, "Put", { key: letter, value: letter });
-    await eventually("a new leader", async () => (await cluster.leader()) !== old);
-    await admin.call(AuthDescriptor, "UserAdd", { name: "root", password: "secret" });
-    await admin.call(AuthDescriptor, "UserGrantRole", { user: "root", role: "root" });
-    expect(await admin.call(AuthDescriptor, "AuthEnable", {})).toHaveProperty("reply");
-    cluster.reconnect();
-    expect(await put).not.toHaveProperty("reply");
-    await admin.login("root", "secret");
-    const found = await admin.call(KVDescriptor, "Range", { key: inbox, range_end: inboxEnd });
-    expect(found).toMatchObject({ reply: { count: 1 } });
-  } finally {
-    for (const caller of callers) caller.close();
-    await cluster.close();
-  }
+  const own = await startNodes(3, {}, { etcd: true });
+  const callers = own.etcdAddresses.map((address) => closeAfterTest(new Caller(address)));
+  const old = await own.leader();
+  const [client, admin] = [callers[old]!, callers[(old + 1) % callers.length]!];
+  expect(await client.call(KVDescriptor, "Put", { key: inbox })).toHaveProperty("reply");
+  own.cutOff(old);
+  const put = client.call(KVDescriptor, "Put", { key: letter, value: letter });
+  await eventually("a new leader", async () => (await own.leader()) !== old);
+  await admin.call(AuthDescriptor, "UserAdd", { name: "root", password: "secret" });
+  await admin.call(AuthDescriptor, "UserGrantRole", { user: "root", role: "root" });
+  expect(await admin.call(AuthDescriptor, "AuthEnable", {})).toHaveProperty("reply");
+  own.reconnect();
+  expect(await put).not.toHaveProperty("reply");
+  await admin.login("root", "secret");
+  const found = await admin.call(KVDescriptor, "Range", { key: inbox, range_end: inboxEnd });
+  expect(found).toMatchObject({ reply: { count: 1 } });
 });
 
 test("a user who may only write does not learn which keys a lease has", async () => {
@@ -143,7 +135,7 @@ test("a client whose login is no longer valid is told to log in again", async ()
 });
 
 test("only who may read all keys learns how large they are", async () => {
-  const anybody = new Caller(ports.addresses[lagging]!);
+  const anybody = new Caller(cluster.etcdAddresses[lagging]!);
   const { reply } = (await anybody.call(MaintenanceDescriptor, "Status", {})) as { reply: object };
   expect(reply).toHaveProperty("version");
   expect(reply).not.toHaveProperty("dbSize");
@@ -155,16 +147,12 @@ test("only who may read all keys learns how large they are", async () => {
 });
 
 test("what a write reads counts for the bytes that its user may receive", async () => {
-  const folder = await mkdtemp(path.join(tmpdir(), "etcd-rights-"));
-  onTestFinished(() => rm(folder, { recursive: true }));
-  const nodeList = path.join(folder, "nodes.conf");
-  await writeFile(nodeList, formatConfigFile(ports.cluster.nodes));
-  const args = ["set", "eve", "--admin", "--password", "--bytes", "1000", "-f", nodeList];
+  const args = ["set", "eve", "--admin", "--password", "--bytes", "1000", "-f", cluster.nodesFile];
   const env = { KV_USER: "root", KV_PASSWORD: "secret" };
   const stdin = Readable.from([Buffer.from("long and secret")]);
   expect(await runInTerminal(user, args, { stdin, env })).toMatchObject({ code: 0, err: "" });
   await must(KVDescriptor, "Put", { key: letter, value: Buffer.alloc(400_000) });
-  const eve = new Caller(ports.addresses[lagging]!);
+  const eve = new Caller(cluster.etcdAddresses[lagging]!);
   onTestFinished(() => eve.close());
   await eve.login("eve", "long and secret");
   const put = (): Promise<Outcome> => eve.call(KVDescriptor, "Put", { key: letter, prev_kv: true });

@@ -1,13 +1,12 @@
-import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
 import path from "node:path";
 import { expect, test } from "vitest";
 import { UserPrincipal } from "../../../kvserver/access/clients.js";
 import { Tokens } from "../../../kvserver/etcd/tokens.js";
 import { ClusterKey } from "../../../raft/transport/clusterKey.js";
+import { tempDir } from "../../support/tempDir.js";
 
 test("a token that was used is no longer valid when its key is gone", async () => {
-  const folder = await mkdtemp(path.join(tmpdir(), "mprpc-tokens-"));
+  const folder = tempDir();
   const keyIn = (name: string): Promise<ClusterKey> =>
     ClusterKey.loadOrCreate(path.join(folder, name));
   let key = await keyIn("old");
@@ -16,5 +15,4 @@ test("a token that was used is no longer valid when its key is gone", async () =
   expect(tokens.principalOf(token)).toMatchObject({ name: "ada" });
   key = await keyIn("new");
   expect(tokens.principalOf(token)).toBeNull();
-  await rm(folder, { recursive: true });
 });

@@ -1,27 +1,26 @@
 /** How a leader answers a node that joins, while its log can't grow or has just begun to. */
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { beforeEach, expect, test } from "vitest";
 import { KvServer } from "../../../kvserver/kvServer.js";
 import { realEnvironment } from "../../../lib/environment.js";
 import { mprpc } from "../../../proto/index.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import { eventually } from "../../support/eventually.js";
 import { identityOf } from "../../support/identityOf.js";
-import { RaftCluster, type RaftNode } from "../../support/raftCluster.js";
+import { RaftDrivers, type RaftNode } from "../../support/raftDrivers.js";
+import { closeAfterTest } from "../../support/fixtures.js";
 
 type Reply = mprpc.cluster.v1.AddMemberReply.$Properties;
 
-let cluster: RaftCluster;
+let cluster: RaftDrivers;
 
 beforeEach(async () => {
-  cluster = new RaftCluster(3);
+  cluster = closeAfterTest(new RaftDrivers(3));
   cluster.programs.fill(2);
   await cluster.startAll();
   await eventually("the log names the members", async () =>
     cluster.running().every(({ raft }) => raft.committedMembers.index > 0),
   );
 });
-
-afterEach(() => cluster.destroy());
 
 /** Sends the same request each time. */
 function join({ services }: KvServer): Promise<Reply> {
@@ -37,7 +36,7 @@ function followersOf(leader: RaftNode): RaftNode[] {
 
 // Otherwise the next leader could give the id to another node, and two nodes would vote under one id.
 test("a repeated request is not answered before the first one is committed", async () => {
-  const leader = await cluster.whoLeads();
+  const leader = await cluster.leaderNode();
   const { raft, persister } = leader;
   const disks = followersOf(leader).map(({ raft: { id } }) => cluster.disks[id]!);
   // A second passes with each look at the log, and the disks work again after a minute.
@@ -64,7 +63,7 @@ test("a repeated request is not answered before the first one is committed", asy
 });
 
 test("a leader that was elected a moment ago adds the node as soon as it can", async () => {
-  const old = await cluster.whoLeads();
+  const old = await cluster.leaderNode();
   const [next] = followersOf(old);
   const { raft, persister } = next!;
   const server = new KvServer({ raft, persister });
@@ -78,12 +77,12 @@ test("a leader that was elected a moment ago adds the node as soon as it can", a
 
 // A node that joins takes every other status for a final answer, and ends.
 test("a leader that is handing over asks the node to try again", async () => {
-  const leader = await cluster.whoLeads();
+  const leader = await cluster.leaderNode();
   const { raft, persister } = leader;
   const [next] = followersOf(leader);
   const server = new KvServer({ raft, persister });
   // The next leader does not answer, so the handover takes a while.
-  cluster.cut.add(next!.raft.id);
+  cluster.cutOff(next!.raft.id);
   expect(raft.transferLeadership(next!.raft.id)).toBe(true);
   await expect(join(server)).rejects.toMatchObject({
     code: "UNAVAILABLE",

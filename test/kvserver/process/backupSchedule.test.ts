@@ -5,12 +5,12 @@ import { silentLogger } from "../../../lib/logger.js";
 import { BackupSchedule } from "../../../kvserver/process/backupSchedule.js";
 import { eventually } from "../../support/eventually.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
-import { temporaryFolder } from "../../support/processCluster.js";
 import { open } from "../../raft/persister/support.js";
 import { TestServer } from "../testServer.js";
+import { tempDir } from "../../support/tempDir.js";
 
 test("a backup that was made while the clock was years ahead is replaced by the next one", async () => {
-  const backupDir = await temporaryFolder();
+  const backupDir = tempDir();
   const ofFuture = "node0-20990101T000000Z.backup";
   await writeFile(path.join(backupDir, ofFuture), "old");
   const persister = await open(new MemoryDisk());

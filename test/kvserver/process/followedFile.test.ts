@@ -1,19 +1,17 @@
-import { mkdtemp, readFile, rename, rm, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { readFile, rename, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { beforeEach, expect, test } from "vitest";
 import { FollowedFile } from "../../../kvserver/process/followedFile.js";
+import { tempDir } from "../../support/tempDir.js";
 
 let folder: string;
 let file: string;
 
 beforeEach(async () => {
-  folder = await mkdtemp(path.join(tmpdir(), "followed-file-"));
+  folder = tempDir();
   file = path.join(folder, "number");
   await writeFile(file, "1");
 });
-
-afterEach(() => rm(folder, { recursive: true }));
 
 async function loadNumber(from: string): Promise<number> {
   const text = await readFile(from, "utf8");

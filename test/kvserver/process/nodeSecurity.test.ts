@@ -1,7 +1,6 @@
-import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { readFile, writeFile } from "node:fs/promises";
 import path from "node:path";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { beforeAll, describe, expect, test } from "vitest";
 import { command as cert } from "../../../cli/cert.js";
 import { formatConfigFile, MprpcConfig } from "../../../config/index.js";
 import { NodeSecurity } from "../../../kvserver/process/nodeSecurity.js";
@@ -11,13 +10,13 @@ import { readSettings } from "../../../kvserver/settings.js";
 import { freePorts } from "../../support/freePorts.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { runInTerminal } from "../../support/terminal.js";
+import { shareTempDir } from "../../support/tempDir.js";
 
-let folder: string;
+const folder = shareTempDir();
 /** The line that the certificate of node 0 needs. */
 let idLine: string;
 
 beforeAll(async () => {
-  folder = await mkdtemp(path.join(tmpdir(), "node-security-"));
   const list = path.join(folder, "nodes.conf");
   const addresses = [1, 2].map((port) => ({ host: "127.0.0.1", port }));
   await writeFile(list, formatConfigFile(addresses));
@@ -25,8 +24,6 @@ beforeAll(async () => {
     await runInTerminal(cert, line.split(" "));
   idLine = /^node0id=.*$/m.exec(await readFile(list, "utf8"))![0];
 });
-
-afterAll(() => rm(folder, { recursive: true }));
 
 interface Made {
   readonly security: NodeSecurity;

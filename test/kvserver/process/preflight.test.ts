@@ -1,5 +1,5 @@
 import { existsSync } from "node:fs";
-import { readdir, rm, writeFile } from "node:fs/promises";
+import { readdir, writeFile } from "node:fs/promises";
 import type { Server } from "node:net";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
@@ -9,10 +9,10 @@ import { listenOn } from "../../../lib/freePorts.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { ClusterKey } from "../../../raft/transport/clusterKey.js";
 import { freePorts } from "../../support/freePorts.js";
-import { temporaryFolder } from "../../support/processCluster.js";
 import { runInTerminal } from "../../support/terminal.js";
+import { shareTempDir } from "../../support/tempDir.js";
 
-let dir: string;
+const dir = shareTempDir();
 /** Occupies a port. It is also the seed of `--join`, which must never be contacted. */
 let busy: Server;
 let connections = 0;
@@ -20,7 +20,6 @@ let ports: { busy: number; free: number };
 let folders = 0;
 
 beforeAll(async () => {
-  dir = await temporaryFolder();
   const [busyPort, free] = (await freePorts(2)) as [number, number];
   ports = { busy: busyPort, free };
   busy = (await listenOn(busyPort))!.on("connection", (socket) => {
@@ -34,7 +33,6 @@ beforeAll(async () => {
 
 afterAll(async () => {
   busy.close();
-  await rm(dir, { recursive: true, force: true });
 });
 
 function expand(text: string): string {

@@ -1,16 +1,16 @@
 /** Reads that any node answers. */
 import path from "node:path";
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { Outcome, type KvReply, type ReadRequest } from "../../../proto/keyValue.js";
 import { watchMethod, type Init } from "../../../proto/keyValueCodecs.js";
 import { callServerStream } from "../../../rpc/client/messageStream.js";
 import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
 import { eventually } from "../../support/eventually.js";
 import { run } from "../data/support.js";
-import { bytes, KvCluster, text } from "../../support/kvCluster.js";
+import { bytes, text, type InProcessCluster } from "../../support/inProcessCluster.js";
+import { startNodes } from "../../support/fixtures.js";
 
-let cluster: KvCluster;
-afterEach(() => cluster.stop());
+let cluster: InProcessCluster;
 
 const key = bytes("key");
 const put = (value: string): Promise<unknown> =>
@@ -22,7 +22,7 @@ const valueIn = ({ results }: KvReply): string => text(results[0]!.entries[0]!.v
 test.each(["lease", "readIndex"])(
   "every node answers with the newest value, with readMode=%s",
   async (readMode) => {
-    cluster = await KvCluster.start(3, [`readMode=${readMode}`]);
+    cluster = await startNodes(3, { readMode });
     for (let i = 0; i < 20; i++) {
       await put(`${i}`);
       const found = await Promise.all(cluster.nodes.map((_, id) => read(id, { anyNode: true })));
@@ -35,13 +35,13 @@ test.each(["lease", "readIndex"])(
 );
 
 test("a node without a leader answers only reads that may be old", async () => {
-  cluster = await KvCluster.start(3);
+  cluster = await startNodes(3);
   await put("1");
-  const alone = ((await cluster.leader()) + 1) % 3;
+  const alone = await cluster.follower();
   const hour = 3_600_000;
   const { revision, ageMs } = await read(alone, { maxAgeMs: hour });
   expect(ageMs).toBe(0);
-  await Promise.all(cluster.nodes.filter((_, id) => id !== alone).map((node) => node.stop()));
+  await cluster.stopAll(alone);
 
   const old = await read(alone, { maxAgeMs: hour });
   expect(valueIn(old)).toBe("1");
@@ -52,19 +52,19 @@ test("a node without a leader answers only reads that may be old", async () => {
 });
 
 test("a node that has not applied its log yet does not take its empty state for revision 1", async () => {
-  cluster = await KvCluster.start(3);
+  cluster = await startNodes(3);
   await put("1");
   await cluster.stopAll();
-  await cluster.restart(0);
+  await cluster.start(0);
   // Revision 1 has all keys that were written before the cluster had revisions.
   const found = await read(0, { anyNode: true, revision: 1 });
   expect(found).toMatchObject({ outcome: Outcome.wrongLeader });
 });
 
 test("a node that may answer with an old state still finds a revision that it did not know yet", async () => {
-  cluster = await KvCluster.start(3);
+  cluster = await startNodes(3);
   await put("0");
-  const other = ((await cluster.leader()) + 1) % 3;
+  const other = await cluster.follower();
   const maxAgeMs = 3_600_000;
   await read(other, { maxAgeMs });
   for (let i = 1; i <= 50; i++) {
@@ -74,21 +74,21 @@ test("a node that may answer with an old state still finds a revision that it di
 });
 
 test("a learner serves reads and watches, and its directory can be backed up", async () => {
-  cluster = await KvCluster.start(3);
+  cluster = await startNodes(3);
   const leader = await cluster.leader();
   const learner = (leader + 1) % 3;
-  const { raft } = cluster.nodes[leader]!;
+  const { raft } = cluster.node(leader);
   await eventually("a record of the members", async () => raft.committedMembers.index > 0);
   const members = raft.members.members.map((member) =>
     member.id === learner ? { ...member, role: "learner" as const } : member,
   );
   expect(raft.changeMembers({ ...raft.members, members })).toBeTypeOf("number");
   await eventually("the learner", async () => {
-    const now = cluster.nodes[learner]!.raft.committedMembers;
+    const now = cluster.node(learner).raft.committedMembers;
     return now.oldVoters.length === 0 && now.members.some(({ role }) => role === "learner");
   });
 
-  const watch = callServerStream(cluster.channels[learner]!, watchMethod, { ranges: [{ key }] });
+  const watch = callServerStream(cluster.channel(learner), watchMethod, { ranges: [{ key }] });
   const replies = watch[Symbol.asyncIterator]();
   await replies.next();
   await put("1");
@@ -96,7 +96,7 @@ test("a learner serves reads and watches, and its directory can be backed up", a
   const next = await replies.next();
   expect(text(next.value!.events[0]!.entry.value)).toBe("1");
 
-  await cluster.nodes[learner]!.stop();
+  await cluster.stop(learner);
   const directory = path.join(cluster.dataDir, `node${learner}`);
   const backup = path.join(cluster.dataDir, "backup");
   const exported = await run(null, ["export", directory, backup, "--through-log"], { fs: nodeFs });

@@ -7,16 +7,16 @@ import {
   type KvReply,
 } from "../../../proto/keyValue.js";
 import type { Init } from "../../../proto/keyValueCodecs.js";
-import { bytes, KvCluster } from "../../support/kvCluster.js";
+import { bytes, InProcessCluster } from "../../support/inProcessCluster.js";
 
 const maxDataBytes = 100_000;
 const environments = [{}, { KV_MAX_DATA_BYTES: `${maxDataBytes}` }, {}];
-let cluster: KvCluster;
+let cluster: InProcessCluster;
 
 beforeAll(async () => {
-  cluster = await KvCluster.start(3, ["maxDataBytes=200000"], environments);
+  cluster = await InProcessCluster.start(3, { maxDataBytes: 200_000 }, { environments });
 });
-afterAll(() => cluster.stop());
+afterAll(() => cluster.close());
 
 const write = (...operations: Init<KvOperation>[]): Promise<KvReply> =>
   cluster.write({ operations });

@@ -1,6 +1,3 @@
-import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
-import path from "node:path";
 import { afterEach, beforeEach, expect, it } from "vitest";
 import type { Logger } from "../../../lib/logger.js";
 import { silentLogger } from "../../../lib/logger.js";
@@ -9,6 +6,7 @@ import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
 import { eventually } from "../../support/eventually.js";
 import { errOf, v1, TestServer, textOf, type Outcome } from "../testServer.js";
+import { tempDir } from "../../support/tempDir.js";
 
 /** One KvServer on a real data directory, whose disk is as full as the test says. */
 
@@ -23,7 +21,7 @@ let look: () => void = () => {};
 let warned: string[] = [];
 
 beforeEach(async () => {
-  dir = await mkdtemp(path.join(tmpdir(), "disk-room-"));
+  dir = tempDir();
   free = 100 * MiB;
   warned = [];
   persister = await WalPersister.open(dir, {
@@ -46,10 +44,7 @@ beforeEach(async () => {
   await server.leads();
 });
 
-afterEach(async () => {
-  await server.stop();
-  await rm(dir, { recursive: true, force: true });
-});
+afterEach(() => server.stop());
 
 function put(Key: string, Value: string | Uint8Array, RequestId = 0): Promise<Outcome> {
   const ClientId = RequestId === 0 ? "" : "client";

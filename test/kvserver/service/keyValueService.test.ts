@@ -11,23 +11,22 @@ import {
 } from "../../../proto/keyValue.js";
 import { writeMethod, writeRequestCodec, type Init } from "../../../proto/keyValueCodecs.js";
 import type { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
-import { bytes, KvCluster, text } from "../../support/kvCluster.js";
+import { bytes, InProcessCluster } from "../../support/inProcessCluster.js";
 
 const invalid = { code: "INVALID_ARGUMENT" };
-const version1 = [{ settings: ["commandCodec=boost"], why: "a cluster with C++ nodes" }];
+const version1 = [{ settings: { commandCodec: "boost" }, why: "a cluster with C++ nodes" }];
 
 describe.each(version1)("$why", ({ settings }) => {
-  let cluster: KvCluster;
+  let cluster: InProcessCluster;
   const session = { clientId: bytes("client"), requestId: 1 };
 
   beforeAll(async () => {
-    cluster = await KvCluster.start(3, settings);
-    await cluster.leader(1);
+    cluster = await InProcessCluster.start(3, settings);
   });
-  afterAll(() => cluster.stop());
+  afterAll(() => cluster.close());
 
   test("takes single puts and appends, and reads", async () => {
-    const leader = await cluster.leader(1);
+    const leader = await cluster.leader();
     const done = await cluster.write({ ...session, operations: [put("a", "1")] }, leader);
     expect(done).toMatchObject({ outcome: Outcome.ok, revision: 1, results: [] });
     const read = await cluster.read({ reads: [{ key: bytes("a") }] }, leader);
@@ -41,7 +40,7 @@ describe.each(version1)("$why", ({ settings }) => {
     ["a question for the previous value", [put("a", "2", { previous: true })]],
     ["two operations", [put("a", "2"), put("b", "2")]],
   ])("refuses %s", async (_what, operations) => {
-    const leader = await cluster.leader(1);
+    const leader = await cluster.leader();
     const call = cluster.write({ ...session, requestId: 2, operations }, leader);
     await expect(call).rejects.toMatchObject({ code: "FAILED_PRECONDITION" });
   });
@@ -52,24 +51,19 @@ function put(key: string, value: string, more: Init<KvOperation> = {}): Init<KvO
 }
 
 describe.each([1, 3])("a cluster of %i", (size) => {
-  let cluster: KvCluster;
+  let cluster: InProcessCluster;
   const clientId = bytes("client");
   let requests = 0;
 
   /** A write of the session, once for each call. */
   const write = (request: Init<WriteRequest>): Promise<KvReply> =>
     cluster.write({ clientId, requestId: ++requests, firstUnfinished: 1, ...request });
-  const valueOf = async (key: string): Promise<string | undefined> => {
-    const { results } = await cluster.read({ reads: [{ key: bytes(key) }] });
-    const [entry] = results[0]!.entries;
-    return entry && text(entry.value);
-  };
 
   beforeAll(async () => {
-    cluster = await KvCluster.start(size);
+    cluster = await InProcessCluster.start(size);
     await cluster.call(kvServerRpcMethods.OpenSession, { ClientId: clientId });
   });
-  afterAll(() => cluster.stop());
+  afterAll(() => cluster.close());
 
   test("carries out a transaction as a whole, and answers with its results", async () => {
     const first = await write({ operations: [put("a", "1"), put("b", "2")] });
@@ -108,7 +102,7 @@ describe.each([1, 3])("a cluster of %i", (size) => {
     const first = await write(request);
     await write({ operations: [put("count", "100")] });
     expect(await write(request)).toEqual(first);
-    expect(await valueOf("count")).toBe("100");
+    expect(await cluster.getString("count")).toBe("100");
   });
 
   test("refuses what it does not know, because the log would hold it for nodes that do", async () => {
@@ -126,7 +120,7 @@ describe.each([1, 3])("a cluster of %i", (size) => {
     };
     const request = { clientId, requestId: ++requests, operations: [put("a", "future")] };
     await expect(cluster.call(fromTheFuture, request)).rejects.toMatchObject(invalid);
-    expect(await valueOf("a")).not.toBe("future");
+    expect(await cluster.getString("a")).not.toBe("future");
   });
 
   test("refuses to forget revisions in a transaction, which a node might undo at its next start", async () => {
@@ -135,7 +129,7 @@ describe.each([1, 3])("a cluster of %i", (size) => {
     const both = [put("a", "2"), forget];
     await expect(write({ operations: both })).rejects.toMatchObject(invalid);
     await expect(write({ operations: [], otherwise: both })).rejects.toMatchObject(invalid);
-    expect(await valueOf("a")).toBe("1");
+    expect(await cluster.getString("a")).toBe("1");
     expect(await write({ operations: [forget] })).toMatchObject({ outcome: Outcome.ok });
   });
 

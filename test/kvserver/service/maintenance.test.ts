@@ -2,23 +2,20 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { command as backup } from "../../../cli/backup.js";
 import { runInTerminal } from "../../support/terminal.js";
-import { bytes, KvCluster } from "../../support/kvCluster.js";
+import { bytes } from "../../support/inProcessCluster.js";
+import { startNodes } from "../../support/fixtures.js";
 
 test("a node without a leader gives only a backup that may lack the last writes", async () => {
-  const cluster = await KvCluster.start(3);
-  try {
-    await cluster.write({ operations: [{ key: bytes("key"), value: bytes("1") }] });
-    const alone = ((await cluster.leader()) + 1) % 3;
-    await Promise.all(cluster.nodes.filter((_, id) => id !== alone).map((node) => node.stop()));
-    const { host, port } = cluster.addresses[alone]!;
-    const file = join(cluster.dataDir, "store.backup");
-    const args = [file, "-f", `${host}:${port}`, "--node", `${alone}`];
-    const refused = await runInTerminal(backup, args);
-    expect(refused).toMatchObject({ code: 1, out: "" });
-    expect(refused.err).toContain("no leader, so this node may lack the last writes");
-    const { code, out } = await runInTerminal(backup, [...args, "--stale"]);
-    expect([code, out]).toEqual([0, expect.stringContaining(" 1 keys, ")]);
-  } finally {
-    await cluster.stop();
-  }
+  const cluster = await startNodes(3);
+  await cluster.write({ operations: [{ key: bytes("key"), value: bytes("1") }] });
+  const alone = await cluster.follower();
+  await cluster.stopAll(alone);
+  const { host, port } = cluster.nodes[alone]!;
+  const file = join(cluster.dataDir, "store.backup");
+  const args = [file, "-f", `${host}:${port}`, "--node", `${alone}`];
+  const refused = await runInTerminal(backup, args);
+  expect(refused).toMatchObject({ code: 1, out: "" });
+  expect(refused.err).toContain("no leader, so this node may lack the last writes");
+  const { code, out } = await runInTerminal(backup, [...args, "--stale"]);
+  expect([code, out]).toEqual([0, expect.stringContaining(" 1 keys, ")]);
 });

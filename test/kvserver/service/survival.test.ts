@@ -10,19 +10,19 @@ import {
 } from "../../../proto/keyValue.js";
 import type { Init } from "../../../proto/keyValueCodecs.js";
 import { eventually } from "../../support/eventually.js";
-import { bytes, KvCluster, text } from "../../support/kvCluster.js";
+import { bytes, InProcessCluster, text } from "../../support/inProcessCluster.js";
 
 // So that the nodes take snapshots all the time, and one that was down needs one.
-const settings = ["snapshotLogBytes=10000", "trailingEntries=10"];
+const settings = { snapshotLogBytes: 10_000, trailingEntries: 10 };
 const clientId = bytes("client");
-let cluster: KvCluster;
+let cluster: InProcessCluster;
 let requests = 0;
 
 beforeAll(async () => {
-  cluster = await KvCluster.start(3, settings);
+  cluster = await InProcessCluster.start(3, settings);
   await cluster.call(kvServerRpcMethods.OpenSession, { ClientId: clientId });
 });
-afterAll(() => cluster.stop());
+afterAll(() => cluster.close());
 
 const write = (request: Init<WriteRequest>): Promise<KvReply> =>
   cluster.write({ clientId, requestId: ++requests, firstUnfinished: 1, ...request });
@@ -37,18 +37,14 @@ async function fillLog(): Promise<void> {
 /** Each leaves a cluster that answers. */
 const faults: Readonly<Record<string, () => Promise<unknown>>> = {
   "a change of the leader": () => cluster.changeLeader(),
-  "a restart of all nodes": async () => {
-    await cluster.stopAll();
-    await cluster.startAll();
-  },
+  "a restart of all nodes": () => cluster.restartAll(),
   "a snapshot, and a restart of all nodes": async () => {
     const { CommitIndex } = await cluster.status();
     await eventually("a snapshot of the earlier writes", async () => {
       await fillLog();
       return (await cluster.status()).SnapshotIndex >= CommitIndex;
     });
-    await cluster.stopAll();
-    await cluster.startAll();
+    await cluster.restartAll();
   },
 };
 
@@ -62,7 +58,7 @@ test.each(Object.keys(faults))("a retry is answered as the first time after %s",
   await write({ operations: [add] });
   await faults[fault]!();
   expect(await write(request)).toEqual(first);
-  expect(await cluster.valueOf(`count after ${fault}`)).toBe("2");
+  expect(await cluster.getString(`count after ${fault}`)).toBe("2");
 });
 
 test.each(Object.keys(faults))("earlier revisions can be read after %s", async (fault) => {
@@ -86,7 +82,7 @@ test.each(Object.keys(faults))("earlier revisions can be read after %s", async (
 /** When the key was first found to be gone. */
 async function endOf(key: string): Promise<number> {
   const end = await eventually(`the end of ${key}`, async () =>
-    (await cluster.valueOf(key)) === undefined ? [performance.now()] : false,
+    (await cluster.getString(key)) === undefined ? [performance.now()] : false,
   );
   return end[0]!;
 }
@@ -125,16 +121,16 @@ test("a node that gets a snapshot answers stale reads with a state that there wa
     revisions.push((await write({ operations: keys.map((key) => ({ key, value })) })).revision);
   };
   await writeBoth();
-  const behind = ((await cluster.leader()) + 1) % 3;
-  await cluster.nodes[behind]!.stop();
+  const behind = await cluster.follower();
+  await cluster.stop(behind);
   const { LastLogIndex } = await cluster.status();
   await fillLog();
   await writeBoth();
   await eventually("a log that begins after the last entry of the node", async () => {
     await fillLog();
-    return cluster.nodes[await cluster.leader()]!.raft.status().firstLogIndex > LastLogIndex + 1;
+    return cluster.node(await cluster.leader()).raft.status().firstLogIndex > LastLogIndex + 1;
   });
-  await cluster.restart(behind);
+  await cluster.start(behind);
   await eventually("the snapshot", async () => {
     const reads = keys.map((key) => ({ key }));
     const { revision, results } = await cluster.read({ reads, stale: true }, behind);

@@ -1,21 +1,17 @@
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { Clerk, type WatchEvent } from "../../../clerk/index.js";
+import { type Clerk, type WatchEvent } from "../../../clerk/index.js";
 import { RaftServerRpcUtil } from "../../../clerk/raftServerRpcUtil.js";
 import { Outcome } from "../../../proto/keyValue.js";
-import { bytes, KvCluster } from "../../support/kvCluster.js";
+import { bytes, InProcessCluster } from "../../support/inProcessCluster.js";
 
-let cluster: KvCluster;
+let cluster: InProcessCluster;
 let clerk: Clerk;
 
 beforeAll(async () => {
-  cluster = await KvCluster.start(3);
-  await cluster.leader();
-  clerk = new Clerk(cluster.addresses);
+  cluster = await InProcessCluster.start(3);
+  clerk = cluster.clerk();
 });
-afterAll(async () => {
-  await clerk.close();
-  await cluster.stop();
-});
+afterAll(() => cluster.close());
 
 async function valuesUntil(
   events: AsyncIterable<WatchEvent<Buffer>>,
@@ -32,7 +28,7 @@ async function valuesUntil(
 test("a read names the history in which a watch can go on", async () => {
   const ranges = [{ key: bytes("count") }];
   const { revision, history } = await cluster.read({ reads: ranges });
-  const node = new RaftServerRpcUtil("", cluster.channels[0]!);
+  const node = new RaftServerRpcUtil("", cluster.channel(0));
   const outcomeIn = async (other: Uint8Array): Promise<unknown> => {
     const stream = node.watch({ ranges, from: revision + 1, history: other });
     const { value } = await stream.next();
@@ -50,7 +46,7 @@ test("watches miss and repeat nothing when a node stops", async () => {
   );
   for (let i = 1; i <= 200; i++) {
     await clerk.put("count", `${i}`);
-    if (i === 100) await cluster.nodes[await cluster.leader()]!.stop();
+    if (i === 100) await cluster.stop(await cluster.leader());
   }
   const all = Array.from({ length: 201 }, (_, i) => `${i}`);
   for (const values of await Promise.all(watchers)) expect(values).toEqual(all);

@@ -2,29 +2,24 @@
  * The reply to the last snapshot chunk is lost. The leader must discover that the follower has the snapshot, and the
  * follower must install it only once.
  */
-import { afterEach, beforeEach, expect, it } from "vitest";
+import { beforeEach, expect, it } from "vitest";
 import { eventually } from "../../support/eventually.js";
-import { RaftCluster, takeSnapshot, type Chunk, type RaftNode } from "../../support/raftCluster.js";
+import {
+  startDrivers,
+  takeSnapshot,
+  type Chunk,
+  type RaftDrivers,
+  type RaftNode,
+} from "../../support/raftDrivers.js";
 
 /** Small enough that a snapshot spans many chunks. */
 const snapshotChunkBytes = 100;
 
-let cluster: RaftCluster;
+let cluster: RaftDrivers;
 
 beforeEach(async () => {
-  cluster = new RaftCluster(3, { snapshotChunkBytes });
-  await cluster.startAll();
+  cluster = await startDrivers(3, { snapshotChunkBytes });
 });
-
-afterEach(() => cluster.destroy());
-
-function leaderOf(): Promise<RaftNode> {
-  return cluster.whoLeads();
-}
-
-function commit(command: string): Promise<void> {
-  return cluster.commit(command);
-}
 
 function isLast({ request }: Chunk): boolean {
   return request.done;
@@ -32,10 +27,10 @@ function isLast({ request }: Chunk): boolean {
 
 /** Leaves one follower offline until it needs a snapshot to catch up. */
 async function leaveOneBehind(): Promise<number> {
-  await commit("first");
-  const id = ((await leaderOf()).raft.id + 1) % 3;
+  await cluster.commit("first");
+  const id = ((await cluster.leaderNode()).raft.id + 1) % 3;
   await cluster.stop(id);
-  for (let i = 0; i < 50; i++) await commit(`command ${i}`);
+  for (let i = 0; i < 50; i++) await cluster.commit(`command ${i}`);
   for (const node of cluster.running()) {
     await eventually("all entries to be applied", async () => node.applied.includes("command 49"));
     expect(await takeSnapshot(node)).toBe(true);
@@ -44,11 +39,11 @@ async function leaveOneBehind(): Promise<number> {
 }
 
 async function catchesUp(node: RaftNode): Promise<void> {
-  await commit("last");
+  await cluster.commit("last");
   await eventually("the follower to catch up", async () => node.applied.includes("last"));
-  expect(node.applied).toEqual((await leaderOf()).applied);
+  expect(node.applied).toEqual((await cluster.leaderNode()).applied);
   await eventually("the leader to see the follower's progress", async () => {
-    const leader = await leaderOf();
+    const leader = await cluster.leaderNode();
     const { followers, lastLogIndex } = leader.raft.status();
     const follower = followers.find(({ id }) => id === node.raft.id);
     const known = follower?.state === "replicate" && follower.matchIndex === lastLogIndex;
@@ -74,7 +69,7 @@ it.each([
   const id = await leaveOneBehind();
   let lost = 0;
   cluster.losesAnswer = ({ request }) => request.done && ++lost <= times;
-  await catchesUp(await cluster.start(id));
+  await catchesUp(await cluster.launch(id));
   expect(lost).toBeGreaterThanOrEqual(times);
   expect(unfinished(id)).toEqual([]);
   // Retries resend the last chunk, and a new transfer starts with an empty probe.
@@ -91,7 +86,7 @@ it("while the follower is still storing it: a resent chunk does not start a new 
     cluster.disks[id]!.stall();
     return true;
   };
-  const back = await cluster.start(id);
+  const back = await cluster.launch(id);
   const asksAgain = async (): Promise<boolean> =>
     cluster.chunks.some(isLast) && !isLast(cluster.chunks.at(-1)!);
   await eventually("the leader to probe the follower's offset", asksAgain);
@@ -104,12 +99,12 @@ it("while the follower is still storing it: a resent chunk does not start a new 
 
 it("together with the leader: the next leader sends no snapshot", async () => {
   const id = await leaveOneBehind();
-  const old = await leaderOf();
+  const old = await cluster.leaderNode();
   cluster.losesAnswer = ({ request }) => request.done;
-  const back = await cluster.start(id);
+  const back = await cluster.launch(id);
   await eventually("the snapshot to be installed", async () => back.installed === 1);
-  cluster.cut.add(old.raft.id);
-  await eventually("another leader", async () => cluster.leader() !== undefined);
+  cluster.cutOff(old.raft.id);
+  await eventually("another leader", async () => cluster.currentLeader() !== undefined);
   cluster.losesAnswer = () => false;
   await catchesUp(back);
   expect(cluster.chunks.filter(({ request }) => request.from !== old.raft.id)).toEqual([]);
@@ -117,16 +112,16 @@ it("together with the leader: the next leader sends no snapshot", async () => {
 
 it("and a duplicate of the chunk arrives much later", async () => {
   const id = await leaveOneBehind();
-  const back = await cluster.start(id);
+  const back = await cluster.launch(id);
   await catchesUp(back);
-  await commit("later");
+  await cluster.commit("later");
   await eventually("it", async () => back.applied.includes("later"));
   const before = [...back.applied];
   for (const { request } of cluster.chunks) {
     const reply = await back.raft.installSnapshot(request);
     expect(reply).toMatchObject({ accepted: true, nextOffset: request.totalSize });
   }
-  await commit("at last");
+  await cluster.commit("at last");
   await eventually("the next entry", async () => back.applied.includes("at last"));
   expect(back.applied).toEqual([...before, "at last"]);
   expect(back.installed).toBe(1);

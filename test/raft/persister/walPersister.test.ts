@@ -1,7 +1,6 @@
-import { mkdtemp, rm, stat } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { stat } from "node:fs/promises";
 import { join } from "node:path";
-import { beforeEach, describe, expect, onTestFinished, test } from "vitest";
+import { beforeEach, describe, expect, test } from "vitest";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import {
@@ -17,6 +16,7 @@ import {
   segmentPaths,
   writeSnapshot,
 } from "./support.js";
+import { tempDir } from "../../support/tempDir.js";
 
 let disk: MemoryDisk;
 beforeEach(() => {
@@ -63,8 +63,7 @@ describe("recovery", () => {
   });
 
   test("works on the real file system", async () => {
-    const folder = await mkdtemp(join(tmpdir(), "wal-"));
-    onTestFinished(() => rm(folder, { recursive: true }));
+    const folder = tempDir();
     const path = join(folder, "a", "b");
     const options = { nodeId: 1, segmentBytes: 8192 };
     const first = await WalPersister.open(path, options);
@@ -249,13 +248,12 @@ describe("segments", () => {
   });
 
   test("a new segment is not a sparse file", async () => {
-    const path = await mkdtemp(join(tmpdir(), "wal-"));
+    const path = tempDir();
     const persister = await WalPersister.open(path, { nodeId: 1, segmentBytes: 1 << 20 });
     const { blocks, size } = await stat(join(path, "wal-0000000000000001.log"));
     expect(size).toBe(1 << 20);
     expect(blocks * 512).toBeGreaterThanOrEqual(1 << 20);
     await persister.close();
-    await rm(path, { recursive: true });
   });
 });
 

@@ -1,19 +1,17 @@
-import { chmod, mkdtemp, readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { chmod, readdir, readFile, stat, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { inspect } from "node:util";
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { beforeEach, expect, test } from "vitest";
 import { ClusterKey } from "../../../raft/transport/clusterKey.js";
+import { tempDir } from "../../support/tempDir.js";
 
 let folder: string;
 let file: string;
 
 beforeEach(async () => {
-  folder = await mkdtemp(path.join(tmpdir(), "cluster-key-"));
+  folder = tempDir();
   file = path.join(folder, "data", "cluster.key");
 });
-
-afterEach(() => rm(folder, { recursive: true }));
 
 const id = "ab".repeat(16);
 const first = "01".repeat(32);

@@ -1,22 +1,17 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { chmod, mkdtemp, readdir, rm, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { chmod, readdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { beforeEach, expect, test } from "vitest";
 import { Platform } from "../../../../lib/platform.js";
 import { lockDirectory } from "../../../../raft/persister/disk/dirLock.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
+import { tempDir } from "../../../support/tempDir.js";
 
 const options = { nodeId: 1, segmentBytes: 4096 };
 let path: string;
 
-beforeEach(async () => {
-  path = await mkdtemp(join(tmpdir(), "lock-"));
-});
-afterEach(async () => {
-  await rm(path, { recursive: true });
-});
+beforeEach(() => void (path = tempDir()));
 
 const locks = async () => (await readdir(path)).filter((name) => name.startsWith("lock."));
 

@@ -1,17 +1,12 @@
-import { link, mkdtemp, readdir, readFile, readlink, rm, stat, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { link, readdir, readFile, readlink, stat, writeFile } from "node:fs/promises";
 import path from "node:path";
-import { afterEach, beforeEach, describe, expect, test } from "vitest";
+import { beforeEach, describe, expect, test } from "vitest";
 import { nodeFs, writeFully, writeFullySync } from "../../../../raft/persister/disk/nodeFs.js";
 import { eventually } from "../../../support/eventually.js";
+import { tempDir } from "../../../support/tempDir.js";
 
 let dir: string;
-beforeEach(async () => {
-  dir = await mkdtemp(path.join(tmpdir(), "node-fs-"));
-});
-afterEach(async () => {
-  await rm(dir, { recursive: true, force: true });
-});
+beforeEach(() => void (dir = tempDir()));
 
 test("creates a directory recursively, idempotently and with owner-only permissions", async () => {
   const wanted = path.join(dir, "a", "b", "c");

@@ -5,12 +5,13 @@ import { readFileSync } from "node:fs";
 import { cp, mkdtemp, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import { beforeEach, describe, expect, it } from "vitest";
 import { StorageError } from "../../../../raft/persister/disk/storageError.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
 import { Prng } from "../../../support/prng.js";
 import { sampleOf } from "../../../support/thorough.js";
 import { entries, entry, save, writeSnapshot } from "../support.js";
+import { tempDir } from "../../../support/tempDir.js";
 import { hasTool } from "../../../support/tools.js";
 
 const hasPython = hasTool("python3");
@@ -38,13 +39,7 @@ interface Reading {
 
 let dir: string;
 
-beforeEach(async () => {
-  dir = await mkdtemp(path.join(tmpdir(), "kv-format-"));
-});
-
-afterEach(async () => {
-  await rm(dir, { recursive: true, force: true });
-});
+beforeEach(() => void (dir = tempDir()));
 
 function open(directory = dir): Promise<WalPersister> {
   return WalPersister.open(directory, { nodeId: 3, segmentBytes });

@@ -1,21 +1,16 @@
-import { mkdtemp, readdir, rm, stat } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { beforeEach, expect, test } from "vitest";
 import { nodeFs } from "../../../../raft/persister/disk/nodeFs.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
 import { entry, save } from "../support.js";
+import { tempDir } from "../../../support/tempDir.js";
 
 const segmentBytes = 1024 * 1024;
 const blockBytes = 512;
 
 let dir: string;
-beforeEach(async () => {
-  dir = await mkdtemp(join(tmpdir(), "sparse-"));
-});
-afterEach(async () => {
-  await rm(dir, { recursive: true, force: true });
-});
+beforeEach(() => void (dir = tempDir()));
 
 function open(options: object = {}): Promise<WalPersister> {
   return WalPersister.open(dir, { nodeId: 1, segmentBytes, maxFilledBatchBytes: 8192, ...options });

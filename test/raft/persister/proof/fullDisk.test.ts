@@ -3,15 +3,14 @@
  * must be recovered once space is available.
  */
 import assert from "node:assert/strict";
-import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { beforeEach, expect, test } from "vitest";
 import { nodeFs } from "../../../../raft/persister/disk/nodeFs.js";
 import { StorageError } from "../../../../raft/persister/disk/storageError.js";
 import { Tmpfs } from "../../../support/tmpfs.js";
 import { openAndCheck } from "./checkState.js";
 import { Life, live } from "./workload.js";
+import { tempDir } from "../../../support/tempDir.js";
 
 const pageKibibytes = 4;
 const enoughKibibytes = 4096;
@@ -20,13 +19,7 @@ const maxPages = 200;
 
 let folder: string;
 
-beforeEach(async () => {
-  folder = await mkdtemp(join(tmpdir(), "small-disk-"));
-});
-
-afterEach(async () => {
-  await rm(folder, { recursive: true, force: true });
-});
+beforeEach(() => void (folder = tempDir()));
 
 /** @returns whether the disk had enough space. */
 async function tryOn(disk: Tmpfs, waits: boolean): Promise<boolean> {

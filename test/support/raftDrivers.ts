@@ -14,7 +14,9 @@ import type {
 } from "../../raft/core/types.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
 import { silentLogger } from "../../lib/logger.js";
+import { NodeGroup } from "../../testing/nodeGroup.js";
 import { eventually } from "./eventually.js";
+import { closeAfterTest } from "./fixtures.js";
 
 /** Whole drivers with real clocks, on disks in memory and a network of function calls. */
 
@@ -32,6 +34,7 @@ export interface RaftNode {
   failure: Error | null;
   /** Requests that the node has not answered; each fails when the node stops. */
   readonly unanswered: Set<() => void>;
+  stop(): Promise<void>;
 }
 
 export interface Chunk {
@@ -51,9 +54,7 @@ const timing: Partial<RaftOptions> = {
 /** Makes all election timeouts short: 150 to 335 ms. */
 const environment = { ...realEnvironment, random: () => Math.random() / 10 };
 
-export class RaftCluster {
-  readonly nodes: (RaftNode | null)[];
-  readonly cut = new Set<number>();
+export class RaftDrivers extends NodeGroup<RaftNode> {
   readonly disks: readonly MemoryDisk[];
   /** By node: the newest version of the cluster that its program knows, from its next start on. */
   readonly programs: number[];
@@ -68,18 +69,26 @@ export class RaftCluster {
   readonly #options: Partial<RaftOptions>;
 
   constructor(size: number, options: Partial<RaftOptions> = {}, spare = 0) {
+    super(size + spare);
     this.#founders = size;
-    this.nodes = Array.from({ length: size + spare }, () => null);
-    this.disks = this.nodes.map(() => new MemoryDisk());
-    this.programs = this.nodes.map(() => 1);
+    this.disks = this.slots.map(() => new MemoryDisk());
+    this.programs = this.slots.map(() => 1);
     this.#options = { ...timing, ...options };
+    // A node can't stop while its disk is stalled.
+    this.closeFirst({ close: () => this.disks.forEach((disk) => disk.resume()) });
   }
 
   async startAll(): Promise<void> {
-    await Promise.all(this.nodes.slice(0, this.#founders).map((_, id) => this.start(id)));
+    await Promise.all(this.slots.slice(0, this.#founders).map((_, id) => this.start(id)));
   }
 
-  async start(id: number): Promise<RaftNode> {
+  /** `start`, and returns the node. */
+  async launch(id: number): Promise<RaftNode> {
+    await this.start(id);
+    return this.slots[id]!;
+  }
+
+  protected async startNode(id: number): Promise<RaftNode> {
     const persister = await WalPersister.open("/data", {
       nodeId: id,
       // A node with a new id can't have forgotten anything.
@@ -107,42 +116,27 @@ export class RaftCluster {
       installed: 0,
       failure: null,
       unanswered: new Set(),
+      async stop() {
+        await node.raft.stop();
+        for (const fail of node.unanswered) fail();
+        node.applyChan.close();
+        await persister.close();
+      },
     };
     node.raft.onFailure = (error) => {
       node.failure = error;
     };
     void consume(node);
-    const others = id < this.#founders ? this.nodes.slice(0, this.#founders) : [];
+    const others = id < this.#founders ? this.slots.slice(0, this.#founders) : [];
     const peers = others.map((_, to) => (to === id ? null : this.#link(id, to)));
     node.raft.init(peers, id, persister, node.applyChan);
-    this.nodes[id] = node;
+    this.slots[id] = node;
     for (const other of this.running()) {
       if (other === node) continue;
       other.raft.memberKnows(id, node.raft.knownVersion);
       node.raft.memberKnows(other.raft.id, other.raft.knownVersion);
     }
     return node;
-  }
-
-  async stop(id: number): Promise<void> {
-    const node = this.nodes[id];
-    if (node === null || node === undefined) return;
-    this.nodes[id] = null;
-    await node.raft.stop();
-    for (const fail of node.unanswered) fail();
-    node.applyChan.close();
-    await node.persister.close();
-  }
-
-  /** Stops a node and removes its data. */
-  async wipe(id: number): Promise<void> {
-    await this.stop(id);
-    this.disks[id]!.wipe();
-  }
-
-  async destroy(): Promise<void> {
-    for (const disk of this.disks) disk.resume();
-    await Promise.all(this.nodes.map((_, id) => this.stop(id)));
   }
 
   /** No chunk arrives until the returned function is called. */
@@ -152,23 +146,30 @@ export class RaftCluster {
     return () => void gate.emit("open");
   }
 
-  running(): RaftNode[] {
-    return this.nodes.filter((node) => node !== null);
+  node(id: number): RaftNode {
+    return this.slots[id]!;
   }
 
-  leader(): RaftNode | undefined {
-    return this.running().find((node) => node.raft.getState().isLeader && !this.#isCut(node));
+  running(): RaftNode[] {
+    return this.slots.filter((node) => node !== null);
+  }
+
+  /** A node outside the partition that considers itself the leader. */
+  currentLeader(): RaftNode | undefined {
+    return this.running().find(
+      (node) => node.raft.getState().isLeader && !this.partition.has(node.raft.id),
+    );
   }
 
   /** Waits for a leader. */
-  whoLeads(): Promise<RaftNode> {
-    return eventually("a leader", async () => this.leader());
+  async leaderNode(): Promise<RaftNode> {
+    return this.slots[await this.leader()]!;
   }
 
   /** Proposes `command` until a leader has applied it, exactly once. */
   async commit(command: string): Promise<void> {
     await eventually(`${command} to be committed`, async () => {
-      const leader = this.leader();
+      const leader = this.currentLeader();
       // The log may still have the command from an earlier leader, so wait until all of it is
       // applied.
       if (leader === undefined || leader.lastApplied < leader.raft.status().lastLogIndex)
@@ -179,15 +180,14 @@ export class RaftCluster {
       await eventually(`entry ${index}, or the end of term ${term}`, async () => {
         const now = leader.raft.getState();
         return (
-          leader.lastApplied >= index || !now.isLeader || now.term !== term || this.#isCut(leader)
+          leader.lastApplied >= index ||
+          !now.isLeader ||
+          now.term !== term ||
+          this.partition.has(leader.raft.id)
         );
       });
       return leader.applied.includes(command);
     });
-  }
-
-  #isCut(node: RaftNode): boolean {
-    return this.cut.has(node.raft.id);
   }
 
   #link(from: number, to: number): RaftPeer {
@@ -196,13 +196,14 @@ export class RaftCluster {
       done: (reply: Reply | null) => void,
     ): void => {
       // A request never reaches a later process of the same node.
-      const target = this.nodes[to];
+      const target = this.slots[to];
       setImmediate(() => {
-        const isCut = this.cut.has(from) || this.cut.has(to);
+        const isCut = this.isPartitioned(from, to);
         if (target?.raft.isRunning !== true || isCut) return done(null);
         const fail = (): void => answer(null);
         const answer = (reply: Reply | null): void => {
-          if (target.unanswered.delete(fail)) setImmediate(done, this.cut.has(from) ? null : reply);
+          if (target.unanswered.delete(fail))
+            setImmediate(done, this.isPartitioned(from, to) ? null : reply);
         };
         target.unanswered.add(fail);
         run(target.raft, answer);
@@ -267,4 +268,13 @@ export async function takeSnapshot(
   const state = Buffer.from(JSON.stringify(node.applied));
   const kept = { maxEntries: trailing, maxBytes: 1 << 30 };
   return node.raft.snapshot(node.lastApplied, [state], kept, replaces);
+}
+
+/** Starts the initial members, for one test. */
+export async function startDrivers(
+  ...args: ConstructorParameters<typeof RaftDrivers>
+): Promise<RaftDrivers> {
+  const drivers = closeAfterTest(new RaftDrivers(...args));
+  await drivers.startAll();
+  return drivers;
 }

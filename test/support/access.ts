@@ -1,0 +1,64 @@
+/** Users, roles and node credentials in an `InProcessCluster` with TLS. */
+import { randomBytes } from "node:crypto";
+import path from "node:path";
+import { knownVersion } from "../../kvserver/process/node.js";
+import { Access_Stub, type mprpc } from "../../proto/index.js";
+import { ClusterKey } from "../../raft/transport/clusterKey.js";
+import { NodeHandshake } from "../../raft/transport/nodeHandshake.js";
+import type { ChannelCredentials } from "../../rpc/api/authentication.js";
+import { RpcError, RpcStatus } from "../../rpc/api/status.js";
+import { eventually } from "./eventually.js";
+import { InProcessCluster } from "./inProcessCluster.js";
+
+/** Starts a cluster with TLS, in which "root" is the administrator. */
+export async function startSecured(size: number, settings = {}): Promise<InProcessCluster> {
+  const cluster = await InProcessCluster.start(size, settings, { tls: true });
+  await changeAccess(cluster, { set_user: { name: "root", admin: true } });
+  return cluster;
+}
+
+/** Changes users and roles as root. */
+export async function changeAccess(
+  cluster: InProcessCluster,
+  change: mprpc.access.v1.ChangeRequest.$Properties,
+): Promise<void> {
+  await eventually("the leader accepts the change", async () => {
+    const stub = new Access_Stub(cluster.connect(await cluster.leader(), { certs: "root" }));
+    return stub.Change(change).catch((error: unknown) => {
+      if (error instanceof RpcError && error.status === RpcStatus.UNAVAILABLE) return false;
+      throw error;
+    });
+  });
+}
+
+/** Creates a role and a user with the same name, and a certificate for the user. */
+export async function addUser(
+  cluster: InProcessCluster,
+  name: string,
+  grants: mprpc.access.v1.Grant.$Properties[],
+): Promise<void> {
+  await cluster.addCertificate(name);
+  await changeAccess(cluster, { set_role: { name, grants }, set_user: { name, roles: [name] } });
+}
+
+/** The credentials of node `me` for node `to`, as an attacker with the cluster key would forge them. */
+export async function nodeCredentials(
+  { dataDir }: InProcessCluster,
+  me: number,
+  to: number,
+): Promise<ChannelCredentials> {
+  const key = await ClusterKey.load(path.join(dataDir, "cluster.key"));
+  const handshake = new NodeHandshake({
+    key,
+    me,
+    nodeId: randomBytes(16),
+    version: "attack",
+    raft: {
+      clusterVersion: 4,
+      knownVersion,
+      memberKnows: () => {},
+      nodeConnected: () => {},
+    },
+  });
+  return handshake.credentialsFor(to);
+}

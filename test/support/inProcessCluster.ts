@@ -1,0 +1,263 @@
+import { randomBytes } from "node:crypto";
+import { mkdtemp, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { Authority } from "../../cli/cert/authority.js";
+import { writeIdentity } from "../../cli/cert/identityFolder.js";
+import type { Clerk, ClerkSettings } from "../../clerk/index.js";
+import { formatConfigFile, MprpcConfig } from "../../config/index.js";
+import type { KvNode, NodeConfig } from "../../kvserver/process/node.js";
+import { readSettings } from "../../kvserver/settings.js";
+import { freePorts as unreservedPorts } from "../../lib/freePorts.js";
+import { silentLogger, type Logger } from "../../lib/logger.js";
+import { kvServerRpcMethods, type raftKVRpcProctoc } from "../../proto/index.js";
+import {
+  Outcome,
+  type KeepAliveReply,
+  type KvReply,
+  type ReadRequest,
+  type WriteRequest,
+} from "../../proto/keyValue.js";
+import { keepAliveMethod, readMethod, writeMethod, type Init } from "../../proto/keyValueCodecs.js";
+import { ClusterKey } from "../../raft/transport/clusterKey.js";
+import { RpcError, RpcStatus } from "../../rpc/api/status.js";
+import { callUnary } from "../../rpc/api/stub.js";
+import type { MethodDescriptor } from "../../rpc/api/service.js";
+import { MprpcChannel, type MprpcChannelOptions } from "../../rpc/mprpcChannel.js";
+import { clientTlsOf } from "../../rpc/tls/tlsFolder.js";
+import { defaultSettings, TestCluster } from "../../testing/testCluster.js";
+import { freePorts } from "./freePorts.js";
+import { eventually, patienceMs } from "./eventually.js";
+
+const lostLeader = (error: unknown): KvReply => {
+  if (error instanceof RpcError && error.status === RpcStatus.UNAVAILABLE)
+    return { outcome: Outcome.wrongLeader } as KvReply;
+  throw error;
+};
+
+const deadAddress = { host: "127.0.0.1", port: 1 };
+
+export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
+export const text = (value: Uint8Array): string => new TextDecoder().decode(value);
+
+export interface InProcessOptions {
+  /** Issues certificates for the nodes, for "root", and for "stranger", who has only the CA's. */
+  readonly tls?: boolean;
+  /** Serves etcd's API at `etcdAddresses`. */
+  readonly etcd?: boolean;
+  /** By node: environment variables that override settings. */
+  readonly environments?: readonly Record<string, string>[];
+  /** A directory that already holds the nodes' data. It is deleted with the cluster. */
+  readonly dataDir?: string;
+  readonly log?: Logger;
+}
+
+/** The in-process harness: `TestCluster`, with more options and with access to the nodes and their services. */
+export class InProcessCluster extends TestCluster {
+  readonly dataDir: string;
+  readonly nodesFile: string;
+  readonly config: MprpcConfig;
+  /** Set with the option `tls`. */
+  readonly authority: Authority | undefined;
+  readonly #options: InProcessOptions;
+  readonly #channels: MprpcChannel[] = [];
+  /** By node: see `startIn`. */
+  readonly #overrides: Partial<NodeConfig>[] = [];
+  /** Such as "1>2". */
+  readonly #cutLinks = new Set<string>();
+
+  private constructor(
+    config: MprpcConfig,
+    dataDir: string,
+    options: InProcessOptions,
+    authority?: Authority,
+  ) {
+    super({
+      nodeList: config,
+      settings: readSettings(config),
+      dataDir,
+      log: options.log ?? silentLogger,
+    });
+    this.dataDir = dataDir;
+    this.nodesFile = path.join(dataDir, "nodes.conf");
+    this.config = config;
+    this.authority = authority;
+    this.#options = options;
+  }
+
+  /** Resolves when the cluster has a leader. */
+  static async start(
+    size = 3,
+    settings: Readonly<Record<string, string | number>> = {},
+    options: InProcessOptions = {},
+  ): Promise<InProcessCluster> {
+    const { tls, etcd } = options;
+    const dataDir = options.dataDir ?? (await mkdtemp(path.join(tmpdir(), "mprpc-in-process-")));
+    // The default etcd port is 2000 above the node's, which could be in another test's reserved block.
+    const ports = await (etcd ? unreservedPorts : freePorts)(size);
+    const all = { ...defaultSettings, ...(etcd && { etcdPort: -1 }), ...settings };
+    const lines = Object.entries(all).map(([key, value]) => `${key}=${value}\n`);
+    if (tls)
+      lines.push(...ports.map((_, id) => `node${id}id=${randomBytes(16).toString("hex")}\n`));
+    const file =
+      formatConfigFile(ports.map((port) => ({ host: "127.0.0.1", port }))) + lines.join("");
+    const authority = tls ? await Authority.create() : undefined;
+    const cluster = new InProcessCluster(
+      MprpcConfig.parse(file, "nodes.conf"),
+      dataDir,
+      options,
+      authority,
+    );
+    await writeFile(cluster.nodesFile, file);
+    if (authority) await cluster.#issueCertificates(authority);
+    return cluster.bootstrap().catch((error: unknown) => {
+      // Another process may be using one of the etcd ports.
+      if (etcd && error instanceof RpcError) return InProcessCluster.start(size, settings, options);
+      throw error;
+    });
+  }
+
+  get etcdAddresses(): string[] {
+    return this.nodes.map(({ host, port }) => `${host}:${port + 2000}`);
+  }
+
+  /** The directory of an identity such as "node0" or "root". */
+  certs(name: string): string {
+    return path.join(this.dataDir, "certs", name);
+  }
+
+  /** @param issuer another CA issues a certificate that no node trusts. */
+  async addCertificate(user: string, issuer = this.authority!): Promise<void> {
+    await writeIdentity(this.certs(user), this.authority!.ca, await issuer.issueClient(user));
+  }
+
+  /** A new Clerk with the certificate of `user`. */
+  clerkAs(user: string, settings: ClerkSettings = {}): Clerk {
+    return this.clerk({ tls: this.certs(user), ...settings });
+  }
+
+  /** A new connection to one node. Without `certs`, the name of an identity, it uses no TLS. */
+  connect(
+    id: number,
+    {
+      certs,
+      ...options
+    }: Partial<MprpcChannelOptions> & { readonly certs?: string | undefined } = {},
+  ): MprpcChannel {
+    const { host, port } = this.nodes[id]!;
+    const tls = certs === undefined ? {} : { tls: clientTlsOf(this.certs(certs)) };
+    return this.closeFirst(
+      new MprpcChannel({ host, port, connectTimeoutMs: patienceMs, ...tls, ...options }),
+    );
+  }
+
+  /** The connection that `call` uses. */
+  channel(id: number): MprpcChannel {
+    return (this.#channels[id] ??= this.connect(id));
+  }
+
+  /** A running node. */
+  node(id: number): KvNode {
+    return this.slots[id]!;
+  }
+
+  async follower(): Promise<number> {
+    return ((await this.leader()) + 1) % this.nodes.length;
+  }
+
+  /** Transfers leadership to another node. */
+  async changeLeader(): Promise<void> {
+    const old = await this.leader();
+    this.node(old).raft.transferLeadership();
+    await eventually("another leader", async () => (await this.leader()) !== old);
+  }
+
+  /** Stops all nodes, or all but one. */
+  async stopAll(except?: number): Promise<void> {
+    await Promise.all(this.nodes.map(async (_, id) => id === except || this.stop(id)));
+  }
+
+  async restartAll(): Promise<void> {
+    await this.stopAll();
+    await this.bootstrap();
+  }
+
+  /** Starts a stopped node with the data and the cluster key in another directory. */
+  async startIn(dataDir: string, id: number): Promise<void> {
+    const clusterKey = await ClusterKey.load(path.join(dataDir, "cluster.key"));
+    this.#overrides[id] = { dataDir, clusterKey, newNode: "join" };
+    await this.start(id);
+  }
+
+  /** From now on node `from` can't connect to node `to`. The opposite direction still works. */
+  cutLink(from: number, to: number): void {
+    this.#cutLinks.add(`${from}>${to}`);
+    this.node(from).reconnect();
+  }
+
+  override async nodeConfig(id: number): Promise<NodeConfig> {
+    const config = await super.nodeConfig(id);
+    return {
+      ...config,
+      settings: readSettings(this.config, this.#options.environments?.[id]),
+      certs: this.authority && this.certs(`node${id}`),
+      connect: (to, options) => {
+        const addresses = () =>
+          this.#cutLinks.has(`${id}>${to}`) ? [deadAddress] : [this.nodes[to]!];
+        return config.connect!(to, to < this.nodes.length ? { ...options, addresses } : options);
+      },
+      ...this.#overrides[id],
+    };
+  }
+
+  async call<Req, Res>(method: MethodDescriptor<Req, Res>, request: Req, node = -1): Promise<Res> {
+    const to = node >= 0 ? node : await this.leader();
+    return callUnary(this.channel(to), method, request);
+  }
+
+  /** A request with an ID is retried if the leader steps down before it responds. */
+  write(request: Init<WriteRequest>, node?: number): Promise<KvReply> {
+    const ask = (to?: number): Promise<KvReply> => this.call(writeMethod, request, to);
+    if (!request.requestId) return this.#ask(ask, node);
+    return this.#ask((to) => ask(to).catch(lostLeader), node);
+  }
+
+  read(request: Init<ReadRequest>, node?: number): Promise<KvReply> {
+    return this.#ask((to) => this.call(readMethod, request, to), node);
+  }
+
+  /** Without a `node`, retries at the next leader if the first one has stepped down, as a Clerk does. */
+  #ask(ask: (node?: number) => Promise<KvReply>, node?: number): Promise<KvReply> {
+    if (node !== undefined) return ask(node);
+    return eventually("a response from the leader", async () => {
+      const reply = await ask();
+      return reply.outcome !== Outcome.wrongLeader && reply;
+    });
+  }
+
+  keepAlive(lease: Uint8Array): Promise<KeepAliveReply> {
+    return this.call(keepAliveMethod, { leases: [lease] });
+  }
+
+  status(node?: number): Promise<raftKVRpcProctoc.StatusReply> {
+    return this.call(kvServerRpcMethods.Status, {}, node);
+  }
+
+  /** Undefined when the key does not exist. */
+  async getString(key: string): Promise<string | undefined> {
+    const { results } = await this.read({ reads: [{ key: bytes(key) }] });
+    const entry = results[0]!.entries[0];
+    return entry && text(entry.value);
+  }
+
+  async #issueCertificates(authority: Authority): Promise<void> {
+    for (const { id, nodeId, host } of this.config.nodes)
+      await writeIdentity(
+        this.certs(`node${id}`),
+        authority.ca,
+        await authority.issueNode(nodeId!, { host }),
+      );
+    await this.addCertificate("root");
+    await writeIdentity(this.certs("stranger"), authority.ca);
+  }
+}
