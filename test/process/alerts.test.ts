@@ -16,7 +16,7 @@ test.skipIf(!hasPromtool)(
       admin: true,
     });
     const disks = await FailingDisk.install(cluster);
-    if (typeof disks === "string") return console.log(`not tried: ${disks}`);
+    if (typeof disks === "string") return;
     cluster.startAll();
     const clerks = [cluster.client, cluster.clerk()];
     const clerk = clerks[0]!;

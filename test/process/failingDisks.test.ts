@@ -119,7 +119,7 @@ describe("a disk that fails", () => {
   beforeAll(async () => {
     await createCluster();
     const installed = await FailingDisk.install(cluster);
-    if (typeof installed === "string") return console.log(`skipped: ${installed}`);
+    if (typeof installed === "string") return;
     disks = installed;
   });
   afterAll(() => cluster.close());

@@ -110,7 +110,7 @@ test("a backup on a full disk fails, and leaves nothing", async () => {
   await fill(cluster.client, 200);
   const folder = path.join(cluster.dir, "small");
   const disk = await Tmpfs.mount(folder, 1_024);
-  if (typeof disk === "string") return console.log(`not tried: ${disk}`);
+  if (typeof disk === "string") return;
   cluster.defer(() => disk.unmount());
   const ran = await runInTerminal(backup, [
     path.join(folder, "x"),

@@ -19,7 +19,7 @@ import { callServerStream } from "../../rpc/client/messageStream.js";
 import { HealthMethods, Reflection_Stub, ReflectionMethods } from "../../rpc/services/index.js";
 import type { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { patienceMs } from "../support/eventually.js";
-import type { InProcessCluster } from "../support/inProcessCluster.js";
+import { steadyLeader, type InProcessCluster } from "../support/inProcessCluster.js";
 import { addUser, changeAccess, nodeCredentials, startSecured } from "../support/access.js";
 
 /**
@@ -68,7 +68,7 @@ let other: number;
 let roles: readonly Role[];
 
 beforeAll(async () => {
-  cluster = await startSecured(3);
+  cluster = await startSecured(3, steadyLeader);
   await addUser(cluster, "ada", [{ prefix: Buffer.from("own/"), read: true, write: true }]);
   leader = await cluster.leader();
   other = (leader + 1) % 3;

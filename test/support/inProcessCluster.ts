@@ -40,6 +40,9 @@ const deadAddress = { host: "127.0.0.1", port: 1 };
 export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 export const text = (value: Uint8Array): string => new TextDecoder().decode(value);
 
+/** With these settings, the leader changes only when a test says so, however busy the machine is. */
+export const steadyLeader = { minElectionTimeoutMs: 300_000, maxElectionTimeoutMs: 600_000 };
+
 export interface InProcessOptions {
   /** Issues certificates for the nodes, for "root", and for "stranger", who has only the CA's. */
   readonly tls?: boolean;

@@ -336,13 +336,18 @@ export class ProcessCluster {
 
   #spawn(id: number, args: readonly string[], shell = ""): NodeProcess {
     const bundle = this.script === mainScript ? process.env["NODE_BUNDLE"] : undefined;
-    // With any flag of V8, Node.js compiles its own modules at each start.
-    const program = bundle === undefined ? [...nodeFlags, this.script] : [bundle];
-    const node = [process.execPath, ...this.nodeFlags, ...program, ...args, "--log-level", "info"];
+    const node = [
+      process.execPath,
+      ...this.nodeFlags,
+      bundle ?? this.script,
+      ...args,
+      "--log-level",
+      "info",
+    ];
     const shelled = shell === "" ? node : ["bash", "-c", `${shell}; exec "$@"`, "bash", ...node];
     const [command, ...rest] = [...(this.#options.network?.wrapper ?? []), ...shelled];
     // By default the admin page takes the port 1000 above the node's, which may be that of another node.
-    const env = { ...allocatorSettings, ...process.env, KV_ADMIN_PORT: "0" };
+    const env = { ...process.env, KV_ADMIN_PORT: "0" };
     const child = spawn(command!, rest, { env, stdio: ["ignore", "pipe", "pipe"] });
     const exited: NodeProcess["exited"] = new Promise((resolve) =>
       child.once("close", (code, signal) => resolve({ code, signal })),

@@ -1,7 +1,8 @@
 import { expect, test } from "vitest";
 import { AuthDescriptor, MaintenanceDescriptor } from "../../../kvserver/etcd/gen/services.js";
 import type { Outcome } from "./caller.js";
-import { shareEtcdPorts, steadyLeader } from "./etcdPorts.js";
+import { shareEtcdPorts } from "./etcdPorts.js";
+import { steadyLeader } from "../../support/inProcessCluster.js";
 
 const ports = shareEtcdPorts(3, steadyLeader);
 

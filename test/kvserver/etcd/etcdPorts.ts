@@ -2,9 +2,6 @@ import { afterAll, beforeAll } from "vitest";
 import { Caller } from "./caller.js";
 import { InProcessCluster } from "../../support/inProcessCluster.js";
 
-/** With these settings, the leader changes only when a test says so, however busy the machine is. */
-export const steadyLeader = { minElectionTimeoutMs: 300_000, maxElectionTimeoutMs: 600_000 };
-
 /** A cluster for all tests of a file. `callers` and `cluster` are there as soon as the tests run. */
 export interface SharedPorts {
   cluster: InProcessCluster;

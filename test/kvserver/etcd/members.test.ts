@@ -6,7 +6,8 @@ import {
   MaintenanceDescriptor,
 } from "../../../kvserver/etcd/gen/services.js";
 import type { Outcome } from "./caller.js";
-import { shareEtcdPorts, steadyLeader } from "./etcdPorts.js";
+import { shareEtcdPorts } from "./etcdPorts.js";
+import { steadyLeader } from "../../support/inProcessCluster.js";
 
 /** Node 0 leads at first. For clients of etcd, the id of a member is that of its node plus 1. */
 const ports = shareEtcdPorts(3, steadyLeader);

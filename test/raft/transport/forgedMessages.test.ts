@@ -3,27 +3,24 @@ import type { Clerk } from "../../../clerk/index.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { captureState } from "../../../kvserver/state/stateSnapshot.js";
 import { raftRpc_Stub } from "../../../proto/index.js";
-import { MprpcChannel, RpcError, type RpcChannel } from "../../../rpc/index.js";
-import { startTestCluster, type TestCluster } from "../../../testing/index.js";
+import { RpcError, type MprpcChannel, type RpcChannel } from "../../../rpc/index.js";
 import { eventually } from "../../support/eventually.js";
+import { InProcessCluster } from "../../support/inProcessCluster.js";
 
 /** Anyone can connect to a node, but only cluster members may send it Raft messages. */
 
-let cluster: TestCluster;
+let cluster: InProcessCluster;
 let clerk: Clerk;
 let channels: MprpcChannel[];
 
 beforeAll(async () => {
-  cluster = await startTestCluster();
+  cluster = await InProcessCluster.start();
   clerk = cluster.clerk();
   await clerk.put("x", "1");
-  channels = cluster.nodes.map((node) => new MprpcChannel(node));
+  channels = cluster.nodes.map((_, id) => cluster.channel(id));
 });
 
-afterAll(async () => {
-  for (const channel of channels) channel.close();
-  await cluster.close();
-});
+afterAll(() => cluster.close());
 
 interface Seen {
   readonly term: number;
