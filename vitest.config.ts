@@ -25,6 +25,7 @@ export default defineConfig(({ mode }) => ({
     // Many tests mostly wait, so four workers keep two cores busy.
     maxWorkers: 4,
     globalSetup: "test/support/nodeBundle.ts",
+    setupFiles: "test/support/setup.ts",
     projects: [
       {
         extends: true,

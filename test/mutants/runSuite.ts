@@ -71,6 +71,7 @@ async function main(): Promise<void> {
     {
       // Its projects would load the source without the plugin below.
       config: false,
+      setupFiles: "test/support/setup.ts",
       watch: false,
       bail: 1,
       testNamePattern: test!.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&"),

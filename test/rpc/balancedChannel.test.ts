@@ -1,4 +1,4 @@
-import { afterEach, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../proto/index.js";
 import {
   BalancedChannel,
@@ -9,7 +9,6 @@ import {
 import { startFeed, watch } from "./streamSupport.js";
 import {
   bytes,
-  closeAll,
   closeLater,
   deferred,
   rawServer,
@@ -19,8 +18,6 @@ import {
   until,
   type Running,
 } from "./support.js";
-
-afterEach(closeAll);
 
 /** Starts providers that reply to Get with their index. */
 async function startAll(count: number): Promise<Running[]> {

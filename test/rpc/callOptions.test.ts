@@ -1,5 +1,5 @@
 /** The call options `waitForReady`, `retry` and `parent`. */
-import { afterEach, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import {
   BalancedChannel,
   MprpcController,
@@ -10,10 +10,8 @@ import {
 import { echo, join, keys, startUpload } from "./requestSupport.js";
 import { collect, get, startFeed, texts, watch } from "./streamSupport.js";
 import { collectGarbage } from "../support/memory.js";
-import { bytes, closeAll, closeLater, openChannel, settled, text, until } from "./support.js";
+import { bytes, closeLater, openChannel, settled, text, until } from "./support.js";
 import { replyFrame, scriptedServer } from "./wireFrames.js";
-
-afterEach(closeAll);
 
 /** Returns a port with no listener. */
 async function freePort(): Promise<number> {

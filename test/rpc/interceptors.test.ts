@@ -1,4 +1,4 @@
-import { afterEach, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import {
   interceptChannel,
   MprpcController,
@@ -20,9 +20,7 @@ import {
   watch,
   watchMethod,
 } from "./streamSupport.js";
-import { bytes, closeAll, deferred, openChannel, settled, text, until } from "./support.js";
-
-afterEach(closeAll);
+import { bytes, deferred, openChannel, settled, text, until } from "./support.js";
 
 const denied = new RpcError(RpcStatus.PERMISSION_DENIED, "not you");
 

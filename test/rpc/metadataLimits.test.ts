@@ -1,13 +1,11 @@
-import { afterEach, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { MprpcController, RpcError, RpcStatus, type Metadata } from "../../rpc/index.js";
 import { rpcLimits } from "../../rpc/options.js";
-import { hold, bytes, closeAll, openChannel, rawClient, text, until } from "./support.js";
+import { hold, bytes, openChannel, rawClient, text, until } from "./support.js";
 import { frame } from "./wireFrames.js";
 import { collect, get, getMethod, startFeed, texts, watch } from "./streamSupport.js";
 
 /** Metadata that exceeds the header limit fails only its own call. */
-
-afterEach(closeAll);
 
 const limit = 16 * 1024;
 const tooMuch: Metadata = [{ key: "k", value: new Uint8Array(limit) }];

@@ -1,4 +1,4 @@
-import { afterEach, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import {
   RpcError,
   RpcStatus,
@@ -8,9 +8,7 @@ import {
   type StreamSource,
 } from "../../rpc/index.js";
 import { collect, get, startFeed, watch } from "./streamSupport.js";
-import { bytes, closeAll, openChannel, settled, text, until } from "./support.js";
-
-afterEach(closeAll);
+import { bytes, openChannel, settled, text, until } from "./support.js";
 
 const message = (value: string | Uint8Array) => ({
   Value: typeof value === "string" ? bytes(value) : value,

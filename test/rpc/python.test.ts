@@ -3,11 +3,11 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { promisify } from "node:util";
-import { afterEach, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import type { GetReply } from "../../proto/index.js";
 import { RpcError, RpcStatus, type MprpcController } from "../../rpc/index.js";
 import { hasTool } from "../support/tools.js";
-import { bytes, closeAll, closeLater, settled, text, until } from "./support.js";
+import { bytes, closeLater, settled, text, until } from "./support.js";
 import { endless, startFeed, texts } from "./streamSupport.js";
 import { patienceMs } from "../support/eventually.js";
 
@@ -15,8 +15,6 @@ import { patienceMs } from "../support/eventually.js";
 
 const execute = promisify(execFile);
 const detail = { type: "shop.v1.Gone", value: Uint8Array.of(8, 7) };
-
-afterEach(closeAll);
 
 /** Runs the client without leaving compiled Python modules in the source tree. */
 async function runScenario(port: number): Promise<unknown> {

@@ -1,6 +1,6 @@
 /** Client-streaming and bidirectional calls, on both sides of a connection. */
 import { PassThrough } from "node:stream";
-import { afterEach, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { callUnary } from "../../rpc/api/stub.js";
 import { requestsOf } from "../../rpc/client/requestSource.js";
 import {
@@ -16,7 +16,6 @@ import { collect, endless, texts } from "./streamSupport.js";
 import { bufferBytesInUse } from "../support/memory.js";
 import {
   bytes,
-  closeAll,
   closeLater,
   deferred,
   openChannel,
@@ -26,8 +25,6 @@ import {
   until,
 } from "./support.js";
 import { frame, readReplies } from "./wireFrames.js";
-
-afterEach(closeAll);
 
 type Requests = Parameters<typeof join>[1];
 

@@ -1,12 +1,10 @@
 import { connect, createServer, type Socket } from "node:net";
 import { once } from "node:events";
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { kvServerRpcMethods, type GetReply } from "../../proto/index.js";
 import { MprpcController, RpcStatus, type MprpcChannel } from "../../rpc/index.js";
 import { Prng } from "../support/prng.js";
-import { bytes, closeAll, closeLater, openChannel, startProvider, text, until } from "./support.js";
-
-afterEach(closeAll);
+import { bytes, closeLater, openChannel, startProvider, text, until } from "./support.js";
 
 /** `npm run soak -- rpc` sets SOAK_SECONDS. */
 const seconds = Number(process.env["SOAK_SECONDS"] ?? 2);

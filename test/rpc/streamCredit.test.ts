@@ -1,10 +1,8 @@
 import fc from "fast-check";
-import { afterEach, describe, expect, test } from "vitest";
-import { bytes, closeAll, openChannel, rawClient, settled, text, until } from "./support.js";
+import { describe, expect, test } from "vitest";
+import { bytes, openChannel, rawClient, settled, text, until } from "./support.js";
 import { collect, endless, get, startFeed, watch } from "./streamSupport.js";
 import { feedFrame, readReplies, type ReplyFrame } from "./wireFrames.js";
-
-afterEach(closeAll);
 
 /** Credit charged per message in addition to its size; see proto/rpcheader.proto. */
 const overhead = 16;

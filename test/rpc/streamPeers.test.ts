@@ -1,11 +1,10 @@
 /** Streams, one-way calls and pings, tested against raw socket peers. */
-import { afterEach, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import type { RpcHeader } from "../../proto/index.js";
 import { MprpcController, type MprpcChannel } from "../../rpc/index.js";
 import { collect, get, getMethod, startFeed, watch } from "./streamSupport.js";
 import {
   bytes,
-  closeAll,
   openChannel,
   rawClient,
   rawServer,
@@ -22,8 +21,6 @@ import {
   readRequests,
   replyFrame,
 } from "./wireFrames.js";
-
-afterEach(closeAll);
 
 /** Starts a server that calls `answer` for each request, and a channel to it. */
 async function answering(

@@ -1,5 +1,5 @@
 import { PassThrough } from "node:stream";
-import { afterEach, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { MprpcController, RpcStatus } from "../../rpc/index.js";
 import { callServerStream } from "../../rpc/client/messageStream.js";
 import { callUnary } from "../../rpc/api/stub.js";
@@ -13,9 +13,7 @@ import {
   watch,
   watchAsUnary,
 } from "./streamSupport.js";
-import { bytes, closeAll, deferred, openChannel, settled, text, until } from "./support.js";
-
-afterEach(closeAll);
+import { bytes, deferred, openChannel, settled, text, until } from "./support.js";
 
 const metadata = (...values: string[]) =>
   values.map((value) => ({ key: "k", value: bytes(value) }));

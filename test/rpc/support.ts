@@ -16,7 +16,10 @@ import {
   type MprpcController,
   type RpcProviderOptions,
 } from "../../rpc/index.js";
+import { closeLater } from "../support/cleanup.js";
 import { patienceMs } from "../support/eventually.js";
+
+export { closeAll, closeLater } from "../support/cleanup.js";
 
 export const bytes = (text: string): Uint8Array => Buffer.from(text);
 export const text = (value: Uint8Array): string => Buffer.from(value).toString();
@@ -51,18 +54,6 @@ export function deferred(): Deferred {
     resolve = settle;
   });
   return { promise, resolve: () => resolve?.() };
-}
-
-const closers: (() => unknown)[] = [];
-
-/** Registers `close` to be run by `closeAll`. */
-export function closeLater(close: () => unknown): void {
-  closers.push(close);
-}
-
-/** For `afterEach`: closes everything that these helpers have opened. */
-export async function closeAll(): Promise<void> {
-  for (const close of closers.splice(0).toReversed()) await close();
 }
 
 /** A key-value service whose Get and PutAppend handlers tests can replace. */
@@ -140,7 +131,7 @@ export async function startProvider(
   const provider = new RpcProvider({ onError: (error) => errors.push(error), ...options });
   provider.notifyService(service);
   const address = await provider.run("127.0.0.1", port);
-  closers.push(() => provider.close(0));
+  closeLater(() => provider.close(0));
   return { provider, service, port: address.port, errors };
 }
 
@@ -149,7 +140,7 @@ export function openChannel(
   options: Partial<MprpcChannelOptions> = {},
 ): MprpcChannel {
   const channel = new MprpcChannel({ host: "127.0.0.1", port, ...options });
-  closers.push(() => channel.close());
+  closeLater(() => channel.close());
   return channel;
 }
 
@@ -169,7 +160,7 @@ export class RawSocket {
     socket.on("error", (error: NodeJS.ErrnoException) => {
       if (error.code === "ECONNRESET") this.ending = "RST";
     });
-    closers.push(() => socket.destroy());
+    closeLater(() => socket.destroy());
   }
 
   get received(): Buffer {
@@ -227,7 +218,7 @@ export async function rawServer(
     for (const { socket } of connections) socket.destroy();
     if (server.listening) await new Promise((resolve) => server.close(resolve));
   };
-  closers.push(close);
+  closeLater(close);
   const { port: actual } = server.address() as AddressInfo;
   return { server, port: actual, connections, close };
 }

@@ -1,4 +1,4 @@
-import { afterEach, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import {
   BalancedChannel,
   interceptChannel,
@@ -7,9 +7,7 @@ import {
   type RpcChannel,
 } from "../../rpc/index.js";
 import { collect, get, getMethod, startFeed, watch } from "./streamSupport.js";
-import { closeAll, closeLater, deferred, openChannel, until } from "./support.js";
-
-afterEach(closeAll);
+import { closeLater, deferred, openChannel, until } from "./support.js";
 
 const channels: [string, (port: number) => RpcChannel][] = [
   ["MprpcChannel", (port) => openChannel(port, { callTimeoutMs: 50 })],

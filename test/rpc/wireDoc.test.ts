@@ -1,5 +1,5 @@
 import { readFileSync } from "node:fs";
-import { afterEach, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { RpcHeaderCodec } from "../../proto/index.js";
 import { RpcError, RpcProvider, RpcStatus, type MprpcController } from "../../rpc/index.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
@@ -29,12 +29,10 @@ import {
   HealthService,
   ServingStatus,
 } from "../../rpc/services/index.js";
-import { closeAll, closeLater, openChannel, rawClient, text, until } from "./support.js";
+import { closeLater, openChannel, rawClient, text, until } from "./support.js";
 import { scriptedServer } from "./wireFrames.js";
 
 /** Checks the examples in docs/reference/wire.md, the specification for other implementations. */
-
-afterEach(closeAll);
 
 /** The hex digits are in the first columns of a line; explanations follow. */
 const hexColumns = 24;

@@ -1,6 +1,6 @@
 /** Damaged messages of those who want to be somebody: hellos, proofs, logins and changes of users. */
 import path from "node:path";
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import {
   Access_Stub,
   AccessMethods,
@@ -13,7 +13,7 @@ import type { MethodDescriptor } from "../../rpc/api/service.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { mutate } from "../rpc/fuzz/mutate.js";
-import { bytes, closeAll, rawClient, until, type RawSocket } from "../rpc/support.js";
+import { bytes, rawClient, until, type RawSocket } from "../rpc/support.js";
 import { frame, readReplies } from "../rpc/wireFrames.js";
 import { Prng } from "../support/prng.js";
 import { sampleOf } from "../support/thorough.js";
@@ -21,8 +21,6 @@ import { startNodes } from "../support/fixtures.js";
 
 const inputs = sampleOf(1_500);
 const inParallel = 16;
-
-afterEach(closeAll);
 
 /** A call, and its encoded request. */
 interface Message {

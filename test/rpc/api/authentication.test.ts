@@ -1,5 +1,5 @@
 /** Per-connection authentication, and the exemptions of privileged clients. */
-import { afterEach, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import {
   MprpcController,
   RpcError,
@@ -19,7 +19,6 @@ import { kvServerRpc_Stub, kvServerRpcMethods } from "../../../proto/index.js";
 import {
   hold,
   bytes,
-  closeAll,
   deferred,
   openChannel,
   rawClient,
@@ -30,8 +29,6 @@ import {
   type Running,
 } from "../support.js";
 import { frame } from "../wireFrames.js";
-
-afterEach(closeAll);
 
 class Name implements Principal {
   readonly privileged: boolean;

@@ -1,10 +1,8 @@
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { GetArgsCodec, GetReplyCodec, RpcHeaderCodec } from "../../../proto/index.js";
 import { detail, findDetail, RpcError, RpcStatus, type ErrorDetail } from "../../../rpc/index.js";
 import { collect, get, startFeed, texts, watch } from "../streamSupport.js";
-import { bytes, closeAll, openChannel, text } from "../support.js";
-
-afterEach(closeAll);
+import { bytes, openChannel, text } from "../support.js";
 
 const full = (details: readonly ErrorDetail[], status: RpcStatus = RpcStatus.FAILED_PRECONDITION) =>
   new RpcError(status, "sold out", { details });

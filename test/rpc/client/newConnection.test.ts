@@ -1,4 +1,4 @@
-import { afterEach, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import { BalancedChannel, type CallOptions } from "../../../rpc/index.js";
 import { rpcDefaults } from "../../../rpc/options.js";
@@ -6,7 +6,6 @@ import {
   type RawSocket,
   hold,
   bytes,
-  closeAll,
   closeLater,
   hex,
   openChannel,
@@ -21,8 +20,6 @@ import {
 import { getFrame, replyFrame, scriptedServer } from "../wireFrames.js";
 
 /** The first calls on a connection, before the client knows the server's protocol version. */
-
-afterEach(closeAll);
 
 /** Starts a provider that blocks calls with the key "slow". */
 async function withSlowCalls() {

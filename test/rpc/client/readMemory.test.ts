@@ -1,8 +1,6 @@
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
-import { closeAll, openChannel, startProvider } from "../support.js";
-
-afterEach(closeAll);
+import { openChannel, startProvider } from "../support.js";
 
 /** The `bytes` fields of a reply are views of the socket's read buffer, so that memory must never be reused. */
 test("replies of all sizes stay intact while others arrive", async () => {

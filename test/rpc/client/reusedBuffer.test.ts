@@ -1,14 +1,12 @@
 import { connect, createServer, type AddressInfo, type Socket } from "node:net";
 import { once } from "node:events";
-import { afterEach, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { getMethod, putAppendMethod } from "../../../proto/kvCodecs.js";
 import { MprpcController, type CallOptions, type MprpcChannel } from "../../../rpc/index.js";
 import { callUnary } from "../../../rpc/api/stub.js";
-import { closeAll, closeLater, openChannel, startProvider, until } from "../support.js";
+import { closeLater, openChannel, startProvider, until } from "../support.js";
 
 /** Large values are sent zero-copy from application memory, which may be modified once the call completes. */
-
-afterEach(closeAll);
 
 const valueBytes = 4 << 20;
 const reused = 0xff;

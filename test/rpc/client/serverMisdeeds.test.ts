@@ -1,4 +1,4 @@
-import { afterEach, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { GetReplyCodec, kvServerRpc_Stub, RpcReplyHeaderCodec } from "../../../proto/index.js";
 import { maxRetiredConnections } from "../../../rpc/mprpcChannel.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
@@ -6,7 +6,6 @@ import { goAwayFlag, replyPingFlag } from "../../../rpc/frames/framing.js";
 import { bufferBytesInUse } from "../../support/memory.js";
 import {
   bytes,
-  closeAll,
   closeLater,
   openChannel,
   rawServer,
@@ -17,8 +16,6 @@ import {
 import { replyFrame, scriptedServer } from "../wireFrames.js";
 
 /** Whatever a faulty server does, calls fail with the right status and the client's memory stays bounded. */
-
-afterEach(closeAll);
 
 const MiB = 1 << 20;
 const beyond = (maxReplyBytes: number) => ({

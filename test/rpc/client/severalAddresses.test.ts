@@ -1,9 +1,7 @@
-import { afterEach, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import { MprpcChannel, RpcError, RpcStatus, type ServerAddress } from "../../../rpc/index.js";
-import { bytes, closeAll, closeLater, rawServer, startProvider, text, until } from "../support.js";
-
-afterEach(closeAll);
+import { bytes, closeLater, rawServer, startProvider, text, until } from "../support.js";
 
 const at = (port: number): ServerAddress => ({ host: "127.0.0.1", port });
 

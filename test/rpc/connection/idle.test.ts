@@ -1,11 +1,9 @@
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { noBytes } from "../../../lib/bytes.js";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import { goAwayFlag } from "../../../rpc/frames/framing.js";
-import { closeAll, hold, openChannel, rawClient, startProvider, until } from "../support.js";
+import { hold, openChannel, rawClient, startProvider, until } from "../support.js";
 import { kvFrame, replyFrame } from "../wireFrames.js";
-
-afterEach(closeAll);
 
 const openSession = kvFrame("OpenSession", 1);
 

@@ -1,10 +1,8 @@
-import { afterEach, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import { pingFlag, pongFlag, replyPingFlag } from "../../../rpc/frames/framing.js";
-import { closeAll, hold, openChannel, rawClient, startProvider, until } from "../support.js";
+import { hold, openChannel, rawClient, startProvider, until } from "../support.js";
 import { frame, kvFrame, readRequests, replyFrame, scriptedServer } from "../wireFrames.js";
-
-afterEach(closeAll);
 
 const impatient = { keepaliveMs: 40, keepaliveTimeoutMs: 40 };
 const openSession = kvFrame("OpenSession", 1);

@@ -1,12 +1,10 @@
 import { createHash, randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { connect, type Socket } from "node:net";
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { Connection, maxSocketWriteBytes } from "../../../rpc/connection/connection.js";
 import { rpcDefaults, rpcLimits } from "../../../rpc/options.js";
-import { closeAll, closeLater, rawServer, until } from "../support.js";
-
-afterEach(closeAll);
+import { closeLater, rawServer, until } from "../support.js";
 
 const ignored = { onData() {}, onEnd() {}, onClosed() {}, onOutputFull() {} };
 

@@ -1,8 +1,5 @@
-import { afterEach, expect, test } from "vitest";
-import { closeAll } from "../support.js";
+import { expect, test } from "vitest";
 import { fuzzHttp2 } from "./http2Fuzz.js";
-
-afterEach(closeAll);
 
 test("mutated HTTP/2 has the same effect whether or not it is chunked", async () => {
   await expect(fuzzHttp2(1, 500)).resolves.toBeUndefined();

@@ -1,18 +1,15 @@
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
-import { afterEach, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { GrpcReflection } from "../../../rpc/grpc/index.js";
 import { HealthService, ServingStatus } from "../../../rpc/services/index.js";
 import { patienceMs } from "../../support/eventually.js";
-import { closeAll } from "../support.js";
 import { hasTool } from "../../support/tools.js";
 import { startGrpc } from "./support.js";
 
 /** grpcurl discovers and calls services through reflection alone. */
 
 const execute = promisify(execFile);
-
-afterEach(closeAll);
 
 async function run(...args: string[]): Promise<string> {
   const { stdout } = await execute("grpcurl", ["-plaintext", ...args], { timeout: patienceMs });

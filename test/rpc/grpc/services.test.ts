@@ -1,6 +1,6 @@
 import protobuf from "protobufjs";
 import descriptor from "protobufjs/ext/descriptor.js";
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { GrpcReflection } from "../../../rpc/grpc/index.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import type {
@@ -10,10 +10,7 @@ import type {
 import { ServerReflectionMethods } from "../../../rpc/services/gen/services.js";
 import { HealthMethods, HealthService, ServingStatus } from "../../../rpc/services/index.js";
 import { Feed } from "../streamSupport.js";
-import { closeAll } from "../support.js";
 import { GrpcClient, startGrpc } from "./support.js";
-
-afterEach(closeAll);
 
 test("gRPC's health service responds to checks and streams changes", async () => {
   const { port, service } = await startGrpc({}, new HealthService());

@@ -1,14 +1,12 @@
 import { connect } from "node:http2";
 import { createConnection } from "node:net";
 import { status } from "@grpc/grpc-js";
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { RpcError, RpcStatus } from "../../../rpc/index.js";
 import { echoMethod, joinMethod, keys, Upload, type Texts } from "../requestSupport.js";
 import { endless, Feed, texts, watchMethod } from "../streamSupport.js";
-import { bytes, closeAll, closeLater, deferred, settled, text, until } from "../support.js";
+import { bytes, closeLater, deferred, settled, text, until } from "../support.js";
 import { encoded, framed, GrpcClient, postTo, readAll, startGrpc } from "./support.js";
-
-afterEach(closeAll);
 
 async function startFeed(options = {}) {
   const running = await startGrpc(options, new Feed());

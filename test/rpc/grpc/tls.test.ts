@@ -1,9 +1,8 @@
 import { credentials, status } from "@grpc/grpc-js";
-import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { kvServerRpcMethods } from "../../../proto/index.js";
 import type { PeerIdentity, ServerTlsOptions } from "../../../rpc/index.js";
 import { hasOpenssl, TestPki, type Identity } from "../../support/certificates.js";
-import { closeAll } from "../support.js";
 import { GrpcClient, startGrpc } from "./support.js";
 
 const { Get } = kvServerRpcMethods;
@@ -27,7 +26,6 @@ describe.runIf(hasOpenssl)("TLS", () => {
     pki = new TestPki();
   });
   afterAll(() => pki.remove());
-  afterEach(closeAll);
 
   function clientOf(port: number, own?: Identity): GrpcClient {
     const ca = pki.authority.root.cert;

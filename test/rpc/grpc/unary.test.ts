@@ -3,13 +3,12 @@ import { connect, type ClientHttp2Stream } from "node:http2";
 import { createConnection } from "node:net";
 import { Metadata, status, type ServiceError } from "@grpc/grpc-js";
 import protobuf from "protobufjs/minimal.js";
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { GetArgsCodec, kvServerRpc_Stub, kvServerRpcMethods } from "../../../proto/index.js";
 import { detail, RpcError, RpcStatus } from "../../../rpc/index.js";
 import type { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import {
   bytes,
-  closeAll,
   closeLater,
   hold,
   openChannel,
@@ -22,8 +21,6 @@ import { encoded, framed, GrpcClient, postTo, startGrpc } from "./support.js";
 
 const { Get } = kvServerRpcMethods;
 const service = "raftKVRpcProctoc.kvServerRpc";
-
-afterEach(closeAll);
 
 async function failure(reply: Promise<unknown>): Promise<ServiceError> {
   return reply.then(

@@ -1,11 +1,9 @@
 import { once } from "node:events";
 import { connect, type ClientHttp2Session, type ClientHttp2Stream } from "node:http2";
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { Prng } from "../../support/prng.js";
-import { closeAll, closeLater } from "../support.js";
+import { closeLater } from "../support.js";
 import { replyHeaders, TestServer, trailers, written, type TestRequest } from "./support.js";
-
-afterEach(closeAll);
 
 function client(port: number, options: Parameters<typeof connect>[1] = {}): ClientHttp2Session {
   const session = connect(`http://127.0.0.1:${port}`, options);

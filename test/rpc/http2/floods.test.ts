@@ -1,7 +1,7 @@
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { Http2Error } from "../../../rpc/grpc/transport.js";
 import { Setting } from "../../../rpc/http2/frames.js";
-import { closeAll, rawClient, until } from "../support.js";
+import { rawClient, until } from "../support.js";
 import { largestTurn, work } from "../ticks.js";
 import {
   echo,
@@ -19,8 +19,6 @@ import {
   uint32,
   written,
 } from "./support.js";
-
-afterEach(closeAll);
 
 const hello = Buffer.from("hello");
 const reset = (id: number): Buffer => frame(type.reset, 0, id, uint32(Http2Error.CANCEL));

@@ -1,7 +1,7 @@
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { Http2Error } from "../../../rpc/grpc/transport.js";
 import { ErrorCode, Setting } from "../../../rpc/http2/frames.js";
-import { closeAll, rawClient, until } from "../support.js";
+import { rawClient, until } from "../support.js";
 import {
   decoded,
   flag,
@@ -19,8 +19,6 @@ import {
   uint32,
   written,
 } from "./support.js";
-
-afterEach(closeAll);
 
 const hello = Buffer.from("hello");
 const priority = Buffer.from([0, 0, 0, 0, 16]);

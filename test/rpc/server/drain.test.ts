@@ -1,20 +1,9 @@
-import { afterEach, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import { MprpcController, RpcStatus } from "../../../rpc/index.js";
 import { goAwayFlag, refusedFlag } from "../../../rpc/frames/framing.js";
-import {
-  hold,
-  bytes,
-  closeAll,
-  openChannel,
-  settled,
-  startProvider,
-  text,
-  until,
-} from "../support.js";
+import { hold, bytes, openChannel, settled, startProvider, text, until } from "../support.js";
 import { replyFrame, scriptedServer } from "../wireFrames.js";
-
-afterEach(closeAll);
 
 const goAway = replyFrame({ flags: goAwayFlag });
 

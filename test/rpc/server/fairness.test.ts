@@ -1,9 +1,8 @@
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import type { RpcProvider } from "../../../rpc/rpcProvider.js";
 import { maxRequestsPerTick } from "../../../rpc/server/serverConnection.js";
 import {
   bytes,
-  closeAll,
   rawClient,
   type RawSocket,
   settled,
@@ -14,8 +13,6 @@ import {
 } from "../support.js";
 import { largestTurn, work } from "../ticks.js";
 import { getFrame } from "../wireFrames.js";
-
-afterEach(closeAll);
 
 const get = (callId: number, key: string): Buffer => getFrame(callId, { Key: bytes(key) });
 

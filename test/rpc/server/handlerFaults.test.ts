@@ -1,15 +1,13 @@
-import { afterEach, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import { RpcError, RpcStatus, type Metadata, type MprpcController } from "../../../rpc/index.js";
-import { closeAll, openChannel, startProvider } from "../support.js";
+import { openChannel, startProvider } from "../support.js";
 import { collect, startFeed, watch } from "../streamSupport.js";
 
 /**
  * Plain JavaScript handlers can return values that violate their types. Such a call fails without affecting the
  * provider, the connection or other calls.
  */
-
-afterEach(closeAll);
 
 /** Casts a value to bypass the type checker. */
 function wrongly(value: unknown): never {

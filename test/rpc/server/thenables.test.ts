@@ -1,4 +1,4 @@
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import {
   kvServerRpc,
   kvServerRpc_Stub,
@@ -9,7 +9,7 @@ import {
 } from "../../../proto/index.js";
 import { RpcError, RpcProvider, RpcStatus, type Interceptor } from "../../../rpc/index.js";
 import { collect, startFeed, texts, watch } from "../streamSupport.js";
-import { bytes, closeAll, closeLater, openChannel, text } from "../support.js";
+import { bytes, closeLater, openChannel, text } from "../support.js";
 
 /** A lazy thenable, like a Prisma or knex query: it runs when `then` is called. */
 class Query<T> implements PromiseLike<T> {
@@ -53,8 +53,6 @@ const chains: [string, Interceptor[]][] = [
   ["without interceptors", []],
   ["behind an interceptor", [passOn]],
 ];
-
-afterEach(closeAll);
 
 test.each(chains)(
   "a handler may return a thenable that is not a Promise, %s",

@@ -1,12 +1,10 @@
 import protobuf from "protobufjs";
 import descriptor from "protobufjs/ext/descriptor.js";
-import { afterEach, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { MprpcChannel, RpcProvider } from "../../../rpc/index.js";
 import { HealthService, Reflection_Stub, ReflectionService } from "../../../rpc/services/index.js";
-import { closeAll, closeLater, TestService } from "../support.js";
+import { closeLater, TestService } from "../support.js";
 import { Feed } from "../streamSupport.js";
-
-afterEach(closeAll);
 
 async function start(): Promise<Reflection_Stub> {
   const provider = new RpcProvider();

@@ -1,4 +1,4 @@
-import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import type { CallOrigin } from "../../../rpc/index.js";
 import { tlsHandshakesPerTick } from "../../../rpc/tls/tlsAcceptor.js";
@@ -6,7 +6,6 @@ import { hasOpenssl, TestPki } from "../../support/certificates.js";
 import { eventually } from "../../support/eventually.js";
 import {
   bytes,
-  closeAll,
   openChannel,
   rawClient,
   rawServer,
@@ -25,7 +24,6 @@ beforeAll(() => {
   if (hasOpenssl) pki = new TestPki();
 });
 afterAll(() => pki?.remove());
-afterEach(closeAll);
 
 const clientHelloBegin = Buffer.from("160301", "hex");
 

@@ -1,5 +1,5 @@
 import { connect as connectPlain } from "node:net";
-import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import {
   TlsFiles,
@@ -13,7 +13,6 @@ import { hasOpenssl, TestCa, TestPki } from "../../support/certificates.js";
 import { eventually, patienceMs } from "../../support/eventually.js";
 import {
   bytes,
-  closeAll,
   openChannel,
   rawClient,
   rawServer,
@@ -28,7 +27,6 @@ beforeAll(() => {
   if (hasOpenssl) pki = new TestPki();
 });
 afterAll(() => pki?.remove());
-afterEach(closeAll);
 
 async function expectRefused(tls: ServerTlsOptions, reason: RegExp): Promise<void> {
   await expect(startProvider({ tls })).rejects.toThrow(reason);

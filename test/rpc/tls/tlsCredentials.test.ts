@@ -1,10 +1,10 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import { RpcProvider, TlsFiles, type TlsCredentials, type TlsSource } from "../../../rpc/index.js";
 import { hasOpenssl, TestCa, TestPki } from "../../support/certificates.js";
-import { closeAll, openChannel, rawClient, startProvider, until } from "../support.js";
+import { openChannel, rawClient, startProvider, until } from "../support.js";
 
 /** The errors that a provider and a channel report for invalid credentials. */
 
@@ -14,7 +14,6 @@ beforeAll(() => {
   if (hasOpenssl) pki = new TestPki();
 });
 afterAll(() => pki?.remove());
-afterEach(closeAll);
 
 const start = (credentials: TlsCredentials | TlsSource) => () =>
   new RpcProvider({ tls: { credentials, requestCert: true } });

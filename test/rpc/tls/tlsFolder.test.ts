@@ -1,6 +1,6 @@
 import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import {
   anyNodeName,
@@ -12,7 +12,7 @@ import {
   type PeerIdentity,
 } from "../../../rpc/index.js";
 import { hasOpenssl, TestCa, type Identity } from "../../support/certificates.js";
-import { closeAll, openChannel, startProvider } from "../support.js";
+import { openChannel, startProvider } from "../support.js";
 
 const id = "0123456789abcdef0123456789abcdef";
 const dayMs = 24 * 60 * 60 * 1000;
@@ -32,7 +32,6 @@ beforeEach(() => {
   copyFileSync(authority.root.certPath, join(folder, "ca.crt"));
 });
 afterAll(() => authority?.remove());
-afterEach(closeAll);
 
 function own({ certPath, keyPath }: Identity): void {
   copyFileSync(certPath, join(folder, "tls.crt"));

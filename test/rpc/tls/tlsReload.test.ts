@@ -1,11 +1,11 @@
 import { copyFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { connect as connectTls } from "node:tls";
-import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import { TlsFiles } from "../../../rpc/index.js";
 import { hasOpenssl, TestPki, type Identity } from "../../support/certificates.js";
-import { hold, bytes, closeAll, openChannel, startProvider, text, until } from "../support.js";
+import { hold, bytes, openChannel, startProvider, text, until } from "../support.js";
 
 let pki: TestPki;
 
@@ -13,7 +13,6 @@ beforeAll(() => {
   if (hasOpenssl) pki = new TestPki();
 });
 afterAll(() => pki?.remove());
-afterEach(closeAll);
 
 /** Creates credential files that the test can replace. */
 function files(identity: Identity) {

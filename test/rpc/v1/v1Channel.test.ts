@@ -1,4 +1,4 @@
-import { afterEach, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import {
   GetReplyCodec,
   kvServerRpc_Stub,
@@ -10,7 +10,6 @@ import { MprpcController, RpcStatus } from "../../../rpc/index.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import {
   bytes,
-  closeAll,
   openChannel,
   rawServer,
   settled,
@@ -19,8 +18,6 @@ import {
   type RawServer,
   type RawSocket,
 } from "../support.js";
-
-afterEach(closeAll);
 
 function reply(value: string): Buffer {
   const writer = new ByteWriter();
