@@ -1,24 +1,19 @@
-import { rm } from "node:fs/promises";
 import path from "node:path";
-import { afterEach, beforeEach, expect, it } from "vitest";
-import { Clerk } from "../../clerk/index.js";
+import { beforeEach, expect, it } from "vitest";
+import type { Clerk } from "../../clerk/index.js";
 import { command as backup } from "../../cli/backup.js";
 import { command as restore } from "../../cli/restore.js";
-import { eventually, patienceMs } from "../support/eventually.js";
-import { ProcessCluster } from "../support/processCluster.js";
+import { eventually } from "../support/eventually.js";
+import type { ProcessCluster } from "../support/processCluster.js";
 import { runInTerminal } from "../support/terminal.js";
+import { createProcesses } from "../support/fixtures.js";
 
 let cluster: ProcessCluster;
 let clerk: Clerk;
 
 beforeEach(async () => {
-  cluster = await ProcessCluster.create(3);
-  clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
-});
-
-afterEach(async () => {
-  await clerk.close();
-  await cluster.destroy();
+  cluster = await createProcesses(3);
+  clerk = cluster.client;
 });
 
 async function expectNativeMode(): Promise<void> {
@@ -42,9 +37,7 @@ it("a restored cluster is native while one of its nodes is missing", async () =>
   cluster.startAll();
   await clerk.put("stock", "10");
   expect(await runInTerminal(backup, [file, ...config])).toMatchObject({ code: 0 });
-  await cluster.stopAll("SIGKILL");
-  for (const id of [0, 1, 2])
-    await rm(path.join(cluster.dataDir, `node${id}`), { recursive: true });
+  await Promise.all([0, 1, 2].map((id) => cluster.wipe(id)));
   const dataDir = ["--data-dir", cluster.dataDir];
   expect(await runInTerminal(restore, [file, ...config, ...dataDir])).toMatchObject({ code: 0 });
   for (const id of [0, 1]) cluster.start(id);
@@ -56,11 +49,8 @@ it("a cluster starts C++-compatible with commandCodec=boost, and migrates withou
   await clerk.put("stock", "10");
   await expect(clerk.delete("stock")).rejects.toMatchObject({ code: "NOT_SUPPORTED" });
   await clerk.close();
-  for (const id of [0, 1, 2]) {
-    await cluster.stop(id, "SIGTERM");
-    cluster.start(id);
-  }
-  clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
+  for (const id of [0, 1, 2]) await cluster.restart(id, "SIGTERM");
+  clerk = cluster.clerk();
   await eventually("native mode", async () =>
     (await clerk.status()).every(({ status }) => status?.ClusterVersion === 2),
   );

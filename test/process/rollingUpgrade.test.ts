@@ -1,12 +1,13 @@
 /** What docs/upgrading.md promises, with a synthetic next release. */
-import { afterEach, beforeEach, expect, it } from "vitest";
+import { beforeEach, expect, it } from "vitest";
 import { command as call } from "../../cli/call.js";
-import { Clerk } from "../../clerk/index.js";
+import type { Clerk } from "../../clerk/index.js";
 import { knownVersion as current } from "../../kvserver/process/node.js";
-import { eventually, patienceMs } from "../support/eventually.js";
-import { changedProgram, leaderOf, ProcessCluster } from "../support/processCluster.js";
+import { eventually } from "../support/eventually.js";
+import { changedProgram, type ProcessCluster } from "../support/processCluster.js";
 import { runInTerminal } from "../support/terminal.js";
 import { Workload } from "./workload.js";
+import { startProcesses } from "../support/fixtures.js";
 
 const next = current + 1;
 const reason = new RegExp(`cluster (has version|version is|version) ${next}`);
@@ -16,16 +17,10 @@ let clerk: Clerk;
 
 beforeEach(async () => {
   // So small that nodes also read the snapshots of the other release.
-  cluster = await ProcessCluster.create(3, ["snapshotLogBytes=30000", "trailingEntries=50"]);
-  cluster.startAll();
-  clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
+  cluster = await startProcesses(3, ["snapshotLogBytes=30000", "trailingEntries=50"]);
+  clerk = cluster.client;
   await clerk.put("before", "1");
   await waitForVersion(current);
-});
-
-afterEach(async () => {
-  await clerk.close();
-  await cluster.destroy();
 });
 
 /** Restarts a node with a binary that supports the cluster versions up to `version`. */
@@ -37,50 +32,42 @@ async function install(id: number, version: number) {
   return cluster.start(id);
 }
 
-  afterEach(async () => {
-    await clerk.close();
-    await cluster.close();
+/** Waits until all running nodes can vote and have the cluster version. */
+async function waitForVersion(version: number): Promise<void> {
+  await eventually(`version ${version} on all nodes`, async () => {
+    const nodes = await clerk.status({ timeoutMs: 1_000 });
+    const ready = nodes.filter(
+      ({ status }) => status?.ClusterVersion === version && !status.Joining,
+    );
+    return ready.length === cluster.processes.size;
   });
 }
 
 async function raiseVersion() {
-  const { host, port } = cluster.nodes[await leaderOf(clerk)]!;
+  const { host, port } = cluster.nodes[await cluster.leader()]!;
   return runInTerminal(call, [`${host}:${port}`, "kvServerRpc.RaiseVersion"]);
 }
 
 it("upgrades under load, and allows a downgrade only until the version rises", async () => {
-  const recorder = new HistoryRecorder();
-  const workload = new Workload(cluster, { clients: 4, keys: 5, recorder });
+  const workload = new Workload(cluster, { clients: 4, keys: 5 });
   async function replace(id: number, binary: number, clusterVersion: number): Promise<void> {
     await install(id, binary);
     await waitForVersion(clusterVersion);
-    const { completed } = workload;
-    await eventually("more operations", async () => workload.completed > completed + 100);
+    await workload.more(101);
   }
 
-  it(
-    "is updated node by node under load, also after the first nodes went back",
-    async () => {
-      // So small that nodes also read the snapshots of the other program.
-      cluster = await ProcessCluster.create(3, ["snapshotLogBytes=30000", "trailingEntries=50"]);
-      cluster.script = olderScript;
-      cluster.startAll();
-      clerk = new Clerk(cluster.nodes, { timeoutMs: patienceMs });
-      await clerk.put("before", "1");
-      await allAreWell(olderVersion);
-      const workload = new Workload(cluster, { clients: 4, keys: 5 });
+  for (const binary of [next, current, next])
+    for (const id of [0, 1]) await replace(id, binary, current);
+  await replace(2, next, next);
 
   const downgraded = await install(1, current);
   expect(await downgraded.exited).toMatchObject({ code: 65 });
   expect(downgraded.errors).toMatch(reason);
   await replace(1, next, next);
 
-      await workload.more(100);
-      await workload.finish();
-      expect(await clerk.getString("before")).toBe("1");
-    },
-    3 * patienceMs,
-  );
+  await workload.finish();
+  expect(await clerk.getString("before")).toBe("1");
+});
 
 it("an operator raises the version while an old node is down, which is then rejected", async () => {
   for (const id of [0, 1]) {
@@ -88,7 +75,7 @@ it("an operator raises the version while an old node is down, which is then reje
     await waitForVersion(current);
   }
   // A leader that stops hands over. Only an upgraded leader can raise the version.
-  while ((await leaderOf(clerk)) === 2) await install(2, current);
+  while ((await cluster.leader()) === 2) await install(2, current);
   expect((await raiseVersion()).err).toContain("node 2 may be running");
   await cluster.stop(2, "SIGTERM");
   await eventually("the version rises", async () => (await raiseVersion()).code === 0);

@@ -54,7 +54,7 @@ export async function nodeCredentials(
     nodeId: randomBytes(16),
     version: "attack",
     raft: {
-      clusterVersion: 4,
+      clusterVersion: knownVersion,
       knownVersion,
       memberKnows: () => {},
       nodeConnected: () => {},
