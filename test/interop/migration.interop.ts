@@ -73,7 +73,7 @@ async function backAndForth(load: BackgroundLoad): Promise<void> {
   await cppNode.kill();
   // The old data directory doesn't know what the C++ node has acknowledged.
   startJs(0, "--rebuild");
-  await cluster.logs(0, "node votes from now on");
+  await cluster.logs(0, "node can now vote");
   await load.more(5);
 }
 
@@ -95,14 +95,14 @@ it.each(["first", "second"])(
     await cppNodes[id]!.kill();
     await last.kill();
     startJs(id);
-    await cluster.logs(id, "it asks all others");
+    await cluster.logs(id, "it will not vote until");
 
     await cluster.stop(id, "SIGTERM");
     await rm(cluster.nodeDir(id), { recursive: true });
     startJs(id, "--new-cluster");
     await expectAllPuts(load);
     startJs(last.id);
-    await cluster.logs(last.id, "node votes from now on");
+    await cluster.logs(last.id, "node can now vote");
     await clerk.put("after", "all");
     expect(cppNodes.filter(({ end }) => end?.rule)).toEqual([]);
   },
@@ -153,7 +153,7 @@ async function readAll(from = clerk): Promise<(string | undefined)[]> {
 async function replaceWhilePaused(cppNode: CppNode): Promise<void> {
   await cppNode.kill();
   startJs(cppNode.id);
-  await cluster.logs(cppNode.id, "node votes from now on");
+  await cluster.logs(cppNode.id, "node can now vote");
 }
 
 function check(id: number, ...flags: string[]) {

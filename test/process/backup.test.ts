@@ -56,7 +56,7 @@ test("a cluster's backup begins another cluster, which goes on from it", async (
   // A node that lost its disk gets all of it.
   await fresh.wipe(2);
   fresh.start(2);
-  await fresh.logs(2, "node votes from now on");
+  await fresh.logs(2, "node can now vote");
   await fresh.stop(0, "SIGKILL");
   expect(await second.getString("log")).toBe("before, after");
 });

@@ -140,7 +140,7 @@ describe("a disk that fails", () => {
     await expectEnd(node, code, one.line);
     await appender.more(20);
     cluster.start(id, one.rebuild ? ["--rebuild"] : []);
-    if (one.rebuild) await cluster.logs(id, "votes from now on");
+    if (one.rebuild) await cluster.logs(id, "can now vote");
     await expectBack(id, appender);
   });
 

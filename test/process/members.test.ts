@@ -127,7 +127,7 @@ test("first members without data begin no new cluster while a later one has the 
   await votersBecome(cluster, 0, 1, 2, 3);
   for (const id of [0, 1, 2]) await cluster.wipe(id);
   const nodes = [cluster.start(0)];
-  await cluster.logs(0, "the cluster has data, so this node does not begin a new one");
+  await cluster.logs(0, "found an existing cluster: waiting for its leader");
   nodes.push(cluster.start(1), cluster.start(2));
   await eventually("the others have asked node 0", async () => {
     const states = await clerk.status();
@@ -162,7 +162,7 @@ test("a new node with a longer node list does not stop the only node that has da
     "node 0 has answered, or ended",
     async () =>
       /authentication with .* failed/.test(second.output + first.errors) ||
-        first.child.exitCode !== null,
+      first.child.exitCode !== null,
   );
   expect(first.errors).toBe("");
   expect(second.output).toContain(`a new node joins with \\"mprpc server --join\\"`);

@@ -20,7 +20,7 @@ async function start(): Promise<number> {
 }
 
 async function votesAgain(id: number): Promise<void> {
-  await cluster.logs(id, "node votes from now on");
+  await cluster.logs(id, "node can now vote");
 }
 
 async function expectAllWithout(other: number): Promise<void> {
@@ -36,7 +36,7 @@ test("a node without its data gets all of it back before it votes", async () => 
   const other = (id + 1) % 3;
   await cluster.stop(other, "SIGKILL");
   cluster.start(id);
-  await cluster.logs(id, "it asks all others");
+  await cluster.logs(id, "it will not vote until");
   const tooEarly = clerk.put("too early", "1", { timeoutMs: 1_500 });
   await expect(tooEarly).rejects.toBeInstanceOf(Error);
   cluster.start(other);

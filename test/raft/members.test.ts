@@ -5,8 +5,6 @@ import { RaftDrivers, takeSnapshot, type RaftNode } from "../support/raftDrivers
 import { closeAfterTest } from "../support/fixtures.js";
 import { nativeVersion } from "../../raft/core/clusterVersions.js";
 
-
-
 let cluster: RaftDrivers;
 
 /** Starts `size` nodes, whose log names them as members. */

@@ -22,7 +22,6 @@ import { bytes, type World, run, Store } from "./support.js";
 import { sampleOf } from "../../support/thorough.js";
 import { tempDir } from "../../support/tempDir.js";
 
-
 const file = "/backups/b";
 const hex = (part: Uint8Array): string => Buffer.from(part).toString("hex");
 
