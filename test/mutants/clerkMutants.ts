@@ -2,7 +2,7 @@ import type { Mutant } from "./mutant.js";
 
 const layer = "clerk";
 
-/** The sessions and retries of a Clerk. */
+/** Clerk sessions and retries. */
 export const clerkMutants: readonly Mutant[] = [
   {
     name: "session opened twice under one id",
@@ -21,33 +21,32 @@ export const clerkMutants: readonly Mutant[] = [
     to: "return sent && status !== RpcStatus.UNAVAILABLE && (",
   },
   {
-    name: "mark passes an unfinished write",
-    breaks: "a client lets the servers forget the result of a write that is still under way",
+    name: "acknowledgement passes a pending write",
+    breaks: "a client lets the servers discard the result of a write that is still in flight",
     layer,
     file: "clerk/calls/session.ts",
     from: "while (\n      this.#unfinished < this.#nextId &&\n      this.#finished[this.#unfinished % this.#maxWindow] === 1\n    ) {\n      this.#unfinished++;\n    }",
     to: "this.#unfinished = Math.max(this.#unfinished, id + 1);",
   },
   {
-    name: "lock renewed from the reply on",
-    breaks:
-      "the promised time of a lock begins when the reply arrives, not when the renewal was sent",
+    name: "lock validity measured from the reply",
+    breaks: "a lock's validity is measured from the renewal's reply instead of its request",
     layer,
     file: "clerk/locks/leases.ts",
     from: "if (ttls[i]! > 0) this.#promised(lease, call.sentAt, ttls[i]!);",
     to: "if (ttls[i]! > 0) this.#promised(lease, environment.now(), ttls[i]!);",
   },
   {
-    name: "lock taken when any client leaves",
-    breaks: "a client takes the lock when the one before it has given up, though others are ahead",
+    name: "lock acquired out of order",
+    breaks: "a waiter acquires the lock when its predecessor cancels, although others are ahead",
     layer,
     file: "clerk/locks/queue.ts",
     from: "if (leftAt > 0 && ahead.length === permits) break;",
     to: "if (leftAt > 0) break;",
   },
   {
-    name: "lock watched by all who wait",
-    breaks: "each release wakes all clients that wait for the lock",
+    name: "thundering herd on lock release",
+    breaks: "every release wakes all waiters",
     layer,
     file: "clerk/locks/queue.ts",
     from: "ahead.slice(-permits - 1)",
@@ -55,40 +54,41 @@ export const clerkMutants: readonly Mutant[] = [
   },
   {
     name: "lock released without its lease",
-    breaks: "the key of a released lock stays until the time to live has passed",
+    breaks: "the key of a released lock remains until its TTL expires",
     layer,
     file: "clerk/locks/leases.ts",
     from: "const operations = [{ kind: OperationKind.revoke, lease: lease.id }];",
     to: "const operations = [{ kind: OperationKind.read, read: { key: lease.id } }];",
   },
   {
-    name: "lock given up before its request",
+    name: "lock released before its request is canceled",
     breaks:
-      "a client that gives up frees the lock before it cancels its request, which then takes it",
+      "an aborted acquisition releases the lock before canceling its request, which then acquires it",
     layer,
     file: "clerk/locks/lease.ts",
     from: "this.#controller.abort(reason);\n    return (this.#ended ??= this.#keeper.revoke(this));",
     to: "this.#ended = this.#keeper.revoke(this);\n    this.#controller.abort(reason);\n    return this.#ended;",
   },
   {
-    name: "retry under a new number",
-    breaks: "a transaction that is sent again has another request id, and is carried out twice",
+    name: "retry with a new request id",
+    breaks: "a retried transaction gets a new request id and is executed twice",
     layer,
     file: "clerk/calls/requests.ts",
     from: "const { requestId, compares, operations, otherwise } = this;",
     to: "const { compares, operations, otherwise } = this;\n    const requestId = this.session!.begin();",
   },
   {
-    name: "watch moves on too far",
-    breaks: "a watch whose node has failed goes on one revision too late at the next node",
+    name: "watch resumes too late",
+    breaks: "a watch skips one revision when it fails over to another node",
     layer,
     file: "clerk/watch/changes.ts",
     from: "from: this.from,",
     to: "from: this.#interruption !== null ? this.from + 1 : this.from,",
   },
   {
-    name: "list of several revisions",
-    breaks: "each page of a list shows the newest revision instead of that of the first page",
+    name: "list mixes revisions",
+    breaks:
+      "each page of a list is read at the latest revision instead of the first page's revision",
     layer,
     file: "clerk/list.ts",
     from: "revision: this.#revision, ...this.#source",

@@ -3,19 +3,19 @@ import type { Mutant } from "./mutant.js";
 const layer = "http2";
 const streams = "rpc/http2/serverStreams.ts";
 
-/** The HTTP/2 server under gRPC. */
+/** The HTTP/2 server that carries gRPC. */
 export const http2Mutants: readonly Mutant[] = [
   {
     name: "request beyond its window",
-    breaks: "a client fills the server's memory with data that the server has not asked for",
+    breaks: "a client can exhaust server memory by exceeding the flow-control window",
     layer,
     file: streams,
     from: "stream.credit -= length;",
     to: "",
   },
   {
-    name: "window of the connection ignored",
-    breaks: "the server sends more than the client has room for, if it is on several streams",
+    name: "connection window ignored",
+    breaks: "the server exceeds the client's connection window when it sends on several streams",
     layer,
     file: "rpc/http2/sender.ts",
     from: "length <= response.window && length <= this.#window;",
@@ -23,47 +23,48 @@ export const http2Mutants: readonly Mutant[] = [
   },
   {
     name: "lowered window ignored",
-    breaks: "the server sends more than the client has room for, if it has changed its mind",
+    breaks: "the server exceeds a stream window that the client has reduced",
     layer,
     file: streams,
     from: "const growth = window - this.#window;",
     to: "const growth = Math.max(0, window - this.#window);",
   },
   {
-    name: "floods are free",
-    breaks: "a client keeps the server busy with pings, or with requests that it resets",
+    name: "no flood protection",
+    breaks: "a client can keep the server busy with PING or rapid-reset floods",
     layer,
     file: "rpc/http2/floodGuard.ts",
     from: "now - this.#since < periodMs",
     to: "now - this.#since < 0",
   },
   {
-    name: "header list without an end",
-    breaks: "a client fills the server's memory with one request that it never completes",
+    name: "unbounded header list",
+    breaks: "a client can exhaust server memory with a header block that it never completes",
     layer,
     file: "rpc/http2/headerReader.ts",
     from: "if (this.#bytes.length > this.#maxBytes)",
     to: "if (this.#bytes.length > Infinity)",
   },
   {
-    name: "repeated header list, changed table",
-    breaks: "a request is taken for the one before it, because both have the same bytes",
+    name: "header cache ignores table changes",
+    breaks:
+      "an identical header block reuses the cached headers although the HPACK table has changed",
     layer,
     file: "rpc/http2/hpackDecoder.ts",
     from: "length <= maxRepeatedBytes && this.#table.changes === changes",
     to: "length <= maxRepeatedBytes",
   },
   {
-    name: "refused list left unread",
-    breaks: "after a request with too many headers, later requests have the wrong ones",
+    name: "rejected header list not decoded",
+    breaks: "an oversized header list corrupts the headers of later requests",
     layer,
     file: "rpc/http2/hpackDecoder.ts",
     from: "while (this.#at < end) {",
     to: "while (this.#at < end && listBytes <= this.#maxListBytes) {",
   },
   {
-    name: "frame header cut in two",
-    breaks: "a frame is misread when its header arrives in two pieces",
+    name: "split frame header",
+    breaks: "a frame is misparsed when its header spans two chunks",
     layer,
     file: "rpc/http2/frameSplitter.ts",
     from: "if (this.#endOfFrame(this.#partial.view(), 0) > this.#partial.length) return taken;",

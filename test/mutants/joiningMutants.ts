@@ -4,10 +4,10 @@ const core = "raft/core/raftCore.ts";
 const progress = "raft/core/progress.ts";
 const layer = "joining";
 
-/** A node that lost its disk and could now help to lose committed entries. */
+/** Safeguards that stop a node that lost its disk from causing the loss of committed entries. */
 export const joiningMutants: readonly Mutant[] = [
   {
-    name: "wiped node votes at once",
+    name: "wiped node votes immediately",
     breaks: "a node with a new data directory assumes that its cluster is new, too",
     layer,
     file: "raft/persister/walPersister.ts",
@@ -16,7 +16,7 @@ export const joiningMutants: readonly Mutant[] = [
   },
   {
     name: "joining node votes",
-    breaks: "a node that may have forgotten its vote votes again in the same term",
+    breaks: "a node that may have lost its persisted vote can vote twice in a term",
     layer,
     file: core,
     from: "const mayVote = this.#joining === null;",
@@ -24,7 +24,7 @@ export const joiningMutants: readonly Mutant[] = [
   },
   {
     name: "joining node counts",
-    breaks: "nodes without a vote count in the majority that commits entries and confirms reads",
+    breaks: "joining nodes count toward the quorum for commits and reads",
     layer,
     file: "raft/core/leader.ts",
     from: "return follower.joining === 0 ? valueOf(follower) : -Infinity;",
@@ -39,8 +39,8 @@ export const joiningMutants: readonly Mutant[] = [
     to: "this.log.commitIndex >= this.#admitAt",
   },
   {
-    name: "admitted before the others can refuse",
-    breaks: "a joining node votes, although its forgotten vote may still elect a candidate",
+    name: "admitted before the old term is fenced",
+    breaks: "a joining node votes although its lost vote may still elect a candidate",
     layer: "core",
     file: progress,
     from: "Math.min(this.matchIndex, this.log.commitIndex) >= this.#admitAt",
@@ -48,8 +48,7 @@ export const joiningMutants: readonly Mutant[] = [
   },
   {
     name: "cluster assumed new too early",
-    breaks:
-      "a node with a new disk votes once all other nodes have answered, even if they have data",
+    breaks: "a node with an empty disk votes once all peers have responded, even if they have data",
     layer,
     file: "raft/core/joining.ts",
     from: "return others.every((peer) => this.#terms.get(peer) === 0);",
@@ -71,8 +70,8 @@ export const joiningMutants: readonly Mutant[] = [
     to: "this.#joining = this.#newJoining();",
   },
   {
-    name: "last answer of the lost process counts",
-    breaks: "a follower that lost its disk counts for what its earlier process acknowledged",
+    name: "reply from before the disk loss counts",
+    breaks: "acknowledgements that a follower sent before it lost its disk still count",
     layer,
     file: progress,
     from: "if (context.sequence <= this.#sentBeforeLoss) return false;",
@@ -88,8 +87,7 @@ export const joiningMutants: readonly Mutant[] = [
   },
   {
     name: "admission of an earlier process counts",
-    breaks:
-      "a node that lost its data twice votes because of what the leader told it the first time",
+    breaks: "a node that lost its data twice votes based on its first admission",
     layer: "core",
     file: core,
     from: "admits === joining.nonce",

@@ -18,7 +18,7 @@ export const logMutants: readonly Mutant[] = [
   },
   {
     name: "truncation without a conflict",
-    breaks: "a late AppendEntries removes what was acknowledged after it",
+    breaks: "a delayed AppendEntries truncates entries that were already acknowledged",
     layer,
     file: follower,
     from: "if (start === entries.length) return true;",
@@ -26,7 +26,8 @@ export const logMutants: readonly Mutant[] = [
   },
   {
     name: "previous term unchecked",
-    breaks: "§5.3: a follower only looks whether it has an entry at prevLogIndex",
+    breaks:
+      "§5.3: a follower checks that it has an entry at prevLogIndex, but not the entry's term",
     layer,
     file: follower,
     from: "return log.term(request.prevLogIndex) === request.prevLogTerm;",
@@ -34,7 +35,7 @@ export const logMutants: readonly Mutant[] = [
   },
   {
     name: "commit beyond what was sent",
-    breaks: "a follower commits entries up to leaderCommit that the request did not compare",
+    breaks: "a follower commits up to leaderCommit, beyond the entries that the request verified",
     layer,
     file: follower,
     from: "Math.min(request.leaderCommit, lastOfRequest)",
@@ -50,7 +51,7 @@ export const logMutants: readonly Mutant[] = [
   },
   {
     name: "commit by acknowledgement count",
-    breaks: "the leader commits its whole log once a majority has answered any recent request",
+    breaks: "the leader commits its whole log once a majority has replied to any recent request",
     layer,
     file: leader,
     from: "const index = this.#quorumOf(this.#log.durableIndex, (follower) => follower.matchIndex);",
@@ -58,15 +59,15 @@ export const logMutants: readonly Mutant[] = [
   },
   {
     name: "heartbeat acknowledges everything",
-    breaks: "the answer to a heartbeat acknowledges all entries that were ever sent",
+    breaks: "a heartbeat reply acknowledges every entry sent so far",
     layer,
     file: progress,
     from: "if (context.lastIndex > this.matchIndex) this.matchIndex = context.lastIndex;",
     to: "this.matchIndex = Math.max(this.matchIndex, context.lastIndex, this.nextIndex - 1);",
   },
   {
-    name: "own disk counted before it is done",
-    breaks: "the leader counts itself for entries that it is still writing",
+    name: "leader counts unpersisted entries",
+    breaks: "the leader counts itself toward the quorum for entries that it has not persisted",
     layer,
     file: leader,
     from: "const index = this.#quorumOf(this.#log.durableIndex, (follower) => follower.matchIndex);",
@@ -74,7 +75,7 @@ export const logMutants: readonly Mutant[] = [
   },
   {
     name: "acknowledgement before it is on disk",
-    breaks: "a follower acknowledges entries that it is still writing",
+    breaks: "a follower acknowledges entries before they are persisted",
     layer,
     file: core,
     from: "const unsaved = this.#hardStateUnsaved || result.matchIndex > this.log.durableIndex;",
@@ -82,16 +83,15 @@ export const logMutants: readonly Mutant[] = [
   },
   {
     name: "term revealed before it is on disk",
-    breaks: "the answer to AppendEntries does not wait for a new term to be saved",
+    breaks: "the AppendEntries reply is sent before a new term is persisted",
     layer,
     file: core,
     from: "const unsaved = this.#hardStateUnsaved || result.matchIndex > this.log.durableIndex;",
     to: "const unsaved = result.matchIndex > this.log.durableIndex;",
   },
   {
-    name: "overtaken save counts (ABA)",
-    breaks:
-      "a save whose entries were truncated meanwhile acknowledges the entries that replaced them",
+    name: "superseded save counts (ABA)",
+    breaks: "completing a save of since-truncated entries acknowledges their replacements",
     layer,
     file: "raft/core/raftLog.ts",
     from: "for (const save of this.#saves) save.lastIndex = Math.min(save.lastIndex, from - 1);",
@@ -99,7 +99,8 @@ export const logMutants: readonly Mutant[] = [
   },
   {
     name: "packed before it is committed",
-    breaks: "entries that a conflict may still replace are packed, which makes them unchangeable",
+    breaks:
+      "uncommitted entries are packed into immutable blocks, although a conflict may replace them",
     layer,
     file: "raft/core/raftLog.ts",
     from: "this.#pack(Math.min(this.#commit, this.#saving));",
@@ -107,7 +108,7 @@ export const logMutants: readonly Mutant[] = [
   },
   {
     name: "match index moves back",
-    breaks: "a late acknowledgement takes back a newer one",
+    breaks: "a delayed acknowledgement lowers the match index",
     layer,
     file: progress,
     from: "if (context.lastIndex > this.matchIndex) this.matchIndex",
@@ -129,7 +130,7 @@ export const logMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: "no-op left out",
+    name: "no-op omitted",
     breaks: "§8: a new leader can't commit its predecessor's entries before a client writes",
     layer,
     file: leader,
@@ -145,8 +146,8 @@ export const logMutants: readonly Mutant[] = [
     to: "if (log.term(index) !== term) index--;",
   },
   {
-    name: "lost probe not repeated",
-    breaks: "a follower whose probe got no answer is never sent entries again",
+    name: "lost probe not retried",
+    breaks: "replication to a follower stops permanently if a probe gets no reply",
     layer,
     file: progress,
     from: "if (this.#isProbe(context)) this.#probeSequence = 0;",
@@ -154,7 +155,7 @@ export const logMutants: readonly Mutant[] = [
   },
   {
     name: "window never freed",
-    breaks: "answered requests still count as in flight",
+    breaks: "acknowledged requests still count as in flight",
     layer,
     file: progress,
     from: "this.inflight--;",

@@ -17,20 +17,20 @@ import {
 import type { SuiteResult } from "./runSuite.js";
 import { filesOf, suiteNames, type SuiteName } from "./suites.js";
 
-/** A suite that runs for longer counts as hanging, which is a way to notice a mutant. */
+/** A suite that exceeds this timeout is considered hung, which counts as catching the mutant. */
 const maxSuiteMs = 900_000;
 const runner = new URL("./runSuite.js", import.meta.url);
 const usage = `usage: npm run mutate -- [--only TEXT] [--layer LAYER] [--write] [--check]
 
   --check        only check that the mutants still apply to the source; runs no tests
-  --only TEXT    mutants whose names contain it
-  --layer LAYER  of ${[...new Set(mutants.map(({ layer }) => layer))].join(", ")}
-  --write        runs all suites against each mutant, not only until one notices it, and updates
+  --only TEXT    only mutants whose name contains TEXT
+  --layer LAYER  one of ${[...new Set(mutants.map(({ layer }) => layer))].join(", ")}
+  --write        run all suites against each mutant, even after one has caught it, and update
                  ${documentFile}`;
 
 /**
- * Runs a suite against the mutant `name`, or against the unchanged source.
- * @param test only this test of the suite.
+ * Runs a suite against the mutant `name`, or against the unmodified source.
+ * @param test runs only this test.
  */
 function run(layer: Mutant["layer"], suite: SuiteName, name = "", test = ""): Promise<Outcome> {
   const startedAt = performance.now();
@@ -49,14 +49,14 @@ function run(layer: Mutant["layer"], suite: SuiteName, name = "", test = ""): Pr
       clearTimeout(watchdog);
       const seconds = (performance.now() - startedAt) / 1_000;
       if (result !== null || isOverdue) resolve({ result, seconds });
-      else reject(new Error(`the runner of ${suite} ended with ${code} and sent no result`));
+      else reject(new Error(`the runner for ${suite} exited with code ${code} and sent no result`));
     });
   });
 }
 
 const greenSuites = new Set<string>();
 
-/** A suite that fails without a mutant proves nothing. */
+/** Verifies the baseline: the suite must pass on the unmodified source. */
 async function mustBeGreen(layer: Mutant["layer"], suite: SuiteName): Promise<void> {
   const files = filesOf(layer, suite).join(" ");
   if (greenSuites.has(files)) return;
@@ -68,10 +68,10 @@ async function mustBeGreen(layer: Mutant["layer"], suite: SuiteName): Promise<vo
   console.log(`${tests} tests in ${files} pass without a mutant in ${seconds.toFixed(1)} s`);
 }
 
-/** By layer, suite and name of the test. */
+/** Cached results, keyed by layer, suite and test name. */
 const passAlone = new Map<string, boolean>();
 
-/** Whether a test passes without a mutant and without the tests before it, which some tests need. */
+/** Checks that a test passes in isolation on the unmodified source. Some tests depend on earlier ones. */
 async function passesAlone(
   layer: Mutant["layer"],
   suite: SuiteName,
@@ -86,7 +86,7 @@ async function passesAlone(
   return passes;
 }
 
-/** Runs a suite against a mutant. The test that has noticed the mutant before comes first. */
+/** Runs a suite against a mutant, starting with the test that caught it last time. */
 async function runAgainst(
   { name, layer }: Mutant,
   suite: SuiteName,
@@ -100,10 +100,10 @@ async function runAgainst(
   return run(layer, suite, name);
 }
 
-/** @param isWhole runs all suites, also after one has noticed the mutant. */
-async function judge(mutant: Mutant, isWhole: boolean): Promise<Verdict> {
+/** @param runAll runs the remaining suites even after one has caught the mutant. */
+async function judge(mutant: Mutant, runAll: boolean): Promise<Verdict> {
   const outcomes: Partial<Record<SuiteName, Outcome>> = {};
-  // The tests of single rules are the fastest, and notice most mutants.
+  // The rule tests are the fastest and catch most mutants, so they run first.
   const suites = suiteNames
     .toReversed()
     .map((suite) => ({ suite, known: knownFailure(page, mutant, suite) }));
@@ -111,7 +111,7 @@ async function judge(mutant: Mutant, isWhole: boolean): Promise<Verdict> {
   for (const { suite, known } of new Set([...haveNoticed, ...suites])) {
     const outcome = await runAgainst(mutant, suite, known);
     outcomes[suite] = outcome;
-    if (isCaught(outcome) && !isWhole) break;
+    if (isCaught(outcome) && !runAll) break;
   }
   return { mutant, outcomes };
 }
@@ -139,7 +139,7 @@ function chosenBy(name = "", layer?: string): Mutant[] {
   const chosen = mutants.filter(
     (mutant) => mutant.name.includes(name) && (layer ?? mutant.layer) === mutant.layer,
   );
-  if (chosen.length === 0) throw new Error("there is no such mutant");
+  if (chosen.length === 0) throw new Error("no mutant matches the filter");
   return chosen;
 }
 
@@ -180,12 +180,12 @@ for (const mutant of chosen) {
   console.log(lineOf(verdict));
 }
 if (write) {
-  // Another run may have changed the page meanwhile.
+  // Re-read the report, since a concurrent run may have updated it.
   writeFileSync(documentFile, await renewed(readFileSync(documentFile, "utf8"), verdicts));
 }
 const survivors = survivorsOf(verdicts);
 console.log(
-  `The tests noticed ${verdicts.length - survivors.length} of ${verdicts.length} mutants.`,
+  `The tests caught ${verdicts.length - survivors.length} of ${verdicts.length} mutants.`,
 );
-for (const name of survivors) console.log(`No test noticed "${name}".`);
+for (const name of survivors) console.log(`Mutant "${name}" survived.`);
 if (survivors.length > 0) process.exitCode = 1;

@@ -7,11 +7,12 @@ const log = "raft/core/raftLog.ts";
 const members = "raft/core/members.ts";
 const layer = "core";
 
-/** The members of a cluster, which change by joint consensus (Raft §6). */
+/** Membership changes by joint consensus (Raft §6). */
 export const memberMutants: readonly Mutant[] = [
   {
     name: "removed voter counts",
-    breaks: "a voter that leaves, perhaps the leader itself, still counts among the new voters",
+    breaks:
+      "an outgoing voter, possibly the leader, still counts toward the new configuration's quorum",
     layer,
     file: configuration,
     from: "const voters = votersOf(record);",
@@ -19,7 +20,7 @@ export const memberMutants: readonly Mutant[] = [
   },
   {
     name: "learner counts",
-    breaks: "the acknowledgement of a learner counts for the majority as soon as it is to vote",
+    breaks: "a learner counts toward the quorum while its promotion is still pending",
     layer,
     file: configuration,
     from: "const voters = votersOf(record);",
@@ -27,15 +28,15 @@ export const memberMutants: readonly Mutant[] = [
   },
   {
     name: "learner gets all entries",
-    breaks: "§4.2.2 of the thesis: a voter hears that it votes no more before this is committed",
+    breaks: "thesis §4.2.2: a voter learns of its demotion before the change is committed",
     layer,
     file: leader,
     from: "this.#configuration.decides(id) ? Infinity : this.#log.commitIndex",
     to: "this.#configuration.decides(id) ? Infinity : Infinity",
   },
   {
-    name: "learner votes unasked",
-    breaks: "a learner becomes a voter before it has said whether it may vote",
+    name: "learner promoted too early",
+    breaks: "a learner is promoted before it has reported whether it is eligible to vote",
     layer,
     file: "raft/core/progress.ts",
     from: "return this.joining === 0 && this.hasAnswered;",
@@ -43,7 +44,7 @@ export const memberMutants: readonly Mutant[] = [
   },
   {
     name: "learner asked for its vote",
-    breaks: "a candidate asks all members for their votes, also those that have none",
+    breaks: "a candidate also requests votes from non-voters",
     layer,
     file: core,
     from: "return this.#configuration.decidingWithout(this.id);",
@@ -51,23 +52,23 @@ export const memberMutants: readonly Mutant[] = [
   },
   {
     name: "learner campaigns",
-    breaks: "a node without a vote stands for election",
+    breaks: "a non-voter starts an election",
     layer,
     file: core,
     from: "return this.#configuration.decides(this.id);",
     to: "return true;",
   },
   {
-    name: "members count once committed",
-    breaks: "§6: a candidate uses the newest committed members, not the newest in its log",
+    name: "configuration applies only once committed",
+    breaks: "§6: a candidate uses the latest committed configuration, not the latest in its log",
     layer,
     file: core,
     from: "return this.log.configurations.newest.value;",
     to: "return this.log.configurations.at(this.log.commitIndex);",
   },
   {
-    name: "replaced members still count",
-    breaks: "§6: a log that drops the entry which changed the members keeps the change",
+    name: "truncated configuration still applies",
+    breaks: "§6: a configuration stays in effect after its entry is truncated",
     layer,
     file: log,
     from: "this.configurations.truncate(from);",
@@ -75,7 +76,8 @@ export const memberMutants: readonly Mutant[] = [
   },
   {
     name: "new voters commit alone",
-    breaks: "§6: while the voters change, entries are committed without a majority of the old ones",
+    breaks:
+      "§6: during joint consensus, entries are committed without a majority of the old voters",
     layer,
     file: configuration,
     from: "return this.#oldVoters === null ? value : Math.min(value, this.#oldVoters.reached(valueOf));",
@@ -83,7 +85,7 @@ export const memberMutants: readonly Mutant[] = [
   },
   {
     name: "new voters elect alone",
-    breaks: "§6: while the voters change, a leader is elected without a majority of the old ones",
+    breaks: "§6: during joint consensus, a leader is elected without a majority of the old voters",
     layer,
     file: configuration,
     from: "return this.#voters.isIn(nodes) && (this.#oldVoters === null || this.#oldVoters.isIn(nodes));",
@@ -91,7 +93,8 @@ export const memberMutants: readonly Mutant[] = [
   },
   {
     name: "change without the joint step",
-    breaks: "§6: the new voters replace the old ones at once, so that two majorities can decide",
+    breaks:
+      "§6: the new voters directly replace the old ones, which allows two disjoint majorities",
     layer,
     file: members,
     from: "if (isSame) return",
@@ -99,7 +102,7 @@ export const memberMutants: readonly Mutant[] = [
   },
   {
     name: "change completed too early",
-    breaks: "§6: the old voters lose their votes before the joint record is committed",
+    breaks: "§6: the old voters are dropped before the joint configuration is committed",
     layer,
     file: leader,
     from: "if (record.index > this.#log.commitIndex || this.#log.commitIndex < this.termStartIndex) return;",
@@ -107,7 +110,7 @@ export const memberMutants: readonly Mutant[] = [
   },
   {
     name: "second change too early",
-    breaks: "the members change again before the record of the last change is committed",
+    breaks: "a membership change starts before the previous one is committed",
     layer,
     file: leader,
     from: "return isJoint || record.index > commitIndex || commitIndex < this.termStartIndex;",
@@ -115,23 +118,23 @@ export const memberMutants: readonly Mutant[] = [
   },
   {
     name: "removed leader completes the change",
-    breaks: "a leader that leaves ends the change itself, and leads on without a vote",
+    breaks: "an outgoing leader completes the change itself and remains leader as a non-voter",
     layer,
     file: leader,
     from: "else if (this.#configuration.hasVoter(this.#id))",
     to: "else if (this.#configuration.decides(this.#id))",
   },
   {
-    name: "snapshot forgets the members",
-    breaks: "a node that begins with a snapshot believes that the first members still vote",
+    name: "snapshot omits the members",
+    breaks: "a node restored from a snapshot uses the initial configuration",
     layer,
     file: log,
     from: "members.index > 0 && { members }",
     to: "false && { members }",
   },
   {
-    name: "id used again",
-    breaks: "a new member may get the id of a removed one, whose votes still count for it",
+    name: "member id reused",
+    breaks: "a new member can reuse the id of a removed member and inherit its votes",
     layer,
     file: members,
     from: "id < now.nextId && isNew(id)",
@@ -139,7 +142,7 @@ export const memberMutants: readonly Mutant[] = [
   },
   {
     name: "joining node elects itself",
-    breaks: "a node that lost its disk votes as soon as its log names no other voter yet",
+    breaks: "a node that lost its disk votes while its partial log lists no other voter",
     layer,
     file: core,
     from: "!(isAlone && isNew)",

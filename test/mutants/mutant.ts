@@ -1,17 +1,17 @@
 /** Replaces `from`, which must occur exactly once in the file, ignoring whitespace, comments and trailing commas. */
 export interface Edit {
-  /** Relative to the root of the project. */
+  /** Relative to the project root. */
   readonly file: string;
   readonly from: string;
   readonly to: string;
 }
 
-/** A deliberate bug, which the tests must notice. */
+/** A deliberate bug that the tests must catch. */
 export interface Mutant extends Edit {
   readonly name: string;
-  /** What it does wrong, in a few words. */
+  /** Short description of the bug. */
   readonly breaks: string;
-  /** The part that is broken; it selects the suites that must notice (see `suites.ts`). */
+  /** The affected layer, which selects the suites to run (see `suites.ts`). */
   readonly layer:
     | "core"
     | "joining"

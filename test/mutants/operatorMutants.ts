@@ -6,11 +6,12 @@ const maintenance = "kvserver/service/maintenanceService.ts";
 const writeBackup = "kvserver/data/writeBackup.ts";
 const layer = "members";
 
-/** What an operator relies on: changes of members, the comparison of replicas, and backups. */
+/** Operational features: membership changes, replica consistency checks and backups. */
 export const operatorMutants: readonly Mutant[] = [
   {
     name: "member removed without a majority",
-    breaks: "an operator can remove a node although too few of the others answer",
+    breaks:
+      "an operator can remove a node although too few of the others are reachable for a quorum",
     layer,
     file: plan,
     from: "up <= voters.length / 2",
@@ -18,7 +19,7 @@ export const operatorMutants: readonly Mutant[] = [
   },
   {
     name: "last voter removed",
-    breaks: "an operator can remove the only node that votes",
+    breaks: "an operator can remove the only voter",
     layer,
     file: plan,
     from: "voters.length === 0",
@@ -26,7 +27,7 @@ export const operatorMutants: readonly Mutant[] = [
   },
   {
     name: "certificate of a removed member accepted",
-    breaks: "a new node can join with the files of a removed one",
+    breaks: "a new node can join with the certificate of a removed member",
     layer,
     file: plan,
     from: "if (owner === undefined && !isFormer) return;",
@@ -34,22 +35,22 @@ export const operatorMutants: readonly Mutant[] = [
   },
   {
     name: "member joins twice",
-    breaks: "a node whose request to join is repeated becomes two members",
+    breaks: "a retried join request adds a second member",
     layer,
     file: plan,
     from: "if (storageId !== undefined && repeated !== undefined)",
     to: "if (storageId === undefined && repeated !== undefined)",
   },
   {
-    name: "replaced voter leaves at once",
-    breaks: "a voter leaves before the node that replaces it has the data",
+    name: "replaced voter removed immediately",
+    breaks: "a voter is removed before its replacement has caught up",
     layer,
     file: plan,
     from: '(other === old && old.role === "learner")',
     to: "other === old",
   },
   {
-    name: "two successors of one voter",
+    name: "two replacements for one voter",
     breaks: "two new nodes can replace the same one",
     layer,
     file: plan,
@@ -58,23 +59,23 @@ export const operatorMutants: readonly Mutant[] = [
   },
   {
     name: "new address of a member ignored",
-    breaks: "the other nodes look for a member that has moved at its old address",
+    breaks: "peers keep connecting to a member's old address",
     layer,
     file: plan,
     from: "addresses.join() === member.addresses.join() && ",
     to: "",
   },
   {
-    name: "replica with other data goes on",
-    breaks: "a node whose data differs from that of the majority keeps it",
+    name: "divergent replica keeps running",
+    breaks: "a node keeps its data although it diverges from the majority",
     layer,
     file: stateChecks,
     from: "own !== 0 && own !== majority",
     to: "own !== 0 && own < 0",
   },
   {
-    name: "right data given up without a majority",
-    breaks: "when all replicas differ, some take the data of another one, which may be wrong",
+    name: "replica discarded without a majority",
+    breaks: "when all replicas differ, some adopt another replica's data, which may be corrupt",
     layer,
     file: stateChecks,
     from: "* 2 > hashes.length",
@@ -82,7 +83,7 @@ export const operatorMutants: readonly Mutant[] = [
   },
   {
     name: "backup without the last writes",
-    breaks: "a node that is cut off makes a backup of old data, though nobody has allowed that",
+    breaks: "a partitioned node backs up stale data although stale backups were not allowed",
     layer: "backup",
     file: maintenance,
     from: "ageMs < 0 && !allowStale",
@@ -90,7 +91,7 @@ export const operatorMutants: readonly Mutant[] = [
   },
   {
     name: "backup not read back",
-    breaks: "nobody notices that the disk has stored a backup wrong until it is needed",
+    breaks: "a backup is not verified after writing, so corruption goes undetected until restore",
     layer: "backup",
     file: writeBackup,
     from: "await readBack(temporary, summary, world);",
@@ -98,7 +99,7 @@ export const operatorMutants: readonly Mutant[] = [
   },
   {
     name: "old backup lost",
-    breaks: "a new backup that fails has already replaced the old one",
+    breaks: "a failed backup overwrites the previous one",
     layer: "backup",
     file: writeBackup,
     from: "`${file}.${process.pid}.tmp`",

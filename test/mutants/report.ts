@@ -5,35 +5,34 @@ import type { SuiteResult } from "./runSuite.js";
 import { suiteNames, type SuiteName } from "./suites.js";
 
 export interface Outcome {
-  /** Null if the suite did not end in time. */
+  /** Null if the suite timed out. */
   readonly result: SuiteResult | null;
   readonly seconds: number;
 }
 
 export interface Verdict {
   readonly mutant: Mutant;
-  /** The outcomes of the suites that ran. */
   readonly outcomes: Readonly<Partial<Record<SuiteName, Outcome>>>;
 }
 
 export const documentFile = "docs/evidence/mutants.md";
 
-/** Characters of a failure's message in the table. */
+/** Maximum length of a failure message in the table. */
 const maxMessage = 110;
 
 const introduction = `# Mutants
 
-A mutant breaks one rule of the source on purpose, to see that the tests notice. \`npm run mutate\`
-runs up to three suites against each mutant, until one notices it. With \`-- --write\` it runs all three, and updates
+A mutant breaks one rule of the source on purpose, to verify that the tests catch it. \`npm run mutate\`
+runs up to three suites against each mutant, until one catches it. With \`-- --write\` it runs all three, and updates
 this page:
 
 - **Seeds**: simulated clusters under random faults (\`test/sim/core/seeds.test.ts\`, or
   \`test/sim/servers/seeds.test.ts\` for mutants outside the Raft core). The table shows the first error.
 - **Scenarios**: the labs of MIT 6.5840 (\`test/sim/labs\`) and \`test/sim/core/scenarios.test.ts\`.
-- **Rules**: the tests of single rules and modules.
+- **Rules**: the tests of individual rules and modules.
 
-The times end with the first failure and include the start of the test runner. "-" means that the suite
-did not notice the mutant.
+Times are measured to the first failure and include test runner startup. "-" means that the suite
+did not catch the mutant.
 `;
 
 export function isCaught({ result }: Outcome): boolean {
@@ -50,18 +49,18 @@ function seconds(outcome: Outcome): string {
   return `${outcome.seconds.toFixed(1)} s`;
 }
 
-/** How the suite noticed the mutant, for a cell of the table. */
+/** Formats a suite's outcome as a table cell. */
 function cell(suite: SuiteName, outcome?: Outcome): string {
   if (outcome === undefined) return nothing;
   const { result } = outcome;
-  if (result === null) return `no end within ${seconds(outcome)}`;
+  if (result === null) return `timed out after ${seconds(outcome)}`;
   if (result.failure === null) return nothing;
   const { test, message } = result.failure;
   const told = suite === "seeds" ? withoutEvent(message) : (test.split(":")[0] ?? test);
   return `${shortened(told).replaceAll("|", "\\|")} (${seconds(outcome)})`;
 }
 
-/** "seed 3, event 5261, 1234.567 ms: what" without the event. */
+/** Strips the event number and time from "seed 3, event 5261, 1234.567 ms: message". */
 function withoutEvent(message: string): string {
   return message.replace(/, event \d+, [\d.]+ ms/, "");
 }
@@ -80,7 +79,7 @@ function rowOf({ mutant, outcomes }: Verdict): Row {
   return [mutant.name, mutant.breaks, ...cells];
 }
 
-/** The rows of the table in `page`, by mutant. */
+/** Parses the report's table into rows, keyed by mutant name. */
 function rowsIn(page: string): Map<string, Row> {
   const rows = page
     .split("\n")
@@ -95,8 +94,8 @@ function rowsIn(page: string): Map<string, Row> {
 }
 
 /**
- * What `page` says of how a suite noticed the mutant: the beginning of a test's name, or of an error for the
- * seeds. Null if it did not.
+ * Returns the failure recorded in the report: a prefix of the test name, or of the error for the seeds suite. Null if
+ * the suite did not catch the mutant.
  */
 export function knownFailure(page: string, mutant: Mutant, suite: SuiteName): string | null {
   const text = rowsIn(page).get(mutant.name)?.[2 + suiteNames.indexOf(suite)] ?? nothing;
@@ -114,22 +113,22 @@ export function lineOf({ mutant, outcomes }: Verdict): string {
 function summaryOf(rows: readonly Row[]): string {
   const caught = suiteNames.map((suite, at) => {
     const count = rows.filter((row) => row[2 + at] !== nothing).length;
-    return `${suite} notice ${count}`;
+    return `${suite} catch ${count}`;
   });
   const survivors = rows.filter((row) => row.slice(2).every((text) => text === nothing));
   const missed =
     survivors.length === 0
-      ? "The tests notice every mutant"
-      : `No test notices ${survivors.map(([name]) => name).join(", ")}`;
+      ? "The tests catch every mutant"
+      : `No test catches ${survivors.map(([name]) => name).join(", ")}`;
   return `${missed}. Of ${rows.length} mutants, ${caught.join(", ")}.`;
 }
 
 function tableOf(rows: readonly Row[]): string {
-  const head = [["Mutant", "What is wrong", "Seeds", "Scenarios", "Rules"], Array(5).fill("---")];
+  const head = [["Mutant", "Bug", "Seeds", "Scenarios", "Rules"], Array(5).fill("---")];
   return [...head, ...rows].map((row) => `| ${row.join(" | ")} |`).join("\n");
 }
 
-/** `page` with new rows for `verdicts`. */
+/** Returns the report with the rows for `verdicts` updated. */
 export async function renewed(page: string, verdicts: readonly Verdict[]): Promise<string> {
   const rows = rowsIn(page);
   for (const verdict of verdicts) rows.set(verdict.mutant.name, rowOf(verdict));

@@ -16,14 +16,14 @@ export const rpcMutants: readonly Mutant[] = [
   },
   {
     name: "streamed requests need no credit",
-    breaks: "a client fills the server's memory with requests that no handler has asked for",
+    breaks: "a client can exhaust server memory by streaming requests without credit",
     layer,
     file: "rpc/streams/receiveWindow.ts",
     from: "if (this.#credit <= 0) return -1;",
     to: "",
   },
   {
-    name: "overload refused without the flag",
+    name: "overload rejection lacks the flag",
     breaks: "an overloaded server doesn't tell its client that the call was never started",
     layer,
     file: dispatch,
@@ -31,7 +31,7 @@ export const rpcMutants: readonly Mutant[] = [
     to: "this.#refuseCall(offered, callId, refusal);",
   },
   {
-    name: "expired call begins all the same",
+    name: "expired call still executed",
     breaks: "a call whose deadline passed in the queue is executed after it has failed",
     layer,
     file: runner,
@@ -40,7 +40,7 @@ export const rpcMutants: readonly Mutant[] = [
   },
   {
     name: "late reply goes to the next call",
-    breaks: "the late reply to a call that timed out answers a newer call",
+    breaks: "the late reply to a timed-out call is delivered to a newer call",
     layer,
     file: "rpc/client/callWindow.ts",
     from: "return call?.id === id ? call : null;",
@@ -48,15 +48,15 @@ export const rpcMutants: readonly Mutant[] = [
   },
   {
     name: "deadline without a cancel",
-    breaks: "a handler is not told that the deadline of its call has passed",
+    breaks: "a handler is not canceled when its deadline expires",
     layer,
     file: runner,
     from: "if (!answered) this.#owner.writeStatus(call);\n    this.#cancel(call);",
     to: "if (!answered) this.#owner.writeStatus(call);",
   },
   {
-    name: "any certificate names a node",
-    breaks: "a client that makes its own certificate with the name of a node counts as that node",
+    name: "any certificate identifies a node",
+    breaks: "a self-signed certificate with a node's name authenticates as that node",
     layer,
     file: "rpc/tls/tlsFolder.ts",
     from: "if (identity?.authorized !== true) return [];",

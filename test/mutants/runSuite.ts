@@ -12,11 +12,11 @@ import { applyEdit, getEdits, type Edit, type Mutant } from "./mutant.js";
 import { mutants } from "./mutants.js";
 import { filesOf, type SuiteName } from "./suites.js";
 
-/** Long, so that a busy machine causes no failure. The parent process ends a suite that hangs. */
+/** Generous, so that tests don't time out on a busy machine. The parent process kills a hung suite. */
 const maxTestMs = 600_000;
 
 export interface SuiteResult {
-  /** Null: all tests passed. */
+  /** Null if all tests passed. */
   readonly failure: { readonly test: string; readonly message: string } | null;
   readonly tests: number;
 }
@@ -69,13 +69,13 @@ async function main(): Promise<void> {
     "test",
     files,
     {
-      // Its projects would load the source without the plugin below.
+      // The projects in the config file would load the source without the plugin below.
       config: false,
       setupFiles: "test/support/setup.ts",
       watch: false,
       bail: 1,
       testNamePattern: test!.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&"),
-      // Threads end with this process, even in an endless loop.
+      // Threads terminate with this process, even in an infinite loop.
       pool: "threads",
       maxWorkers: 1,
       testTimeout: maxTestMs,

@@ -2,7 +2,7 @@ import type { Mutant } from "./mutant.js";
 
 const layer = "server";
 
-/** The parts around the core: driver, log on disk, state machine. */
+/** The layers around the Raft core: driver, WAL and state machine. */
 export const serverMutants: readonly Mutant[] = [
   {
     name: "duplicate detection off",
@@ -14,7 +14,7 @@ export const serverMutants: readonly Mutant[] = [
   },
   {
     name: "snapshot without the sessions",
-    breaks: "a node that started from a snapshot no longer knows what it has applied",
+    breaks: "a node restored from a snapshot loses its deduplication state",
     layer,
     file: "kvserver/state/sessions.ts",
     from: "if (outcome !== 0) this.record(outcome);",
@@ -22,7 +22,7 @@ export const serverMutants: readonly Mutant[] = [
   },
   {
     name: "plain local read",
-    breaks: "a node answers a Get if it believes that it leads, without asking the others",
+    breaks: "a node that believes it is the leader serves a Get without confirming with a quorum",
     layer,
     file: "kvserver/service/linearizableReads.ts",
     from: "const lease = this.#raft.leaseRead();",
@@ -37,7 +37,7 @@ export const serverMutants: readonly Mutant[] = [
     to: "if (index >= 0) serve();",
   },
   {
-    name: "waiter takes any entry for its own",
+    name: "waiter accepts any entry at its index",
     breaks: "a write is acknowledged when another leader's entry is applied at its index",
     layer,
     file: "kvserver/service/waitApplyCh.ts",
@@ -45,8 +45,8 @@ export const serverMutants: readonly Mutant[] = [
     to: "if (waiter !== undefined) waiter.applied(result);",
   },
   {
-    name: "replies before the disk, in the driver",
-    breaks: "replies that must wait for a save are sent at once",
+    name: "driver replies before persisting",
+    breaks: "replies that depend on a save are sent immediately",
     layer,
     file: "raft/raft.ts",
     from: "this.#held.holdForNewSave(messages);",
@@ -69,54 +69,54 @@ export const serverMutants: readonly Mutant[] = [
   },
   {
     name: "torn tail left in place",
-    breaks: "a record that a crash cut off stays in the log and may be read later",
+    breaks: "a torn write stays in the log and may be read later",
     layer: "storage",
     file: "raft/persister/log/logRecovery.ts",
     from: "if (torn !== null) await this.#cut(torn, names);",
     to: "",
   },
   {
-    name: "snapshot chunk in the wrong place",
-    breaks: "a chunk that comes twice is written twice",
+    name: "snapshot chunk at the wrong offset",
+    breaks: "a duplicate chunk is written twice",
     layer,
     file: "raft/driver/snapshotReceiver.ts",
     from: "if (chunk.offset !== writer.size || writer.size + chunk.data.length > transfer.totalSize)",
     to: "if (writer.size + chunk.data.length > transfer.totalSize)",
   },
   {
-    name: "snapshot without what was applied out of order",
-    breaks: "after a restore, a write that overtook another one is applied a second time",
+    name: "snapshot omits out-of-order requests",
+    breaks: "after a restore, a write that was applied out of order is applied again",
     layer,
     file: "kvserver/state/sessions.ts",
     from: "this.#admittedId = record.floor + i;",
     to: "this.#admittedId = record.floor;",
   },
   {
-    name: "session changes under its snapshot",
-    breaks: "a snapshot that is being written shows outcomes of requests that came after it",
+    name: "session mutated during a snapshot",
+    breaks: "a snapshot in progress includes the results of later requests",
     layer,
     file: "kvserver/state/sessions.ts",
     from: "if (window?.epoch === this.#epoch) return window;",
     to: "if (window !== null) return window;",
   },
   {
-    name: "end of the log taken for torn though it was synced",
-    breaks: "a log whose synced end the disk has lost is accepted, without acknowledged entries",
+    name: "lost synced tail treated as torn",
+    breaks: "a log that has lost synced, acknowledged entries is accepted",
     layer: "storage",
     file: "raft/persister/log/logReader.ts",
     from: "} else if (marked > end) {",
     to: "} else if (marked === Infinity) {",
   },
   {
-    name: "damaged snapshot replaced by any log",
-    breaks: "an older snapshot and a log of another history stand in for a damaged snapshot",
+    name: "corrupt snapshot replaced by any log",
+    breaks: "recovery from a corrupt snapshot combines an older snapshot with an unrelated log",
     layer: "storage",
     file: "raft/persister/reconcile.ts",
     from: "at !== undefined && at.term === lost.term;",
     to: "at !== undefined;",
   },
   {
-    name: "unsynced end of the log trusted",
+    name: "unsynced log tail trusted",
     breaks:
       "entries that a killed process wrote but didn't sync count as durable after its restart",
     layer: "storage",
@@ -125,7 +125,7 @@ export const serverMutants: readonly Mutant[] = [
     to: "",
   },
   {
-    name: "any term is believed",
+    name: "implausible term accepted",
     breaks: "one message with the highest possible term makes further elections impossible",
     layer,
     file: "raft/transport/checkRequests.ts",

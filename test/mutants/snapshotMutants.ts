@@ -9,7 +9,7 @@ const layer = "core";
 export const snapshotMutants: readonly Mutant[] = [
   {
     name: "snapshot moves backwards",
-    breaks: "a late snapshot replaces a log that has committed more",
+    breaks: "a stale snapshot replaces a log with a higher commit index",
     layer,
     file: core,
     from: "if (!this.#acceptLeader(term, from) || meta.index <= this.log.commitIndex) return false;\n    if (this.log.term(meta.index) === meta.term) {",
@@ -23,17 +23,16 @@ export const snapshotMutants: readonly Mutant[] = [
     ],
   },
   {
-    name: "snapshot drops what follows it",
-    breaks:
-      "§7: the log after the snapshot is dropped though it matches, with acknowledged entries",
+    name: "snapshot drops subsequent entries",
+    breaks: "§7: acknowledged entries after the snapshot are dropped although the log matches",
     layer,
     file: core,
     from: "if (this.log.term(meta.index) === meta.term) {",
     to: "if (this.log.term(meta.index) === Infinity) {",
   },
   {
-    name: "compaction forgets the last term",
-    breaks: "the log remembers an older term for the last compacted entry",
+    name: "compaction loses the last term",
+    breaks: "the log reports an older term for the last compacted entry",
     layer,
     file: log,
     from: "this.#termBefore = this.term(index);",
@@ -48,7 +47,7 @@ export const snapshotMutants: readonly Mutant[] = [
     to: "this.matchIndex = Math.max(this.matchIndex, index);\n    if (installed) this.#paused = false;",
   },
   {
-    name: "failed transfer not repeated",
+    name: "failed transfer not retried",
     breaks: "a follower whose snapshot was lost gets no more messages",
     layer,
     file: progress,
@@ -56,7 +55,7 @@ export const snapshotMutants: readonly Mutant[] = [
     to: "else return;\n    this.becomeProbe();",
   },
   {
-    name: "save overtaken by a snapshot counts",
+    name: "save superseded by a snapshot counts",
     breaks: "a save from before a snapshot acknowledges entries that were added after the snapshot",
     layer,
     file: log,
@@ -72,8 +71,8 @@ export const snapshotMutants: readonly Mutant[] = [
     to: "return index <= this.#commit;",
   },
   {
-    name: "chunk answered before the term is on disk",
-    breaks: "the answer to a snapshot chunk reveals a term that is not on disk yet",
+    name: "chunk acknowledged before the term is on disk",
+    breaks: "the reply to a snapshot chunk carries a term that is not yet persisted",
     layer,
     file: core,
     from: "this.#outbox.reply(replyTo, { ...reply, accepted, nextOffset }, true);",

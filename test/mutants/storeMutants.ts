@@ -2,18 +2,18 @@ import type { Mutant } from "./mutant.js";
 
 const layer = "store";
 
-/** The store with its history, and transactions. */
+/** The MVCC store and transactions. */
 export const storeMutants: readonly Mutant[] = [
   {
     name: "floor differs between replicas",
-    breaks: "a restored replica counts the history's bytes in another way, so it remembers more",
+    breaks: "a restored replica computes the history size differently and retains more revisions",
     layer,
     file: "kvserver/store/history.ts",
     from: "changeOverheadBytes + now.key.length + (before?.value.length ?? 0)",
     to: "changeOverheadBytes + now.key.length",
   },
   {
-    name: "compare misses the entry before",
+    name: "compare misses the previous entry",
     breaks: "a transaction compares with the state before the last write",
     layer,
     file: "kvserver/state/transaction.ts",
@@ -21,7 +21,7 @@ export const storeMutants: readonly Mutant[] = [
     to: "this.#holdsFor(compare, data.at(compare.key, Math.max(data.floor, data.revision - 1)))",
   },
   {
-    name: "deletion forgets the version",
+    name: "delete discards old versions",
     breaks: "a key that was deleted is missing at past revisions, too",
     layer,
     file: "kvserver/store/deletedKeys.ts",
@@ -30,7 +30,7 @@ export const storeMutants: readonly Mutant[] = [
   },
   {
     name: "range includes its end",
-    breaks: "a count or a deletion of a range takes one key too many",
+    breaks: "a range count or range delete includes the end key",
     layer,
     file: "kvserver/store/rangeCursor.ts",
     from: "endOfKeys) ? null : end;",
@@ -46,7 +46,7 @@ export const storeMutants: readonly Mutant[] = [
   },
   {
     name: "moved version is lost",
-    breaks: "when the memory is compacted, newer versions still point to the old place",
+    breaks: "after memory compaction, newer versions still point to the old address",
     layer,
     file: "kvserver/store/history.ts",
     from: "if (event >= this.#first && now !== noBlock) this.#versions.setOlder(now, block);",
@@ -54,7 +54,7 @@ export const storeMutants: readonly Mutant[] = [
   },
   {
     name: "users lost in a snapshot",
-    breaks: "a node that started from a snapshot lets everybody read and write everything",
+    breaks: "a node restored from a snapshot grants everyone full access",
     layer,
     file: "kvserver/state/stateRestore.ts",
     from: "access: (record) => machine.restoreAccess(record),",

@@ -1,6 +1,6 @@
 import type { Mutant } from "./mutant.js";
 
-/** The suites that may notice a mutant, from random tests to tests of single rules. */
+/** The suites that can catch a mutant, from randomized tests to tests of individual rules. */
 export const suiteNames = ["seeds", "scenarios", "rules"] as const;
 export type SuiteName = (typeof suiteNames)[number];
 

@@ -3,7 +3,7 @@ import type { Mutant } from "./mutant.js";
 const leader = "raft/core/leader.ts";
 const layer = "core";
 
-/** The version of the cluster, which rises once every program knows the next one. */
+/** The cluster version, which is raised once every member supports the next one. */
 export const versionMutants: readonly Mutant[] = [
   {
     name: "new cluster starts C++-compatible",
@@ -14,8 +14,8 @@ export const versionMutants: readonly Mutant[] = [
     to: "isRestored",
   },
   {
-    name: "version raised past an old program",
-    breaks: "the leader raises the version to what it knows itself, as soon as all members answer",
+    name: "version raised past an old binary",
+    breaks: "the leader raises the version to its own maximum as soon as all members respond",
     layer,
     file: leader,
     from: "ackedSentAt > answeredSince ? knownVersion : 0",
@@ -23,22 +23,23 @@ export const versionMutants: readonly Mutant[] = [
   },
   {
     name: "version raised while a member is down",
-    breaks: "the leader trusts in what a member's last process knew, though another one may start",
+    breaks:
+      "the leader trusts the last version that a down member reported, although it may be downgraded",
     layer,
     file: leader,
     from: "ackedSentAt > answeredSince ? knownVersion : 0",
     to: "ackedSentAt < answeredSince ? Math.max(1, knownVersion) : knownVersion",
   },
   {
-    name: "new version sent to an old program",
-    breaks: "a follower is sent entries of a version that its program does not know",
+    name: "new version sent to an old binary",
+    breaks: "a follower is sent entries of a version that its binary does not support",
     layer,
     file: "raft/core/progress.ts",
     from: "if (this.knownVersion < this.log.versions.newest.version) return false;",
     to: "",
   },
   {
-    name: "version holds before it is committed",
+    name: "version applies before it is committed",
     breaks: "a node uses the new version although the entry that raises it may still be replaced",
     layer,
     file: "raft/core/raftCore.ts",
@@ -46,16 +47,16 @@ export const versionMutants: readonly Mutant[] = [
     to: "return this.log.versions.newest.version;",
   },
   {
-    name: "replaced version still holds",
-    breaks: "a log that drops the entry that raised the version keeps the version",
+    name: "truncated version still applies",
+    breaks: "a version stays in effect after its entry is truncated",
     layer,
     file: "raft/core/clusterVersions.ts",
     from: "this.#versions.truncate(from);",
     to: "this.#versions.truncate(from + 1);",
   },
   {
-    name: "snapshot forgets the version",
-    breaks: "a node that begins with a snapshot believes that the cluster has version 1",
+    name: "snapshot omits the version",
+    breaks: "a node restored from a snapshot assumes cluster version 1",
     layer,
     file: "raft/core/raftLog.ts",
     from: "clusterVersion.version > 1 && { clusterVersion }",

@@ -5,7 +5,7 @@ const layer = "watch";
 export const watchMutants: readonly Mutant[] = [
   {
     name: "watch skips a revision",
-    breaks: "a watch that begins with a revision of the past leaves that one out",
+    breaks: "a watch from a past revision skips that revision",
     layer,
     file: "kvserver/watch/watchHub.ts",
     from: "from === 0 ? this.#revision : from - 1",
@@ -13,7 +13,7 @@ export const watchMutants: readonly Mutant[] = [
   },
   {
     name: "watch splits a revision",
-    breaks: "a reply with events of the history may end within a revision",
+    breaks: "the historical events of one revision can be split across replies",
     layer,
     file: "kvserver/watch/events.ts",
     from: "if (change.now.modRevision > revision) {",
@@ -21,7 +21,8 @@ export const watchMutants: readonly Mutant[] = [
   },
   {
     name: "watch is silent after a snapshot",
-    breaks: "watchers are not told that a snapshot has brought changes that the history lacks",
+    breaks:
+      "watchers are not notified when a snapshot installs changes that are not in the history",
     layer,
     file: "kvserver/watch/watchHub.ts",
     from: "return this.#groups.values();",
@@ -29,7 +30,8 @@ export const watchMutants: readonly Mutant[] = [
   },
   {
     name: "slow watcher loses events",
-    breaks: "a watcher that could take nothing for long gets the last events without those before",
+    breaks:
+      "a watcher that was blocked by backpressure receives later events but misses earlier ones",
     layer,
     file: "kvserver/watch/watchGroup.ts",
     from: "oldest === undefined || reached < oldest.after || ",
@@ -37,7 +39,7 @@ export const watchMutants: readonly Mutant[] = [
   },
   {
     name: "watch trusts another history",
-    breaks: "after a backup was restored, a watch goes on from a revision of the time before",
+    breaks: "after a restore from backup, a watch resumes from a pre-restore revision",
     layer,
     file: "kvserver/watch/watchHub.ts",
     from: "history.length > 0 && !equalBytes(history, clusterVersion.id)",
