@@ -20,7 +20,7 @@ function newChan(maxApplyEntries = 100): ApplyChan {
   return new ApplyChan({ maxApplyEntries, maxApplyBytes: 1 << 20 });
 }
 
-test("a consumer gets a batch before flush returns", async () => {
+test("the consumer receives a batch before flush returns", async () => {
   const chan = newChan();
   const seen: number[][] = [];
   const ended = chan.consume((batch) => void seen.push(indexes(batch)));
@@ -33,7 +33,7 @@ test("a consumer gets a batch before flush returns", async () => {
   await ended;
 });
 
-test("a consumer's promise holds back what follows", async () => {
+test("later batches wait for the consumer's promise", async () => {
   const chan = newChan();
   const seen: number[][] = [];
   let goOn: (() => void) | null = null;
@@ -55,7 +55,7 @@ test("a consumer's promise holds back what follows", async () => {
   await ended;
 });
 
-test("a consumer that throws gets nothing more, and its error ends the channel", async () => {
+test("a consumer that throws receives no more batches and fails the channel", async () => {
   const chan = newChan();
   let calls = 0;
   const ended = chan.consume(() => {
@@ -70,7 +70,7 @@ test("a consumer that throws gets nothing more, and its error ends the channel",
   expect(calls).toBe(1);
 });
 
-test("closing from within the consumer ends it", async () => {
+test("the consumer can close the channel from its callback", async () => {
   const chan = newChan();
   const ended = chan.consume(() => chan.close());
   chan.push(command(1));
@@ -79,7 +79,7 @@ test("closing from within the consumer ends it", async () => {
   expect(chan.push(command(2))).toBe(false);
 });
 
-test("tells the producer when there is room again", async () => {
+test("notifies the producer when the queue has drained", async () => {
   const chan = newChan(2);
   let rooms = 0;
   chan.onDrain = () => rooms++;

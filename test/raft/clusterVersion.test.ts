@@ -5,7 +5,7 @@ import { closeAfterTest } from "../support/fixtures.js";
 
 let cluster: RaftDrivers;
 
-/** Three nodes whose programs know these versions of the cluster. */
+/** Starts three nodes whose binaries support the given cluster versions. */
 async function startCluster(...programs: number[]): Promise<void> {
   cluster = closeAfterTest(new RaftDrivers(3));
   programs.forEach((version, id) => (cluster.programs[id] = version));
@@ -13,7 +13,7 @@ async function startCluster(...programs: number[]): Promise<void> {
   await cluster.commit("first");
 }
 
-/** Waits until all running nodes have applied everything, with this version. */
+/** Waits until all running nodes have applied the whole log and report `version`. */
 async function allHave(version: number): Promise<void> {
   for (const node of cluster.running())
     await eventually(
@@ -28,19 +28,21 @@ async function restart(id: number, program = cluster.programs[id]!): Promise<Raf
   return cluster.launch(id);
 }
 
-test("all nodes learn at the same entry that the version was raised", async () => {
+test("all nodes apply a version upgrade at the same index", async () => {
   await startCluster(2, 2, 2);
   await allHave(2);
   await cluster.commit("second");
   const nodes = cluster.running();
-  await eventually("all apply", async () => nodes.every(({ applied }) => applied.length === 2));
+  await eventually("all nodes to apply both entries", async () =>
+    nodes.every(({ applied }) => applied.length === 2),
+  );
   const [{ id, version }] = nodes[0]!.raised as [{ id: Uint8Array; version: number }];
   expect(version).toBe(2);
   expect(id).toHaveLength(16);
   for (const { raised } of nodes) expect(raised).toEqual([{ version, id }]);
 });
 
-test("the version waits for the last member's new program, and survives its restarts", async () => {
+test("the version is raised once the last member is upgraded, and survives restarts", async () => {
   await startCluster(2, 1, 2);
   for (const node of cluster.running()) expect(node.raft.clusterVersion).toBe(1);
   await restart(1, 2);
@@ -52,7 +54,7 @@ test("the version waits for the last member's new program, and survives its rest
   await allHave(2);
 });
 
-test("the version survives in a snapshot, also one that a leader sends", async () => {
+test("the version is preserved in local and installed snapshots", async () => {
   await startCluster(2, 2, 2);
   await allHave(2);
   const leader = await cluster.leaderNode();
@@ -70,7 +72,7 @@ test("the version survives in a snapshot, also one that a leader sends", async (
   expect(again.raft.clusterVersion).toBe(2);
 });
 
-test("a program that does not know the version can't start with the data", async () => {
+test("a binary that does not support the cluster version fails to start", async () => {
   await startCluster(2, 2, 2);
   await allHave(2);
   await cluster.stop(0);

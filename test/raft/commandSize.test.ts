@@ -1,4 +1,4 @@
-/** How large a command may be: the log must store it, and a request must carry it to each node. */
+/** A command must fit in both a WAL record and an AppendEntries request. */
 import { afterEach, expect, test } from "vitest";
 import { ApplyChan } from "../../raft/applyChan.js";
 import type { AppendEntries } from "../../raft/core/types.js";
@@ -23,18 +23,18 @@ async function lead(peers: readonly (RaftPeer | null)[], persister: WalPersister
   const node = new Raft({ options: raft });
   closing.push(() => node.stop());
   node.init(peers, 0, persister, new ApplyChan({ maxApplyEntries: 64, maxApplyBytes: 1 << 20 }));
-  await eventually("it to lead", async () => node.getState().isLeader);
+  await eventually("the node to become leader", async () => node.getState().isLeader);
   return node;
 }
 
-/** The largest command is committed; one byte more is refused, and harms nothing. */
+/** Checks that a command of `bytes` commits and that one more byte is rejected without side effects. */
 async function takesUpTo(node: Raft, bytes: number): Promise<void> {
   expect(node.start(new Uint8Array(bytes + 1))).toMatchObject({ index: -1, refusal: "tooLarge" });
   const { index } = node.start(new Uint8Array(bytes));
   await eventually("a commit", async () => node.status().commitIndex >= index);
 }
 
-test("as large as a record of the log", async () => {
+test("command size is limited by the WAL record size", async () => {
   const persister = await open(new MemoryDisk(), { maxRecordBytes: 2_000 });
   const node = await lead([null], persister);
   expect(node.maxCommandBytes).toBe(persister.maxCommandBytes);
@@ -42,7 +42,7 @@ test("as large as a record of the log", async () => {
   await takesUpTo(node, node.maxCommandBytes);
 });
 
-test("as large as a request to another node, with all that stands around it", async () => {
+test("command size is limited by the peer request size, including overhead", async () => {
   const rpc = { maxRequestBytes: 2_000, maxPeerRequestBytes: 2_000 };
   const provider = new RpcProvider(rpc);
   let largest = 0;

@@ -1,4 +1,4 @@
-/** Whole drivers on disks that stall, fail or are full. */
+/** Tests the full Raft driver on disks that stall, fail or fill up. */
 import { beforeEach, expect, it } from "vitest";
 import { StorageError } from "../../raft/persister/disk/storageError.js";
 import { eventually } from "../support/eventually.js";
@@ -29,23 +29,23 @@ function others(node: RaftNode): RaftNode[] {
 
 async function allHave(command: string): Promise<void> {
   for (const { raft, applied } of cluster.running())
-    await eventually(`node ${raft.id} to have it`, async () => applied.includes(command));
+    await eventually(`node ${raft.id} to apply the command`, async () => applied.includes(command));
   const [first, ...rest] = cluster.running();
   for (const { applied } of rest) expect(applied).toEqual(first!.applied);
 }
 
-it("a leader whose disk stalls steps down, and follows when the disk works again", async () => {
+it("a leader whose disk stalls steps down, and rejoins as a follower when the disk recovers", async () => {
   await cluster.commit("a");
   const old = await cluster.leaderNode();
   const { term } = old.raft.getState();
   diskOf(old).stall();
   old.raft.start(Buffer.from("b"));
-  await eventually("the disk to be waited for", async () => diskOf(old).stalledSyncs > 0);
+  await eventually("a stalled sync", async () => diskOf(old).stalledSyncs > 0);
   const next = await eventually("another leader", async () =>
     others(old).find(({ raft }) => raft.getState().isLeader),
   );
   expect(next.raft.getState().term).toBeGreaterThan(term);
-  // The others had the entry on their disks; the old leader must not have said so by itself.
+  // The followers persisted the entry; the old leader must not have acknowledged it on its own.
   await cluster.commit("c");
   expect(old.raft.getState().isLeader).toBe(false);
   diskOf(old).resume();
@@ -53,13 +53,13 @@ it("a leader whose disk stalls steps down, and follows when the disk works again
   expect(old.failure).toBeNull();
 });
 
-it("a follower whose disk stalls delays nobody, and catches up later", async () => {
+it("a follower whose disk stalls does not delay commits, and catches up later", async () => {
   await cluster.commit("a");
   const leader = await cluster.leaderNode();
   const [slow] = others(leader);
   diskOf(slow!).stall();
   for (let i = 0; i < 20; i++) await cluster.commit(`b${i}`);
-  await eventually("the disk to be waited for", async () => diskOf(slow!).stalledSyncs > 0);
+  await eventually("a stalled sync", async () => diskOf(slow!).stalledSyncs > 0);
   expect(slow!.failure).toBeNull();
   diskOf(slow!).resume();
   await allHave("b19");
@@ -72,7 +72,7 @@ it("a leader whose sync fails stops, acknowledges nothing more, and is replaced"
   cluster.cutOff(...others(old).map(({ raft }) => raft.id));
   const { index } = old.raft.start(Buffer.from("b"));
   expect(index).toBeGreaterThan(0);
-  const failure = await eventually("its end", async () => old.failure ?? false);
+  const failure = await eventually("the node to fail", async () => old.failure ?? false);
   expect(failure).toBeInstanceOf(StorageError);
   expect((failure as StorageError).code).toBe("IO");
   expect(old.raft.isRunning).toBe(false);
@@ -84,7 +84,7 @@ it("a leader whose sync fails stops, acknowledges nothing more, and is replaced"
   );
 });
 
-it("a follower without room for the leader's snapshot goes on, and takes it later", async () => {
+it("a follower without disk space for a snapshot keeps running and installs it later", async () => {
   await cluster.commit("a");
   const leader = await cluster.leaderNode();
   const [behind] = others(leader);
@@ -95,7 +95,7 @@ it("a follower without room for the leader's snapshot goes on, and takes it late
   await cluster.commit("c");
   cluster.disks[id]!.freeBytes = () => 10;
   const back = await cluster.launch(id);
-  const warnings = await eventually("its complaint", async () =>
+  const warnings = await eventually("the warning", async () =>
     cluster.warnings.includes("not enough disk space for a snapshot"),
   );
   expect(warnings).toBe(true);
@@ -105,7 +105,7 @@ it("a follower without room for the leader's snapshot goes on, and takes it late
   await allHave("c");
 });
 
-/** Whether a leader confirms a read: without room, too. */
+/** Checks that a leader still confirms reads, even with a full disk. */
 async function readsGoOn(): Promise<void> {
   await eventually("a read", async () => {
     const leader = cluster.currentLeader();
@@ -114,19 +114,19 @@ async function readsGoOn(): Promise<void> {
   });
 }
 
-it("leadership moves to a node with room, and without one nobody can write", async () => {
+it("leadership moves to a node with free disk space, and writes fail if there is none", async () => {
   const prng = new Prng(1);
   await cluster.commit("a");
   const nodes = cluster.running();
   for (let round = 0; round < 6; round++) {
-    // One after the other, at any moment of the hand-over that the one before set off.
+    // Change the disks one at a time, at random points in the transfer that the previous change triggered.
     const from = prng.int(0, 2);
     const inTurn = nodes.map((_, i) => nodes[(from + i) % 3]!);
     for (const node of [await cluster.leaderNode(), ...inTurn]) {
       diskOf(node).freeBytes = () => 0;
       await new Promise((resolve) => setTimeout(resolve, prng.int(0, 30)));
     }
-    await eventually("a refusal for want of room", async () => {
+    await eventually("a disk-full rejection", async () => {
       const started = cluster.currentLeader()?.raft.start(Buffer.from("perhaps"));
       return started?.refusal === "diskIsLow";
     });
@@ -134,7 +134,10 @@ it("leadership moves to a node with room, and without one nobody can write", asy
     await readsGoOn();
     const roomy = prng.pick(nodes);
     diskOf(roomy).freeBytes = () => much;
-    await eventually("it to lead", async () => cluster.currentLeader() === roomy);
+    await eventually(
+      "the node with free space to become leader",
+      async () => cluster.currentLeader() === roomy,
+    );
     await cluster.commit(`b${round}`);
     for (const node of nodes) diskOf(node).freeBytes = () => much;
   }

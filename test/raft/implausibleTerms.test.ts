@@ -18,7 +18,7 @@ const hugeTerm = 2 ** 53 - 1;
 let raft: Raft;
 let complaints: string[];
 
-/** Answers every request in the term that `termOf` makes of the request's. */
+/** Creates a peer whose reply term is computed from the request term. */
 function peer(termOf: (term: number) => number): RaftPeer {
   return {
     onDown: () => {},
@@ -92,18 +92,21 @@ const requests: [string, (term: number) => object][] = [
   ],
 ];
 
-test.each(requests)("a request is refused: %s", async (method, requestOf) => {
-  await start([null, peer((term) => term), peer((term) => term)]);
-  const controller = await ask(method, requestOf(hugeTerm));
-  expect(controller.status).toBe(RpcStatus.INVALID_ARGUMENT);
-  expect(controller.errorText()).toContain(`term ${hugeTerm} is implausible`);
-  expect(raft.getState().term).toBe(0);
-  // A new node joins a cluster that had many elections.
-  expect((await ask(method, requestOf(2 ** 32))).failed()).toBe(false);
-  expect(raft.getState().term).toBe(2 ** 32);
-});
+test.each(requests)(
+  "a request with an implausible term is rejected: %s",
+  async (method, requestOf) => {
+    await start([null, peer((term) => term), peer((term) => term)]);
+    const controller = await ask(method, requestOf(hugeTerm));
+    expect(controller.status).toBe(RpcStatus.INVALID_ARGUMENT);
+    expect(controller.errorText()).toContain(`term ${hugeTerm} is implausible`);
+    expect(raft.getState().term).toBe(0);
+    // A large but plausible term, as when a new node joins a cluster that has had many elections.
+    expect((await ask(method, requestOf(2 ** 32))).failed()).toBe(false);
+    expect(raft.getState().term).toBe(2 ** 32);
+  },
+);
 
-test("a reply is ignored: the node is elected, and commits", async () => {
+test("a reply with an implausible term is ignored, and the node is elected and commits", async () => {
   raft = new Raft({
     options: { minElectionTimeoutMs: 50, maxElectionTimeoutMs: 100 },
     log: {
@@ -114,7 +117,7 @@ test("a reply is ignored: the node is elected, and commits", async () => {
     },
   });
   await start([null, peer(() => hugeTerm), peer((term) => term)]);
-  await eventually("it to lead", async () => raft.getState().isLeader);
+  await eventually("the node to become leader", async () => raft.getState().isLeader);
   const { index } = raft.start(Uint8Array.of(1));
   await eventually("a commit", async () => raft.status().commitIndex >= index);
   expect(raft.getState().term).toBeLessThan(2 ** 32);

@@ -7,13 +7,13 @@ import { nativeVersion } from "../../raft/core/clusterVersions.js";
 
 let cluster: RaftDrivers;
 
-/** Starts `size` nodes, whose log names them as members. */
+/** Starts `size` nodes and waits until the membership is recorded in the log. */
 async function startCluster(size: number, spare: number): Promise<void> {
   cluster = closeAfterTest(new RaftDrivers(size, {}, spare));
   cluster.programs.fill(nativeVersion);
   await cluster.startAll();
   await cluster.commit("first");
-  await eventually("the log names the members", async () =>
+  await eventually("the membership entry", async () =>
     cluster.running().every(({ raft }) => raft.committedMembers.index > 0),
   );
 }
@@ -21,9 +21,9 @@ async function startCluster(size: number, spare: number): Promise<void> {
 const voter = (id: number): Member => ({ id, role: "voter", addresses: [] });
 const newcomer = (id: number): Member => ({ ...voter(id), role: "learner", becomesVoter: true });
 
-/** Repeats the change until a leader makes it, and waits until it is complete. */
+/** Retries the change until a leader accepts it, then waits for it to complete. */
 async function change(to: readonly Member[], expected = to.map(({ id }) => id)): Promise<void> {
-  await eventually("the change begins", async () => {
+  await eventually("the change to start", async () => {
     const leader = cluster.currentLeader();
     if (leader === undefined) return false;
     const next = { ...leader.raft.members, members: to };
@@ -70,7 +70,7 @@ test("a cluster shrinks to one node and grows again", async () => {
   await cluster.commit("without it");
 });
 
-test("a snapshot brings the members to a node that was away", async () => {
+test("a snapshot delivers the membership to a node that was down", async () => {
   await startCluster(3, 1);
   const away = (await cluster.leaderNode()).raft.id === 0 ? 1 : 0;
   await cluster.stop(away);
@@ -87,7 +87,7 @@ test("a snapshot brings the members to a node that was away", async () => {
   expect(snapshot?.members?.members).toHaveLength(4);
 });
 
-test("a change waits for the one before, and is refused by other nodes", async () => {
+test("a change is rejected while another is in progress, and on non-leaders", async () => {
   await startCluster(3, 0);
   const { raft } = await cluster.leaderNode();
   const { members } = raft;

@@ -8,7 +8,7 @@ let cluster: RaftDrivers;
 async function allHave(commands: readonly string[]): Promise<void> {
   for (const node of cluster.running())
     await eventually(
-      `node ${node.raft.id} to have all`,
+      `node ${node.raft.id} to apply all commands`,
       async () => node.applied.length >= commands.length,
     );
   for (const node of cluster.running()) expect(node.applied).toEqual(commands);
@@ -18,7 +18,7 @@ function names(from: number, to: number): string[] {
   return Array.from({ length: to - from }, (_, i) => `c${from + i}`);
 }
 
-/** Three nodes, of which one stops before a snapshot that covers `count` commands. */
+/** Starts three nodes, stops one, and takes a snapshot that covers `count` commands. */
 async function snapshotWithoutOne(count: number): Promise<{ leader: RaftNode; away: number }> {
   cluster = await startDrivers(3, { snapshotChunkBytes: 100 });
   await cluster.commit("c0");
@@ -31,13 +31,13 @@ async function snapshotWithoutOne(count: number): Promise<{ leader: RaftNode; aw
 }
 
 describe("Raft", () => {
-  it("elects itself and works when it is alone", async () => {
+  it("elects itself and commits in a single-node cluster", async () => {
     cluster = await startDrivers(1);
     await cluster.commit("a");
     await allHave(["a"]);
   });
 
-  it("refuses a command on a node that does not lead", async () => {
+  it("rejects a command on a non-leader", async () => {
     cluster = closeAfterTest(new RaftDrivers(3));
     await cluster.start(0);
     expect(cluster.node(0).raft.start(Buffer.from("x"))).toMatchObject({
@@ -46,7 +46,7 @@ describe("Raft", () => {
     });
   });
 
-  it("applies the same commands everywhere, through changes of the leader", async () => {
+  it("applies the same commands on all nodes across leader changes", async () => {
     cluster = await startDrivers(3);
     for (const name of names(0, 20)) await cluster.commit(name);
     const first = await cluster.leaderNode();
@@ -58,7 +58,7 @@ describe("Raft", () => {
     await allHave(names(0, 50));
   });
 
-  it("remembers everything when all nodes restart", async () => {
+  it("recovers all state after a full cluster restart", async () => {
     cluster = await startDrivers(3);
     for (const name of names(0, 10)) await cluster.commit(name);
     const { term } = (await cluster.leaderNode()).raft.getState();
@@ -81,28 +81,28 @@ describe("Raft", () => {
     cluster.disks[wiped]!.wipe();
     await cluster.start(wiped);
     await cluster.start(behind);
-    // These two are a majority, but neither of them has the entry any more.
+    // These two form a majority, but neither has the entry any more.
     const elected = eventually("a leader", async () => cluster.currentLeader(), 1_000);
     await expect(elected).rejects.toThrow("not within");
     await cluster.start(leader.raft.id);
     await allHave(["c0", "acknowledged"]);
   });
 
-  it("brings a follower back with the log, or with a snapshot when that is gone", async () => {
+  it("catches a follower up from the log, or from a snapshot if the log is compacted", async () => {
     const { leader, away } = await snapshotWithoutOne(60);
     expect(leader.raft.status().firstLogIndex).toBeGreaterThan(50);
     for (const name of names(60, 65)) await cluster.commit(name);
     await cluster.start(away);
     await allHave(names(0, 65));
     expect(cluster.node(away).raft.status().snapshotIndex).toBe(leader.raft.status().snapshotIndex);
-    // What came by snapshot is there after a restart, too.
+    // The installed snapshot survives a restart.
     await cluster.stop(away);
     const back = await cluster.launch(away);
     await eventually("the restarted node", async () => back.applied.length >= 65);
     expect(back.applied).toEqual(names(0, 65));
   });
 
-  it("keeps the log after a snapshot while that is being sent", async () => {
+  it("retains the entries after a snapshot while it is being sent", async () => {
     const { leader, away } = await snapshotWithoutOne(50);
     const { snapshotIndex } = leader.raft.status();
     const pass = cluster.holdChunks();
@@ -115,7 +115,7 @@ describe("Raft", () => {
     await allHave(names(0, 60));
     expect(back.installed).toBe(1);
     expect(back.raft.status().snapshotIndex).toBe(snapshotIndex);
-    // Nobody needs it any more.
+    // The retained entries are no longer needed.
     await cluster.commit("c60");
     await allHave(names(0, 61));
     await takeSnapshot(leader);
@@ -157,7 +157,7 @@ describe("Raft", () => {
     expect(await takeSnapshot(leader)).toBe(false);
   });
 
-  it("confirms a read on the leader only, and never on one that was cut off", async () => {
+  it("confirms reads only on the leader, and never on a partitioned one", async () => {
     cluster = await startDrivers(3);
     await cluster.commit("a");
     const leader = await cluster.leaderNode();
@@ -169,7 +169,7 @@ describe("Raft", () => {
     expect(await new Promise((resolve) => leader.raft.readIndex(resolve))).toBe(-1);
   });
 
-  it("hands leadership over when asked to", async () => {
+  it("transfers leadership on request", async () => {
     cluster = await startDrivers(3);
     await cluster.commit("a");
     const leader = await cluster.leaderNode();

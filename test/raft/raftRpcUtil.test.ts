@@ -90,7 +90,7 @@ test("a node that may be a C++ node gets one connection", () => {
   expect(calls).toHaveLength(5);
 });
 
-test("a reply may take as long as the bytes before it need on the slowest link", () => {
+test("the call timeout scales with the queued bytes at the minimum bandwidth", () => {
   const { peer, calls } = peerWith(RaftRpcUtil);
   peer.AppendEntries(heartbeat, nobody);
   peer.AppendEntries(entries, nobody, 10 * slowestLinkBytesPerSecond);

@@ -9,7 +9,7 @@ import { MprpcController, type CallOrigin } from "../../rpc/mprpcController.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { identityOf } from "../support/identityOf.js";
 
-/** Requests that name node 2 as their sender. No request may reach `Raft`, which would throw here. */
+/** Requests that claim to be from node 2. None may reach `Raft`, which would throw in these tests. */
 const requests = {
   AppendEntries: {
     term: 1,
@@ -28,7 +28,7 @@ const raft = { isRunning: true } as unknown as Raft;
 const service = new RaftService(raft);
 const addresses = await CppNodeAddresses.of([0, 1, 2].map((id) => ({ host: `10.0.0.${id}` })));
 
-/** A connection from `host`, on which the node `member` has authenticated, if one is given. */
+/** Creates a connection from `host`, authenticated as node `member` if given. */
 function connection(revision: 1 | 2, host: string, member?: number): CallOrigin {
   const principal = member === undefined ? undefined : identityOf(member);
   return { revision, peer: `${host}:40000`, principal };
@@ -46,26 +46,26 @@ describe.each(Object.entries(requests))("%s", (name, request) => {
   const cppService = new CppRaftService(raft, silentLogger, addresses);
   const statusAt = (to: RaftService, origin: CallOrigin) => send(to, name, request, origin);
 
-  test("is refused when another node sends it, or nobody who has authenticated", () => {
+  test("is rejected from another node or an unauthenticated client", () => {
     expect(statusAt(service, connection(2, "10.0.0.1", 1))).toBe(RpcStatus.PERMISSION_DENIED);
     expect(statusAt(service, connection(2, "10.0.0.2"))).toBe(RpcStatus.UNAUTHENTICATED);
   });
 
-  test("is refused in revision 1 by a cluster without C++ nodes", () => {
+  test("is rejected over protocol v1 in a cluster without C++ nodes", () => {
     expect(statusAt(service, connection(1, "10.0.0.2"))).toBe(RpcStatus.UNAUTHENTICATED);
   });
 
-  test("is refused beside C++ nodes from an unlisted address, and from that of another node", () => {
+  test("is rejected in a mixed cluster from an unlisted address or another node's address", () => {
     expect(statusAt(cppService, connection(1, "10.0.0.9"))).toBe(RpcStatus.UNAUTHENTICATED);
     expect(statusAt(cppService, connection(1, "10.0.0.1"))).toBe(RpcStatus.UNAUTHENTICATED);
   });
 
-  test("needs authentication in revision 2 beside C++ nodes, also from the listed address", () => {
+  test("requires authentication over protocol v2 in a mixed cluster, even from the listed address", () => {
     expect(statusAt(cppService, connection(2, "10.0.0.2"))).toBe(RpcStatus.UNAUTHENTICATED);
   });
 });
 
-test("a request of a C++ node is accepted from its address in the node list", () => {
+test("a request from a C++ node is accepted from its address in the config file", () => {
   const timeoutNow = vi.fn<Raft["timeoutNow"]>();
   const running = { isRunning: true, timeoutNow } as unknown as Raft;
   const cppService = new CppRaftService(running, silentLogger, addresses);

@@ -2,12 +2,12 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import { TestNode, logOf } from "./harness.js";
 
-/** How many of the items are not equal to the one before. */
+/** Counts the runs of equal terms. */
 function runs(terms: readonly number[]): number {
   return terms.filter((term, at) => term !== terms[at - 1]).length;
 }
 
-/** Sends what the leader has for follower 1, and its answers back, until both logs are equal. */
+/** Relays messages between the leader and follower 1 until their logs match. */
 function roundTripsToAgree(leader: TestNode, follower: TestNode): number {
   for (let trips = 0; ; trips++) {
     const sent = leader.appends().filter(({ to }) => to === 1);
@@ -29,11 +29,11 @@ const growing = fc
     });
   });
 
-test("UpdateNextIndex finds the common part in a round trip for each conflicting term (§5.3)", () => {
+test("UpdateNextIndex finds the common prefix in one round trip per conflicting term (§5.3)", () => {
   fc.assert(
     fc.property(growing, growing, growing, (common, ofLeader, ofFollower) => {
       const shift = common.at(-1) ?? 0;
-      // Entries of one term come from one leader: the two logs part in different terms.
+      // Each term has one leader, so the divergent suffixes must use different terms.
       const own = [...common, ...ofLeader.map((term) => shift + 2 * term)];
       const other = [...common, ...ofFollower.map((term) => shift + 2 * term + 1)];
       const newest = Math.max(own.at(-1) ?? 0, other.at(-1) ?? 0);

@@ -19,7 +19,7 @@ import {
 const second: ClusterVersion = { version: 2, id: new Uint8Array(16).fill(7) };
 const third: ClusterVersion = { version: 3, id: new Uint8Array(16).fill(7) };
 
-/** A leader of 3 nodes whose program knows version 2; all entries so far are committed. */
+/** Creates the leader of 3 nodes. It supports version 2, and its whole log is committed. */
 function leader(setup: Setup = {}): TestNode {
   return newNode(setup).electAndSync();
 }
@@ -36,7 +36,7 @@ function raisings({ core: { log } }: TestNode): LogEntry[] {
   return entries.filter((entry) => clusterVersionOf(entry) !== undefined);
 }
 
-/** A request of node 1 with this one entry at the beginning of the log. */
+/** An AppendEntries from node 1 that carries `entry` as the first log entry. */
 function requestWith(entry: LogEntry, commit = 0): AppendEntries {
   return { ...appendEntries({ term: entry.term, commit }), entries: [entry] };
 }
@@ -60,7 +60,7 @@ test("a new cluster is C++-compatible if a member has reported that it is", () =
   expect(raisings(node.elect())).toEqual([]);
 });
 
-test("the leader raises the version once all members have shown that they know the new one", () => {
+test("the leader raises the version once all members report support for it", () => {
   const node = leader();
   node.core.memberKnows(1, 2);
   node.elapse(heartbeatMs);
@@ -73,7 +73,7 @@ test("the leader raises the version once all members have shown that they know t
   expect(node.core.log.lastIndex).toBe(lastIndex);
 });
 
-test("a new leader remembers what the members have shown", () => {
+test("a new leader retains the versions that members have reported", () => {
   const node = newNode();
   for (const member of [1, 2]) node.core.memberKnows(member, 2);
   node.electAndSync();
@@ -81,7 +81,7 @@ test("a new leader remembers what the members have shown", () => {
   expect(raisings(node)).toHaveLength(1);
 });
 
-test("the version waits for a member that is down, because an older program may start in its place", () => {
+test("the version is not raised while a member is down, since it may restart with an older binary", () => {
   const node = leader();
   node.core.memberKnows(2, 2);
   node.elapse(maxElectionTimeoutMs / 2);
@@ -95,7 +95,7 @@ test("the version waits for a member that is down, because an older program may 
   expect(raisings(node)).toHaveLength(1);
 });
 
-test("the version goes only as far as the oldest program, and the newest report of a member counts", () => {
+test("the version is capped by the oldest binary, using each member's latest report", () => {
   const node = leader({ knownVersion: 4 });
   node.core.memberKnows(1, 2);
   node.core.memberKnows(2, 3);
@@ -107,7 +107,7 @@ test("the version goes only as far as the oldest program, and the newest report 
   expect(raisings(node).map(clusterVersionOf)).toMatchObject([{ version: 3 }]);
 });
 
-test("the version holds once its entry is committed, and not before", () => {
+test("a version takes effect only when its entry is committed", () => {
   const node = leader();
   for (const member of [1, 2]) node.core.memberKnows(member, 2);
   node.elapse(heartbeatMs);
@@ -117,14 +117,14 @@ test("the version holds once its entry is committed, and not before", () => {
   expect(node.core.clusterVersion).toBe(2);
 });
 
-test("a node that is alone raises the version at once", () => {
+test("a single node raises the version immediately", () => {
   const node = newNode({ clusterSize: 1 }).elect();
   node.elapse(heartbeatMs);
   node.settle();
   expect(node.core.clusterVersion).toBe(2);
 });
 
-test("later raisings keep the id", () => {
+test("later upgrades preserve the cluster id", () => {
   let next = 0;
   const random = (): number => (next = (next + 0.37) % 1);
   const entries = [versionEntry(1, 1, second)];
@@ -138,7 +138,7 @@ test("later raisings keep the id", () => {
   expect(new Set(id).size).toBeGreaterThan(8);
 });
 
-test("with C++ nodes the version stays 1, whatever the members know and the operator asks for", () => {
+test("with C++ nodes the version stays 1, regardless of member support or operator requests", () => {
   const node = leader({ entries: [], peerPolicy: new CppPolicy() });
   for (const member of [1, 2]) node.core.memberKnows(member, 2);
   node.elapse(heartbeatMs);
@@ -146,7 +146,7 @@ test("with C++ nodes the version stays 1, whatever the members know and the oper
   expect(node.core.raiseClusterVersion()).toMatch("C++ nodes");
 });
 
-test("the version is not raised while leadership is handed over, but afterwards", () => {
+test("a version upgrade is deferred during a leadership transfer", () => {
   const node = leader();
   node.propose("a");
   expect(node.core.transferLeadership(1)).toBe(true);
@@ -162,7 +162,7 @@ test("the version is not raised while leadership is handed over, but afterwards"
   expect(raisings(node)).toHaveLength(1);
 });
 
-test("an operator can raise the version without a member that is gone, but not past an old one", () => {
+test("an operator can force an upgrade past an unreachable member, but not an outdated one", () => {
   const node = leader();
   expect(newNode().core.raiseClusterVersion()).toMatch("is not the leader");
   node.core.memberKnows(1, 2);
@@ -180,7 +180,7 @@ test("an operator can raise the version without a member that is gone, but not p
   expect(raisings(node)).toHaveLength(1);
 });
 
-test("a follower whose program is too old gets heartbeats, but no entries", () => {
+test("a follower with an outdated binary receives heartbeats but no entries", () => {
   const entries = [versionEntry(1, 1, second)];
   const node = newNode({ entries }).elect();
   node.core.memberKnows(1, 2);
@@ -195,7 +195,7 @@ test("a follower whose program is too old gets heartbeats, but no entries", () =
   expect(lengths(2)).toEqual([1]);
 });
 
-test("a raising that a later leader replaces has never happened", () => {
+test("an upgrade is rolled back if a later leader overwrites its entry", () => {
   const node = newNode({ entries: [] });
   node.append(requestWith(versionEntry(1, 1, second)));
   expect(node.core.log.versions.newest).toEqual(second);
@@ -219,7 +219,7 @@ test("the version survives a restart from the log, and from a snapshot without t
   expect(newNode({ snapshot }).core.clusterVersion).toBe(2);
 });
 
-test("a snapshot includes only the raisings before its last entry", () => {
+test("a snapshot includes only the upgrades up to its last index", () => {
   const entries = [...logOf([1]), versionEntry(2, 1, second)];
   const { log } = newNode({ entries }).core;
   expect(log.metaAt(1)).toEqual({ index: 1, term: 1 });
@@ -227,13 +227,13 @@ test("a snapshot includes only the raisings before its last entry", () => {
   expect(log.metaAt(3)).toBeNull();
 });
 
-test("the version of a received snapshot holds", () => {
+test("an installed snapshot sets the version", () => {
   const node = newNode();
   node.core.snapshotReceived(1, 1, { index: 5, term: 1, clusterVersion: second });
   expect(node.core.clusterVersion).toBe(2);
 });
 
-test("a program that does not know the version refuses to run", () => {
+test("a binary that does not support the cluster version fails to start", () => {
   const entry = versionEntry(1, 1, third);
   const snapshot = { index: 5, term: 1, clusterVersion: third };
   const text = "the cluster version is 3, but this binary supports only up to 2: upgrade this node";

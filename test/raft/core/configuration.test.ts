@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { Configuration } from "../../../raft/core/index.js";
 import { granted, logOf, TestNode, voteRequestsOf } from "./harness.js";
 
-test("a quorum's value is reached by a majority, and a larger one is not", () => {
+test("the quorum value is the highest value that a majority has reached", () => {
   const values = fc.array(fc.integer({ min: 0, max: 9 }), { minLength: 1, maxLength: 9 });
   fc.assert(
     fc.property(values, (reached) => {
@@ -32,7 +32,7 @@ test.each([
   expect(configuration.hasQuorum(new Set([...voters.slice(1, majority), 5]))).toBe(false);
 });
 
-test("ids need not be positions: nodes 7, 40 and 3 elect a leader, which commits and reads", () => {
+test("ids need not be contiguous: nodes 7, 40 and 3 elect a leader that commits and serves reads", () => {
   const configuration = Configuration.of([7, 40, 3]);
   const node = new TestNode({ id: 40, configuration, entries: logOf([1]) });
   node.campaign();

@@ -11,7 +11,7 @@ import {
 
 const command = [new Uint8Array(1)];
 
-/** Lets `ms` pass while followers answer; the disks of the followers `low` are nearly full. */
+/** Advances time by `ms` while followers reply. Those in `low` report low disk space. */
 function pass(node: TestNode, ms: number, low: readonly number[] = []): number[] {
   const timeouts: number[] = [];
   for (let passed = 0; passed < ms; passed += heartbeatMs) {
@@ -30,7 +30,7 @@ function answer(node: TestNode, { to, context }: OutgoingAppend, diskIsLow: bool
   node.core.appendEntriesReplied(to, context, reply);
 }
 
-/** A leader that hands over to follower 1, which still lacks an entry. */
+/** Creates a leader that is transferring leadership to follower 1, which is one entry behind. */
 function handingOver(): { node: TestNode; sent: OutgoingAppend[] } {
   const node = new TestNode().electAndSync();
   pass(node, heartbeatMs, [2]);
@@ -43,7 +43,7 @@ function handingOver(): { node: TestNode; sent: OutgoingAppend[] } {
 }
 
 describe("a node whose disk is nearly full", () => {
-  test("says so in its replies, until there is room again", () => {
+  test("reports low disk space in its replies until space is freed", () => {
     const node = new TestNode();
     expect(node.append(appendEntries({ term: 1 })).avoidLeadership).toBeUndefined();
     node.core.setDiskIsLow(true);
@@ -55,7 +55,7 @@ describe("a node whose disk is nearly full", () => {
     expect(node.append(appendEntries({ term: 1 })).avoidLeadership).toBeUndefined();
   });
 
-  test("hands leadership to the follower with the longest log of those that have room", () => {
+  test("transfers leadership to the most up-to-date follower with free space", () => {
     const node = new TestNode({ clusterSize: 4 }).electAndSync();
     pass(node, heartbeatMs, [3]);
     node.propose("a");
@@ -64,10 +64,10 @@ describe("a node whose disk is nearly full", () => {
     expect(pass(node, heartbeatMs, [3])).toEqual([2]);
   });
 
-  test("goes on leading while no follower has room; it refuses commands and serves reads", () => {
+  test("remains leader, rejecting commands but serving reads, while no follower has free space", () => {
     const node = new TestNode().elect();
     node.core.setDiskIsLow(true);
-    // Nobody has answered in this term yet.
+    // No follower has replied in this term yet.
     const first = node.settle();
     expect(first.requests.every(({ request }) => request.type !== "TimeoutNow")).toBe(true);
     for (const append of appendsOf(first)) answer(node, append, true);
@@ -89,7 +89,7 @@ describe("a node whose disk is nearly full", () => {
     expect(node.core.log.commitIndex).toBe(index);
   });
 
-  test("tries again after a while when a transfer failed", () => {
+  test("retries a failed transfer after a delay", () => {
     const node = new TestNode().electAndSync();
     node.core.setDiskIsLow(true);
     expect(pass(node, 3 * maxElectionTimeoutMs)).toHaveLength(1);
@@ -97,7 +97,7 @@ describe("a node whose disk is nearly full", () => {
     expect(pass(node, 2 * maxElectionTimeoutMs)).toHaveLength(1);
   });
 
-  test("takes commands again once there is room", () => {
+  test("accepts commands again once space is freed", () => {
     const node = new TestNode().electAndSync();
     pass(node, heartbeatMs, [1, 2]);
     node.core.setDiskIsLow(true);
@@ -107,7 +107,7 @@ describe("a node whose disk is nearly full", () => {
     expect(node.core.propose(command)).toMatchObject({ outcome: "accepted" });
   });
 
-  test("may be elected all the same, and hands over as a new leader", () => {
+  test("can still be elected, and then transfers leadership", () => {
     const node = new TestNode();
     node.core.setDiskIsLow(true);
     node.elect();
@@ -115,7 +115,7 @@ describe("a node whose disk is nearly full", () => {
     expect(pass(node, 2 * heartbeatMs, [1])).toEqual([2]);
   });
 
-  test("cancels the transfer if the disk of the successor fills up, and goes on leading", () => {
+  test("cancels the transfer and remains leader if the target's disk fills up", () => {
     const { node, sent } = handingOver();
     for (const append of sent) answer(node, append, true);
     expect(pass(node, 4 * maxElectionTimeoutMs, [1, 2])).toEqual([]);
@@ -125,13 +125,13 @@ describe("a node whose disk is nearly full", () => {
     expect(node.settle().reads).toMatchObject([{ round }]);
   });
 
-  test("turns to another follower at once if that one has room by now", () => {
+  test("immediately retargets the transfer to a follower that now has free space", () => {
     const { node, sent } = handingOver();
     for (const append of sent) answer(node, append, append.to === 1);
     expect(pass(node, heartbeatMs, [1])).toEqual([2]);
   });
 
-  test("cancels the transfer if there is room again before the successor was told", () => {
+  test("cancels the transfer if space is freed before TimeoutNow is sent", () => {
     const { node, sent } = handingOver();
     node.core.setDiskIsLow(false);
     expect(node.core.propose(command)).toMatchObject({ outcome: "accepted" });
@@ -139,7 +139,7 @@ describe("a node whose disk is nearly full", () => {
     expect(pass(node, 2 * maxElectionTimeoutMs)).toEqual([]);
   });
 
-  test("does not cancel the transfer once the successor was told", () => {
+  test("does not cancel the transfer once TimeoutNow is sent", () => {
     const { node, sent } = handingOver();
     const [first, second] = sent;
     answer(node, first!, false);
@@ -151,7 +151,7 @@ describe("a node whose disk is nearly full", () => {
     expect(node.core.propose(command)).toEqual({ outcome: "diskIsLow" });
   });
 
-  test("hands over when asked to, even if the other disks are nearly full", () => {
+  test("transfers leadership on request, even if the other disks are nearly full", () => {
     const node = new TestNode().electAndSync();
     pass(node, heartbeatMs, [1, 2]);
     node.core.setDiskIsLow(true);
@@ -159,7 +159,7 @@ describe("a node whose disk is nearly full", () => {
     expect(pass(node, heartbeatMs, [1, 2])).toEqual([1]);
   });
 
-  test("is the last choice of a leader that is asked to hand over", () => {
+  test("is the least preferred target of a requested transfer", () => {
     const node = new TestNode({ clusterSize: 4 }).electAndSync();
     pass(node, heartbeatMs, [1, 2]);
     expect(node.core.transferLeadership(-1)).toBe(true);

@@ -2,7 +2,7 @@ import { describe, expect, test } from "vitest";
 import { entryOverheadBytes } from "../../../raft/core/index.js";
 import { TestNode, appendsOf, heartbeatMs, logOf, mismatch, type Setup } from "./harness.js";
 
-/** Leads two nodes; the follower replicates, with nothing on its way. */
+/** Creates the leader of two nodes. Its follower is in the replicate state with nothing in flight. */
 function leader(setup: Setup = {}): TestNode {
   return new TestNode({ clusterSize: 2, ...setup }).electAndSync();
 }
@@ -24,7 +24,7 @@ describe("a follower of unknown state is probed", () => {
     expect(node.core.followers()[0]!.state).toBe("replicate");
   });
 
-  test("heartbeats go on meanwhile, and their answers prove nothing", () => {
+  test("heartbeats continue while probing, but their replies don't advance the match index", () => {
     const node = new TestNode({ clusterSize: 2, entries: logOf([1, 1, 1]) }).elect();
     node.appends();
     node.elapse(heartbeatMs);
@@ -36,8 +36,8 @@ describe("a follower of unknown state is probed", () => {
   });
 });
 
-describe("a follower that matches gets a pipeline", () => {
-  test("requests follow each other without waiting for answers", () => {
+describe("replication to a matching follower is pipelined", () => {
+  test("requests are sent without waiting for replies", () => {
     const node = leader();
     for (const [at, command] of ["a", "b", "c"].entries()) {
       node.propose(command);
@@ -45,7 +45,7 @@ describe("a follower that matches gets a pipeline", () => {
     }
   });
 
-  test("up to maxInflightAppends requests are unanswered; each reply makes room for one", () => {
+  test("at most maxInflightAppends requests are in flight, and each reply frees one slot", () => {
     const node = leader({ maxInflightAppends: 2, maxAppendEntries: 1 });
     node.propose("a", "b", "c", "d", "e");
     const sent = node.appends();
@@ -55,7 +55,7 @@ describe("a follower that matches gets a pipeline", () => {
     expect(indexesOf(node)).toEqual([]);
   });
 
-  test("up to maxInflightBytes bytes are unanswered", () => {
+  test("at most maxInflightBytes bytes are in flight", () => {
     const bytes = 1 + entryOverheadBytes;
     const node = leader({ maxInflightBytes: 2 * bytes, maxAppendEntries: 1 });
     node.propose("a", "b", "c", "d");
@@ -65,7 +65,7 @@ describe("a follower that matches gets a pipeline", () => {
     expect(indexesOf(node)).toEqual([[4]]);
   });
 
-  test("the leader sends no more than its own disk can follow", () => {
+  test("the leader throttles replication to the speed of its own disk", () => {
     const bytes = 1 + entryOverheadBytes;
     const node = leader({ clusterSize: 3, maxInflightBytes: 2 * bytes });
     const sent: (number | undefined)[][] = [];
@@ -75,7 +75,7 @@ describe("a follower that matches gets a pipeline", () => {
       sent.push(appends.map(({ request }) => request.entries.at(-1)?.index));
       for (const append of appends) node.acknowledge(append);
     };
-    // Two saves under way are not over the limit; the third is.
+    // Two pending saves are within the limit; the third exceeds it.
     for (const command of ["a", "b", "c", "d", "e"]) step(command);
     expect(sent).toEqual([[2, 2], [3, 3], [4, 4], [], []]);
     expect(node.core.log.durableIndex).toBe(1);
@@ -90,13 +90,13 @@ describe("a follower that matches gets a pipeline", () => {
     expect(indexesOf(node)).toEqual([[2, 3], [4, 5], [6]]);
   });
 
-  test("requests hold at most maxAppendBytes bytes, but a larger entry goes alone", () => {
+  test("requests hold at most maxAppendBytes bytes, but a larger entry is sent on its own", () => {
     const node = leader({ maxAppendBytes: 2 * (1 + entryOverheadBytes) });
     node.propose("a", "b", "c", "x".repeat(1000), "d");
     expect(indexesOf(node)).toEqual([[2, 3], [4], [5], [6]]);
   });
 
-  test("after a refusal the leader probes again", () => {
+  test("the leader returns to probing after a rejection", () => {
     const node = leader();
     node.propose("a");
     const [first] = node.appends();
@@ -109,20 +109,20 @@ describe("a follower that matches gets a pipeline", () => {
     expect(node.core.followers()[0]!.matchIndex).toBe(2);
   });
 
-  test("a request that overtook the one before it is sent again", () => {
+  test("a request that arrived out of order is resent", () => {
     const node = leader();
     node.propose("a");
     const [first] = node.appends();
     node.propose("b");
     const [second] = node.appends();
-    // The second arrived first and was refused; its answer comes last, when it would match.
+    // The second request arrived first and was rejected. Its reply arrives last, when it would have matched.
     node.acknowledge(first!);
     node.core.appendEntriesReplied(1, second!.context, mismatch(1, 2));
     node.elapse(heartbeatMs);
     expect(indexesOf(node)).toEqual([[3]]);
   });
 
-  test("a follower that refuses acknowledged entries gets one request each heartbeat", () => {
+  test("a follower that rejects acknowledged entries gets one request per heartbeat", () => {
     const node = leader();
     node.propose("a");
     let [sent] = node.appends();
@@ -135,7 +135,7 @@ describe("a follower that matches gets a pipeline", () => {
     }
   });
 
-  test("replies to abandoned requests make no room in the window", () => {
+  test("replies to abandoned requests don't free slots in the window", () => {
     const node = leader({ maxInflightAppends: 2, maxAppendEntries: 1 });
     node.propose("a", "b", "c", "d", "e", "f");
     const given = node.appends();
@@ -150,8 +150,8 @@ describe("a follower that matches gets a pipeline", () => {
   });
 });
 
-describe("a follower that does not answer", () => {
-  test("gets one request each heartbeat, however many commands come", () => {
+describe("an unresponsive follower", () => {
+  test("gets one request per heartbeat, regardless of the proposal rate", () => {
     const node = leader();
     node.propose("a");
     for (let beats = 0; beats < 5; beats++) {
@@ -164,7 +164,7 @@ describe("a follower that does not answer", () => {
     }
   });
 
-  test("gets all lost entries again", () => {
+  test("is resent all lost entries", () => {
     const node = leader();
     node.propose("a");
     const [first] = node.appends();
@@ -175,7 +175,7 @@ describe("a follower that does not answer", () => {
     expect(indexesOf(node)).toEqual([[2, 3]]);
   });
 
-  test("gets these entries without newer ones, which it would have to save before it can answer", () => {
+  test("is resent the lost entries without newer ones, which would delay its reply", () => {
     const node = leader({ maxAppendEntries: 2 });
     node.propose("a", "b", "c");
     let [sent] = node.appends();
@@ -190,7 +190,7 @@ describe("a follower that does not answer", () => {
     expect(indexesOf(node)).toEqual([[4], [5, 6], [7]]);
   });
 
-  test("gets no second probe because a heartbeat failed", () => {
+  test("is not probed again when a heartbeat fails", () => {
     const node = new TestNode({ clusterSize: 2, entries: logOf([1, 1]) }).elect();
     const [probe] = node.appends();
     node.elapse(heartbeatMs);
@@ -202,7 +202,7 @@ describe("a follower that does not answer", () => {
     expect(node.core.followers()[0]).toMatchObject({ state: "replicate", matchIndex: 3 });
   });
 
-  test("gets a pipeline again after its first reply", () => {
+  test("returns to pipelining after its first reply", () => {
     const node = leader();
     node.propose("a");
     node.core.appendEntriesFailed(1, node.appends()[0]!.context);
@@ -215,11 +215,11 @@ describe("a follower that does not answer", () => {
   });
 });
 
-describe("bytes that wait for commitment are bounded", () => {
+describe("uncommitted bytes are bounded", () => {
   const bytes = 10 + entryOverheadBytes;
   const command = "0123456789";
 
-  test("above maxUncommittedBytes, commands are refused until others are committed", () => {
+  test("above maxUncommittedBytes, commands are rejected until earlier ones commit", () => {
     const node = leader({ maxUncommittedBytes: 3 * bytes });
     node.propose(command, command);
     expect(node.core.propose([new Uint8Array(10), new Uint8Array(10)])).toEqual({
@@ -232,7 +232,7 @@ describe("bytes that wait for commitment are bounded", () => {
     expect(node.propose(command, command, command)).toBe(7);
   });
 
-  test("a command above the bound is accepted when no other waits", () => {
+  test("a command above the limit is accepted if nothing else is uncommitted", () => {
     const node = leader({ maxUncommittedBytes: bytes });
     node.propose(command.repeat(100));
     expect(node.core.propose([new Uint8Array(1)])).toEqual({ outcome: "overloaded" });
@@ -254,10 +254,10 @@ describe("bytes that wait for commitment are bounded", () => {
   });
 });
 
-describe("heartbeats beside entries", () => {
+describe("heartbeats during replication", () => {
   const large = "x".repeat(100_000);
 
-  test("don't wait behind many bytes, and are never refused for coming early", () => {
+  test("are not queued behind large appends, and are not rejected if they overtake them", () => {
     const node = leader();
     node.propose(large);
     const [entries] = node.appends();
@@ -272,7 +272,7 @@ describe("heartbeats beside entries", () => {
     expect(sent[1]!.request).toMatchObject({ prevLogIndex: 1, entries: [] });
   });
 
-  test("confirm reads while many bytes are under way", () => {
+  test("confirm reads while large appends are in flight", () => {
     const node = leader();
     node.propose(large);
     node.appends();
@@ -283,14 +283,14 @@ describe("heartbeats beside entries", () => {
     expect(node.ready().reads).toHaveLength(1);
   });
 
-  test("are left out if entries are sent", () => {
+  test("are skipped if entries are sent", () => {
     const node = leader();
     node.elapse(heartbeatMs);
     node.propose("small");
     expect(node.appends().map(({ request }) => request.entries.length)).toEqual([1]);
   });
 
-  test("that get no reply don't affect the entries", () => {
+  test("don't affect replication if they get no reply", () => {
     const node = leader();
     node.propose(large);
     const [entries] = node.appends();

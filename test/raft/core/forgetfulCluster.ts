@@ -1,6 +1,6 @@
 /**
- * A cluster of cores whose messages are lost, late and out of order, and whose nodes lose their
- * disks, one at a time: the next one when the one before is back among those that vote.
+ * A cluster of Raft cores whose messages are dropped, delayed and reordered. Nodes lose their disks one at a time: the
+ * next loss occurs only after the previous node is a voter again.
  */
 import {
   RaftCore,
@@ -19,7 +19,7 @@ const steps = 4_000;
 
 interface Node {
   core: RaftCore;
-  /** Counts its lives, so that what was meant for an older one is dropped. */
+  /** Incarnation number, used to drop messages addressed to an earlier process. */
   life: number;
   waiting: Map<number, (reply: Reply) => void>;
 }
@@ -38,11 +38,11 @@ export class ForgetfulCluster {
   readonly #leaders = new Map<number, number>();
   readonly #committed: number[] = [];
   #wasJoining = -1;
-  /** Committed when that node forgot everything: perhaps by what it had acknowledged. */
+  /** The commit index when that node lost its disk. Its acknowledgements may have contributed to it. */
   #mustRecall = 0;
   #wrong: string | null = null;
 
-  /** @param joins False: a node without its disk votes at once, as if it had never lived. */
+  /** @param joins if false, a wiped node skips the joining protocol and votes immediately. */
   constructor(seed: number, joins: boolean) {
     this.#prng = new Prng(seed);
     this.#joins = joins;
@@ -51,7 +51,7 @@ export class ForgetfulCluster {
     for (let id = 0; id < this.#size; id++) this.#nodes.push(this.#born(id, 0, false));
   }
 
-  /** What was violated, or null. */
+  /** Runs the simulation and returns the violated invariant, or null. */
   run(): string | null {
     for (let step = 0; step < steps && this.#wrong === null; step++) this.#step();
     return this.#wrong;
@@ -73,7 +73,7 @@ export class ForgetfulCluster {
     } else this.#forget(this.#chosen());
   }
 
-  /** Often the leader: nobody else knows yet of all that it has committed. */
+  /** Picks the node to wipe, favoring the leader since only it knows the latest commit index. */
   #chosen(): number {
     const leader = this.#nodes.findIndex(({ core }) => core.role === "leader");
     return leader !== -1 && this.#prng.chance(0.5) ? leader : this.#prng.int(0, this.#size - 1);
@@ -126,7 +126,7 @@ export class ForgetfulCluster {
     this.#nodes[id] = this.#born(id, this.#nodes[id]!.life + 1, this.#joins);
   }
 
-  /** One failure at a time: until the last one has all that was committed, as a voter. */
+  /** True until the last wiped node is a voter again and has all committed entries. */
   #isMending(): boolean {
     if (this.#wasJoining === -1) return false;
     const { core } = this.#nodes[this.#wasJoining]!;
@@ -197,7 +197,8 @@ export class ForgetfulCluster {
     if (id === this.#wasJoining && this.#joins && !core.isJoining) this.#mustHaveRecalled(core);
     if (core.role === "leader") {
       const known = this.#leaders.get(core.term) ?? id;
-      if (known !== id) this.#wrong ??= `nodes ${known} and ${id} lead term ${core.term}`;
+      if (known !== id)
+        this.#wrong ??= `nodes ${known} and ${id} are both leader in term ${core.term}`;
       this.#leaders.set(core.term, id);
     }
     for (let index = 1; index <= core.log.commitIndex; index++) {
@@ -208,10 +209,10 @@ export class ForgetfulCluster {
     }
   }
 
-  /** A node that votes must not help to elect a leader without what was committed. */
+  /** Checks that a readmitted voter has all committed entries, so that it cannot elect a leader that lacks them. */
   #mustHaveRecalled({ id, log }: RaftCore): void {
     for (let index = 1; index <= this.#mustRecall; index++)
       if (log.term(index) !== this.#committed[index - 1])
-        this.#wrong ??= `node ${id} votes again without entry ${index}, which was committed`;
+        this.#wrong ??= `node ${id} is a voter again but lacks committed entry ${index}`;
   }
 }

@@ -14,10 +14,7 @@ import {
   type RequestVoteReply,
 } from "../../../raft/core/index.js";
 
-/*
- * One core, driven by hand: the tests say what reaches it and look at what it gives out. Node 0 is
- * the one under test unless a test says otherwise.
- */
+/* Drives a single Raft core: tests feed it input and inspect its output. Node 0 is the node under test by default. */
 
 export const heartbeatMs = 25;
 export const minElectionTimeoutMs = 300;
@@ -25,7 +22,7 @@ export const maxElectionTimeoutMs = 500;
 
 export interface Setup extends Partial<CoreOptions>, Partial<CoreStart> {
   readonly id?: number;
-  /** 3 nodes with the ids 0 to 2, unless there is a `configuration`. */
+  /** Defaults to 3 nodes with ids 0 to 2. Ignored if `configuration` is set. */
   readonly clusterSize?: number;
 }
 
@@ -79,27 +76,26 @@ export class TestNode {
     );
   }
 
-  /** Time passes. */
   elapse(ms: number): void {
     this.now += ms;
     this.core.tick(this.now);
   }
 
-  /** The next output; its save stays under way until `persist`. */
+  /** Returns the next `Ready`. Its save stays pending until `persist` is called. */
   ready(): Ready {
     const ready = this.core.ready() ?? nothing;
     if (ready.saveId !== 0) this.#handedOut = ready.saveId;
     return ready;
   }
 
-  /** All saves that were handed out become durable. */
+  /** Completes all pending saves. */
   persist(): void {
     if (this.#handedOut === this.#durable) return;
     this.#durable = this.#handedOut;
     this.core.persisted(this.#handedOut);
   }
 
-  /** All output, with a disk that takes no time; what waited for it is among the rest. */
+  /** Drains all output, completing saves immediately. Includes the messages that were waiting for a save. */
   settle(): Ready {
     let all = nothing;
     for (let ready = this.ready(); ready !== nothing; ready = this.ready()) {
@@ -109,12 +105,12 @@ export class TestNode {
     return all;
   }
 
-  /** All AppendEntries that leave now. */
+  /** Drains the outgoing AppendEntries requests. */
   appends(): OutgoingAppend[] {
     return appendsOf(this.settle());
   }
 
-  /** Delivers a request and returns the reply, with a disk that takes no time. */
+  /** Delivers a request, completes any save, and returns the reply. */
   append(request: AppendEntries): AppendEntriesReply {
     this.core.appendEntries(request, ++this.#tokens);
     return this.#replyTo(this.#tokens) as AppendEntriesReply;
@@ -125,12 +121,12 @@ export class TestNode {
     return this.#replyTo(this.#tokens) as RequestVoteReply;
   }
 
-  /** A follower took the request. */
+  /** Delivers a follower's success reply to `sent`. */
   acknowledge(sent: OutgoingAppend): void {
     this.core.appendEntriesReplied(sent.to, sent.context, success(this.core.term));
   }
 
-  /** Leads a new term, elected by the nodes with lower ids; its no-op is on its own disk. */
+  /** Wins an election with the votes of the lowest-numbered nodes and persists the no-op. */
   elect(): this {
     this.campaign();
     for (const { to, request } of voteRequestsOf(this.settle())) {
@@ -141,7 +137,7 @@ export class TestNode {
     return this;
   }
 
-  /** Wins the pre-vote; its requests for real votes wait for `settle`. */
+  /** Wins the pre-vote. The RequestVote messages are held until `settle`. */
   campaign(): void {
     this.elapse(Math.max(0, this.core.nextDeadline - this.now));
     for (const { to, request } of voteRequestsOf(this.settle())) {
@@ -150,14 +146,14 @@ export class TestNode {
     }
   }
 
-  /** Leads, and every follower has acknowledged all of its log. */
+  /** Wins an election and replicates the whole log to all followers. */
   electAndSync(): this {
     this.elect();
     this.sync();
     return this;
   }
 
-  /** Followers acknowledge, until there is no more to send. */
+  /** Acknowledges requests until the leader has nothing left to send. */
   sync(followers?: readonly number[]): void {
     for (let rounds = 0; rounds < 100; rounds++) {
       const sent = this.appends().filter(({ to }) => followers?.includes(to) ?? true);
@@ -173,7 +169,7 @@ export class TestNode {
     return result.lastIndex;
   }
 
-  /** The terms of the log's entries, from its first. */
+  /** The term of each log entry, in index order. */
   get terms(): number[] {
     const { firstIndex, lastIndex } = this.core.log;
     return Array.from({ length: lastIndex - firstIndex + 1 }, (_, at) =>
@@ -236,7 +232,7 @@ export function voteRequestsOf({
   );
 }
 
-/** Nodes with the ids from 0 on. */
+/** Creates a configuration with ids 0 to `size` - 1. */
 export function clusterOf(size: number): Configuration {
   return Configuration.of(Array.from({ length: size }).keys());
 }
@@ -247,7 +243,7 @@ export function bytes(text: string): Uint8Array {
   return new TextEncoder().encode(text);
 }
 
-/** A log with these terms, from `first` on. */
+/** Creates entries with the given terms, starting at index `first`. */
 export function logOf(terms: readonly number[], first = 1): LogEntry[] {
   return terms.map((term, at) => {
     const index = first + at;
@@ -258,7 +254,7 @@ export function logOf(terms: readonly number[], first = 1): LogEntry[] {
 export interface AppendFields {
   readonly term: number;
   readonly from?: number;
-  /** Index and term of the entry in front. */
+  /** prevLogIndex and prevLogTerm. */
   readonly after?: readonly [index: number, term: number];
   /** Terms of the entries. */
   readonly terms?: readonly number[];

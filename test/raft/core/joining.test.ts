@@ -1,4 +1,4 @@
-/** A node that has forgotten what it voted and acknowledged: see `Joining`. */
+/** The hard state of a node that has lost its votes and acknowledgements. See `Joining`. */
 import { beforeEach, describe, expect, test } from "vitest";
 import { lostEntries } from "../../../raft/core/joining.js";
 import type { AppendEntries, RequestVote } from "../../../raft/core/index.js";
@@ -38,7 +38,7 @@ function candidate(term: number, from = 2): RequestVote {
   };
 }
 
-/** Answers the node's questions with these terms, by node. */
+/** Replies to the node's term queries. `terms` is keyed by peer id. */
 function tell(node: TestNode, terms: Readonly<Record<number, number>>): void {
   for (const { to, request } of voteRequestsOf(node.settle())) {
     const term = terms[to];
@@ -52,8 +52,8 @@ function tell(node: TestNode, terms: Readonly<Record<number, number>>): void {
   }
 }
 
-describe("a node with a new directory", () => {
-  test("asks all others for their terms, and neither votes nor campaigns", () => {
+describe("a node with an empty data directory", () => {
+  test("queries all peers for their terms, and neither votes nor campaigns", () => {
     const node = new TestNode({ hardState: blank });
     node.elapse(0);
     const asked = voteRequestsOf(node.settle());
@@ -68,7 +68,7 @@ describe("a node with a new directory", () => {
     expect(node.core.term).toBe(0);
   });
 
-  test("votes once all others have said that they are in term 0", () => {
+  test("votes once all peers have reported term 0", () => {
     const node = new TestNode({ hardState: blank });
     node.elapse(0);
     tell(node, { 1: 0 });
@@ -80,7 +80,7 @@ describe("a node with a new directory", () => {
     expect(node.vote(candidate(1)).voteGranted).toBe(true);
   });
 
-  test("begins no new cluster when it has heard that there is an old one", () => {
+  test("does not bootstrap a new cluster after learning of an existing one", () => {
     const node = new TestNode({ hardState: blank });
     node.elapse(0);
     node.core.clusterIsOld();
@@ -88,7 +88,7 @@ describe("a node with a new directory", () => {
     expect(node.core).toMatchObject({ isJoining: true, term: 1 });
   });
 
-  test("is admitted by a leader of the highest term, and votes for nobody else in this term", () => {
+  test("is admitted by a leader of the highest term, and grants no other vote in that term", () => {
     const node = new TestNode({ hardState: blank });
     node.elapse(0);
     tell(node, { 1: 3, 2: 5 });
@@ -105,14 +105,14 @@ describe("a node with a new directory", () => {
     expect(node.vote(candidate(6)).voteGranted).toBe(true);
   });
 
-  test("still joins after a restart, also if it was alone in the cluster when its log began", () => {
+  test("is still joining after a restart, even if its log starts with a single-node configuration", () => {
     const node = new TestNode({ clusterSize: 1, hardState: blank, entries: [entry(1, 1)] });
     node.elapse(10_000);
     node.settle();
     expect(node.core).toMatchObject({ role: "follower", isJoining: true });
   });
 
-  test("joins again when the leader says that it lost entries", () => {
+  test("rejoins when the leader reports that it lost entries", () => {
     const node = new TestNode({ entries: [entry(1, 2)] });
     const { joining } = node.append({ ...append(2, lostEntries, 0, 0) });
     expect(joining).toBeGreaterThan(0);
@@ -120,7 +120,7 @@ describe("a node with a new directory", () => {
     expect(node.vote(candidate(9)).voteGranted).toBe(false);
   });
 
-  test("still joins after a restart, when the leader has said that it lost entries", () => {
+  test("is still joining after a restart if the leader reported that it lost entries", () => {
     const node = new TestNode({ entries: [entry(1, 2)] });
     node.core.appendEntries(append(2, lostEntries), 1);
     const { hardState, entries } = node.settle();
@@ -129,7 +129,7 @@ describe("a node with a new directory", () => {
     expect(restarted.vote(candidate(9)).voteGranted).toBe(false);
   });
 
-  test("keeps its vote of this term if it knows it", () => {
+  test("keeps its vote for the current term if it still has it", () => {
     const node = new TestNode({ entries: [entry(1, 2)], hardState: { term: 2, votedFor: 2 } });
     const { joining: nonce } = node.append({ ...append(2, lostEntries, 0, 0) });
     node.elapse(0);
@@ -139,7 +139,7 @@ describe("a node with a new directory", () => {
     expect(node.core.isJoining).toBe(false);
   });
 
-  test("votes at once if it is alone in its cluster", () => {
+  test("votes immediately in a single-node cluster", () => {
     const node = new TestNode({ clusterSize: 1, hardState: blank });
     node.elapse(0);
     node.settle();
@@ -156,12 +156,12 @@ function leading(): TestNode {
 }
 
 describe("a leader", () => {
-  describe("lets a joining follower vote once an entry that was logged since then is", () => {
+  describe("admits a joining follower once an entry appended after it joined is", () => {
     const joining = 77;
     let node: TestNode;
     let toOther: OutgoingAppend[];
 
-    /** A heartbeat passes. Follower 1 answers all that it is sent. Returns whether it may vote now. */
+    /** Runs one heartbeat interval in which follower 1 replies to everything. Returns true if it was admitted. */
     function beat(success = true): boolean {
       node.elapse(heartbeatMs);
       const sent = node.appends();
@@ -202,7 +202,7 @@ describe("a leader", () => {
     });
   });
 
-  test("drops a late reply that a follower gave before it lost its disk", () => {
+  test("drops a late reply that a follower sent before it lost its disk", () => {
     const node = new TestNode({ clusterSize: 5 }).electAndSync();
     const toFirst = (): OutgoingAppend => node.appends().find(({ to }) => to === 1)!;
     node.elapse(heartbeatMs);
@@ -210,13 +210,13 @@ describe("a leader", () => {
     node.propose("a");
     const last = toFirst();
     const reply = { type: "AppendEntriesReply", term: node.core.term, updateNextIndex: 1 } as const;
-    // The follower took the entry and died. The heartbeat came late, to its next process.
+    // The follower accepted the entry and crashed. The delayed heartbeat reached its next process.
     node.core.appendEntriesReplied(1, overtaken.context, { ...reply, success: false, joining: 77 });
     node.core.appendEntriesReplied(1, last.context, { ...reply, success: true });
     expect(node.core.followers()[0]).toMatchObject({ joining: true, matchIndex: 0 });
   });
 
-  test("notices a follower that lost what it had acknowledged", () => {
+  test("detects that a follower lost acknowledged entries", () => {
     const node = leading();
     node.elapse(25);
     for (const { to, context } of node.appends()) {
@@ -233,7 +233,7 @@ describe("a leader", () => {
     expect(toLost.map(({ request }) => request.admits)).toContain(lostEntries);
   });
 
-  test("goes on with a joining follower after a late reply of its old process", () => {
+  test("keeps replicating to a joining follower after a late reply from its old process", () => {
     const node = new TestNode({ clusterSize: 3 }).elect();
     const toFirst = (): OutgoingAppend => node.appends().find(({ to }) => to === 1)!;
     const { term } = node.core;
@@ -243,7 +243,7 @@ describe("a leader", () => {
     node.elapse(heartbeatMs);
     const beat = toFirst();
     expect(beat.request.entries).toEqual([]);
-    // Sent first, the probe was refused by a process that died; the next one forgot all it knew.
+    // The earlier probe was rejected by a process that then crashed and lost its disk.
     node.core.appendEntriesReplied(1, beat.context, { ...success, joining: 77 });
     node.core.appendEntriesReplied(1, probe.context, { ...refused, updateNextIndex: 1 });
     for (let i = 0; i < 4; i++) {
@@ -254,7 +254,7 @@ describe("a leader", () => {
     expect(node.core.followers()[0]).toMatchObject({ joining: true, matchIndex: 2 });
   });
 
-  test("does not conclude from an old refusal that a follower lost entries", () => {
+  test("does not infer data loss from a stale rejection", () => {
     const node = new TestNode({
       clusterSize: 3,
       peerPolicy: new CppPolicy(),
@@ -263,7 +263,7 @@ describe("a leader", () => {
     }).elect();
     const refused = { type: "AppendEntriesReply" as const, term: node.core.term, success: false };
     const toFirst = (): OutgoingAppend => node.appends().find(({ to }) => to === 1)!;
-    // From the end of the log back to where a snapshot is needed.
+    // Backtrack from the end of the log until a snapshot is needed.
     node.core.appendEntriesReplied(1, toFirst().context, { ...refused, updateNextIndex: 1 });
     node.elapse(heartbeatMs);
     const late = toFirst();
@@ -271,13 +271,13 @@ describe("a leader", () => {
     expect(node.core.followers()[0]!.state).toBe("snapshot");
     node.core.snapshotSent(1, node.core.term, { index: 7, term: node.core.term }, true);
     expect(node.core.followers()[0]!.matchIndex).toBe(7);
-    // It was refused before the snapshot was installed, and its answer took longer.
+    // This request was rejected before the snapshot was installed, and its reply was delayed.
     node.core.appendEntriesReplied(1, late.context, { ...refused, updateNextIndex: 1 });
     expect(node.core.followers()[0]).toMatchObject({ joining: false, matchIndex: 7 });
   });
 });
 
-describe("clusters whose nodes forget everything, one after the other", () => {
+describe("clusters whose nodes lose their disks one at a time", () => {
   test("elect one leader in each term and keep committed entries", () => {
     let forgotten = 0;
     let admitted = 0;
@@ -291,8 +291,8 @@ describe("clusters whose nodes forget everything, one after the other", () => {
     expect(admitted).toBeGreaterThan(sampleOf(25));
   });
 
-  test("lose committed entries if these nodes vote at once", () => {
-    // Some of the seeds above, of which three break such a cluster.
+  test("lose committed entries if wiped nodes vote immediately", () => {
+    // A subset of the seeds above. Three of them trigger the violation.
     const broken = Array.from({ length: 60 }, (_, i) => new ForgetfulCluster(91 + i, false).run());
     expect(broken.filter((what) => what !== null).length).toBeGreaterThan(0);
   });

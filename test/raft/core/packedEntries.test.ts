@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import type { LogEntry } from "../../../raft/core/index.js";
 import { PackedEntries } from "../../../raft/core/packedEntries.js";
 
-/** From empty ones to those too large to be copied; a few of 100 KiB fill a block. */
+/** Command sizes range from empty to too large to be copied. A few 100 KiB commands fill a block. */
 const commandBytes = fc.oneof(fc.nat(40), fc.integer({ min: 4_000, max: 20_000 }));
 const step = fc.oneof(
   { weight: 8, arbitrary: fc.record({ add: fc.array(commandBytes, { maxLength: 30 }) }) },
@@ -21,7 +21,7 @@ function plain({ index, term, type, command }: LogEntry): unknown {
   return { index, term, type, command: Buffer.from(command).toString("latin1") };
 }
 
-test("packed entries stay the same until they are dropped", () => {
+test("packed entries are unchanged until they are dropped", () => {
   fc.assert(
     fc.property(fc.array(step, { maxLength: 25 }), fc.nat(3), (steps, termEvery) => {
       const packed = new PackedEntries(5);
@@ -56,7 +56,7 @@ test("packed entries stay the same until they are dropped", () => {
   );
 });
 
-test("a returned entry stays the same when its block is used again", () => {
+test("a returned entry is unchanged when its block is reused", () => {
   const packed = new PackedEntries(1);
   const add = (count: number): void => {
     for (let i = 0; i < count; i++) packed.add(entryOf(packed.nextIndex, 1, 1_000));

@@ -10,8 +10,8 @@ describe("commitment (Raft §5.3, §5.4)", () => {
     { size: 4, matches: [0, 2, 3], commit: 2 },
     { size: 5, matches: [0, 0, 2, 4], commit: 2 },
     { size: 5, matches: [2, 2, 2, 2], commit: 2 },
-  ])("of $size nodes, with followers at $matches, $commit is committed", (row) => {
-    // One entry a request, so that a follower can stop anywhere.
+  ])("with $size nodes and match indexes $matches, the commit index is $commit", (row) => {
+    // One entry per request, so that a follower can stop at any index.
     const node = new TestNode({ clusterSize: row.size, maxAppendEntries: 1 });
     node.elect();
     if (row.size > 1) node.sync();
@@ -22,7 +22,7 @@ describe("commitment (Raft §5.3, §5.4)", () => {
     expect(node.core.log.commitIndex).toBe(row.commit);
   });
 
-  test("one follower's acknowledgement counts once, however often it comes (bug 9)", () => {
+  test("duplicate acknowledgements from one follower count once (bug 9)", () => {
     const node = new TestNode({ clusterSize: 5 }).electAndSync();
     node.propose("a");
     const sent = node.appends();
@@ -32,7 +32,7 @@ describe("commitment (Raft §5.3, §5.4)", () => {
     expect(node.core.log.commitIndex).toBe(2);
   });
 
-  test("replies to heartbeats commit nothing", () => {
+  test("heartbeat replies don't advance the commit index", () => {
     const node = new TestNode().electAndSync();
     node.propose("a");
     node.appends();
@@ -42,7 +42,7 @@ describe("commitment (Raft §5.3, §5.4)", () => {
   });
 
   test("Figure 8: an entry of an older term is not committed by counting", () => {
-    // S1 of the figure, leader of term 4 after it led term 2; entry 2 is of term 2.
+    // S1 in the figure: the leader of term 4, which appended entry 2 as the leader of term 2.
     const node = new TestNode({
       clusterSize: 5,
       entries: logOf([1, 2]),
@@ -50,7 +50,7 @@ describe("commitment (Raft §5.3, §5.4)", () => {
       maxAppendEntries: 1,
     }).elect();
     expect(node.terms).toEqual([1, 2, 4]);
-    // Followers 1 and 2 get entry 2 and stop there: a majority of five has it.
+    // Followers 1 and 2 receive only up to entry 2, which puts it on a majority of five.
     for (const probe of node.appends().filter(({ to }) => to <= 2))
       node.core.appendEntriesReplied(probe.to, probe.context, mismatch(4, 2));
     for (const append of node.appends()) {
@@ -59,7 +59,7 @@ describe("commitment (Raft §5.3, §5.4)", () => {
     }
     expect(node.core.followers().filter(({ matchIndex }) => matchIndex === 2)).toHaveLength(2);
     expect(node.core.log.commitIndex).toBe(0);
-    // With entry 3, of its own term, on a majority, all are committed (§5.4.2).
+    // Once entry 3, from the current term, is on a majority, all entries are committed (§5.4.2).
     for (const append of node.appends().filter(({ to }) => to <= 2)) node.acknowledge(append);
     expect(node.core.log.commitIndex).toBe(3);
   });
@@ -79,7 +79,7 @@ describe("commitment (Raft §5.3, §5.4)", () => {
     ]);
   });
 
-  test("a leader's own entries may be committed by others before its disk has them", () => {
+  test("followers can commit an entry before the leader has persisted it", () => {
     const node = new TestNode().electAndSync();
     node.propose("a");
     for (const out of node.ready().requests) if ("context" in out) node.acknowledge(out);
@@ -87,7 +87,7 @@ describe("commitment (Raft §5.3, §5.4)", () => {
     expect(node.core.log.commitIndex).toBe(2);
   });
 
-  test("the leader counts itself only once its own disk has the entry", () => {
+  test("the leader counts itself only after persisting the entry", () => {
     const node = new TestNode().electAndSync();
     node.propose("a");
     for (const out of node.ready().requests)
@@ -97,7 +97,7 @@ describe("commitment (Raft §5.3, §5.4)", () => {
     expect(node.core.log.commitIndex).toBe(2);
   });
 
-  test("a single node commits once its disk has the entry", () => {
+  test("a single node commits after persisting the entry", () => {
     const node = new TestNode({ clusterSize: 1 });
     node.elapse(0);
     node.settle();
@@ -108,7 +108,7 @@ describe("commitment (Raft §5.3, §5.4)", () => {
     expect(node.core.log.commitIndex).toBe(2);
   });
 
-  test("uncommitted entries of an earlier leader are replaced by those of its successor", () => {
+  test("a new leader overwrites the uncommitted entries of its predecessor", () => {
     const node = new TestNode().electAndSync();
     node.propose("a", "b");
     node.settle();

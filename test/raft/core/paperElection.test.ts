@@ -14,7 +14,7 @@ import {
   voteRequestsOf,
 } from "./harness.js";
 
-/** A candidate of `size` nodes whose requests for votes have left. */
+/** Creates a candidate in a cluster of `size` nodes that has sent its RequestVote messages. */
 function candidate(size: number): {
   node: TestNode;
   requests: ReturnType<typeof voteRequestsOf>;
@@ -25,19 +25,19 @@ function candidate(size: number): {
 }
 
 describe("terms (Raft §5.1)", () => {
-  test("a node starts as a follower in the term that its disk held", () => {
+  test("a node starts as a follower in its persisted term", () => {
     const { core } = new TestNode({ hardState: { term: 7, votedFor: 2 } });
     expect([core.role, core.term, core.currentLeader]).toEqual(["follower", 7, -1]);
   });
 
-  test("a newer term in a request is taken over, and saved", () => {
+  test("a newer term in a request is adopted and persisted", () => {
     const node = new TestNode({ hardState: { term: 2, votedFor: 0 } });
     node.core.appendEntries(appendEntries({ term: 5 }), 1);
     expect(node.ready().hardState).toEqual({ term: 5, votedFor: -1 });
     expect(node.core.currentLeader).toBe(1);
   });
 
-  test("a newer term in a request for votes is taken over though the vote is refused", () => {
+  test("a newer term in a RequestVote is adopted even if the vote is rejected", () => {
     const node = new TestNode({ entries: logOf([1, 2]) });
     const reply = node.vote(requestVote(6, 1, [1, 1]));
     expect(reply).toMatchObject({ voteGranted: false, term: 6 });
@@ -58,7 +58,7 @@ describe("terms (Raft §5.1)", () => {
     expect(node.ready().hardState).toEqual({ term: 9, votedFor: -1 });
   });
 
-  test("requests of an older term are refused with the newer one, and change nothing", () => {
+  test("requests from a stale term are rejected with the current term and have no effect", () => {
     const node = new TestNode({ hardState: { term: 4, votedFor: -1 }, entries: logOf([1, 4]) });
     const deadline = node.core.nextDeadline;
     node.elapse(100);
@@ -72,7 +72,7 @@ describe("terms (Raft §5.1)", () => {
 });
 
 describe("elections (Raft §5.2)", () => {
-  test("a leader sends heartbeats to all, at once and then every heartbeat interval", () => {
+  test("a leader broadcasts heartbeats immediately and then every heartbeat interval", () => {
     const node = new TestNode().electAndSync();
     expect(node.appends()).toEqual([]);
     for (let beats = 0; beats < 3; beats++) {
@@ -85,7 +85,7 @@ describe("elections (Raft §5.2)", () => {
     }
   });
 
-  test("a follower that hears nothing stands for election; one that hears a leader does not", () => {
+  test("a follower starts an election only if it has no contact with a leader", () => {
     const node = new TestNode();
     node.elapse(minElectionTimeoutMs - 1);
     expect(node.core.role).toBe("follower");
@@ -96,7 +96,7 @@ describe("elections (Raft §5.2)", () => {
     expect(node.core.role).toBe("pre-candidate");
   });
 
-  test("the timeout is uniform between its bounds, and drawn anew each time", () => {
+  test("the election timeout is uniformly distributed and re-randomized on each reset", () => {
     const draws = [0, 0.25, 0.999, 0.5];
     const node = new TestNode({ random: () => draws.shift() ?? 0 });
     const spread = maxElectionTimeoutMs - minElectionTimeoutMs;
@@ -107,7 +107,7 @@ describe("elections (Raft §5.2)", () => {
     }
   });
 
-  test("a candidate raises its term, votes for itself and asks every other node", () => {
+  test("a candidate increments its term, votes for itself and requests votes from all peers", () => {
     const node = new TestNode({ hardState: { term: 3, votedFor: 2 }, entries: logOf([1, 3]) });
     node.campaign();
     const ready = node.ready();
@@ -123,7 +123,7 @@ describe("elections (Raft §5.2)", () => {
     { size: 4, votes: 2 },
     { size: 5, votes: 2 },
     { size: 7, votes: 3 },
-  ])("of $size nodes, $votes votes beside its own make a leader and fewer don't", (row) => {
+  ])("with $size nodes, a candidate needs exactly $votes votes besides its own", (row) => {
     const { node, requests } = candidate(row.size);
     requests.slice(0, row.votes).forEach(({ to, request }) => {
       expect(node.core.role).toBe("candidate");
@@ -133,7 +133,7 @@ describe("elections (Raft §5.2)", () => {
     expect(node.core.currentLeader).toBe(0);
   });
 
-  test("a repeated vote counts once", () => {
+  test("a duplicate vote counts once", () => {
     const { node, requests } = candidate(5);
     const { request } = requests[0]!;
     for (let times = 0; times < 3; times++)
@@ -141,7 +141,7 @@ describe("elections (Raft §5.2)", () => {
     expect(node.core.role).toBe("candidate");
   });
 
-  test("a majority that refuses ends the candidacy, in the same term", () => {
+  test("a candidate rejected by a majority becomes a follower in the same term", () => {
     const { node, requests } = candidate(3);
     for (const { to, request } of requests) node.core.requestVoteReplied(to, request, refused(1));
     expect([node.core.role, node.core.term]).toEqual(["follower", 1]);
@@ -157,19 +157,19 @@ describe("elections (Raft §5.2)", () => {
     expect(node.core.role).toBe("candidate");
   });
 
-  test("a candidate that hears a leader of its term follows it", () => {
+  test("a candidate becomes a follower when it discovers a leader in its term", () => {
     const { node } = candidate(3);
     node.append(appendEntries({ term: 1, from: 2 }));
     expect([node.core.role, node.core.currentLeader]).toEqual(["follower", 2]);
   });
 
-  test("a split vote is tried again, in a new term", () => {
+  test("a split vote is retried in a new term", () => {
     const { node } = candidate(3);
     node.campaign();
     expect([node.core.role, node.core.term]).toEqual(["candidate", 2]);
   });
 
-  test("the others get the whole timeout for their votes, however slow the candidate's disk is", () => {
+  test("voters get the full election timeout, however slow the candidate's disk is", () => {
     const node = new TestNode();
     node.campaign();
     const requests = voteRequestsOf({ requests: node.ready().requestsAfterPersist });
@@ -182,7 +182,7 @@ describe("elections (Raft §5.2)", () => {
     expect([node.core.role, node.core.term]).toEqual(["leader", 1]);
   });
 
-  test("a single node elects itself at once (original bug 10)", () => {
+  test("a single node elects itself immediately (original bug 10)", () => {
     const node = new TestNode({ clusterSize: 1 });
     node.elapse(0);
     node.settle();
@@ -193,7 +193,7 @@ describe("elections (Raft §5.2)", () => {
 });
 
 describe("votes (Raft §5.2, §5.4.1)", () => {
-  test("one vote in each term, for the first candidate; a repeated request gets the same reply", () => {
+  test("a node grants one vote per term, to the first candidate, and replies idempotently", () => {
     const node = new TestNode();
     expect(node.vote(requestVote(1, 2))).toEqual(granted(requestVote(1, 2)));
     expect(node.vote(requestVote(1, 1))).toEqual(refused(1));
@@ -201,13 +201,13 @@ describe("votes (Raft §5.2, §5.4.1)", () => {
     expect(node.vote(requestVote(2, 1)).voteGranted).toBe(true);
   });
 
-  test("the vote that the disk held is remembered (original bug 1)", () => {
+  test("the persisted vote is restored on restart (original bug 1)", () => {
     const node = new TestNode({ hardState: { term: 3, votedFor: 1 } });
     expect(node.vote(requestVote(3, 2)).voteGranted).toBe(false);
     expect(node.vote(requestVote(3, 1)).voteGranted).toBe(true);
   });
 
-  test("a granted vote resets the election timer, a refused one does not", () => {
+  test("a granted vote resets the election timer, a rejected one does not", () => {
     const node = new TestNode();
     const first = node.core.nextDeadline;
     node.elapse(100);
@@ -218,7 +218,7 @@ describe("votes (Raft §5.2, §5.4.1)", () => {
     expect(node.core.nextDeadline).toBe(first + 100);
   });
 
-  test("no vote for another in a term whose leader is known", () => {
+  test("a node grants no vote in a term whose leader is known", () => {
     const node = new TestNode();
     node.append(appendEntries({ term: 1, from: 1 }));
     node.elapse(minElectionTimeoutMs - 1);
@@ -232,12 +232,15 @@ describe("votes (Raft §5.2, §5.4.1)", () => {
     { own: [1, 1], last: [1, 2], vote: true },
     { own: [2], last: [3, 1], vote: false },
     { own: [], last: [0, 0], vote: true },
-  ] as const)("a log of terms $own grants one that ends at $last: $vote", ({ own, last, vote }) => {
-    const node = new TestNode({ entries: logOf(own) });
-    expect(node.vote(requestVote(3, 1, last)).voteGranted).toBe(vote);
-  });
+  ] as const)(
+    "voter log $own, candidate's last entry $last: granted = $vote",
+    ({ own, last, vote }) => {
+      const node = new TestNode({ entries: logOf(own) });
+      expect(node.vote(requestVote(3, 1, last)).voteGranted).toBe(vote);
+    },
+  );
 
-  test("VoteState says why: 1 refused, 2 older term, 3 granted", () => {
+  test("VoteState reports the outcome: 1 rejected, 2 stale term, 3 granted", () => {
     const node = new TestNode({ hardState: { term: 3, votedFor: -1 } });
     expect(node.vote(requestVote(2, 1)).voteState).toBe(2);
     expect(node.vote(requestVote(3, 1)).voteState).toBe(3);
@@ -246,7 +249,7 @@ describe("votes (Raft §5.2, §5.4.1)", () => {
 });
 
 describe("a new leader (Raft §5.3, §8)", () => {
-  test("opens its term with a no-op, after all that its log holds (original bug 10)", () => {
+  test("appends a no-op at the start of its term (original bug 10)", () => {
     const noop = new Uint8Array([9]);
     const node = new TestNode({ entries: logOf([1, 1]), noop }).elect();
     expect(node.core.log.entry(3)).toEqual({ index: 3, term: 2, command: noop });
@@ -257,7 +260,7 @@ describe("a new leader (Raft §5.3, §8)", () => {
     ]);
   });
 
-  test("its no-op, once committed, commits what is before it", () => {
+  test("commits all earlier entries by committing its no-op", () => {
     const node = new TestNode({ entries: logOf([1, 1]) }).elect();
     for (const append of node.appends().slice(0, 1))
       node.core.appendEntriesReplied(append.to, append.context, success(2));

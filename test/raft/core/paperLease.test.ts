@@ -13,12 +13,12 @@ import {
 
 const lease = { readMode: "lease" } as const;
 
-/** Leads, and holds a lease from now on. */
+/** Creates a leader whose lease starts now. */
 function leader(setup: Setup = {}): TestNode {
   return new TestNode({ ...lease, ...setup }).electAndSync();
 }
 
-/** Node 0 has answered node 1, the leader of term 4. */
+/** Creates node 0 as a follower that has replied to node 1, the leader of term 4. */
 function follower(setup: Setup = {}): TestNode {
   const node = new TestNode({ ...lease, hardState: { term: 4, votedFor: 1 }, ...setup });
   node.elapse(minElectionTimeoutMs);
@@ -26,7 +26,7 @@ function follower(setup: Setup = {}): TestNode {
   return node;
 }
 
-/** Whether a read that begins and ends at `ms` from now is served. */
+/** Returns true if a lease read is served `ms` from now. */
 function reads(node: TestNode, ms = 0): boolean {
   const read = node.core.leaseRead(node.now + ms);
   return read !== null && node.core.leaseHolds(read, node.now + ms);
@@ -37,7 +37,7 @@ function asks(term: number, kind: Parameters<typeof requestVote>[3] = {}) {
 }
 
 describe("a leader under its lease (thesis §6.4.1)", () => {
-  test("reads without a message, at what is committed", () => {
+  test("serves reads at the commit index without sending messages", () => {
     const node = leader();
     node.propose("a");
     node.sync();
@@ -49,7 +49,7 @@ describe("a leader under its lease (thesis §6.4.1)", () => {
     expect(reads(new TestNode().electAndSync())).toBe(false);
   });
 
-  test("the lease lasts an election timeout from the sending of the heartbeat on", () => {
+  test("the lease lasts one election timeout from when the heartbeat was sent", () => {
     const node = leader();
     node.elapse(heartbeatMs);
     const beats = node.appends();
@@ -60,13 +60,13 @@ describe("a leader under its lease (thesis §6.4.1)", () => {
     expect(reads(node, minElectionTimeoutMs - 100)).toBe(false);
   });
 
-  test("the lease is shorter if the clocks may differ more", () => {
+  test("a larger clock drift bound shortens the lease", () => {
     const node = leader({ maxLeaseClockDriftPpm: 500_000 });
     expect(reads(node, minElectionTimeoutMs / 1.5 - 1)).toBe(true);
     expect(reads(node, minElectionTimeoutMs / 1.5)).toBe(false);
   });
 
-  test("a majority must have answered", () => {
+  test("the lease requires replies from a majority", () => {
     const node = leader({ clusterSize: 5 });
     node.elapse(minElectionTimeoutMs);
     const beats = node.appends();
@@ -76,43 +76,43 @@ describe("a leader under its lease (thesis §6.4.1)", () => {
     expect(reads(node)).toBe(true);
   });
 
-  test("a new leader has none before an entry of its term is committed (§6.4)", () => {
+  test("a new leader has no lease until it commits an entry in its term (§6.4)", () => {
     const node = new TestNode({ ...lease, entries: logOf([1, 1]) }).elect();
     const probes = node.appends();
     node.elapse(heartbeatMs);
-    // Heartbeats prove that it leads, not what older leaders had committed.
+    // Heartbeats confirm leadership, but not what earlier leaders committed.
     for (const beat of node.appends()) node.acknowledge(beat);
     expect(reads(node)).toBe(false);
     for (const probe of probes) node.acknowledge(probe);
     expect(reads(node)).toBe(true);
   });
 
-  test("a single node always holds it", () => {
+  test("a single node always holds the lease", () => {
     const node = new TestNode({ ...lease, clusterSize: 1 });
     node.elapse(0);
     node.settle();
     expect(reads(node, 1_000_000)).toBe(true);
   });
 
-  test("a node that does not lead has none", () => {
+  test("only the leader holds a lease", () => {
     expect(reads(follower())).toBe(false);
   });
 });
 
 describe("a leader that was paused", () => {
-  test("between looking at the lease and reading: the value does not count", () => {
+  test("discards a value if the pause fell between the lease check and the read", () => {
     const node = leader();
     const read = node.core.leaseRead(node.now)!;
     expect(node.core.leaseHolds(read, node.now + minElectionTimeoutMs)).toBe(false);
   });
 
-  test("has no lease before the core knows the time", () => {
+  test("has no lease even before the core's clock is advanced", () => {
     const node = leader();
     expect(reads(node, 10 * maxElectionTimeoutMs)).toBe(false);
     expect(node.core.role).toBe("leader");
   });
 
-  test("replies that waited in its sockets don't renew the lease", () => {
+  test("does not renew the lease with replies that were buffered in its sockets", () => {
     const node = leader();
     node.elapse(heartbeatMs);
     const beats = node.appends();
@@ -121,7 +121,7 @@ describe("a leader that was paused", () => {
     expect(reads(node)).toBe(false);
   });
 
-  test("leads a later term: what was read under the earlier lease does not count", () => {
+  test("discards a value read under an earlier lease after it is re-elected", () => {
     const node = leader();
     const read = node.core.leaseRead(node.now)!;
     node.append(appendEntries({ term: 2, from: 2, after: [1, 1], terms: [2] }));
@@ -131,8 +131,8 @@ describe("a leader that was paused", () => {
   });
 });
 
-describe("a transfer of leadership ends the lease (thesis §6.4.1)", () => {
-  test("from its beginning", () => {
+describe("a leadership transfer invalidates the lease (thesis §6.4.1)", () => {
+  test("as soon as it starts", () => {
     const node = leader();
     node.propose("a");
     node.appends();
@@ -141,7 +141,7 @@ describe("a transfer of leadership ends the lease (thesis §6.4.1)", () => {
     expect(node.core.leaseHolds(read, node.now)).toBe(false);
   });
 
-  test("for the whole term, once another node was told to campaign", () => {
+  test("for the rest of the term once TimeoutNow is sent", () => {
     const node = leader();
     node.core.transferLeadership(1);
     for (let waited = 0; waited < 4 * maxElectionTimeoutMs; waited += heartbeatMs) {
@@ -152,7 +152,7 @@ describe("a transfer of leadership ends the lease (thesis §6.4.1)", () => {
     expect(node.propose("a")).toBe(2);
   });
 
-  test("not when the target never caught up and was told nothing", () => {
+  test("but not permanently if TimeoutNow was never sent", () => {
     const node = leader();
     node.propose("a");
     node.sync([2]);
@@ -165,8 +165,8 @@ describe("a transfer of leadership ends the lease (thesis §6.4.1)", () => {
   });
 });
 
-describe("a follower that answered helps nobody else to lead for an election timeout", () => {
-  test.each([{ preVote: true }, { preVote: false }])("it refuses its vote: %s", (kind) => {
+describe("a follower grants no vote for an election timeout after replying to the leader", () => {
+  test.each([{ preVote: true }, { preVote: false }])("it rejects the request: %s", (kind) => {
     const node = follower();
     node.elapse(minElectionTimeoutMs - 1);
     expect(node.vote(asks(9, kind)).voteGranted).toBe(false);
@@ -174,7 +174,7 @@ describe("a follower that answered helps nobody else to lead for an election tim
     expect(node.vote(asks(9, kind)).voteGranted).toBe(true);
   });
 
-  test("it learns of a newer term meanwhile", () => {
+  test("even if it learns of a newer term", () => {
     const node = follower();
     const asked = requestVote(5, 0, [0, 0], { preVote: true });
     node.core.requestVoteReplied(2, asked, refused(8));
@@ -183,7 +183,7 @@ describe("a follower that answered helps nobody else to lead for an election tim
     expect(node.vote(asks(9)).voteGranted).toBe(false);
   });
 
-  test("it is restarted meanwhile", () => {
+  test("even if it restarts", () => {
     const node = new TestNode({ ...lease, hardState: { term: 4, votedFor: 1 } });
     node.elapse(minElectionTimeoutMs - 1);
     expect(node.vote(asks(9)).voteGranted).toBe(false);
@@ -191,14 +191,14 @@ describe("a follower that answered helps nobody else to lead for an election tim
     expect(node.vote(asks(9)).voteGranted).toBe(true);
   });
 
-  test("its connection to the leader is refused", () => {
+  test("even if its connection to the leader is refused", () => {
     const node = follower();
     node.core.peerDown(1);
     node.elapse(minElectionTimeoutMs - 1);
     expect([node.core.role, node.vote(asks(9)).voteGranted]).toEqual(["follower", false]);
   });
 
-  test("a node that never answered anyone votes at once", () => {
+  test("a node that has never replied to a leader votes immediately", () => {
     expect(new TestNode(lease).vote(asks(1)).voteGranted).toBe(true);
   });
 });

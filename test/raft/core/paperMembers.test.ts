@@ -1,4 +1,4 @@
-/** §6: the members of a cluster change by joint consensus. */
+/** Membership changes by joint consensus (Raft §6). */
 import { beforeEach, describe, expect, test } from "vitest";
 import { EntryType, versionEntry } from "../../../raft/core/clusterVersions.js";
 import {
@@ -33,7 +33,7 @@ function entryOf(index: number, term: number, members: Members): LogEntry {
   return { index, term, type: EntryType.members, command: encodeMembers(members) };
 }
 
-/** Nodes 0 to 2 vote, and nodes 3 to 5 learn. */
+/** Nodes 0 to 2 are voters, and nodes 3 to 5 are learners. */
 const first = record([0, 1, 2, 3, 4, 5].map((id) => member(id, id < 3 ? "voter" : "learner")));
 
 function startNode(id = 0): TestNode {
@@ -44,7 +44,7 @@ describe("a leader", () => {
   let node: TestNode;
   let joint: number;
 
-  /** These followers acknowledge all that they are sent now. */
+  /** Acknowledges all pending requests to the given followers. */
   function acknowledge(...followers: readonly number[]): void {
     for (const sent of waiting.filter(({ to }) => followers.includes(to))) node.acknowledge(sent);
   }
@@ -53,11 +53,11 @@ describe("a leader", () => {
   beforeEach(() => {
     node = startNode().elect();
     for (let id = 1; id < 6; id++) node.core.memberKnows(id, 4);
-    // Nothing reaches node 5.
+    // Node 5 is unreachable.
     node.sync([1, 2, 3, 4]);
   });
 
-  test("that leaves hands over to an old voter, even if a new one is further", () => {
+  test("that is removed transfers leadership to an old voter, even if a new one is further ahead", () => {
     node.core.changeMembers(record([1, 2, 3].map((id) => member(id))));
     waiting = node.appends();
     node.core.propose([new Uint8Array(1)]);
@@ -75,7 +75,7 @@ describe("a leader", () => {
     expect(handedTo()).toEqual([1]);
   });
 
-  describe("that replaces nodes 1 and 2 by nodes 3 to 5", () => {
+  describe("that replaces nodes 1 and 2 with nodes 3 to 5", () => {
     beforeEach(() => {
       joint = node.core.changeMembers(record([0, 3, 4, 5].map((id) => member(id)))) as number;
       waiting = node.appends();
@@ -95,7 +95,7 @@ describe("a leader", () => {
       expect(node.core.log.commitIndex).toBe(joint);
     });
 
-    test("begins no other change before the new voters decide alone", () => {
+    test("starts no other change until joint consensus is complete", () => {
       const another = /another membership change is in progress/;
       expect(node.core.changeMembers(first)).toMatch(another);
       acknowledge(1, 3, 4);
@@ -110,7 +110,7 @@ describe("a leader", () => {
     });
   });
 
-  test("makes a voter of a learner that has caught up, not of one that lags behind", () => {
+  test("promotes a learner that has caught up, but not a lagging one", () => {
     const members = first.members.map((one) =>
       one.id < 4 ? one : { ...one, becomesVoter: true as const },
     );
@@ -124,7 +124,7 @@ describe("a leader", () => {
     expect(oldVoters).toEqual([]);
   });
 
-  test("makes a voter of a learner that is far away, although writes never stop", () => {
+  test("promotes a high-latency learner under continuous writes", () => {
     const underWay: { append: OutgoingAppend; arrives: number }[] = [];
     const write = (ms: number): void => {
       for (const end = node.now + ms; node.now < end;) {
@@ -150,7 +150,7 @@ describe("a leader", () => {
     expect(node.core.log.configurations.newest.value.hasVoter(4)).toBe(true);
   });
 
-  test("sends a learner only what is committed", () => {
+  test("sends a learner only committed entries", () => {
     const index = node.propose("a");
     waiting = node.appends();
     expect(waiting.map(({ to }) => to)).toEqual([1, 2]);
@@ -159,8 +159,8 @@ describe("a leader", () => {
     expect(toLearner.request).toMatchObject({ prevLogIndex: index - 1, leaderCommit: index });
   });
 
-  // Otherwise it would deny its vote to nodes that have lost this entry, and still need the vote.
-  test("tells a voter that it votes no more when this is committed", () => {
+  // Otherwise it would deny its vote to nodes that have lost this entry and still need that vote.
+  test("notifies a voter of its demotion only after the change is committed", () => {
     const without2 = record(
       first.members.map((one) => (one.id === 2 ? member(2, "learner") : one)),
     );
@@ -178,7 +178,7 @@ describe("a leader", () => {
     expect(lastSent(2)).toEqual([joint + 1]);
   });
 
-  test("removes no voter that is needed to elect a leader while another one has no data", () => {
+  test("does not remove a voter that is needed for a quorum while another voter has no data", () => {
     node.elapse(heartbeatMs);
     const [toFirst] = node.appends().filter(({ to }) => to === 1);
     const reply = { ...success(node.core.term), joining: 7 };
@@ -198,7 +198,7 @@ describe("a leader", () => {
       record([...first.members, member(7)]),
       /member id 7 has already been used/,
     ],
-  ])("refuses members with %s", (_, next, why) => {
+  ])("rejects a configuration with %s", (_, next, why) => {
     expect(node.core.changeMembers(next)).toMatch(why);
   });
 });
@@ -215,7 +215,7 @@ describe("while the voters change from 0, 1, 2 to 3, 4, 5", () => {
     [0, 1, 2],
   );
 
-  /** Node `id` has the joint record, which it does not know to be committed, and campaigns. */
+  /** Creates node `id` as a candidate whose log has the joint configuration, not known to be committed. */
   function candidate(id: number): TestNode {
     const node = startNode(id);
     const append = appendEntries({ term: 1, from: 1, after: [2, 1] });
@@ -224,7 +224,7 @@ describe("while the voters change from 0, 1, 2 to 3, 4, 5", () => {
     return node;
   }
 
-  test("all of them are asked for their votes", () => {
+  test("a candidate requests votes from both old and new voters", () => {
     const asked = voteRequestsOf(candidate(0).settle()).map(({ to }) => to);
     expect(asked).toEqual([1, 2, 3, 4, 5]);
   });
@@ -237,7 +237,7 @@ describe("while the voters change from 0, 1, 2 to 3, 4, 5", () => {
   });
 });
 
-test("a node without a vote never campaigns", () => {
+test("a non-voter never campaigns", () => {
   const learner = startNode(3);
   learner.elapse(100_000);
   expect(voteRequestsOf(learner.settle())).toEqual([]);

@@ -10,7 +10,7 @@ import {
   voteRequestsOf,
 } from "./harness.js";
 
-/** What leaves with a `Ready`: at once, and once its save is durable. */
+/** Splits the replies of a `Ready` into those sent immediately and those sent after its save is durable. */
 function replies(node: TestNode): { now: unknown[]; later: unknown[] } {
   const ready = node.ready();
   return {
@@ -19,8 +19,8 @@ function replies(node: TestNode): { now: unknown[]; later: unknown[] } {
   };
 }
 
-describe("on disk before the reply that reveals it (Raft Figure 2)", () => {
-  test("a vote waits", () => {
+describe("state is persisted before the reply that depends on it (Raft Figure 2)", () => {
+  test("a granted vote waits for the save", () => {
     const node = new TestNode();
     node.core.requestVote(requestVote(1, 1), 1);
     const ready = node.ready();
@@ -29,7 +29,7 @@ describe("on disk before the reply that reveals it (Raft Figure 2)", () => {
     expect(ready.repliesAfterPersist).toEqual([{ replyTo: 1, reply: granted(requestVote(1, 1)) }]);
   });
 
-  test("a refused vote waits, too, if it reveals a new term", () => {
+  test("a rejected vote waits for the save if it carries a new term", () => {
     const node = new TestNode({ entries: logOf([1]) });
     node.core.requestVote(requestVote(5, 1), 1);
     expect(replies(node).later).toHaveLength(1);
@@ -40,13 +40,13 @@ describe("on disk before the reply that reveals it (Raft Figure 2)", () => {
     expect(replies(node)).toMatchObject({ now: [{ term: 5 }], later: [] });
   });
 
-  test("acknowledged entries wait", () => {
+  test("an acknowledgement waits for its entries to be saved", () => {
     const node = new TestNode({ hardState: { term: 1, votedFor: -1 } });
     node.core.appendEntries(appendEntries({ term: 1, terms: [1, 1] }), 1);
     expect(replies(node)).toEqual({ now: [], later: [success(1)] });
   });
 
-  test("an acknowledgement waits for an earlier save that is under way", () => {
+  test("an acknowledgement waits for an earlier pending save", () => {
     const node = new TestNode({ hardState: { term: 1, votedFor: -1 } });
     node.core.appendEntries(appendEntries({ term: 1, terms: [1, 1] }), 1);
     node.ready();
@@ -60,7 +60,7 @@ describe("on disk before the reply that reveals it (Raft Figure 2)", () => {
     expect(replies(node).now).toEqual([success(1)]);
   });
 
-  test("a reply that reveals nothing unsaved leaves at once", () => {
+  test("a reply that depends on no unsaved state is sent immediately", () => {
     const node = new TestNode({ entries: logOf([1, 1]), hardState: { term: 1, votedFor: -1 } });
     node.core.appendEntries(appendEntries({ term: 1, after: [2, 1], terms: [1] }), 1);
     node.ready();
@@ -69,7 +69,7 @@ describe("on disk before the reply that reveals it (Raft Figure 2)", () => {
     expect(replies(node)).toEqual({ now: [success(1), mismatch(1, 4)], later: [] });
   });
 
-  test("a candidate's requests wait for its own vote", () => {
+  test("a candidate persists its own vote before requesting votes", () => {
     const node = new TestNode();
     node.campaign();
     const ready = node.ready();
@@ -97,7 +97,7 @@ describe("on disk before the reply that reveals it (Raft Figure 2)", () => {
   });
 });
 
-describe("saves under way", () => {
+describe("pending saves", () => {
   test("entries that were truncated and rewritten meanwhile wait for the new save (ABA)", () => {
     const node = new TestNode({ hardState: { term: 1, votedFor: -1 } });
     node.core.appendEntries(appendEntries({ term: 1, terms: [1, 1, 1] }), 1);
@@ -111,7 +111,7 @@ describe("saves under way", () => {
       [3, 1],
     ]);
     node.core.persisted(first.saveId);
-    // The disk has 2 and 3 of term 1, and will overwrite them with those of term 2.
+    // The disk has entries 2 and 3 from term 1, which a pending save will overwrite with those from term 2.
     expect(node.core.log.durableIndex).toBe(1);
     node.core.persisted(second.saveId);
     expect(node.core.log.durableIndex).toBe(1);
@@ -119,7 +119,7 @@ describe("saves under way", () => {
     expect(node.core.log.durableIndex).toBe(3);
   });
 
-  test("the answer to a chunk of a snapshot waits for the term that it reveals", () => {
+  test("the reply to a snapshot chunk waits for its term to be persisted", () => {
     const node = new TestNode({ hardState: { term: 1, votedFor: -1 } });
     node.core.snapshotChunk(2, 1);
     node.core.answerSnapshotChunk(true, 10, 1);
@@ -141,7 +141,7 @@ describe("saves under way", () => {
     expect(node.core.log.commitIndex).toBe(3);
   });
 
-  test("each entry is handed out once", () => {
+  test("each entry is submitted for saving once", () => {
     const node = new TestNode({ clusterSize: 1 });
     node.elapse(0);
     node.settle();
@@ -152,7 +152,7 @@ describe("saves under way", () => {
     expect(handedOut).toEqual([2, 3, 4]);
   });
 
-  test("a wrong report of a save violates an invariant", () => {
+  test("reporting an invalid save id violates an invariant", () => {
     const node = new TestNode();
     expect(() => node.core.persisted(1)).toThrow("save 1");
     node.vote(requestVote(1, 1));

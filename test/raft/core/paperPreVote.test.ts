@@ -27,7 +27,7 @@ function preCandidate(size = 3): {
 }
 
 describe("PreVote (thesis §9.6, original bug 10)", () => {
-  test("asking changes neither term nor vote, and saves nothing", () => {
+  test("requesting a pre-vote does not change or persist the term or vote", () => {
     const node = new TestNode({ hardState: { term: 4, votedFor: 1 } });
     node.elapse(minElectionTimeoutMs);
     const ready = node.ready();
@@ -39,7 +39,7 @@ describe("PreVote (thesis §9.6, original bug 10)", () => {
     ]);
   });
 
-  test("answering changes neither term nor vote nor timer, and saves nothing", () => {
+  test("granting a pre-vote does not change the term, vote or timer, and persists nothing", () => {
     const node = new TestNode({ hardState: { term: 4, votedFor: 1 } });
     const deadline = node.core.nextDeadline;
     node.elapse(1);
@@ -50,20 +50,20 @@ describe("PreVote (thesis §9.6, original bug 10)", () => {
     expect(node.core.nextDeadline).toBe(deadline);
   });
 
-  test("a node may grant several in one term", () => {
+  test("a node may grant several pre-votes in one term", () => {
     const node = new TestNode();
     expect(node.vote(requestVote(1, 1, [0, 0], preVote)).voteGranted).toBe(true);
     expect(node.vote(requestVote(1, 2, [0, 0], preVote)).voteGranted).toBe(true);
   });
 
-  test("it is refused to a log that could not win, and for a term that is not new", () => {
+  test("a pre-vote is rejected if the log is behind or the term is not newer", () => {
     const node = new TestNode({ entries: logOf([1, 1]) });
     expect(node.vote(requestVote(2, 1, [1, 1], preVote)).voteGranted).toBe(false);
     expect(node.vote(requestVote(1, 1, [2, 1], preVote)).voteGranted).toBe(false);
     expect(node.vote(requestVote(2, 1, [2, 1], preVote)).voteGranted).toBe(true);
   });
 
-  test("a majority of pre-votes begins the election; fewer don't", () => {
+  test("the election starts only after a majority of pre-votes", () => {
     const { node, requests } = preCandidate(5);
     node.core.requestVoteReplied(1, requests[0]!.request, granted(requests[0]!.request));
     expect([node.core.role, node.core.term]).toEqual(["pre-candidate", 4]);
@@ -71,13 +71,13 @@ describe("PreVote (thesis §9.6, original bug 10)", () => {
     expect([node.core.role, node.core.term]).toEqual(["candidate", 5]);
   });
 
-  test("a majority that refuses ends it, in the old term", () => {
+  test("a pre-candidate rejected by a majority becomes a follower in its old term", () => {
     const { node, requests } = preCandidate();
     for (const { to, request } of requests) node.core.requestVoteReplied(to, request, refused(4));
     expect([node.core.role, node.core.term]).toEqual(["follower", 4]);
   });
 
-  test("a newer term in the answer is taken over", () => {
+  test("a newer term in the reply is adopted", () => {
     const { node, requests } = preCandidate();
     node.core.requestVoteReplied(1, requests[0]!.request, refused(8));
     expect([node.core.role, node.core.term]).toEqual(["follower", 8]);
@@ -94,9 +94,9 @@ describe("PreVote (thesis §9.6, original bug 10)", () => {
   });
 });
 
-describe("a live leader is not disturbed (thesis §4.2.3)", () => {
+describe("an active leader is not disrupted (thesis §4.2.3)", () => {
   test.each([true, false])(
-    "a follower of one refuses, its term unchanged (pre-vote: %s)",
+    "its follower rejects the request and keeps its term (pre-vote: %s)",
     (pre) => {
       const node = new TestNode();
       node.append(appendEntries({ term: 1 }));
@@ -109,21 +109,21 @@ describe("a live leader is not disturbed (thesis §4.2.3)", () => {
     },
   );
 
-  test("the leader itself refuses and goes on", () => {
+  test("the leader rejects the request and remains leader", () => {
     const node = new TestNode().electAndSync();
     const reply = node.vote(requestVote(7, 2, [9, 1]));
     expect(reply).toMatchObject({ voteGranted: false, term: 1 });
     expect([node.core.role, node.core.term]).toEqual(["leader", 1]);
   });
 
-  test("a vote that the leader itself asked for is granted all the same (§3.10)", () => {
+  test("a vote for a leadership transfer is still granted (§3.10)", () => {
     const node = new TestNode();
     node.append(appendEntries({ term: 1 }));
     const request = requestVote(2, 2, [0, 0], { leadershipTransfer: true });
     expect(node.vote(request)).toMatchObject({ voteGranted: true, term: 2 });
   });
 
-  test("a leader whose process has ended does not count", () => {
+  test("a leader whose process has exited is not considered active", () => {
     const node = new TestNode();
     node.append(appendEntries({ term: 1, from: 1 }));
     node.core.peerDown(2);
@@ -136,7 +136,7 @@ describe("a live leader is not disturbed (thesis §4.2.3)", () => {
 });
 
 describe("the election timer", () => {
-  test("a heartbeat of a stale term does not reset it", () => {
+  test("is not reset by a heartbeat from a stale term", () => {
     const node = new TestNode({ hardState: { term: 5, votedFor: -1 } });
     for (let waited = 0; waited < minElectionTimeoutMs; waited += heartbeatMs) {
       expect(node.core.role).toBe("follower");
@@ -147,13 +147,13 @@ describe("the election timer", () => {
     expect(node.core.role).toBe("pre-candidate");
   });
 
-  test("a stale leader does not make a node refuse its vote", () => {
+  test("a stale leader does not cause a node to withhold its vote", () => {
     const node = new TestNode({ hardState: { term: 5, votedFor: -1 } });
     node.append(appendEntries({ term: 4 }));
     expect(node.vote(requestVote(6, 2)).voteGranted).toBe(true);
   });
 
-  test("a refused vote of a newer term does not reset it", () => {
+  test("is not reset by a rejected vote in a newer term", () => {
     const node = new TestNode({ entries: logOf([1, 1]) });
     for (let term = 2; node.core.role === "follower" && term < 100; term++) {
       node.elapse(heartbeatMs);
@@ -163,7 +163,7 @@ describe("the election timer", () => {
   });
 });
 
-/** Time passes while the leader leads; the followers in `answering` answer all they get. */
+/** Advances the leader's clock by `ms`. The followers in `answering` reply to every request. */
 function beat(node: TestNode, ms: number, answering: readonly number[]): void {
   for (let waited = 0; waited < ms && node.core.role === "leader"; waited += heartbeatMs) {
     node.elapse(heartbeatMs);
@@ -172,21 +172,21 @@ function beat(node: TestNode, ms: number, answering: readonly number[]): void {
 }
 
 describe("CheckQuorum (thesis §6.2, original bug 10)", () => {
-  test("a leader that no majority answers steps down, in its term", () => {
+  test("a leader that loses contact with a majority steps down in the same term", () => {
     const node = new TestNode({ clusterSize: 5 }).electAndSync();
     beat(node, 2 * maxElectionTimeoutMs, [3]);
     expect([node.core.role, node.core.term]).toEqual(["follower", 1]);
     expect(node.core.currentLeader).toBe(-1);
   });
 
-  test("a leader says why it stepped down", () => {
+  test("a leader reports why it stepped down", () => {
     const node = new TestNode().electAndSync();
     node.elapse(maxElectionTimeoutMs);
     const steppedDown = "quorum lost";
     expect(node.ready().softState).toEqual({ role: "follower", term: 1, leader: -1, steppedDown });
   });
 
-  test("a leader that a majority answers does not step down", () => {
+  test("a leader in contact with a majority does not step down", () => {
     const node = new TestNode({ clusterSize: 5 }).electAndSync();
     beat(node, 5 * maxElectionTimeoutMs, [3, 4]);
     expect(node.core.role).toBe("leader");
@@ -198,7 +198,7 @@ describe("CheckQuorum (thesis §6.2, original bug 10)", () => {
     expect(node.core.role).toBe("leader");
   });
 
-  test("a refusal counts as a reply, but not one to a request of an earlier term", () => {
+  test("a rejection counts as contact, unless the request was from an earlier term", () => {
     const node = new TestNode().elect();
     const [append] = node.appends();
     for (let waited = 0; waited < 2 * maxElectionTimeoutMs; waited += heartbeatMs) {
@@ -215,7 +215,7 @@ describe("CheckQuorum (thesis §6.2, original bug 10)", () => {
     expect(node.core.role).not.toBe("leader");
   });
 
-  test("a leader whose disk stalls steps down and says so, so that another can lead", () => {
+  test("a leader whose disk stalls steps down and reports the reason", () => {
     const node = new TestNode().electAndSync();
     node.propose("a");
     for (const append of appendsOf(node.ready())) node.acknowledge(append);
@@ -224,7 +224,7 @@ describe("CheckQuorum (thesis §6.2, original bug 10)", () => {
       expect(node.core.role).toBe("leader");
       node.elapse(heartbeatMs);
       ready = node.ready();
-      // The followers are well: they answer every heartbeat.
+      // The followers are healthy and reply to every heartbeat.
       if (node.core.role === "leader")
         for (const append of appendsOf(ready)) node.acknowledge(append);
     }
@@ -232,7 +232,7 @@ describe("CheckQuorum (thesis §6.2, original bug 10)", () => {
     expect(ready?.softState?.steppedDown).toBe("disk stalled");
   });
 
-  test("a leader whose disk stalls goes on while the others are no faster, but not for ever", () => {
+  test("a leader whose disk stalls stays for a bounded time if its followers are no faster", () => {
     const node = new TestNode().electAndSync();
     node.propose("a");
     const wait = (timeouts: number): void => {
@@ -244,12 +244,12 @@ describe("CheckQuorum (thesis §6.2, original bug 10)", () => {
     };
     wait(maxSyncMs / maxElectionTimeoutMs + 1);
     expect(node.core.role).toBe("leader");
-    // Another leader may have the snapshot that a follower needs, and that this disk does not give.
+    // Another leader may be able to send the snapshot that a follower needs and that this disk cannot read.
     wait(maxSyncMs / maxElectionTimeoutMs);
     expect(node.core.role).not.toBe("leader");
   });
 
-  test("a leader that is alone goes on however slow its disk is", () => {
+  test("a single-node leader never steps down because of a slow disk", () => {
     const node = new TestNode({ clusterSize: 1 });
     node.elapse(0);
     node.settle();
@@ -259,7 +259,7 @@ describe("CheckQuorum (thesis §6.2, original bug 10)", () => {
     expect(node.core.role).toBe("leader");
   });
 
-  test("a leader with a slow disk goes on while the disk makes progress", () => {
+  test("a leader with a slow disk remains leader while the disk makes progress", () => {
     const node = new TestNode().electAndSync();
     node.propose("a");
     for (const append of appendsOf(node.ready())) node.acknowledge(append);

@@ -11,7 +11,7 @@ import {
 } from "./harness.js";
 
 describe("linearizable reads by ReadIndex (thesis §6.4)", () => {
-  test("one round of heartbeats, sent at once, confirms a read", () => {
+  test("one immediate round of heartbeats confirms a read", () => {
     const node = new TestNode().electAndSync();
     const round = node.core.requestRead();
     const ready = node.ready();
@@ -25,7 +25,7 @@ describe("linearizable reads by ReadIndex (thesis §6.4)", () => {
     expect(node.ready().reads).toEqual([{ round, index: 1 }]);
   });
 
-  test("a majority must answer", () => {
+  test("a read requires replies from a majority", () => {
     const node = new TestNode({ clusterSize: 5 }).electAndSync();
     node.core.requestRead();
     const beats = node.appends();
@@ -48,7 +48,7 @@ describe("linearizable reads by ReadIndex (thesis §6.4)", () => {
     expect(node.settle().reads).toHaveLength(1);
   });
 
-  test("a read sees all entries that were committed when its round began", () => {
+  test("a read sees all entries that were committed when its round started", () => {
     const node = new TestNode().electAndSync();
     node.propose("a");
     node.sync();
@@ -71,7 +71,7 @@ describe("linearizable reads by ReadIndex (thesis §6.4)", () => {
     expect(node.settle().reads).toEqual([{ round, index: 1 }]);
   });
 
-  test("a refusal confirms a read, too: the follower is in this term", () => {
+  test("a rejection also confirms a read, since the follower is in the same term", () => {
     const node = new TestNode({ entries: logOf([1, 1]) }).elect();
     node.sync([2]);
     node.core.requestRead();
@@ -80,7 +80,7 @@ describe("linearizable reads by ReadIndex (thesis §6.4)", () => {
     expect(node.settle().reads).toHaveLength(1);
   });
 
-  test("a new leader's read waits for the entry that opened its term", () => {
+  test("a new leader's read waits for its no-op to commit", () => {
     const node = new TestNode({ entries: logOf([1, 1, 1]) }).elect();
     const [withEntry] = node.appends();
     const round = node.core.requestRead();
@@ -90,7 +90,7 @@ describe("linearizable reads by ReadIndex (thesis §6.4)", () => {
     expect(node.settle()).toMatchObject({ commitIndex: 4, reads: [{ round, index: 4 }] });
   });
 
-  test("reads that come while a round is out share the next one", () => {
+  test("reads that arrive while a round is in flight share the next round", () => {
     const node = new TestNode().electAndSync();
     const first = node.core.requestRead();
     const beats = node.appends();
@@ -106,7 +106,7 @@ describe("linearizable reads by ReadIndex (thesis §6.4)", () => {
     expect(node.settle().reads).toEqual([{ round: first + 1, index: 1 }]);
   });
 
-  test("a round whose requests were lost goes out again with the heartbeats", () => {
+  test("a round whose requests were lost is retried with the next heartbeat", () => {
     const node = new TestNode().electAndSync();
     node.core.requestRead();
     for (const { to, context } of node.appends()) node.core.appendEntriesFailed(to, context);
@@ -116,7 +116,7 @@ describe("linearizable reads by ReadIndex (thesis §6.4)", () => {
     expect(node.settle().reads).toHaveLength(1);
   });
 
-  test("a single node confirms a read by itself", () => {
+  test("a single node confirms a read locally", () => {
     const node = new TestNode({ clusterSize: 1 });
     node.elapse(0);
     node.settle();
@@ -124,7 +124,7 @@ describe("linearizable reads by ReadIndex (thesis §6.4)", () => {
     expect(node.settle().reads).toEqual([{ round, index: 1 }]);
   });
 
-  test("a node that does not lead refuses reads", () => {
+  test("a non-leader rejects reads", () => {
     const node = new TestNode();
     expect(node.core.requestRead()).toBe(0);
     node.campaign();
@@ -132,8 +132,8 @@ describe("linearizable reads by ReadIndex (thesis §6.4)", () => {
   });
 });
 
-describe("reads that can't be confirmed any more", () => {
-  test("are told lost when a newer leader comes, and late answers don't revive them", () => {
+describe("pending reads", () => {
+  test("fail when a newer leader appears, and late replies don't confirm them", () => {
     const node = new TestNode().electAndSync();
     node.core.requestRead();
     const beats = node.appends();
@@ -143,8 +143,8 @@ describe("reads that can't be confirmed any more", () => {
     expect(node.settle().reads).toEqual([]);
   });
 
-  test("are told lost when a new leader falls before it has committed anything", () => {
-    // The next leader's log may be shorter, and then never reaches the entry that the read waits for.
+  test("fail when a new leader is deposed before its first commit", () => {
+    // The next leader's log may be shorter and never reach the index that the read is waiting for.
     const node = new TestNode({ entries: logOf([1, 1, 1]) }).elect();
     node.settle();
     node.core.requestRead();
@@ -154,7 +154,7 @@ describe("reads that can't be confirmed any more", () => {
     expect(node.ready()).toMatchObject({ readsLost: true, reads: [] });
   });
 
-  test("are told lost when the leader finds no majority", () => {
+  test("fail when the leader loses its quorum", () => {
     const node = new TestNode().electAndSync();
     node.core.requestRead();
     node.settle();
@@ -162,14 +162,14 @@ describe("reads that can't be confirmed any more", () => {
     expect(node.ready().readsLost).toBe(true);
   });
 
-  test("are told lost when it votes for its successor", () => {
+  test("fail when the leader votes for its successor", () => {
     const node = new TestNode().electAndSync();
     node.core.requestRead();
     node.core.requestVote(requestVote(2, 2, [1, 1], { leadershipTransfer: true }), 1);
     expect(node.ready().readsLost).toBe(true);
   });
 
-  test("an answer in a newer term loses them rather than confirming them", () => {
+  test("fail on a reply with a newer term", () => {
     const node = new TestNode().electAndSync();
     node.core.requestRead();
     const [beat] = node.appends();

@@ -15,14 +15,17 @@ describe("AppendEntries, receiver (Raft Figure 2, §5.3)", () => {
 
   test.each<{ fields: AppendFields; why: string; hint: number }>([
     { fields: { term: 8, after: [12, 7] }, why: "past the end of its log", hint: 9 },
-    { fields: { term: 8, after: [8, 7] }, why: "another term there", hint: 7 },
-    { fields: { term: 8, after: [6, 4] }, why: "another term there", hint: 5 },
-    { fields: { term: 8, after: [2, 2] }, why: "another term there", hint: 1 },
-  ])("refuses after $fields.after: $why; the leader should go on at $hint", ({ fields, hint }) => {
-    const node = new TestNode({ entries: logOf(own) });
-    expect(node.append(appendEntries({ ...fields, terms: [8] }))).toEqual(mismatch(8, hint));
-    expect(node.terms).toEqual(own);
-  });
+    { fields: { term: 8, after: [8, 7] }, why: "term mismatch", hint: 7 },
+    { fields: { term: 8, after: [6, 4] }, why: "term mismatch", hint: 5 },
+    { fields: { term: 8, after: [2, 2] }, why: "term mismatch", hint: 1 },
+  ])(
+    "rejects entries after $fields.after ($why) with next index hint $hint",
+    ({ fields, hint }) => {
+      const node = new TestNode({ entries: logOf(own) });
+      expect(node.append(appendEntries({ ...fields, terms: [8] }))).toEqual(mismatch(8, hint));
+      expect(node.terms).toEqual(own);
+    },
+  );
 
   test.each<{ fields: AppendFields; log: number[] }>([
     { fields: { term: 8, after: [8, 6], terms: [8, 8] }, log: [...own, 8, 8] },
@@ -31,13 +34,13 @@ describe("AppendEntries, receiver (Raft Figure 2, §5.3)", () => {
     { fields: { term: 8, after: [2, 1], terms: [4, 7] }, log: [1, 1, 4, 7] },
     { fields: { term: 8, after: [0, 0], terms: [2] }, log: [2] },
     { fields: { term: 8, after: [6, 5], terms: [6, 6, 8] }, log: [1, 1, 4, 4, 5, 5, 6, 6, 8] },
-  ])("takes $fields.terms after $fields.after: the log is $log then", ({ fields, log }) => {
+  ])("appending $fields.terms after $fields.after results in the log $log", ({ fields, log }) => {
     const node = new TestNode({ entries: logOf(own) });
     expect(node.append(appendEntries(fields))).toEqual(success(8));
     expect(node.terms).toEqual(log);
   });
 
-  test("at a conflict all later entries are removed, and terms never fall (original bug 6)", () => {
+  test("a conflict truncates all later entries, and terms never decrease (original bug 6)", () => {
     const node = new TestNode({ entries: logOf([1, 2, 2, 2, 2]) });
     node.append(appendEntries({ term: 3, after: [1, 1], terms: [3] }));
     expect(node.terms).toEqual([1, 3]);
@@ -60,7 +63,7 @@ describe("AppendEntries, receiver (Raft Figure 2, §5.3)", () => {
     }
   });
 
-  test("the reply to a heartbeat acknowledges only the entry that the heartbeat names", () => {
+  test("a heartbeat reply acknowledges only up to the heartbeat's prevLogIndex", () => {
     const node = new TestNode({ entries: logOf([1, 1, 1]) });
     node.append(appendEntries({ term: 2, after: [1, 1], commit: 3 }));
     expect(node.core.log.commitIndex).toBe(1);
@@ -77,7 +80,7 @@ describe("AppendEntries, receiver (Raft Figure 2, §5.3)", () => {
     expect(node.core.log.commitIndex).toBe(row.to);
   });
 
-  test("commit never moves back", () => {
+  test("the commit index never decreases", () => {
     const node = new TestNode({ entries: logOf([1, 1, 1]) });
     node.append(appendEntries({ term: 1, after: [3, 1], commit: 3 }));
     node.append(appendEntries({ term: 1, after: [3, 1], commit: 1 }));
@@ -85,7 +88,7 @@ describe("AppendEntries, receiver (Raft Figure 2, §5.3)", () => {
     expect(node.ready().commitIndex).toBe(0);
   });
 
-  test("entries that conflict with committed ones are refused", () => {
+  test("entries that conflict with committed ones are rejected", () => {
     const node = new TestNode({ entries: logOf([2, 2]) });
     node.append(appendEntries({ term: 2, after: [2, 2], commit: 2 }));
     const reply = node.append(appendEntries({ term: 3, after: [1, 1], terms: [1, 1] }));
@@ -105,7 +108,7 @@ describe("AppendEntries, receiver (Raft Figure 2, §5.3)", () => {
 });
 
 describe("AppendEntries, leader (Raft §5.3)", () => {
-  test("proposals go to all followers at once, after what they have (original bug 13)", () => {
+  test("proposals are sent to all followers immediately, from their next index (original bug 13)", () => {
     const node = new TestNode().electAndSync();
     expect(node.propose("a", "b")).toBe(3);
     const sent = node.appends();
@@ -128,7 +131,7 @@ describe("AppendEntries, leader (Raft §5.3)", () => {
     expect(node.appends().map(({ request }) => request.entries)).toEqual([[], []]);
   });
 
-  test("an entry is sent while the leader's own disk still writes it", () => {
+  test("an entry is replicated in parallel with the leader's own disk write", () => {
     const node = new TestNode().electAndSync();
     node.propose("a");
     const ready = node.ready();
@@ -137,20 +140,20 @@ describe("AppendEntries, leader (Raft §5.3)", () => {
     expect(ready.entries.map(({ index }) => index)).toEqual([2]);
   });
 
-  test("only a leader takes proposals", () => {
+  test("only a leader accepts proposals", () => {
     const node = new TestNode();
     expect(node.core.propose([new Uint8Array(1)])).toEqual({ outcome: "notLeader" });
     node.campaign();
     expect(node.core.propose([new Uint8Array(1)])).toEqual({ outcome: "notLeader" });
   });
 
-  test("another leader in its own term is refused: there can't be one", () => {
+  test("a leader rejects AppendEntries from another leader in the same term", () => {
     const node = new TestNode().electAndSync();
     expect(node.append(appendEntries({ term: 1, from: 2 })).success).toBe(false);
     expect(node.core.role).toBe("leader");
   });
 
-  test("a follower behind is found by UpdateNextIndex, and gets all it lacks", () => {
+  test("a lagging follower is located with UpdateNextIndex and caught up", () => {
     const node = new TestNode({ entries: logOf([1, 1, 1, 2, 2]) }).elect();
     const [probe] = node.appends();
     expect(probe!.request.prevLogIndex).toBe(5);
@@ -162,16 +165,19 @@ describe("AppendEntries, leader (Raft §5.3)", () => {
     expect(node.core.followers()[0]).toMatchObject({ matchIndex: 6, state: "replicate" });
   });
 
-  test.each([0, -100, 7, 1_000_000])("a hint of %s still leads back step by step", (hint) => {
-    const node = new TestNode({ entries: logOf([1, 1, 1]) }).elect();
-    const probed: number[] = [];
-    for (let steps = 0; steps < 4; steps++) {
-      const probe = node.appends().find(({ to }) => to === 1)!;
-      probed.push(probe.request.prevLogIndex);
-      node.core.appendEntriesReplied(1, probe.context, mismatch(2, hint));
-    }
-    expect(probed).toEqual([3, 2, 1, 0]);
-  });
+  test.each([0, -100, 7, 1_000_000])(
+    "an invalid hint of %s falls back to stepwise backtracking",
+    (hint) => {
+      const node = new TestNode({ entries: logOf([1, 1, 1]) }).elect();
+      const probed: number[] = [];
+      for (let steps = 0; steps < 4; steps++) {
+        const probe = node.appends().find(({ to }) => to === 1)!;
+        probed.push(probe.request.prevLogIndex);
+        node.core.appendEntriesReplied(1, probe.context, mismatch(2, hint));
+      }
+      expect(probed).toEqual([3, 2, 1, 0]);
+    },
+  );
 });
 
 function leaderWithTwoSent(): { node: TestNode; sent: ReturnType<TestNode["appends"]> } {
@@ -184,7 +190,7 @@ function leaderWithTwoSent(): { node: TestNode; sent: ReturnType<TestNode["appen
   return { node, sent };
 }
 
-describe("stale replies change nothing (original bug 17)", () => {
+describe("stale replies are ignored (original bug 17)", () => {
   test("a reply to a request of an earlier term", () => {
     const node = new TestNode().elect();
     const [old] = node.appends();
@@ -198,7 +204,7 @@ describe("stale replies change nothing (original bug 17)", () => {
     expect(node.core.followers()).toEqual(before);
   });
 
-  test("a success that comes after a later one", () => {
+  test("a success that arrives after a later one", () => {
     const { node, sent } = leaderWithTwoSent();
     node.acknowledge(sent[1]!);
     const [before] = node.core.followers();
@@ -207,7 +213,7 @@ describe("stale replies change nothing (original bug 17)", () => {
     expect(before).toMatchObject({ matchIndex: 6, nextIndex: 7 });
   });
 
-  test("a refusal of entries that were acknowledged since", () => {
+  test("a rejection of entries that have since been acknowledged", () => {
     const { node, sent } = leaderWithTwoSent();
     node.acknowledge(sent[1]!);
     const [before] = node.core.followers();
@@ -215,7 +221,7 @@ describe("stale replies change nothing (original bug 17)", () => {
     expect(node.core.followers()[0]).toEqual(before);
   });
 
-  test("a refusal of an earlier probe", () => {
+  test("a rejection of an earlier probe", () => {
     const node = new TestNode({ entries: logOf([1, 1, 1, 1, 1]) }).elect();
     const first = node.appends()[0]!;
     node.core.appendEntriesReplied(1, first.context, mismatch(2, 3));
@@ -227,7 +233,7 @@ describe("stale replies change nothing (original bug 17)", () => {
     expect(node.core.followers()[0]).toMatchObject({ matchIndex: 6, nextIndex: 7 });
   });
 
-  test("anything, after leadership is lost", () => {
+  test("any reply after leadership is lost", () => {
     const { node, sent } = leaderWithTwoSent();
     node.vote(requestVote(9, 2, [9, 9], { leadershipTransfer: true }));
     node.acknowledge(sent[1]!);

@@ -9,7 +9,7 @@ import {
   success,
 } from "./harness.js";
 
-/** Leads with everything up to 6 compacted into a snapshot; follower 1 turns out to be empty. */
+/** Creates a leader that has compacted its log up to index 6, and whose follower 1 has an empty log. */
 function leaderBeyondFollower(): TestNode {
   const node = new TestNode({ entries: logOf([1, 1, 1, 1, 1]), clusterSize: 3 }).elect();
   const sent = node.appends();
@@ -21,7 +21,7 @@ function leaderBeyondFollower(): TestNode {
 }
 
 describe("snapshots, receiver (Raft §7, Figure 13)", () => {
-  test("a snapshot that goes beyond the log replaces it", () => {
+  test("a snapshot beyond the end of the log replaces the log", () => {
     const node = new TestNode({ entries: logOf([1, 1]) });
     expect(node.core.snapshotReceived(3, 1, { index: 9, term: 2 })).toBe(true);
     const ready = node.ready();
@@ -37,20 +37,20 @@ describe("snapshots, receiver (Raft §7, Figure 13)", () => {
     );
   });
 
-  test("entries after it are kept when the log matches it (original bug 12)", () => {
+  test("entries after a matching snapshot are kept (original bug 12)", () => {
     const node = new TestNode({ entries: logOf([1, 1, 2, 2]) });
     expect(node.core.snapshotReceived(3, 1, { index: 2, term: 1 })).toBe(false);
     expect(node.ready().snapshot).toBeNull();
     expect([node.terms, node.core.log.commitIndex]).toEqual([[1, 1, 2, 2], 2]);
   });
 
-  test("entries after it are removed when the log does not match it (original bug 12)", () => {
+  test("entries after a conflicting snapshot are removed (original bug 12)", () => {
     const node = new TestNode({ entries: logOf([1, 1, 1, 1]) });
     expect(node.core.snapshotReceived(3, 1, { index: 2, term: 2 })).toBe(true);
     expect([node.terms, node.core.log.lastIndex]).toEqual([[], 2]);
   });
 
-  test("it never moves a node backwards", () => {
+  test("a stale snapshot never rolls a node back", () => {
     const node = new TestNode({ entries: logOf([1, 1, 1, 1]) });
     node.append(appendEntries({ term: 1, after: [4, 1], commit: 4 }));
     for (const meta of [
@@ -64,14 +64,14 @@ describe("snapshots, receiver (Raft §7, Figure 13)", () => {
     expect([node.terms, node.core.log.commitIndex]).toEqual([[1, 1, 1, 1], 4]);
   });
 
-  test("a snapshot from a leader of an older term is refused", () => {
+  test("a snapshot from a stale term is rejected", () => {
     const node = new TestNode({ hardState: { term: 5, votedFor: -1 } });
     expect(node.core.snapshotChunk(4, 1)).toBe(false);
     expect(node.core.snapshotReceived(4, 1, { index: 9, term: 2 })).toBe(false);
     expect(node.core.log.lastIndex).toBe(0);
   });
 
-  test("its chunks show that the leader is alive", () => {
+  test("snapshot chunks count as contact with the leader", () => {
     const node = new TestNode();
     for (let chunks = 0; chunks < 50; chunks++) {
       node.elapse(200);
@@ -81,7 +81,7 @@ describe("snapshots, receiver (Raft §7, Figure 13)", () => {
     expect([node.core.role, node.core.currentLeader]).toEqual(["follower", 1]);
   });
 
-  test("earlier saves that are still under way make no later entry durable", () => {
+  test("saves pending from before a snapshot don't mark later entries durable", () => {
     const node = new TestNode({ hardState: { term: 1, votedFor: -1 } });
     node.core.appendEntries(appendEntries({ term: 1, terms: [1, 1, 1, 1, 1, 1] }), 1);
     const { saveId } = node.ready();
@@ -108,7 +108,7 @@ describe("snapshots, leader", () => {
     expect(node.core.followers()[0]!.state).toBe("snapshot");
   });
 
-  test("heartbeats go on during the transfer", () => {
+  test("heartbeats continue during the transfer", () => {
     const node = leaderBeyondFollower();
     node.settle();
     node.elapse(heartbeatMs);
@@ -116,7 +116,7 @@ describe("snapshots, leader", () => {
     expect([beat.request.prevLogIndex, beat.request.entries]).toEqual([0, []]);
   });
 
-  test("replication goes on after the snapshot", () => {
+  test("replication resumes after the snapshot", () => {
     const node = leaderBeyondFollower();
     node.propose("a");
     node.settle();
@@ -135,7 +135,7 @@ describe("snapshots, leader", () => {
     expect(node.core.followers()[0]).toMatchObject({ matchIndex: 6, nextIndex: 7 });
   });
 
-  test("a transfer that failed is tried again at the next heartbeat, and not before", () => {
+  test("a failed transfer is retried at the next heartbeat, not earlier", () => {
     const node = leaderBeyondFollower();
     node.settle();
     node.core.snapshotSent(1, 2, { index: 6, term: 2 }, false);
@@ -163,7 +163,7 @@ describe("snapshots, leader", () => {
     compactAt(2);
     node.elapse(heartbeatMs);
     expect(node.settle().snapshots).toEqual([{ to: 1, term: 1 }]);
-    // It has the entry after all; the transfer goes on meanwhile.
+    // The follower turns out to have the entry, while the transfer is still in progress.
     node.acknowledge(late);
     expect(node.core.followers()[0]).toMatchObject({ state: "probe", matchIndex: 2 });
     node.propose("c");
@@ -176,7 +176,7 @@ describe("snapshots, leader", () => {
     expect(node.settle().snapshots).toEqual([{ to: 1, term: 1 }]);
   });
 
-  test("the end of a transfer of an earlier term changes nothing", () => {
+  test("completion of a transfer from an earlier term is ignored", () => {
     const node = leaderBeyondFollower();
     node.settle();
     const before = node.core.followers();
@@ -184,7 +184,7 @@ describe("snapshots, leader", () => {
     expect(node.core.followers()).toEqual(before);
   });
 
-  test("a follower that takes chunks counts for CheckQuorum", () => {
+  test("a follower that acknowledges chunks counts for CheckQuorum", () => {
     const node = leaderBeyondFollower();
     node.settle();
     for (let chunks = 0; chunks < 50; chunks++) {
@@ -195,7 +195,7 @@ describe("snapshots, leader", () => {
     expect(node.core.role).toBe("leader");
   });
 
-  test("a follower in a newer term ends the leader's term", () => {
+  test("the leader steps down if the follower is in a newer term", () => {
     const node = leaderBeyondFollower();
     node.settle();
     node.core.snapshotProgressed(1, 2, 5);
@@ -204,13 +204,13 @@ describe("snapshots, leader", () => {
 });
 
 describe("restart from a snapshot", () => {
-  test("what it holds is committed; what follows is not yet", () => {
+  test("the commit index starts at the snapshot index", () => {
     const { core } = new TestNode({ snapshot: { index: 4, term: 2 }, entries: logOf([2, 3], 5) });
     expect([core.log.commitIndex, core.log.lastIndex, core.log.lastTerm]).toEqual([4, 6, 3]);
     expect(core.log.term(4)).toBe(2);
   });
 
-  test("entries that were kept before it serve followers that are a little behind", () => {
+  test("entries retained before the snapshot serve slightly lagging followers", () => {
     const node = new TestNode({
       snapshot: { index: 4, term: 1 },
       entries: logOf([1, 1, 1, 1], 2),

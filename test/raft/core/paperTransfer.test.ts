@@ -16,7 +16,7 @@ function timeoutsOf(node: TestNode): number[] {
 }
 
 describe("leadership transfer (thesis §3.10)", () => {
-  test("a target that has everything is told at once, and once", () => {
+  test("an up-to-date target is sent TimeoutNow immediately, exactly once", () => {
     const node = new TestNode().electAndSync();
     expect(node.core.transferLeadership(2)).toBe(true);
     expect(timeoutsOf(node)).toEqual([2]);
@@ -37,7 +37,7 @@ describe("leadership transfer (thesis §3.10)", () => {
     expect(timeoutsOf(node)).toEqual([1]);
   });
 
-  test("the leader refuses commands until the transfer ends or fails", () => {
+  test("the leader rejects commands until the transfer completes or fails", () => {
     const node = new TestNode().electAndSync();
     node.core.transferLeadership(1);
     expect(node.core.propose([new Uint8Array(1)])).toEqual({ outcome: "handingOver" });
@@ -48,7 +48,7 @@ describe("leadership transfer (thesis §3.10)", () => {
     expect(node.core.propose([new Uint8Array(1)])).toMatchObject({ outcome: "accepted" });
   });
 
-  test("without a target, leadership goes to the answering follower with the longest log", () => {
+  test("without a target, the most up-to-date responsive follower is chosen", () => {
     const node = new TestNode({ clusterSize: 4 }).electAndSync();
     node.propose("a");
     node.sync([1, 2]);
@@ -58,7 +58,7 @@ describe("leadership transfer (thesis §3.10)", () => {
     expect(timeoutsOf(node)).toEqual([2]);
   });
 
-  test("a transfer is refused by a follower, to the leader itself, to an unknown node, and when nobody answers", () => {
+  test("a transfer is rejected on a follower, to the leader itself, to an unknown node, or with no responsive follower", () => {
     expect(new TestNode().core.transferLeadership(1)).toBe(false);
     const node = new TestNode().electAndSync();
     expect(node.core.transferLeadership(0)).toBe(false);
@@ -68,7 +68,7 @@ describe("leadership transfer (thesis §3.10)", () => {
     expect(node.core.role).toBe("leader");
   });
 
-  test("the target campaigns at once, in a new term and without a pre-vote", () => {
+  test("the target campaigns immediately, in a new term and without a pre-vote", () => {
     const node = new TestNode();
     node.append(appendEntries({ term: 1, from: 1, terms: [1] }));
     node.core.timeoutNow(timeoutNow(1, 1), 1);
@@ -84,15 +84,15 @@ describe("leadership transfer (thesis §3.10)", () => {
   test.each([
     { why: "an older term", request: timeoutNow(1, 1) },
     { why: "a newer term", request: timeoutNow(3, 1) },
-    { why: "one that does not lead", request: timeoutNow(2, 2) },
-  ])("it does not, on the word of $why", ({ request }) => {
+    { why: "a non-leader", request: timeoutNow(2, 2) },
+  ])("the target ignores TimeoutNow from $why", ({ request }) => {
     const node = new TestNode();
     node.append(appendEntries({ term: 2, from: 1 }));
     node.core.timeoutNow(request, 1);
     expect([node.core.role, node.core.term]).toEqual(["follower", 2]);
   });
 
-  test("a repeated TimeoutNow starts only one campaign", () => {
+  test("a duplicate TimeoutNow starts only one campaign", () => {
     const node = new TestNode();
     node.append(appendEntries({ term: 1, from: 1 }));
     node.core.timeoutNow(timeoutNow(1, 1), 1);

@@ -20,7 +20,7 @@ function follower(): TestNode {
   return node;
 }
 
-/** One that asks for pre-votes, because node 1, which led, is gone. */
+/** Creates a pre-candidate whose leader, node 1, is down. */
 function orphan(id: number, terms: readonly number[] = []): TestNode {
   const node = new TestNode({ id, hardState: { term: 4, votedFor: 1 }, entries: logOf(terms) });
   const after = [terms.length, terms.at(-1) ?? 0] as const;
@@ -35,8 +35,8 @@ function voteRequestTo(peer: number, node: TestNode): RequestVote {
   return voteRequestsOf(node.settle()).find(({ to }) => to === peer)!.request;
 }
 
-describe("when the leader's process has ended", () => {
-  test("a follower asks for pre-votes at once", () => {
+describe("when the leader's process has exited", () => {
+  test("a follower requests pre-votes immediately", () => {
     const node = follower();
     node.core.peerDown(1);
     node.elapse(heartbeatMs);
@@ -46,7 +46,7 @@ describe("when the leader's process has ended", () => {
     expect([node.core.role, node.core.term]).toEqual(["candidate", 5]);
   });
 
-  test("a follower asks again soon if the others have not noticed yet", () => {
+  test("a follower retries quickly if its peers have not detected the failure yet", () => {
     const node = follower();
     node.core.peerDown(1);
     node.elapse(heartbeatMs);
@@ -66,7 +66,7 @@ describe("when the leader's process has ended", () => {
     expect(node.vote(candidate).voteGranted).toBe(true);
   });
 
-  test("two nodes that ask at the same moment don't split the vote", () => {
+  test("two simultaneous pre-candidates don't split the vote", () => {
     const [low, high] = [orphan(0), orphan(2)];
     const fromLow = voteRequestTo(2, low);
     const fromHigh = voteRequestTo(0, high);
@@ -80,7 +80,7 @@ describe("when the leader's process has ended", () => {
     expect(high.core.role).toBe("leader");
   });
 
-  test("of two nodes that ask at the same moment, the one with the longer log wins", () => {
+  test("of two simultaneous pre-candidates, the one with the longer log wins", () => {
     const low = orphan(0, [4, 4]);
     const high = orphan(2, [4]);
     const fromLow = voteRequestTo(2, low);
@@ -90,7 +90,7 @@ describe("when the leader's process has ended", () => {
     expect([low.core.role, high.core.role]).toEqual(["pre-candidate", "follower"]);
   });
 
-  test("a node that gave way asks again soon if the other one fails", () => {
+  test("a node that yielded retries quickly if the other candidate fails", () => {
     const low = orphan(0);
     voteRequestTo(2, low);
     low.vote(requestVote(5, 2, [0, 0], { preVote: true }));
@@ -99,7 +99,7 @@ describe("when the leader's process has ended", () => {
     expect(voteRequestTo(2, low)).toMatchObject({ preVote: true, term: 5 });
   });
 
-  test("a follower repeats the question only a few times", () => {
+  test("the number of fast retries is bounded", () => {
     const node = follower();
     node.core.peerDown(1);
     let asked = 0;
@@ -110,7 +110,7 @@ describe("when the leader's process has ended", () => {
     expect(asked).toBeLessThan(40);
   });
 
-  test("nothing changes if another node's process has ended", () => {
+  test("the exit of a non-leader has no effect", () => {
     const node = follower();
     const deadline = node.core.nextDeadline;
     node.core.peerDown(2);

@@ -30,10 +30,10 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   }),
 );
 
-/** A `RaftLog` beside a disk that takes its saves one by one, and a plain list of what it holds. */
+/** Pairs a `RaftLog` with a model disk that completes saves one at a time. */
 class LogAndDisk {
   readonly log = new RaftLog({ index: 0, term: 0 }, [], three);
-  /** By index; what a sync would leave behind. */
+  /** The durable entries, by index. */
   readonly disk: (LogEntry | undefined)[] = [];
   readonly #saves: { id: number; base: number; entries: readonly LogEntry[] }[] = [];
   #saveId = 0;
@@ -49,7 +49,7 @@ class LogAndDisk {
           log.append(oneEntry(log.lastIndex + 1, this.#term));
         return;
       case "truncate":
-        // What replaces a conflict is of a newer term than the log's.
+        // Entries that replace a conflicting suffix have a newer term.
         this.#term++;
         if (log.lastIndex > log.commitIndex)
           log.truncate(Math.max(log.commitIndex + 1, log.lastIndex - next.back));
@@ -108,7 +108,7 @@ describe("RaftLog", () => {
     );
   });
 
-  test("a slice is the same array for the next follower, until the log is rewritten", () => {
+  test("a slice is reused across followers until the log is rewritten", () => {
     const log = new RaftLog({ index: 0, term: 0 }, [], three);
     for (const index of [1, 2, 3, 4]) log.append(oneEntry(index, 1));
     log.takeUnsaved(1);
@@ -128,7 +128,7 @@ describe("RaftLog", () => {
     expect(log.slice(2, 10, 1e6)).toHaveLength(3);
   });
 
-  test("hasDurably needs an entry to be committed and on disk", () => {
+  test("hasDurably requires an entry to be both committed and on disk", () => {
     const log = new RaftLog({ index: 0, term: 0 }, [], three);
     for (const index of [1, 2]) log.append(oneEntry(index, 1));
     log.takeUnsaved(1);
@@ -149,7 +149,7 @@ describe("RaftLog", () => {
     expect(() => log.commitTo(4)).toThrow("commit index 4 is out of range 2..3");
   });
 
-  test("entries must follow each other, and their terms never fall", () => {
+  test("indexes must be contiguous and terms must not decrease", () => {
     const log = new RaftLog({ index: 4, term: 3 }, [], three);
     expect(() => log.append(oneEntry(6, 3))).toThrow("entry 6/3 after 4/3");
     expect(() => log.append(oneEntry(5, 2))).toThrow("entry 5/2 after 4/3");

@@ -19,7 +19,7 @@ function restarted(options: ConstructorParameters<typeof TestNode>[0] = {}): Tes
 }
 
 describe("a node whose process has just started", () => {
-  test("asks for pre-votes at once, because all nodes may have been down", () => {
+  test("requests pre-votes immediately, since the whole cluster may have been down", () => {
     const node = restarted();
     node.elapse(heartbeatMs);
     const { request } = voteRequestsOf(node.settle()).find(({ to }) => to === 2)!;
@@ -28,7 +28,7 @@ describe("a node whose process has just started", () => {
     expect([node.core.role, node.core.term]).toEqual(["candidate", 5]);
   });
 
-  test("asks again soon, because the others may just be starting", () => {
+  test("retries quickly, since its peers may still be starting", () => {
     const node = restarted();
     node.elapse(heartbeatMs);
     expect(voteRequestsOf(node.settle())).toHaveLength(2);
@@ -37,7 +37,7 @@ describe("a node whose process has just started", () => {
     expect(3 * heartbeatMs).toBeLessThan(minElectionTimeoutMs);
   });
 
-  test("disturbs no leader, and waits for the election timeout once it has heard one", () => {
+  test("does not disrupt a leader, and uses the normal election timeout after discovering one", () => {
     const node = restarted();
     node.elapse(heartbeatMs);
     const { request } = voteRequestsOf(node.settle())[0]!;
@@ -50,11 +50,11 @@ describe("a node whose process has just started", () => {
   });
 
   test.each([
-    ["that was never in a cluster", { hardState: { term: 0, votedFor: -1 } }],
-    ["that joins", { hardState: { ...hardState, joining: true } }],
-    ["that may uphold a lease", { readMode: "lease" as const }],
-    ["where there may be C++ nodes", { peerPolicy: new CppPolicy() }],
-  ])("does not hurry %s", (_which, options) => {
+    ["if it was never in a cluster", { hardState: { term: 0, votedFor: -1 } }],
+    ["if it is joining", { hardState: { ...hardState, joining: true } }],
+    ["if the leader may hold a lease", { readMode: "lease" as const }],
+    ["if there may be C++ nodes", { peerPolicy: new CppPolicy() }],
+  ])("does not campaign early %s", (_which, options) => {
     const node = restarted(options);
     node.elapse(minElectionTimeoutMs - 1);
     const elections = voteRequestsOf(node.settle()).filter(({ request }) => request.term > 0);

@@ -1,13 +1,13 @@
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 
-/** `docs/reference/raft-rules.md`: the second cell names a file, the third a test in it. */
+/** Rows of `docs/reference/raft-rules.md`: the second cell is a test file, the third a test title. */
 const rows = readFileSync("docs/reference/raft-rules.md", "utf8")
   .split("\n")
   .map((line) => line.split("|").map((cell) => cell.trim()))
   .flatMap(([, , file = "", name = ""]) => (file.startsWith("`") ? [{ file, name }] : []));
 
-test("the page of Raft's rules has rows", () => {
+test("raft-rules.md lists the rules", () => {
   expect(rows.length).toBeGreaterThan(40);
 });
 

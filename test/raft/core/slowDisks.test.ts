@@ -60,7 +60,7 @@ test("the back-off grows with the sync time and with failed elections, and a lea
   expect(measureBackoff(node, 6, 1)).toBe(4);
 });
 
-test("a leader stays when its disk is slower than the followers', but theirs are slow too", () => {
+test("a leader with the slowest disk does not step down if its followers' disks are also slow", () => {
   const node = new TestNode().electAndSync();
   const wait = (ms: number): void => {
     for (const end = node.now + ms; node.now < end;) {

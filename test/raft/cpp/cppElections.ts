@@ -18,7 +18,7 @@ import {
 } from "../core/harness.js";
 import { CppFollower } from "./cppFollower.js";
 
-/** A C++ node that also votes, campaigns and leads. It knows no pre-votes, and never steps down by itself. */
+/** Models a C++ node including elections. It implements neither PreVote nor CheckQuorum. */
 export class CppNode extends CppFollower {
   readonly id: number;
   role: "follower" | "candidate" | "leader" = "follower";
@@ -101,17 +101,17 @@ export function replyToCppLeader(node: TestNode, request: AppendEntries): Append
 
 const stepMs = 5;
 
-/** Node 0 is a TypeScript node, and two others are C++ nodes. A call takes no time, or is lost. */
+/** Node 0 is a TypeScript node, and the other two are C++ nodes. Calls complete instantly or are dropped. */
 export class ElectionCluster {
   readonly node: TestNode;
   readonly #policy = new CppPolicy();
   readonly cppNodes: readonly CppNode[];
-  /** "1>0": calls of node 1 to node 0 are lost. */
+  /** Broken links: "1>0" drops calls from node 1 to node 0. */
   readonly cut = new Set<string>();
-  /** Nodes that neither answer nor act. */
+  /** Paused nodes. */
   readonly still = new Set<number>();
 
-  /** @param terms those of the entries in each node's log. */
+  /** @param terms the entry terms of each node's log. */
   constructor(terms: readonly (readonly number[])[], random: () => number) {
     const [own, ...others] = terms;
     this.node = new TestNode({ peerPolicy: this.#policy, entries: logOf(own!), random });
@@ -119,7 +119,7 @@ export class ElectionCluster {
     for (const cppNode of this.cppNodes) cppNode.heard(cppNode.term, this.node.now);
   }
 
-  /** Ids of the nodes that believe that they lead. */
+  /** Ids of the nodes that consider themselves leader. */
   get leaders(): number[] {
     const all = this.cppNodes.filter(({ role }) => role === "leader").map(({ id }) => id);
     if (this.node.core.role === "leader") all.unshift(0);
@@ -192,7 +192,7 @@ export class ElectionCluster {
     this.node.core.appendEntriesReplied(to, context, cppNode.append(request));
   }
 
-  /** As `MaybeCppPeer` does: a pre-vote asks for the term alone. */
+  /** Like `MaybeCppPeer`, replaces a pre-vote with a term query. */
   #ask(to: number, request: RequestVote): void {
     if (!this.#reaches(0, to)) return;
     const asked = request.preVote ? askForTerm(0) : request;

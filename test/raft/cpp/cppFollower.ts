@@ -1,17 +1,14 @@
 import type { AppendEntries, AppendEntriesReply, LogEntry } from "../../../raft/core/index.js";
 import { withProvenCommit } from "../../../raft/cpp/maybeCppPeer.js";
 
-/**
- * A follower that follows the rules of a C++ node. Requests that these rules do not foresee end its
- * process.
- */
+/** Models a C++ follower, which crashes on requests that the original does not handle. */
 export class CppFollower {
-  /** Why its process ended, or "". */
+  /** The crash reason, or "" while running. */
   ended = "";
   commitIndex: number;
-  /** Everything up to here is in a snapshot, and no longer in the log. */
+  /** The last index covered by the snapshot. */
   snapshotIndex = 0;
-  /** From index 1 on: entries in the snapshot stay here, too. */
+  /** All entries from index 1, including those covered by the snapshot. */
   readonly entries: LogEntry[];
   term = 0;
 
@@ -28,7 +25,7 @@ export class CppFollower {
     this.snapshotIndex = this.commitIndex;
   }
 
-  /** A C++ node forgets everything when it is restarted. */
+  /** A C++ node loses all state on restart. */
   restart(): void {
     this.entries.length = 0;
     this.commitIndex = 0;
@@ -68,7 +65,7 @@ export class CppFollower {
     const sameTerm = present?.term === entry.term;
     if (sameTerm && Buffer.compare(present.command, entry.command) !== 0)
       this.ended = "other bytes";
-    // Later entries stay, whatever their terms are.
+    // Later entries are not truncated, regardless of their terms.
     this.entries[entry.index - 1] = entry;
   }
 

@@ -28,7 +28,7 @@ function leader(terms: readonly number[] = [], setup = {}): TestNode {
 const to = (sent: readonly OutgoingAppend[], id: number): OutgoingAppend[] =>
   sent.filter((append) => append.to === id);
 
-/** The requests to node 1: the entry that each one follows, the number of entries, the commit index. */
+/** Summarizes each request to node 1: prevLogIndex, entry count and commit index. */
 function sentTo1(node: TestNode): string[] {
   return to(node.appends(), 1).map(({ request }) => {
     const { prevLogIndex, entries, leaderCommit } = withProvenCommit(request);
@@ -36,7 +36,7 @@ function sentTo1(node: TestNode): string[] {
   });
 }
 
-describe("one request is out to a follower at a time", () => {
+describe("at most one request is in flight per follower", () => {
   test("proposals and heartbeats wait for the reply", () => {
     const node = leader();
     const [first] = to(node.appends(), 1);
@@ -62,7 +62,7 @@ describe("one request is out to a follower at a time", () => {
     expect(node.settle().reads).toEqual([{ round, index: 1 }]);
   });
 
-  test("a batch has as many bytes as are allowed", () => {
+  test("a batch is filled up to the byte limit", () => {
     const node = leader([], { maxAppendBytes: 3 * (1 + entryOverheadBytes) });
     node.sync();
     node.propose("a", "b", "c", "d", "e", "f", "g");
@@ -78,7 +78,7 @@ describe("one request is out to a follower at a time", () => {
 /** A command whose entry fills the smallest batch. */
 const command = "x".repeat(appendBytesSafe - entryOverheadBytes);
 
-/** How many entries the batches to node 1 have, if batches with more than `most` are lost. */
+/** Returns the entry count of each batch sent to node 1, dropping batches with more than `most` entries. */
 function batches(node: TestNode, most: number): number[] {
   const seen: number[] = [];
   for (let i = 0; i < 60; i++) {
@@ -103,14 +103,14 @@ function batches(node: TestNode, most: number): number[] {
 }
 
 describe("batches", () => {
-  test("begin small and double", () => {
+  test("start small and double in size", () => {
     const node = leader();
     node.sync();
     node.propose(...Array.from({ length: 101 }, () => command));
     expect(batches(node, 100)).toEqual([1, 2, 4, 8, 16, 32, 38]);
   });
 
-  test("begin small again after a loss, and the follower catches up", () => {
+  test("shrink to the initial size after a loss, and the follower catches up", () => {
     const node = leader();
     node.sync();
     node.propose(...Array.from({ length: 100 }, () => command));
@@ -121,7 +121,7 @@ describe("batches", () => {
   });
 });
 
-test("a request names no commit index beyond its last entry: a C++ node would commit what it has there", () => {
+test("leaderCommit never exceeds the request's last entry, since a C++ node would commit unverified entries", () => {
   const node = leader([1, 1, 1], { maxAppendBytes: 1 });
   const [first, second] = node.appends();
   node.acknowledge(second!);
@@ -131,7 +131,7 @@ test("a request names no commit index beyond its last entry: a C++ node would co
 });
 
 describe("after a lost reply", () => {
-  test("the probe begins at the leader's own end, and follows UpdateNextIndex down", () => {
+  test("probing starts at the leader's last index and follows UpdateNextIndex down", () => {
     const node = leader([1, 1, 1]);
     const [sent] = to(node.appends(), 1);
     node.core.appendEntriesFailed(1, sent!.context);
@@ -142,7 +142,7 @@ describe("after a lost reply", () => {
     expect(sentTo1(node)).toEqual(["1+3 c0"]);
   });
 
-  test("so does the probe of a follower that had everything", () => {
+  test("probing also starts at the last index for an up-to-date follower", () => {
     const node = leader([1, 1, 1]);
     node.sync();
     node.propose("a");
@@ -152,7 +152,7 @@ describe("after a lost reply", () => {
     expect(sentTo1(node)).toEqual(["5+0 c4"]);
   });
 
-  test("nothing but probes goes out until one is answered", () => {
+  test("only probes are sent until one gets a reply", () => {
     const node = leader([1, 1, 1]);
     const [sent] = to(node.appends(), 1);
     node.core.appendEntriesFailed(1, sent!.context);
@@ -164,7 +164,7 @@ describe("after a lost reply", () => {
   });
 });
 
-test("a restarted follower gets the whole log again, while proposals go on", () => {
+test("a restarted follower is resent the whole log while proposals continue", () => {
   const node = leader();
   node.sync();
   node.propose("a", "b");
@@ -183,7 +183,7 @@ test("a restarted follower gets the whole log again, while proposals go on", () 
   expect(node.core.followers()[0]!.matchIndex).toBe(restarted.lastIndex);
 });
 
-test("while a follower waits for a snapshot, its heartbeats are at the end of the log", () => {
+test("heartbeats to a follower that awaits a snapshot use the leader's last index", () => {
   const node = leader([1, 1, 1, 1]);
   const [first, second] = node.appends();
   node.acknowledge(second!);
@@ -210,14 +210,14 @@ const entries = (after: readonly [number, number], terms: readonly number[]) =>
   appendEntries({ term: 3, after, terms });
 
 describe("under a C++ leader a joining node votes", () => {
-  test("not before all others have told their terms", () => {
+  test("only after all peers have reported their terms", () => {
     const node = joining();
     expect(replyToCppLeader(node, entries([0, 0], [3]))).toMatchObject({ success: true });
     expect(node.core.isJoining).toBe(true);
     expect(replyToCppLeader(node, entries([1, 3], [])).joining).toBeDefined();
   });
 
-  test("once it has taken the whole log", () => {
+  test("once it has received the whole log", () => {
     const node = joining();
     hear(node, [3, 2]);
     const refusal = replyToCppLeader(node, entries([2, 3], [3]));
@@ -236,7 +236,7 @@ describe("under a C++ leader a joining node votes", () => {
   });
 });
 
-/** A TypeScript node, and the policy that it has. */
+/** A TypeScript node and its peer policy. */
 interface Voter {
   readonly node: TestNode;
   readonly policy: CppPolicy;
@@ -247,14 +247,14 @@ function voter(): Voter {
   return { policy, node: new TestNode({ peerPolicy: policy, entries: logOf([4]) }) };
 }
 
-/** A follower of node 1, a C++ node that leads term 4. */
+/** Creates a follower of node 1, a C++ node that is the leader of term 4. */
 function followerInTerm4(): Voter {
   const follower = voter();
   follower.node.append(appendEntries({ term: 4, from: 1, after: [1, 4] }));
   return follower;
 }
 
-/** The role of the node after a pre-vote in which C++ nodes answer that they are in these terms. */
+/** Runs a pre-vote in which the C++ nodes report `terms`, and returns the node's resulting role. */
 function preVote({ node, policy }: Voter, terms: Readonly<Record<number, number>>): string {
   node.elapse(node.core.nextDeadline - node.now);
   for (const { to: peer, request } of voteRequestsOf(node.settle())) {
@@ -269,7 +269,7 @@ function preVote({ node, policy }: Voter, terms: Readonly<Record<number, number>
 }
 
 describe("in a pre-vote, a C++ node", () => {
-  test("counts as a no while it stays in the term of a leader that was heard", () => {
+  test("counts as a rejection while it is in the term of a known leader", () => {
     const follower = followerInTerm4();
     const { node } = follower;
     expect(preVote(follower, { 1: 4, 2: 4 })).toBe("follower");
@@ -277,14 +277,14 @@ describe("in a pre-vote, a C++ node", () => {
     expect(node.core.term).toBe(4);
   });
 
-  test("does not count if it does not answer", () => {
+  test("is not counted if it does not reply", () => {
     const follower = followerInTerm4();
     const { node } = follower;
     node.core.peerDown(1);
     expect(preVote(follower, {})).toBe("pre-candidate");
   });
 
-  test("counts as a yes once the leader's process has ended, also if that is learned late", () => {
+  test("counts as a grant once the leader's process has exited, even if that is detected late", () => {
     const follower = followerInTerm4();
     const { node } = follower;
     node.core.peerDown(1);
@@ -295,7 +295,7 @@ describe("in a pre-vote, a C++ node", () => {
     expect(preVote(late, { 2: 4 })).toBe("candidate");
   });
 
-  test("counts as a yes if it has asked for votes itself", () => {
+  test("counts as a grant if it has requested votes itself", () => {
     const follower = followerInTerm4();
     const { node } = follower;
     node.elapse(350);
@@ -304,7 +304,7 @@ describe("in a pre-vote, a C++ node", () => {
     expect(node.core.term).toBe(6);
   });
 
-  test("in a newer term makes this node take over the term, and ask again", () => {
+  test("in a newer term causes this node to adopt the term and retry", () => {
     const follower = followerInTerm4();
     const { node } = follower;
     expect(preVote(follower, { 2: 5 })).toBe("follower");
@@ -312,11 +312,11 @@ describe("in a pre-vote, a C++ node", () => {
     expect(node.core.term).toBe(6);
   });
 
-  test("in an older term follows no leader of this one, and counts as a yes", () => {
+  test("in an older term counts as a grant, since it is not following the current leader", () => {
     expect(preVote(followerInTerm4(), { 2: 3 })).toBe("candidate");
   });
 
-  test("counts as a yes in a term in which this node campaigned without success", () => {
+  test("counts as a grant in a term in which this node lost an election", () => {
     const follower = followerInTerm4();
     const { node } = follower;
     node.core.peerDown(1);
@@ -351,7 +351,7 @@ describe("a TypeScript node and two C++ nodes", () => {
   test.each([
     ["new", [[], [], []]],
     [
-      "all with one log",
+      "identical logs",
       [
         [1, 1],
         [1, 1],
@@ -370,7 +370,7 @@ describe("a TypeScript node and two C++ nodes", () => {
   });
 
   test.each([true, false])(
-    "elect a leader when a C++ leader is gone; the TypeScript node learns it: %s",
+    "elect a leader after the C++ leader fails (failure detected by the TypeScript node: %s)",
     (known) => {
       for (const seed of seeds) {
         const { cluster, chief } = ledByCppNode(seed);
@@ -382,12 +382,12 @@ describe("a TypeScript node and two C++ nodes", () => {
   );
 
   test.each([
-    ["is not reached by the leader", (chief: number) => [`${chief}>0`]],
-    ["and the leader don't reach each other", (chief: number) => [`${chief}>0`, `0>${chief}`]],
-    ["is reached by nobody", () => ["1>0", "2>0"]],
-    ["is alone", () => ["1>0", "2>0", "0>1", "0>2"]],
+    ["is unreachable from the leader", (chief: number) => [`${chief}>0`]],
+    ["is partitioned from the leader", (chief: number) => [`${chief}>0`, `0>${chief}`]],
+    ["is unreachable from all peers", () => ["1>0", "2>0"]],
+    ["is isolated", () => ["1>0", "2>0", "0>1", "0>2"]],
   ])(
-    "keep a C++ leader while the TypeScript node %s, and this node follows again",
+    "keep a C++ leader while the TypeScript node %s, and after the partition heals",
     (_name, cuts) => {
       for (const seed of seeds.slice(0, 10)) {
         const { cluster, chief } = ledByCppNode(seed);
@@ -401,7 +401,7 @@ describe("a TypeScript node and two C++ nodes", () => {
     },
   );
 
-  test("keep a C++ leader when the TypeScript node restarts and hears nobody", () => {
+  test("keep a C++ leader when the TypeScript node restarts and receives no messages", () => {
     const follower = voter();
     for (let i = 0; i < 100; i++) preVote(follower, { 1: 4, 2: 4 });
     expect(follower.node.core.term).toBe(4);
@@ -446,19 +446,20 @@ class LossyCluster {
     if (reply === null || what === "lose answer")
       this.node.core.appendEntriesFailed(sent.to, sent.context);
     else this.node.core.appendEntriesReplied(sent.to, sent.context, reply);
-    // A C++ node does so every 50 bytes by default.
+    // By default, a C++ node takes a snapshot every 50 bytes.
     this.followers[at]!.takeSnapshot();
   }
 
   #send(): void {
     for (const sent of this.node.appends()) {
-      if (this.#out[sent.to - 1] !== null) throw new Error(`two requests are out to ${sent.to}`);
+      if (this.#out[sent.to - 1] !== null)
+        throw new Error(`two requests are in flight to ${sent.to}`);
       this.#out[sent.to - 1] = sent;
     }
   }
 }
 
-test("whatever is lost, no request ends a C++ node, and all nodes get the log", () => {
+test("under arbitrary message loss, no C++ node crashes and all logs converge", () => {
   fc.assert(
     fc.property(
       fc.nat(6),
@@ -466,7 +467,7 @@ test("whatever is lost, no request ends a C++ node, and all nodes get the log", 
       fc.tuple(fc.nat(3), fc.nat(3)),
       fc.array(fc.tuple(event, fc.nat(1)), { maxLength: 120 }),
       (common, kept, tails, steps) => {
-        // All logs begin with the same entries; some end with entries of an earlier leader.
+        // All logs share a prefix; some end with entries from an earlier leader.
         const terms = Array.from({ length: common }, (_, i) => (i < 3 ? 1 : 2));
         const node = new TestNode({
           peerPolicy: new CppPolicy(),

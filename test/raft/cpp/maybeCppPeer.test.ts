@@ -18,7 +18,7 @@ afterEach(() => {
   vi.useRealTimers();
 });
 
-/** Notes what is sent to the node, and answers nothing. */
+/** Records the requests sent to the peer and never replies. */
 class SilentPeer implements LosablePeer {
   onDown = (): void => {};
   onLost = (): void => {};
@@ -94,7 +94,7 @@ function sendAll(peer: MaybeCppPeer, replies: unknown[]): void {
 const startMs = 7_150;
 const noConnection = { callMethod: () => {} };
 
-/** A handshake that ends as the test says. */
+/** A handshake whose outcome the test controls. */
 class Handshake {
   count = 0;
   timeoutMs = 0;
@@ -110,9 +110,9 @@ class Handshake {
     });
   }
 
-  /** By a failure with `status`, or with success. */
+  /** Fails the handshake with `status`, or completes it if `status` is omitted. */
   async end(status?: RpcStatus): Promise<void> {
-    this.#settle(status === undefined ? null : new RpcError(status, "as the test says"));
+    this.#settle(status === undefined ? null : new RpcError(status, "injected failure"));
     await Promise.resolve().then(() => {});
   }
 }
@@ -121,7 +121,7 @@ function newPeer() {
   const inner = new SilentPeer();
   const handshake = new Handshake();
   const kind = new PeerKind(handshake, startMs);
-  /** As the channel does with each new connection. */
+  /** Starts the handshake, as the channel does on each new connection. */
   const connect = (): void => void kind.authenticate(noConnection).catch(() => {});
   const lines: string[] = [];
   const found: string[] = [];
@@ -140,7 +140,7 @@ function newPeer() {
 
 const everything = ["AppendEntries", "AppendEntries", "PreVote", "RequestVote"];
 
-/** A C++ node that is ready. */
+/** Creates a peer that has been identified as a C++ node and is ready. */
 async function readyCppNode() {
   const setup = newPeer();
   setup.connect();
@@ -169,7 +169,7 @@ describe("a node that may be a C++ node", () => {
     expect([handshake.count, handshake.timeoutMs]).toEqual([1, startMs]);
   });
 
-  test("is a C++ node, and ready, when it sends a request of revision 1", () => {
+  test("is identified as a ready C++ node when it sends a protocol v1 request", () => {
     const { inner, handshake, connect, peer } = newPeer();
     connect();
     peer.heardCppRequest();
@@ -194,7 +194,7 @@ describe("a node that may be a C++ node", () => {
     expect(inner.sent).toEqual(["AppendEntries", "Term", "RequestVote"]);
   });
 
-  test("is the same process on a new connection that this side has made", async () => {
+  test("keeps its identity across a locally initiated reconnect", async () => {
     const { inner, handshake, connect, peer } = await readyCppNode();
     connect();
     sendAll(peer, []);
@@ -202,7 +202,7 @@ describe("a node that may be a C++ node", () => {
     expect(handshake.count).toBe(1);
   });
 
-  test("stays a TypeScript node when somebody sends a request of revision 1 in its name", async () => {
+  test("stays a TypeScript node when a protocol v1 request is forged with its id", async () => {
     const { inner, handshake, connect, peer } = newPeer();
     connect();
     await handshake.end();
@@ -213,7 +213,7 @@ describe("a node that may be a C++ node", () => {
 });
 
 describe("a C++ node", () => {
-  test("gets no request that would end its process", async () => {
+  test("is never sent a request that would crash it", async () => {
     const { inner, peer } = await readyCppNode();
     sendAll(peer, []);
     expect(inner.sent).toEqual(["AppendEntries", "Term", "RequestVote"]);
@@ -237,7 +237,7 @@ describe("a C++ node", () => {
     ]);
   });
 
-  test("is not chosen to take over leadership, since it knows no TimeoutNow", async () => {
+  test("is not a leadership transfer target, since it does not support TimeoutNow", async () => {
     const { inner, peer } = await readyCppNode();
     const replies: unknown[] = [];
     peer.AppendEntries(append(archive), (reply) => void replies.push(reply));
@@ -252,7 +252,7 @@ describe("a C++ node", () => {
     expect(replies).toEqual([{ ...reply, avoidLeadership: true }, null]);
   });
 
-  test("requests that it does not know fail after a while", async () => {
+  test("unsupported requests fail after a delay", async () => {
     const { peer } = await readyCppNode();
     const replies: unknown[] = [];
     sendAll(peer, replies);
@@ -261,7 +261,7 @@ describe("a C++ node", () => {
     expect(replies).toEqual([null, null, null]);
   });
 
-  test("the log says what the node lacks, but not for every attempt", async () => {
+  test("the reason that it cannot catch up is logged, with rate limiting", async () => {
     const { peer, lines } = await readyCppNode();
     for (let i = 0; i < 100; i++) peer.AppendEntries(append(compact), () => {});
     expect(lines).toEqual([
@@ -272,7 +272,7 @@ describe("a C++ node", () => {
     expect(lines[1]).toContain("the entries that it needs have been compacted");
   });
 
-  test("nothing is answered after `close`", async () => {
+  test("no reply is delivered after `close`", async () => {
     const { inner, peer } = await readyCppNode();
     const replies: unknown[] = [];
     sendAll(peer, replies);

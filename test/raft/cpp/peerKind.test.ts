@@ -14,7 +14,7 @@ import { RpcStatus } from "../../../rpc/api/status.js";
 import { eventually } from "../../support/eventually.js";
 import { newClusterKey } from "../../support/testKey.js";
 
-/** How C++ nodes and TypeScript nodes are told apart, over sockets. */
+/** Tests the detection of C++ and TypeScript peers over real sockets. */
 
 const ends: (() => void)[] = [];
 
@@ -28,7 +28,7 @@ function handshakeOf(me: number): NodeHandshake {
   return new NodeHandshake({ key, me, nodeId: Uint8Array.of(me) });
 }
 
-/** Node 1, as node 0 sees it. */
+/** Creates node 0's peer object for node 1. */
 function peerAt(port: number, startMs: number): MaybeCppPeer {
   const rpc = { minBackoffMs: 1, maxBackoffMs: 5 };
   const raft = { peerCallTimeoutMs: 60_000 };
@@ -53,16 +53,16 @@ const heartbeat = {
   leaderCommit: 0,
 } as const;
 
-/** Whether a heartbeat is answered. */
+/** Sends a heartbeat and resolves to true if it gets a reply. */
 function beat(peer: MaybeCppPeer): Promise<boolean> {
   return new Promise((resolve) =>
     peer.AppendEntries(heartbeat, (reply) => resolve(reply?.term === 7)),
   );
 }
 
-/** A C++ node: it answers AppendEntries in revision 1, and ignores all other calls. */
+/** A fake C++ node that replies to AppendEntries in protocol v1 and ignores all other calls. */
 class CppNode {
-  /** Names of methods, as they came. */
+  /** Method names of the received requests, in order. */
   readonly requests: string[] = [];
   isMute = false;
   readonly #sockets = new Set<Socket>();
@@ -101,24 +101,24 @@ class CppNode {
   }
 }
 
-test("a node that ignores the handshake gets Raft requests only after the time that a start may take", async () => {
+test("a node that ignores the handshake gets Raft requests only after the startup grace period", async () => {
   const cppNode = new CppNode();
   const peer = peerAt(await cppNode.listen(), 200);
   await eventually("the hello", async () => cppNode.requests.length === 1);
   expect(await beat(peer)).toBe(false);
   expect(cppNode.requests).toEqual(["Hello"]);
-  await eventually("a heartbeat is answered", () => beat(peer));
+  await eventually("a heartbeat reply", () => beat(peer));
   expect(cppNode.requests).toEqual(["Hello", "AppendEntries"]);
 });
 
-test("the next process at the address is unknown again, and gets no request that was meant for the old one", async () => {
+test("a new process at the same address is identified again and gets no requests meant for the old one", async () => {
   const cppNode = new CppNode();
   const port = await cppNode.listen();
   const peer = peerAt(port, 60_000);
   peer.heardCppRequest();
-  await eventually("a heartbeat is answered", () => beat(peer));
+  await eventually("a heartbeat reply", () => beat(peer));
   cppNode.die();
-  await eventually("the loss is known", async () => !(await beat(peer)));
+  await eventually("the disconnect to be detected", async () => !(await beat(peer)));
   const next = new CppNode();
   await next.listen(port);
   const answers = Array.from({ length: 20 }, () => beat(peer));
@@ -127,11 +127,11 @@ test("the next process at the address is unknown again, and gets no request that
   expect(next.requests).toEqual(["Hello"]);
 });
 
-test("requests that wait for a reply of the old process fail with it", async () => {
+test("pending requests fail when the peer's process exits", async () => {
   const cppNode = new CppNode();
   const peer = peerAt(await cppNode.listen(), 60_000);
   peer.heardCppRequest();
-  await eventually("a heartbeat is answered", () => beat(peer));
+  await eventually("a heartbeat reply", () => beat(peer));
   cppNode.isMute = true;
   const log = { lastLogIndex: 0, lastLogTerm: 0, leadershipTransfer: false };
   const vote = { type: "RequestVote", term: 8, from: 0, preVote: false, ...log } as const;
@@ -147,13 +147,13 @@ test("a request that a C++ node drops fails long before the node would campaign"
   const cppNode = new CppNode();
   const peer = peerAt(await cppNode.listen(), 60_000);
   peer.heardCppRequest();
-  await eventually("a heartbeat is answered", () => beat(peer));
+  await eventually("a heartbeat reply", () => beat(peer));
   cppNode.isMute = true;
-  // Calls to other nodes may take 60 s here.
+  // The regular peer call timeout is 60 s in this test.
   expect(await beat(peer)).toBe(false);
 });
 
-/** A TypeScript node, which answers heartbeats on authenticated connections. */
+/** Starts a TypeScript node that replies to heartbeats on authenticated connections. */
 async function startTypeScriptNode(): Promise<number> {
   const provider = new RpcProvider({});
   provider.notifyService(handshakeOf(1));
@@ -168,14 +168,14 @@ async function startTypeScriptNode(): Promise<number> {
   return (await provider.run("127.0.0.1", 0)).port;
 }
 
-test("a TypeScript node authenticates at once, and gets Raft requests", async () => {
+test("a TypeScript node authenticates immediately and gets Raft requests", async () => {
   const peer = peerAt(await startTypeScriptNode(), 60_000);
-  expect(await eventually("a heartbeat is answered", () => beat(peer))).toBe(true);
+  expect(await eventually("a heartbeat reply", () => beat(peer))).toBe(true);
 });
 
-test("a TypeScript node that was taken for a C++ node authenticates when it answers", async () => {
+test("a TypeScript node that was mistaken for a C++ node authenticates when it replies", async () => {
   const peer = peerAt(await startTypeScriptNode(), 60_000);
   // The request was forged, or an earlier process sent it.
   peer.heardCppRequest();
-  expect(await eventually("a heartbeat is answered", () => beat(peer))).toBe(true);
+  expect(await eventually("a heartbeat reply", () => beat(peer))).toBe(true);
 });

@@ -5,7 +5,7 @@ import { entriesText, place } from "./wording.js";
 
 type Command = (args: readonly string[]) => readonly string[];
 
-/** The language of the scripts: see README.md beside them. */
+/** Executes script commands. The syntax is described in README.md. */
 export class Interpreter {
   #cluster: ScriptCluster | null = null;
 
@@ -96,7 +96,7 @@ export class Interpreter {
     const id = integer(who);
     const others = this.#ids("all").filter((other) => other !== id);
     this.#world.elect(id, voters.length === 0 ? others : voters.map(integer));
-    return [`${id} leads term ${this.#node(id).core.term}`];
+    return [`${id} is leader of term ${this.#node(id).core.term}`];
   }
 
   #leaseRead(id: number, laterMs: number): string[] {
@@ -104,7 +104,7 @@ export class Interpreter {
     const read = core.leaseRead(now);
     if (read === null) return ["no lease"];
     const holds = core.leaseHolds(read, now + laterMs);
-    return [`read at ${read.index}: ${holds ? "served" : "the lease ran out meanwhile"}`];
+    return [`read at ${read.index}: ${holds ? "served" : "lease expired"}`];
   }
 
   #status(id: number): string[] {
@@ -136,7 +136,7 @@ export class Interpreter {
   }
 
   get #world(): ScriptCluster {
-    if (this.#cluster === null) throw new Error('a script begins with "nodes N"');
+    if (this.#cluster === null) throw new Error('`a script must start with "nodes N"`');
     return this.#cluster;
   }
 
@@ -149,7 +149,7 @@ export class Interpreter {
   }
 }
 
-/** "3" votes, "3+" is a learner that becomes a voter, "3+1" also replaces 1, and "3-" stays a learner. */
+/** Parses members: "3" is a voter, "3+" a learner to be promoted, "3+1" also replaces 1, and "3-" stays a learner. */
 function membersOf(texts: readonly string[], now: Members): Members {
   const members = texts.map((text): Member => {
     const [, id = "", kind, replaces = ""] = /^(\d+)([+-]?)(\d*)$/.exec(text) ?? [];

@@ -4,8 +4,8 @@ import { Interpreter } from "./commands.js";
 import { replay } from "./scriptFile.js";
 
 /*
- * Each .txt here is a scenario and, under each of its commands, all that the cores did. To write
- * down what they do now, for a person to read before it is committed:
+ * Each .txt file is a scenario with the expected output under each command. To regenerate the output (review the diff
+ * before committing):
  *
  *   UPDATE_GOLDEN=1 npx vitest run test/raft/interaction
  */
@@ -26,13 +26,13 @@ test("there is a script for each scenario", () => {
   expect(scripts.length).toBeGreaterThanOrEqual(12);
 });
 
-test("a script that does what it does not say is found out", () => {
+test("a mismatch with the expected output is detected", () => {
   const interpreter = new Interpreter();
   const text = "nodes 1\n----\n(nothing)\n\ntimeout 0\n----\n0 is follower, term 0\n";
   expect(replay(text, (command) => interpreter.run(command))).not.toBe(text);
 });
 
-test("mistakes in a script name their line", () => {
+test("script errors include the line number", () => {
   const interpreter = new Interpreter();
   const run = (command: string) => interpreter.run(command);
   expect(() => replay("# x\n\nnodes 1\n\nfly 0\n", run)).toThrow(

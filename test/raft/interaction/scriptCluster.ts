@@ -17,7 +17,7 @@ interface Message {
   /** For a reply, the value of `ScriptNode.life` that the receiver must still have. */
   readonly life: number | null;
   arrive(): void;
-  /** Called when the message is lost: the sender learns that its call failed. */
+  /** Called when the message is dropped, to report the failed call to the sender. */
   fail(): void;
 }
 
@@ -29,18 +29,18 @@ interface Transfer {
   readonly meta: SnapshotMeta;
 }
 
-/** Nodes and the messages between them, which move only as a script says. */
+/** A cluster whose messages are delivered only when the script requests it. */
 export class ScriptCluster implements Outlet {
   readonly nodes: ScriptNode[];
   #queue: Message[] = [];
   #replyTokens = 0;
-  /** The requests that wait for a reply, by token. */
+  /** Requests awaiting a reply, by token. */
   readonly #origins = new Map<
     number,
     { readonly asker: number; readonly life: number; take(reply: Reply): void; fail(): void }
   >();
 
-  /** @param size So many of the nodes are members in the beginning. */
+  /** @param size the number of initial members. */
   constructor(options: Partial<CoreOptions>, starts: readonly StartingLog[], size: number) {
     const configuration = Configuration.of(Array.from({ length: size }).keys());
     this.nodes = starts.map((start, id) => {
@@ -103,7 +103,7 @@ export class ScriptCluster implements Outlet {
 
   reply(from: number, { replyTo, reply }: OutgoingReply): string {
     const origin = this.#origins.get(replyTo);
-    if (origin === undefined) throw new Error(`a reply to nothing: ${replyText(reply)}`);
+    if (origin === undefined) throw new Error(`reply without a request: ${replyText(reply)}`);
     this.#origins.delete(replyTo);
     const text = `${from}->${origin.asker} ${replyText(reply)}`;
     const { asker: to, life, fail } = origin;
@@ -133,7 +133,7 @@ export class ScriptCluster implements Outlet {
   #snapshotReply({ from, to, term, life, meta }: Transfer, taken: boolean): string {
     const { core } = this.node(from);
     const replyTerm = this.node(to).core.term;
-    const text = `${to}->${from} InstallSnapshotReply term ${replyTerm} ${taken ? "taken" : "refused"}`;
+    const text = `${to}->${from} InstallSnapshotReply term ${replyTerm} ${taken ? "accepted" : "rejected"}`;
     this.#push({
       from: to,
       to: from,
@@ -152,12 +152,12 @@ export class ScriptCluster implements Outlet {
     this.#queue.push(message);
   }
 
-  /** The messages that are under way, oldest first. */
+  /** In-flight messages, oldest first. */
   get underWay(): string[] {
     return this.#queue.map(({ text }) => text);
   }
 
-  /** Takes up to `count` messages of one direction out of the queue. */
+  /** Dequeues up to `count` messages on the link `from` -> `to`. */
   take(from: number, to: number, count: number): Message[] {
     const taken: Message[] = [];
     this.#queue = this.#queue.filter((message) => {
@@ -171,7 +171,7 @@ export class ScriptCluster implements Outlet {
   deliver(message: Message): string {
     const receiver = this.node(message.to);
     if (message.life !== null && message.life !== receiver.life)
-      return `${message.text} (for an earlier life)`;
+      return `${message.text} (for an earlier process)`;
     message.arrive();
     return message.text;
   }
@@ -181,7 +181,7 @@ export class ScriptCluster implements Outlet {
     return `${message.text} is lost`;
   }
 
-  /** Runs the nodes `ids` with their disks and messages until nothing is left to do. */
+  /** Processes the saves and messages of the nodes `ids` until they are idle. */
   stabilize(ids: readonly number[]): string[] {
     const lines: string[] = [];
     for (let rounds = 0; rounds < 200; rounds++) {
@@ -193,16 +193,16 @@ export class ScriptCluster implements Outlet {
         this.#deliverQueued(message);
       if (lines.length === before && !ids.some((id) => this.node(id).hasWork)) return lines;
     }
-    throw new Error("it does not come to rest");
+    throw new Error("the cluster does not stabilize");
   }
 
   /**
-   * Lets the nodes forget the last leader, and `id` win an election with the votes of `voters`. Nothing
-   * else moves, and the new leader has sent nothing yet.
+   * Expires the previous leader and elects `id` with the votes of `voters`. No other messages are delivered, and the
+   * new leader has sent nothing yet.
    */
   elect(id: number, voters: readonly number[]): void {
     const candidate = this.node(id);
-    if (leads(candidate)) throw new Error(`${id} leads already`);
+    if (leads(candidate)) throw new Error(`${id} is already the leader`);
     for (const voter of voters) this.node(voter).elapse(minElectionTimeoutMs);
     for (let attempts = 0; attempts < 10 && !leads(candidate); attempts++) {
       candidate.elapse(Math.max(0, candidate.core.nextDeadline - candidate.now));
@@ -227,7 +227,7 @@ export class ScriptCluster implements Outlet {
           if (!leads(candidate)) this.#deliverQueued(message);
       }
     }
-    // What was asked of the others never arrives.
+    // Drop the vote requests to the remaining nodes.
     this.#queue = this.#queue.filter((one) => !isVote(one) || (one.from !== id && one.to !== id));
   }
 
@@ -251,7 +251,7 @@ function leads({ core }: ScriptNode): boolean {
   return core.role === "leader";
 }
 
-/** Each node has its own timeout, which never changes, so that scripts always have the same output. */
+/** Gives each node a distinct, fixed election timeout so that script output is deterministic. */
 function nodeOptions(id: number, clusterSize: number, options: Partial<CoreOptions>): CoreOptions {
   return {
     heartbeatMs,

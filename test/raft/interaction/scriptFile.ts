@@ -1,9 +1,9 @@
 /**
- * The form of a script, after the data-driven tests of Go: comments with `#`, a command, a line of
- * dashes, and what the command printed, up to an empty line.
+ * One step of a script, modeled on Go's data-driven tests: `#` comments, a command, a line of dashes, and the expected
+ * output up to a blank line.
  */
 export interface Step {
-  /** Comments and empty lines in front of the command, as they stand. */
+  /** The comments and blank lines before the command, verbatim. */
   readonly lead: readonly string[];
   readonly command: string;
   readonly line: number;
@@ -30,7 +30,7 @@ export function parseScript(text: string): { readonly steps: Step[]; readonly ta
   return { steps, tail: lead };
 }
 
-/** Runs each command and gives the script's text with what was printed this time. */
+/** Runs each command and returns the script with the actual output. */
 export function replay(text: string, run: (command: string) => readonly string[]): string {
   const { steps, tail } = parseScript(text);
   const out: string[] = [];

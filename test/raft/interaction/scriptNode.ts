@@ -10,14 +10,14 @@ import {
 import { DurableState, type DiskObserver, type LogWrite } from "../../sim/durableState.js";
 import { place, readyText } from "./wording.js";
 
-/** Where a node's messages go once they may leave. */
+/** Receives a node's outgoing messages. */
 export interface Outlet {
   request(from: number, out: OutgoingRequest): string;
   reply(from: number, out: OutgoingReply): string;
   snapshot(from: number, to: number, term: number, meta: SnapshotMeta): string;
 }
 
-/** What a node's disk holds in the beginning: its term, and the terms of its entries. */
+/** A node's initial persisted state: its term and the terms of its entries. */
 export interface StartingLog {
   readonly term: number;
   readonly terms: readonly number[];
@@ -38,7 +38,7 @@ const noObserver: DiskObserver = {
   snapshotWritten: () => {},
 };
 
-/** A core with a disk whose writes are done when the script says so. */
+/** A Raft core whose disk writes complete only when the script requests it. */
 export class ScriptNode {
   readonly id: number;
   core: RaftCore;
@@ -51,7 +51,7 @@ export class ScriptNode {
   #disk: DurableState;
   #saves: Save[] = [];
   #applied = 0;
-  /** Replies to chunks of snapshots, which wait for the disk like those of the core. */
+  /** Snapshot chunk replies that wait for a save, like the core's own replies. */
   #others: (() => string)[] = [];
 
   constructor(
@@ -84,7 +84,7 @@ export class ScriptNode {
     );
   }
 
-  /** The process ends; what was not synced is lost. */
+  /** Restarts the node, discarding unsynced writes. */
   restart(): string[] {
     this.life++;
     this.#saves = [];
@@ -96,7 +96,7 @@ export class ScriptNode {
     ];
   }
 
-  /** The process ends, and the next one finds an empty disk. */
+  /** Restarts the node with an empty disk. */
   loseDisk(): string[] {
     this.#disk = new DurableState(this.id, noObserver);
     this.#disk.hardState = { term: 0, votedFor: -1, joining: true };
@@ -112,7 +112,7 @@ export class ScriptNode {
     return this.core.hasReady() || this.#saves.length > 0 || this.#others.length > 0;
   }
 
-  /** Takes the next `Ready`, and begins its save. */
+  /** Processes the next `Ready` and starts its save. */
   ready(): string[] {
     const ready = this.core.ready();
     if (ready === null) return this.#answerOthers();
@@ -154,7 +154,7 @@ export class ScriptNode {
     return [];
   }
 
-  /** The oldest save is durable, and messages that waited for it leave. */
+  /** Completes the oldest save and sends the messages that were waiting for it. */
   persist(): string[] {
     const save = this.#saves.shift();
     if (save === undefined) return [];
@@ -192,7 +192,7 @@ export class ScriptNode {
     this.#disk.apply({ compactThrough: index });
   }
 
-  /** The node has received a whole snapshot, which is on disk before the core learns of it. */
+  /** Installs a fully received snapshot, which is durable before the core is notified. */
   receive(
     from: number,
     term: number,

@@ -10,7 +10,7 @@ import type {
 import { EntryType } from "../../../raft/core/clusterVersions.js";
 import { decodeMembers, type Members } from "../../../raft/core/members.js";
 
-/** How scripts name what goes into a core and comes out of it. */
+/** Formats a core's input and output for the scripts. */
 
 export function place({ index, term }: { readonly index: number; readonly term: number }): string {
   return `${index}/${term}`;
@@ -26,7 +26,7 @@ function commandText({ command, type }: LogEntry): string {
   return command.length === 0 ? "" : `:${new TextDecoder().decode(command)}`;
 }
 
-/** As in the command `members`; after "|" the old voters. */
+/** Uses the syntax of the `members` command. Old voters follow "|". */
 function membersText({ members, oldVoters }: Members): string {
   const texts = members.map(({ id, role, becomesVoter, replaces }) => {
     if (role === "leaving") return `(${id})`;
@@ -46,7 +46,7 @@ export function requestText(out: OutgoingRequest): string {
   const what = entries.length === 0 ? "" : ` [${entriesText(entries)}]`;
   const round =
     "context" in out && out.context.readRound > 0 ? ` round ${out.context.readRound}` : "";
-  return `AppendEntries term ${term} after ${after}${what} commit ${leaderCommit}${round}${admits === undefined ? "" : ", you may vote"}`;
+  return `AppendEntries term ${term} after ${after}${what} commit ${leaderCommit}${round}${admits === undefined ? "" : ", admitted"}`;
 }
 
 function voteText({ preVote, term, lastLogIndex, lastLogTerm, leadershipTransfer }: RequestVote) {
@@ -59,12 +59,12 @@ export function replyText(reply: Reply): string {
   const { type, term } = reply;
   if (type === "TimeoutNowReply") return `${type} term ${term}`;
   if (type === "RequestVoteReply")
-    return `${type} term ${term} ${reply.voteGranted ? "granted" : "refused"}`;
+    return `${type} term ${term} ${reply.voteGranted ? "granted" : "rejected"}`;
   if (type === "InstallSnapshotReply")
-    return `${type} term ${term} ${reply.accepted ? "taken" : "refused"}`;
+    return `${type} term ${term} ${reply.accepted ? "accepted" : "rejected"}`;
   const hint = reply.updateNextIndex > 0 ? `, next ${reply.updateNextIndex}` : "";
-  const joins = reply.joining === undefined ? "" : ", without a vote";
-  return `${type} term ${term} ${reply.success ? "taken" : `refused${hint}`}${joins}`;
+  const joins = reply.joining === undefined ? "" : ", joining";
+  return `${type} term ${term} ${reply.success ? "accepted" : `rejected${hint}`}${joins}`;
 }
 
 export function snapshotText(term: number, meta: SnapshotMeta): string {
@@ -72,7 +72,7 @@ export function snapshotText(term: number, meta: SnapshotMeta): string {
   return `InstallSnapshot term ${term} at ${place(meta)}${members}`;
 }
 
-/** What a node does by itself with its output; messages are named apart. */
+/** Formats the local effects of a `Ready`. Messages are formatted separately. */
 export function readyText(id: number, ready: Ready, appliedBefore: number): string[] {
   const lines: string[] = [];
   const { softState, hardState, entries, saveId, snapshot, commitIndex, reads, readsLost } = ready;
@@ -93,6 +93,6 @@ export function readyText(id: number, ready: Ready, appliedBefore: number): stri
   if (commitIndex > appliedBefore) lines.push(`${id} commits ${commitIndex}`);
   for (const { round, index } of reads)
     lines.push(`${id} serves reads of round ${round} at ${index}`);
-  if (readsLost) lines.push(`${id} gives up its reads`);
+  if (readsLost) lines.push(`${id} fails its pending reads`);
   return lines;
 }
