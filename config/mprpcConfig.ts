@@ -5,41 +5,41 @@ import { errnoOf, messageOf } from "../lib/errors.js";
 
 export const maxConfigFileBytes = 1024 * 1024;
 
-/** One node of the cluster. Its id is its position in the node list. */
+/** A node entry of the config file. Ids are consecutive, starting at 0. */
 export interface NodeAddress {
   readonly id: number;
   readonly host: string;
   readonly port: number;
-  /** What the node's certificate must name, from `node<i>id`: 32 hexadecimal digits. */
+  /** The id that the node's certificate must contain (`node<i>id`): 32 hexadecimal digits. */
   readonly nodeId?: string | undefined;
-  /** The line with the port; 0 for a node that does not come from a file. */
+  /** Line number of the port entry; 0 if the node was not read from a file. */
   readonly line: number;
 }
 
-/** A value of the node list, and its line. */
+/** A config file value and its line number. */
 export interface ConfigValue {
   readonly value: string;
   readonly line: number;
 }
 
 /**
- * The node list, in the original's format:
+ * The config file, in the format of the C++ implementation:
  *
  *     # three nodes on one machine
  *     node0ip=127.0.0.1
  *     node0port=29016
  *     commandCodec=boost
  *
- * Ids count from 0 without a gap. The lines may be in any order, with blanks around `=` and CRLF at the
- * end. `#` starts a comment at the beginning of a line or after a blank. The first value of a repeated
+ * Ids are consecutive from 0. Lines may be in any order, and may have whitespace around `=` and CRLF endings.
+ * `#` starts a comment at the start of a line or after whitespace. The first value of a duplicate
  * key wins. All other keys are settings: see `settings.ts`.
  */
 export class MprpcConfig {
   readonly fileName: string;
   readonly nodes: readonly NodeAddress[];
-  /** The values that do not describe a node, by key. */
+  /** All entries other than node addresses and ids, by key. */
   readonly options: ReadonlyMap<string, ConfigValue>;
-  /** Harmless mistakes, each with file and line. */
+  /** Non-fatal problems, each prefixed with the file name and line number. */
   readonly warnings: readonly string[];
   readonly #values: ReadonlyMap<string, ConfigValue>;
 
@@ -51,13 +51,17 @@ export class MprpcConfig {
     this.options = new Map([...values].filter(([key]) => !nodeKey.test(key)));
   }
 
-  /** @throws ConfigError when the file can't be read, or is not a node list. */
+  /** @throws ConfigError if the file can't be read or is invalid. */
   static loadFile(path: string): MprpcConfig {
     let text: string;
     try {
       const { size } = statSync(path);
       if (size > maxConfigFileBytes) {
-        throw new ConfigError(path, 0, `larger than ${maxConfigFileBytes} bytes: not a node list`);
+        throw new ConfigError(
+          path,
+          0,
+          `larger than ${maxConfigFileBytes} bytes: not a config file`,
+        );
       }
       text = readFileSync(path, "utf8");
     } catch (error) {
@@ -68,8 +72,8 @@ export class MprpcConfig {
   }
 
   /**
-   * @param fileName stands before every error and warning.
-   * @throws ConfigError when `text` is not a node list.
+   * @param fileName used as the prefix of errors and warnings.
+   * @throws ConfigError if `text` is not a valid config file.
    */
   static parse(text: string, fileName: string): MprpcConfig {
     const values = new Map<string, ConfigValue>();
@@ -82,25 +86,31 @@ export class MprpcConfig {
       const earlier = values.get(pair.key);
       if (earlier === undefined) values.set(pair.key, { value: pair.value, line });
       else
-        warnings.push(`${fileName}:${line}: ${pair.key} is ignored: line ${earlier.line} set it`);
+        warnings.push(
+          `${fileName}:${line}: ${pair.key} is ignored: already set on line ${earlier.line}`,
+        );
     }
     return new MprpcConfig(fileName, values, warnings);
   }
 
-  /** @throws ConfigError unless the list has a node `id`. */
+  /** @throws ConfigError if the file does not define node `id`. */
   mustHave(id: number): void {
     const last = this.nodes.length - 1;
     if (id <= last) return;
-    throw new ConfigError(this.fileName, 0, `there is no node ${id}: the list has 0 to ${last}`);
+    throw new ConfigError(
+      this.fileName,
+      0,
+      `node ${id} is not defined: valid ids are 0 to ${last}`,
+    );
   }
 
-  /** The value of any key as it stands in the file: the original's `Load`. */
+  /** Returns the raw value of any key. Equivalent to `Load` in the C++ implementation. */
   load(key: string): string | undefined {
     return this.#values.get(key)?.value;
   }
 }
 
-/** Writes a node list as `MprpcConfig.parse` reads it. The ids are the positions in `nodes`. */
+/** Serializes nodes in the format that `MprpcConfig.parse` reads. Each node's id is its index in `nodes`. */
 export function formatConfigFile(nodes: readonly { host: string; port: number }[]): string {
   return nodes.map(({ host, port }, id) => `node${id}ip=${host}\nnode${id}port=${port}\n`).join("");
 }
@@ -120,14 +130,14 @@ function parseLine(
   }
   const key = text.slice(0, split).trim();
   const value = text.slice(split + 1).trim();
-  if (key === "") throw new ConfigError(fileName, line, 'there is no key before "="');
+  if (key === "") throw new ConfigError(fileName, line, 'missing key before "="');
   if (value === "") {
-    throw new ConfigError(fileName, line, `${key} has no value: give it one or remove the line`);
+    throw new ConfigError(fileName, line, `${key} has no value: set one or remove the line`);
   }
   return { key, value };
 }
 
-/** The keys of a node that were found. */
+/** The entries found for one node. */
 interface NodeKeys {
   ip?: ConfigValue;
   port?: ConfigValue;
@@ -173,10 +183,10 @@ function readNode(fileName: string, id: number, position: number, keys: NodeKeys
     throw new ConfigError(fileName, line, `${problem}; number the nodes from 0 without gaps`);
   }
   if (keys.ip === undefined) {
-    throw new ConfigError(fileName, line, `node${id}ip is missing: add it beside node${id}port`);
+    throw new ConfigError(fileName, line, `node${id}ip is missing: add it next to node${id}port`);
   }
   if (keys.port === undefined) {
-    throw new ConfigError(fileName, line, `node${id}port is missing: add it beside node${id}ip`);
+    throw new ConfigError(fileName, line, `node${id}port is missing: add it next to node${id}ip`);
   }
   const host = parseHost(keys.ip.value);
   if (host === null) {
@@ -190,19 +200,19 @@ function readNode(fileName: string, id: number, position: number, keys: NodeKeys
   }
   const nodeId = keys.id?.value.toLowerCase();
   if (keys.id !== undefined && !/^[0-9a-f]{32}$/i.test(keys.id.value)) {
-    const problem = `node${id}id must be 32 hexadecimal digits, as "mprpc cert node" writes them`;
+    const problem = `node${id}id must be 32 hexadecimal digits, as generated by "mprpc cert node"`;
     throw new ConfigError(fileName, keys.id.line, problem);
   }
   return { id, host, port, nodeId, line: keys.port.line };
 }
 
-/** One node, the reader of the list, may listen everywhere. Two such nodes can't find each other. */
+/** Warns about wildcard addresses. One is fine, since it may be the local node, but two can't connect to each other. */
 function unreachable(fileName: string, nodes: readonly NodeAddress[]): string[] {
   const hidden = nodes.filter(({ host }) => everywhere.includes(host));
   if (hidden.length < 2) return [];
   return hidden.map(({ id, host, line }) => {
     const problem = `other nodes can't reach node${id} at ${host}`;
-    return `${fileName}:${line}: ${problem}: name an address of its machine`;
+    return `${fileName}:${line}: ${problem}: use a routable address`;
   });
 }
 
@@ -218,7 +228,7 @@ function refuseShared(
     if (value === undefined) continue;
     const owner = owners.get(value);
     if (owner !== undefined) {
-      const problem = `node${node.id} has the ${what} of node${owner}, ${value}: change one of them`;
+      const problem = `node${node.id} has the same ${what} as node${owner}, ${value}: change one of them`;
       throw new ConfigError(fileName, node.line, problem);
     }
     owners.set(value, node.id);
@@ -228,12 +238,12 @@ function refuseShared(
 function describeReadError(error: unknown): string {
   const code = errnoOf(error);
   if (code === "ENOENT") return "no such file";
-  if (code === "EACCES") return "may not be read: check its permissions";
-  if (code === "EISDIR") return "is a directory: name the node list itself";
+  if (code === "EACCES") return "permission denied: check the file's permissions";
+  if (code === "EISDIR") return "is a directory: specify the config file itself";
   return `can't be read: ${messageOf(error)}`;
 }
 
-/** Quotes `text` in one short line without control characters. */
+/** Quotes and truncates `text` for an error message, escaping control characters. */
 function clip(text: string): string {
   return JSON.stringify(text.length <= 60 ? text : `${text.slice(0, 57)}...`);
 }

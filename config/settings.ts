@@ -18,7 +18,7 @@ export type SettingValues<T extends Tables> = {
 /** A violated constraint between settings. It is reported at the first of `keys` that was set. */
 export type Conflict = readonly [keys: readonly string[], message: string];
 
-/** The settings that a program accepts: the described options in `tables`. */
+/** The settings that a command accepts: every option in `tables` that has a description. */
 export class SettingsSchema<T extends Tables> {
   readonly #tables: T;
   readonly #findConflict: (settings: SettingValues<T>) => Conflict | undefined;

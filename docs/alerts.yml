@@ -1,47 +1,47 @@
-# Alerts for a cluster, for Prometheus: name this file under rule_files. docs/guides/operating.md explains the metrics.
-# `mprpc_finding` says what is wrong. Nearly always all nodes see the same, so `max` leaves one alert for each thing.
-# The page and "mprpc doctor" say why, and what to do.
+# Prometheus alerting rules: add this file to rule_files. The metrics are described in docs/guides/operating.md.
+# All nodes usually report the same `mprpc_finding` series, so `max` deduplicates them into one alert per problem.
+# The admin UI and "mprpc doctor" show the cause and the remedy.
 groups:
   - name: mprpc
     rules:
-      # All other alerts need a node that tells. This one is for jobs that have had nodes within the last week.
-      - alert: MprpcNoNodeAnswers
+      # All other alerts require a reachable node. This one covers jobs that have exported mprpc metrics in the last week.
+      - alert: MprpcAllNodesDown
         expr: max by (job) (up) == 0 and on (job) max_over_time(mprpc_voters[1w])
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: No node of the cluster answers Prometheus.
+          summary: Prometheus can't scrape any node of the cluster.
 
       - alert: MprpcNoLeader
         expr: max by (job) (mprpc_has_leader) == 0
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: The cluster has no leader, and answers no requests.
+          summary: The cluster has no leader and is unavailable.
 
       - alert: MprpcNodeDown
-        # Half of the nodes must say so, because one that is cut off takes all others for dead.
+        # At least half of the nodes must agree, because an isolated node reports all others as down.
         expr: |
           count by (job, member) (mprpc_finding{finding="node-down"})
             >= on (job) group_left () count by (job) (mprpc_voters) / 2
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: Node {{ $labels.member }} does not answer.
+          summary: Node {{ $labels.member }} is not responding.
 
-      - alert: MprpcNoSpareNode
+      - alert: MprpcNoFaultTolerance
         expr: max by (job) (mprpc_fault_tolerance) == 0 and max by (job) (mprpc_voters) > 2
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: The cluster stops when one more node fails.
+          summary: Another node failure will cause an outage.
 
       - alert: MprpcNodeBehind
         expr: max by (job, member) (mprpc_finding{finding=~"node-behind|node-cut-off|node-joining|node-stalled"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: Node {{ $labels.member }} does not keep up with the leader, or can't reach it.
+          summary: Node {{ $labels.member }} is lagging behind the leader or can't reach it.
 
       - alert: MprpcLinksBroken
         expr: max by (job) (mprpc_finding{finding="links-broken"}) > 0
@@ -71,12 +71,12 @@ groups:
         annotations:
           summary: Storage is full or nearly full. At the limit, writes that add data are rejected.
 
-      # Without "for": after a minority has rebuilt itself, the finding is gone, and somebody should still hear of it.
-      - alert: MprpcDataDiffers
+      # No "for" clause: the finding clears once the divergent nodes are rebuilt, but the alert must still fire.
+      - alert: MprpcReplicasDiverged
         expr: max by (job) (mprpc_finding{finding="replicas-differ"}) > 0
         labels: { severity: critical }
         annotations:
-          summary: The nodes have different data. "mprpc doctor" says which, and what to do.
+          summary: The replicas have diverged. Run "mprpc doctor" for details.
 
       - alert: MprpcBackupFailed
         expr: max by (job, member) (mprpc_finding{finding="backup-failed"}) > 0
@@ -90,21 +90,21 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: Node {{ $labels.member }} has nearly as many connections as it takes.
+          summary: Node {{ $labels.member }} is at or near its connection limit.
 
       - alert: MprpcOverload
         expr: max by (job, member) (mprpc_finding{finding=~"client-flood|node-busy"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: Node {{ $labels.member }} has more work than it can do. "mprpc top" shows who sends it.
+          summary: Node {{ $labels.member }} is overloaded. "mprpc top" shows the busiest clients.
 
       - alert: MprpcManyElections
         expr: max by (job) (mprpc_finding{finding="many-elections"}) > 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: Elections are frequent, and requests wait meanwhile.
+          summary: Leader elections are frequent. Requests stall during each election.
 
       - alert: MprpcClockSkew
         expr: max by (job, member) (mprpc_finding{finding="clock-skew"}) > 0
@@ -132,11 +132,11 @@ groups:
         expr: max by (job, member) (mprpc_finding{finding="certificate-expired"}) > 0
         labels: { severity: critical }
         annotations:
-          summary: A certificate of node {{ $labels.member }} has expired. Nobody can connect to it.
+          summary: A certificate of node {{ $labels.member }} has expired. Clients and peers can't connect to the node.
 
-      - alert: MprpcCertificateEnds
-        expr: max by (job, member) (mprpc_finding{finding=~"certificate-ends|certificate-unreadable"}) > 0
+      - alert: MprpcCertificateExpiring
+        expr: max by (job, member) (mprpc_finding{finding=~"certificate-expiring|certificate-unreadable"}) > 0
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: A certificate of node {{ $labels.member }} ends soon, or its new files are broken.
+          summary: A certificate of node {{ $labels.member }} expires soon, or its certificate files are invalid.

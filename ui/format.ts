@@ -1,4 +1,4 @@
-/** Numbers and times as people read them. A number below 0 is not known. */
+/** Formats numbers and times for display. Negative numbers mean unknown. */
 const unknown = "–";
 const grouped = new Intl.NumberFormat("en");
 
@@ -6,7 +6,7 @@ export function count(value: number): string {
   return value < 0 ? unknown : grouped.format(Math.round(value));
 }
 
-/** `one` when the count is 1, and else `many`: "1 key", "12 keys". */
+/** Formats a count with a singular or plural noun: "1 key", "12 keys". */
 export function counted(value: number, one: string, many = `${one}s`): string {
   return `${count(value)} ${value === 1 ? one : many}`;
 }
@@ -19,7 +19,7 @@ export function bytes(value: number): string {
   return `${scaled.toFixed(unit === 0 || scaled >= 100 ? 0 : 1)} ${units[unit]}`;
 }
 
-/** How long something short took, with two or three digits: "0.42 ms", "38 ms", "1.2 s". 0: nothing was measured. */
+/** Formats a latency with two or three digits: "0.42 ms", "38 ms", "1.2 s". 0 means no measurement. */
 export function latency(ms: number): string {
   if (ms <= 0) return unknown;
   if (ms >= 1000) return `${(ms / 1000).toFixed(1)} s`;
@@ -34,7 +34,7 @@ const units: readonly (readonly [name: string, ms: number])[] = [
   ["s", 1000],
 ];
 
-/** A time span in its largest unit: "42 s", "3 min", "12 days". */
+/** Formats a duration in its largest unit: "42 s", "3 min", "12 days". */
 export function span(ms: number): string {
   const [name, size] = units.find(([, unitMs]) => ms >= unitMs) ?? units.at(-1)!;
   const value = Math.max(0, Math.floor(ms / size));
@@ -42,7 +42,7 @@ export function span(ms: number): string {
   return `${value} ${name}${hasPlural && value !== 1 ? "s" : ""}`;
 }
 
-/** "3 min ago", or "in 3 min". */
+/** Formats a relative time: "3 min ago" or "in 3 min". */
 export function relative(atMs: number, nowMs: number): string {
   return atMs > nowMs ? `in ${span(atMs - nowMs)}` : `${span(nowMs - atMs)} ago`;
 }

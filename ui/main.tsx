@@ -25,7 +25,7 @@ function App() {
           {views.map(({ name, title }) => (
             <a key={name} href={`#${name}`} aria-current={name === view ? "page" : undefined}>
               {title}
-              {name === "" && hasTrouble(live) && <span class="mark" title="Something is wrong" />}
+              {name === "" && hasTrouble(live) && <span class="mark" title="Needs attention" />}
             </a>
           ))}
         </nav>
@@ -48,7 +48,7 @@ function hasTrouble({ overview, isLive }: Live): boolean {
   return !isLive || overview?.verdict === "warning" || overview?.verdict === "critical";
 }
 
-/** The tab of the browser tells when something goes wrong while somebody works in another one. */
+/** Shows a warning sign in the tab title, so that problems are visible while the tab is in the background. */
 function useTabTitle(live: Live): void {
   const mark = hasTrouble(live) ? "⚠ " : "";
   const node = live.overview === null ? "" : ` node ${live.overview.node}`;

@@ -1,20 +1,20 @@
-/** What the page asks its node for. All paths are relative, so the page also works behind a proxy that adds a path. */
+/** Hooks for the admin API. All paths are relative, so the UI also works behind a proxy with a path prefix. */
 import { useEffect, useState } from "preact/hooks";
 import type { ApiError, Overview } from "../kvserver/admin/api/types.js";
 
-/** The node sends an overview more often than this, unless something between it and the browser is broken. */
+/** The event stream is considered dead after this long without a message. */
 const maxSilenceMs = 10_000;
 const reconnectPauseMs = 2000;
 
 export interface Live {
   readonly overview: Overview | null;
-  /** When the last overview arrived, by the clock of the browser. */
+  /** Arrival time of the last overview, by the browser's clock. */
   readonly heardMs: number;
-  /** False while the node is silent: then the overview is an old one. */
+  /** False while disconnected, in which case `overview` is stale. */
   readonly isLive: boolean;
 }
 
-/** The overview as the node streams it. */
+/** Subscribes to the node's overview stream, and reconnects automatically. */
 export function useLive(): Live {
   const [live, setLive] = useState<Live>({ overview: null, heardMs: Date.now(), isLive: true });
   useEffect(() => {
@@ -52,11 +52,11 @@ export function useLive(): Live {
 
 export interface Answer<T> {
   readonly value: T | null;
-  /** Why there is no value, or why it is an old one. */
+  /** Error of the last request. If set, `value` is null or stale. */
   readonly error: string | null;
 }
 
-/** Asks for `path` again and again. While an answer is under way, the last one stays. */
+/** Polls `path`. The previous response is kept while a request is in flight. */
 export function usePolled<T>(path: string | null, everyMs: number): Answer<T> {
   const [answer, setAnswer] = useState<Answer<T>>({ value: null, error: null });
   useEffect(() => {
@@ -66,7 +66,7 @@ export function usePolled<T>(path: string | null, everyMs: number): Answer<T> {
     const ask = async (): Promise<void> => {
       const next = await fetchAnswer<T>(path, stopped.signal);
       if (stopped.signal.aborted) return;
-      setAnswer((last) => next ?? { ...last, error: "The node does not answer." });
+      setAnswer((last) => next ?? { ...last, error: "The node is not responding." });
       timer = setTimeout(() => void ask(), everyMs);
     };
     void ask();
@@ -78,7 +78,7 @@ export function usePolled<T>(path: string | null, everyMs: number): Answer<T> {
   return answer;
 }
 
-/** Null when the node did not answer. */
+/** Returns null if the node did not respond. */
 async function fetchAnswer<T>(path: string, signal: AbortSignal): Promise<Answer<T> | null> {
   try {
     const response = await fetch(path, { signal });

@@ -1,4 +1,4 @@
-/** The part of the address behind `#` says what the page shows, so that a link to it can be sent to a colleague. */
+/** Hash-based routing: the URL fragment selects the view, so links can be shared. */
 import { useEffect, useState } from "preact/hooks";
 
 export interface Route {
@@ -21,7 +21,7 @@ export function useRoute(): Route {
   return route;
 }
 
-/** Parameters that are empty or null are left out. */
+/** Builds a link to a view, omitting empty and null parameters. */
 export function linkTo(view: string, parameters: Readonly<Record<string, string | null>>): string {
   const given = Object.entries(parameters).filter((entry): entry is [string, string] => !!entry[1]);
   return given.length === 0 ? `#${view}` : `#${view}?${new URLSearchParams(given)}`;

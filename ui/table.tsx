@@ -10,7 +10,7 @@ interface TableProps {
   }[];
 }
 
-/** On a narrow screen each row becomes a block, in which every cell shows the name of its column. */
+/** A responsive table: on narrow screens, each row becomes a block and each cell is labeled with its column. */
 export function Table({ columns, rows, ifEmpty }: TableProps) {
   if (rows.length === 0) return <p class="quiet">{ifEmpty}</p>;
   return (

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Makes what the pods need to trust each other, in the folder "secret". "makeSecret.sh 5" does so for five pods. Run it
-# again for more pods, or to renew the certificates. Keep the folder "certs", which has the key of the authority.
+# Generates the pods' certificates and cluster key in the directory "secret"; "makeSecret.sh 5" covers five pods.
+# Rerun it to add pods or renew certificates. Keep the directory "certs", which contains the CA key.
 set -eu
 pods=${1:-3}
 mkdir -p secret

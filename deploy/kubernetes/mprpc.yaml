@@ -5,7 +5,7 @@ metadata:
   namespace: mprpc
 spec:
   clusterIP: None
-  # The pods must find each other before they are ready.
+  # The pods must be able to resolve each other before they are ready.
   publishNotReadyAddresses: true
   selector:
     app: mprpc
@@ -32,7 +32,7 @@ metadata:
 spec:
   serviceName: mprpc
   replicas: 3
-  # A new cluster begins when the first three pods have found each other.
+  # A new cluster bootstraps only once the first three pods are running and connected.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -61,12 +61,12 @@ spec:
             - sh
             - -euc
             - |
-              # Links, because a running node follows renewed certificates.
+              # Use symlinks, so that a running node picks up renewed certificates.
               mkdir -p /data/certs
               ln -sf /etc/mprpc/ca.crt /data/certs/ca.crt
               ln -sf "/etc/mprpc/$POD_NAME.crt" /data/certs/tls.crt
               ln -sf "/etc/mprpc/$POD_NAME.key" /data/certs/tls.key
-              # Kubernetes shows the files of a Secret to a group, and a node refuses such a cluster key.
+              # Secret files are mounted group-readable, which the node rejects for a cluster key.
               install -m 600 /etc/mprpc/cluster.key /data/cluster.key
               domain=mprpc.mprpc.svc.cluster.local
               id=${POD_NAME##*-}
@@ -91,7 +91,7 @@ spec:
               containerPort: 29016
             - name: admin
               containerPort: 30016
-          # A node reads its data before it opens its ports.
+          # A node loads its data before it opens its ports, which can take a while.
           startupProbe:
             httpGet: { path: /livez, port: admin, scheme: HTTPS }
             periodSeconds: 5

@@ -16,14 +16,14 @@ export type ChangeRequest = Decoded<mprpc.access.v1.ChangeRequest.$Properties>;
 type Roles = Map<string, Role>;
 type UserEntries = Map<string, UserEntry>;
 
-/** This is limited because each check of a request searches the ranges of a user. */
+/** Bounds the cost of authorization, which searches the user's ranges on every request. */
 const maxGrantsPerUser = 1024;
 const nameForm = /^[\w.@-]{1,64}$/;
 
 /**
- * The document after a change.
- * @param secret what the store keeps of `add_secret`.
- * @throws RpcError when the change is not possible.
+ * Applies a change to the access document and returns the encoded result.
+ * @param secret the hashed form of `add_secret`.
+ * @throws RpcError if the change is invalid.
  */
 export function changedDocument(
   document: AccessDocument,
@@ -39,7 +39,7 @@ export function changedDocument(
   for (const user of users.values()) checkUser(user, roles);
   const encoded = encodeDocument({ roles: [...roles.values()], users: [...users.values()] });
   if (encoded.length <= replicated.maxAccessBytes) return encoded;
-  throw impossible(`all users and roles together may take ${replicated.maxAccessBytes} bytes`);
+  throw impossible(`users and roles exceed the size limit of ${replicated.maxAccessBytes} bytes`);
 }
 
 function changeRoles(roles: Roles, users: UserEntries, request: ChangeRequest): void {
@@ -64,7 +64,7 @@ function changeSecrets(users: UserEntries, request: ChangeRequest, secret: Secre
   const { add_secret: added, remove_secret: removed } = request;
   if (added !== null && secret !== null) {
     const user = users.get(added.user);
-    if (user === undefined) throw impossible(`there is no user "${added.user}"`);
+    if (user === undefined) throw impossible(`user "${added.user}" does not exist`);
     const others = user.secrets.filter(
       ({ id, cost }) => !equalBytes(id, secret.id) && (cost === 0 || secret.cost === 0),
     );
@@ -81,22 +81,22 @@ function checkUser(user: UserEntry, roles: Roles): void {
   let grantCount = 0;
   for (const name of user.roles) {
     const role = roles.get(name);
-    if (role === undefined) throw impossible(`there is no role "${name}"`);
+    if (role === undefined) throw impossible(`role "${name}" does not exist`);
     grantCount += role.grants.length + role.range_grants.length;
   }
   if (grantCount <= maxGrantsPerUser) return;
   throw impossible(
-    `the roles of the user "${user.name}" have ${grantCount} prefixes and ranges; ${maxGrantsPerUser} are allowed`,
+    `the roles of user "${user.name}" have ${grantCount} prefixes and ranges; the limit is ${maxGrantsPerUser}`,
   );
 }
 
 function checkName(what: string, name: string): void {
   if (nameForm.test(name)) return;
-  const text = `the name of a ${what} has 1 to 64 letters, digits, and . _ @ -`;
+  const text = `a ${what} name must consist of 1 to 64 letters, digits, or . _ @ -`;
   throw new RpcError(RpcStatus.INVALID_ARGUMENT, text);
 }
 
-/** The error for a request that does not fit the present users. */
+/** Creates the error for a request that conflicts with the current state. */
 export function impossible(text: string): RpcError {
   return new RpcError(RpcStatus.FAILED_PRECONDITION, text);
 }

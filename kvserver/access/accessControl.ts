@@ -32,7 +32,7 @@ export interface AccessControlConfig {
   readonly options: Pick<KvOptions, "v1User">;
   readonly environment: Pick<RaftEnvironment, "now">;
   readonly state: Pick<AppliedState, "machine" | "lastApplied">;
-  /** The index of the last change of users that was in the log when this node started; 0 if there was none. */
+  /** Index of the last access control entry in the log at startup; 0 if there was none. */
   readonly usersLoggedAt: number;
   readonly watches: Pick<WatchHub, "recheck">;
   readonly passwords: Passwords;
@@ -45,11 +45,11 @@ const loadingText = "the node is loading its state";
 const tooEarly = refusedClient(RpcStatus.UNAVAILABLE, loadingText);
 
 /**
- * Decides for every service what the client of a call may do. A check returns null when the request is allowed, and
- * the request then counts towards the limits of its user.
+ * Authorizes the requests of all services. A check returns null if the request is allowed, and charges it to the user's
+ * rate limits.
  *
- * Each check first picks up any change of users that has been applied. So a change holds from the next request on,
- * even on connections that were already open.
+ * Every check uses the latest applied users and roles, so a change takes effect on the next request, even on existing
+ * connections.
  */
 export class AccessControl {
   readonly #config: AccessControlConfig;
@@ -62,23 +62,23 @@ export class AccessControl {
     this.#limits = new UserLimits(() => config.environment.now());
   }
 
-  /** The users and roles that this node has applied last. */
+  /** The most recently applied users and roles. */
   get users(): Users {
     const { machine, lastApplied } = this.#config.state;
-    // While a snapshot is being installed, the state is empty, and the last users remain.
+    // The state is empty while a snapshot is being installed, so keep using the previous users.
     if (machine.access === this.#record || lastApplied === 0) return this.#users;
     this.#record = machine.access;
     return (this.#users = new Users(decodeDocument(machine.access.document)));
   }
 
-  /** The user that sends the requests of a connection. */
+  /** Returns the user that the call's connection is authenticated as. */
   userOf({ origin }: MprpcController): User {
     return this.userOfOrigin(origin);
   }
 
   userOfOrigin(origin: CallOrigin): User {
     const user = clientOf(origin, this.users, this.#config.options.v1User);
-    // A node that has just started may have the data of a time without users.
+    // A node that is still replaying its log may be at a state from before access control was enabled.
     const isTooEarly =
       user === everybody && this.#lacksUsers && origin.principal?.privileged !== true;
     return isTooEarly ? tooEarly : user;
@@ -95,9 +95,9 @@ export class AccessControl {
   refusalOfRead(reads: readonly Range[], controller: MprpcController): Refusal | null {
     const user = this.userOf(controller);
     if (user === everybody) return null;
-    // The user may have lost its rights long ago.
+    // Without a leader, the local permissions may be arbitrarily stale.
     if (!hasLeader(this.#config.raft))
-      return { status: RpcStatus.UNAVAILABLE, text: "the node has lost the cluster's leader" };
+      return { status: RpcStatus.UNAVAILABLE, text: "the node has lost contact with the leader" };
     return this.#judge(user, controller, "Read", 0, () => deniedInReads(reads, user));
   }
 
@@ -115,7 +115,7 @@ export class AccessControl {
     );
   }
 
-  /** Checks a call of the original API, which names one key. @param bytes the size of the request. */
+  /** Authorizes a single-key call of the C++-compatible API. @param bytes the size of the request. */
   refusalOfKey(
     key: Uint8Array,
     method: "Put" | "Append" | "Get",
@@ -128,12 +128,12 @@ export class AccessControl {
     const findDenial = (): Denial | null =>
       (method === "Get" ? null : deniedInRange("write", range, user)) ??
       (method === "Put" ? null : deniedInRange("read", range, user));
-    // Every Clerk begins with a Get of the empty key, to find out who leads.
+    // Don't audit a Get of the empty key, which every Clerk uses to discover the leader.
     const isAudited = key.length > 0 || user.refusal !== null;
     return this.#judge(user, controller, method, bytes, findDenial, isAudited);
   }
 
-  /** For calls that concern no key. A writer has at least one right to write. */
+  /** Authorizes a call that involves no key. "writer" requires write permission for at least one key. */
   refusalOf(
     needs: "writer" | "admin",
     method: string,
@@ -152,15 +152,15 @@ export class AccessControl {
     return user === everybody || this.#limits.hasBytesLeft(user);
   }
 
-  /** Counts the bytes of a reply for the limits of its user. */
+  /** Charges the size of a reply to the user's rate limit. */
   replied(bytes: number, controller: MprpcController): void {
     const user = this.userOf(controller);
     if (user !== everybody) this.#limits.replied(user, bytes);
   }
 
   /**
-   * Resolves with null if the user or the password is wrong.
-   * @throws RpcError with UNAVAILABLE when the login may succeed at another node, or at this one later.
+   * Verifies credentials. Resolves to null if the user name or the password is wrong.
+   * @throws RpcError with UNAVAILABLE if the login may succeed later or on another node.
    */
   async login(name: string, password: string, peer: string): Promise<Principal | null> {
     const { raft, state, passwords } = this.#config;
@@ -170,22 +170,24 @@ export class AccessControl {
     if (secret !== null) return new UserPrincipal(name, Uint8Array.from(secret.id));
     if (this.users !== users) return this.login(name, password, peer);
     if (raft.status().role === "leader" || raft.followsSettledLeader) return null;
-    throw unavailable("the node may not know all users, because it has no leader");
+    throw unavailable("the node has no leader, so its user list may be stale");
   }
 
-  /** Notes a login with a wrong user or password. */
+  /** Records a failed login in the audit log. */
   loginRefused(name: string, peer: string): void {
     const user = this.users.find(name) === undefined ? "" : name;
     this.#config.audit.refused("login", { user, peer, method: "Login" }, wrongLoginText);
   }
 
-  /** Audits a change that a client of etcd's API has made. The leader can't: it sees only the forwarding node. */
+  /** Audits a change made through the etcd API. The leader can't do so, because it sees only the forwarding node. */
   changed(user: User, controller: MprpcController, method: string, names: object = {}): void {
     const fields = { user: user.name, peer: controller.peer, method, ...names };
-    this.#config.audit.changed(fields, "a client of etcd's API has made a change");
+    this.#config.audit.changed(fields, "change made through the etcd API");
   }
 
-  /** Log entries were applied. Watches that are no longer allowed end before they get another event. */
+  /**
+   * Called after entries are applied. Cancels watches that have lost their permissions before they receive more events.
+   */
   applied(): void {
     const { watches, state } = this.#config;
     watches.recheck(state.machine.access, ({ ranges }, controller) => {
@@ -196,8 +198,8 @@ export class AccessControl {
 
   get #lacksUsers(): boolean {
     const { raft, state, usersLoggedAt } = this.#config;
-    // The last change of users may never have been committed, and a shorter log may have replaced it. That log does
-    // not grow while all requests are refused, so the node also stops waiting once it has applied the whole log.
+    // The access control entry may have been uncommitted and since truncated. The log can't grow while all requests are
+    // rejected, so also stop waiting once the whole log is applied.
     return state.lastApplied < usersLoggedAt && state.lastApplied < raft.status().lastLogIndex;
   }
 
@@ -215,7 +217,7 @@ export class AccessControl {
     const refusal = refusalFor(user, denial);
     if (refusal !== null && isAudited) {
       const fields = { user: user.name, peer: controller.peer, method };
-      // Keys can contain secrets, so only the client gets them.
+      // Keys can contain secrets, so they appear in the client's error but not in the audit log.
       const text = user.refusal?.text ?? formatDenial(user, { ...denial!, target: method });
       this.#config.audit.refused("refused", fields, text);
     }
@@ -228,7 +230,7 @@ function refusalFor(user: User, denial: Denial | null): Refusal | null {
   return { status: RpcStatus.PERMISSION_DENIED, text: formatDenial(user, denial) };
 }
 
-/** The error for a request that may succeed later, or at another node. */
+/** Creates the error for a request that may succeed later or on another node. */
 export function unavailable(text: string): RpcError {
   return new RpcError(RpcStatus.UNAVAILABLE, text);
 }

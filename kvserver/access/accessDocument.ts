@@ -3,7 +3,7 @@ import { DocumentCodec, type mprpc } from "../../proto/index.js";
 import { prefixRange } from "../../proto/keyValue.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 
-/** A decoded message. All its fields are present, except that nested messages may be missing. */
+/** A decoded protobuf message: every field is present, but nested messages may be null. */
 export type Decoded<T> = {
   readonly [Name in Exclude<keyof T, `$${string}`>]-?: DecodedField<NonNullable<T[Name]>>;
 };
@@ -17,7 +17,7 @@ type DecodedField<T> = T extends Uint8Array | string | number | boolean
 /** See proto/access.proto. */
 export type AccessDocument = Decoded<mprpc.access.v1.Document.$Properties>;
 export type Role = AccessDocument["roles"][number];
-/** What a role may do with a range of keys. */
+/** A role's permissions on a key range. */
 export type RangeGrant = Role["range_grants"][number];
 export type UserEntry = AccessDocument["users"][number];
 export type Secret = UserEntry["secrets"][number];
@@ -32,7 +32,7 @@ export function encodeDocument(document: mprpc.access.v1.Document.$Properties): 
   return writer.finish();
 }
 
-/** All rights of a role, also those for prefixes. */
+/** Returns all of a role's grants, with prefixes converted to ranges. */
 export function rangeGrantsOf({ grants, range_grants }: Role): RangeGrant[] {
   const ofPrefixes = grants.map(({ prefix, read, write }) => {
     return { ...prefixRange(prefix), read, write };
@@ -40,7 +40,7 @@ export function rangeGrantsOf({ grants, range_grants }: Role): RangeGrant[] {
   return [...ofPrefixes, ...range_grants];
 }
 
-/** The role with these rights in place of its own. Those for a prefix are stored as such. */
+/** Returns a copy of the role with its grants replaced. Ranges that match a prefix are stored as prefix grants. */
 export function withRangeGrants(role: Role, rights: readonly RangeGrant[]): Role {
   const isOfPrefix = ({ key, end }: RangeGrant): boolean => equalBytes(prefixRange(key).end, end);
   return {

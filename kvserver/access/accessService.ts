@@ -20,7 +20,7 @@ export interface AccessServiceConfig extends ServiceParts {
   readonly audit: Audit;
 }
 
-/** The service `Access` of one node: see proto/access.proto. */
+/** Implements the `Access` service: see proto/access.proto. */
 export class AccessService extends Access {
   readonly authenticates = true;
   readonly #config: AccessServiceConfig;
@@ -37,10 +37,11 @@ export class AccessService extends Access {
     const { access } = this.#config;
     const { origin } = controller;
     if (origin.isPrivate !== true)
-      throw impossible("a password may only travel over TLS, or within one machine");
+      throw impossible("password login requires TLS or a local connection");
     const principal = await access.login(user, password, controller.peer);
     if (principal !== null) origin.authenticate?.(principal);
-    // Clients may begin to log in before users are in force, so that nothing fails once users are enforced.
+    // Accept unknown users while access control is disabled, so that clients can be given credentials before it is
+    // enabled.
     else if (access.users.areInForce || access.users.find(user) !== undefined) {
       access.loginRefused(user, controller.peer);
       throw new RpcError(RpcStatus.UNAUTHENTICATED, wrongLoginText);
@@ -61,7 +62,7 @@ export class AccessService extends Access {
     const secret = added && (await passwords.secretOf(added.id, added.password, added.is_token));
     const { name: user } = access.userOf(controller);
     let outcome: PackedOutcome | null;
-    // Another administrator may make a change at the same time, and even remove this one.
+    // Retry on conflict, and authorize again each time: a concurrent change may have removed this administrator.
     do {
       await admitAdministrator(this.#config, "Change", controller);
       const { if_revision: expected } = request;
@@ -88,7 +89,7 @@ export class AccessService extends Access {
     };
   }
 
-  /** Resolves with null when the controller has failed. */
+  /** Proposes the modified document. Resolves to null if the call has already been failed. */
   #replace(
     request: ChangeRequest,
     secret: Secret | null,
@@ -105,7 +106,7 @@ export class AccessService extends Access {
     });
   }
 
-  /** As long as users are in force, somebody must be able to change them. */
+  /** Prevents a lockout: while access control is enabled, at least one administrator must be able to log in. */
   #checkAdministrators(after: Users, request: ChangeRequest, { origin }: MprpcController): void {
     const mayEnd = request.ends_rights || !this.#config.access.users.areInForce;
     if (mayEnd && !after.areInForce) return;
@@ -115,7 +116,10 @@ export class AccessService extends Access {
   }
 }
 
-/** Waits until this node has applied all earlier changes. @throws RpcError unless an administrator asks the leader. */
+/**
+ * Waits until all earlier changes are applied. @throws RpcError unless this node is the leader and the caller is an
+ * administrator.
+ */
 export function admitAdministrator(
   { reads, access }: Pick<ServiceParts, "reads" | "access">,
   method: string,
@@ -146,10 +150,10 @@ class PendingChange extends PendingWrite {
 
 export const notLeader: Refusal = {
   status: RpcStatus.UNAVAILABLE,
-  text: "this node does not lead: ask another one",
+  text: "this node is not the leader: try another node",
 };
 
-/** Which users and roles a change concerns. */
+/** Returns the names of the users and roles that a change affects, as audit log fields. */
 export function namesIn(request: mprpc.access.v1.ChangeRequest.$Properties): object {
   const { set_role, remove_role, set_user, remove_user, add_secret, remove_secret } = request;
   const names = {

@@ -1,6 +1,6 @@
 import type { Logger } from "../../lib/logger.js";
 
-/** The shortest time between two log lines about refused requests of the same user. */
+/** Minimum interval between audit log lines about denied requests of the same user. */
 const quietMs = 5_000;
 const maxUsers = 10_000;
 
@@ -9,7 +9,7 @@ interface Told {
   leftOut: number;
 }
 
-/** Writes who has changed users, who could not log in, and who was refused what. Never a key or a secret. */
+/** Logs administrative changes, failed logins and denied requests. Keys and secrets are never logged. */
 export class Audit {
   readonly #log: Logger;
   readonly #now: () => number;
@@ -24,7 +24,7 @@ export class Audit {
     this.#log.info({ audit: "change", ...fields }, text);
   }
 
-  /** @param user empty if the client is no known user, because it may have sent a password in place of its name. */
+  /** @param user empty for an unknown user, because the client may have sent a password as the user name. */
   refused(
     audit: "login" | "refused",
     fields: { readonly user: string; readonly peer: string; readonly method: string },

@@ -9,11 +9,11 @@ import { everybody, refusedClient, type User, type Users } from "./users.js";
 const help = "see docs/guides/security.md";
 const stranger = refusedClient(
   RpcStatus.UNAUTHENTICATED,
-  `this store has users: log in, or connect with a user's certificate (${help})`,
+  `authentication required: log in, or connect with a client certificate (${help})`,
 );
 const noCertificate = refusedClient(
   RpcStatus.UNAUTHENTICATED,
-  `this store has no users yet: connect with a certificate to make the first one (${help})`,
+  `no users exist yet: connect with a client certificate to create the first one (${help})`,
 );
 const loginIsGone = refusedClient(RpcStatus.UNAUTHENTICATED, "the login is no longer valid");
 const noSuchUser = refusedClient(
@@ -21,13 +21,13 @@ const noSuchUser = refusedClient(
   "the certificate names a user that does not exist",
 );
 
-/** A client that has shown which user it is. */
+/** The identity of an authenticated client. */
 export class UserPrincipal implements Principal {
   readonly privileged = false;
   readonly name: string;
-  /** The id of the password or token. Null for a certificate, and for revision-1 clients. */
+  /** Id of the password or token used to log in. Null for certificate authentication and for protocol v1 clients. */
   readonly secretId: Uint8Array | null;
-  /** The user in `#users`, which is looked up only once for each change of users. */
+  /** Cached lookup result, valid as long as the current users are `#users`. */
   #user = everybody;
   #users: Users | null = null;
 
@@ -46,25 +46,25 @@ export class UserPrincipal implements Principal {
     const user = users.find(this.name);
     const id = this.secretId;
     if (id === null) return user ?? noSuchUser;
-    // The client can log in again, with a new password or token.
+    // If the secret was revoked, the client can log in again with a new password or token.
     return user?.secrets.some((secret) => equalBytes(secret.id, id)) === true ? user : loginIsGone;
   }
 }
 
 /**
- * Who sends the requests of a connection:
+ * Maps a connection to its effective user:
  *
- * | connection                                    | no users yet | later                    |
+ * | connection                                    | auth off     | auth on                  |
  * | --------------------------------------------- | ------------ | ------------------------ |
- * | has logged in                                 | everybody    | that user                |
- * | with a user's certificate                     | everybody    | the user that it names   |
- * | of revision 1, which can't log in             | as the next  | the user `v1User` |
- * | of another member of the cluster              | everybody    | everybody                |
- * | of a node that is no member                   | nobody       | nobody                   |
- * | anything else without TLS                     | everybody    | nobody                   |
- * | anything else with TLS                        | nobody       | nobody                   |
+ * | logged in                                      | full access  | that user                |
+ * | with a client certificate                     | full access  | the certificate's user   |
+ * | protocol v1, which has no login               | as below     | the user `v1User`        |
+ * | from a cluster member                         | full access  | full access              |
+ * | from a non-member node                        | denied       | denied                   |
+ * | anything else without TLS                     | full access  | denied                   |
+ * | anything else with TLS                        | denied       | denied                   |
  *
- * A member sends requests for clients of etcd's API, whose rights it has checked.
+ * Members get full access because they forward etcd API requests that they have already authorized.
  */
 export function clientOf(origin: CallOrigin, users: Users, v1User: string): User {
   const { principal, identity } = origin;
@@ -82,7 +82,7 @@ export function clientOf(origin: CallOrigin, users: Users, v1User: string): User
   return found.userIn(users);
 }
 
-/** Whether a trusted authority has signed the certificate, and not for a node. */
+/** Whether the certificate is signed by a trusted CA and is not a node certificate. */
 function isOfUser(identity: PeerIdentity | undefined): boolean {
   if (identity === undefined || !identity.authorized) return false;
   return (
@@ -90,7 +90,7 @@ function isOfUser(identity: PeerIdentity | undefined): boolean {
   );
 }
 
-/** The common name of a user's certificate. Empty when there is none, or more than one. */
+/** Returns the common name of a client certificate, or "" unless it has exactly one. */
 export function userNamedIn(identity: PeerIdentity | undefined): string {
   if (!isOfUser(identity)) return "";
   const names = identity!.subject.split("\n").filter((line) => line.startsWith("CN="));

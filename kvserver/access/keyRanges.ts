@@ -1,12 +1,12 @@
 import { equalBytes } from "../../lib/bytes.js";
 import { endOfKeys, isBeforeEnd, type Range } from "../../proto/keyValue.js";
 
-/** A set of keys, made of ranges. */
+/** A set of keys, represented as a union of ranges. */
 export class KeyRanges {
-  /** Sorted, and no two of them overlap or touch. None of them is a single key. */
+  /** Sorted, disjoint and non-adjacent. Every range has an explicit end. */
   readonly #ranges: readonly Range[];
 
-  /** @param ranges in any order. */
+  /** @param ranges may be unsorted and may overlap. */
   constructor(ranges: readonly Range[]) {
     const merged: Range[] = [];
     const withEnds = ranges.flatMap(withEnd);
@@ -37,7 +37,7 @@ export class KeyRanges {
     return compareEnds(range.end, around.end) <= 0;
   }
 
-  /** Whether any key of `range`, which is no single key, may be in the set. */
+  /** Whether `range` intersects the set. `range` must have an explicit end. */
   overlaps({ key, end }: Range): boolean {
     return this.#ranges.some(
       (range) =>
@@ -45,7 +45,7 @@ export class KeyRanges {
     );
   }
 
-  /** The last range that does not begin after `key`. */
+  /** Finds the last range that starts at or before `key`, by binary search. */
   #lastFrom(key: Uint8Array): Range | undefined {
     let [low, high] = [0, this.#ranges.length];
     while (low < high) {
@@ -57,11 +57,11 @@ export class KeyRanges {
   }
 }
 
-/** The same keys as a range with an end, or nothing for a range without keys. */
+/** Normalizes a range to have an explicit end. Returns [] for an empty range. */
 function withEnd(range: Range): Range[] {
   const { key, end } = range;
   if (end.length > 0) return isBeforeEnd(key, range) ? [range] : [];
-  // The end of a range that has only the empty key would be `endOfKeys`. So nobody gets a right for this key alone.
+  // The empty key can't be granted on its own, because its range end would equal `endOfKeys`.
   return key.length === 0 ? [] : [{ key, end: Buffer.concat([key, Uint8Array.of(0)]) }];
 }
 
@@ -69,12 +69,12 @@ function isEndOfKeys(end: Uint8Array): boolean {
   return equalBytes(end, endOfKeys);
 }
 
-/** Whether there may be keys between the range and `key`. */
+/** Whether the range ends before `key` without being adjacent to it. */
 function endsBefore({ end }: Range, key: Uint8Array): boolean {
   return !isEndOfKeys(end) && Buffer.compare(end, key) < 0;
 }
 
-/** `endOfKeys` comes after all others. */
+/** Compares range ends, treating `endOfKeys` as the greatest. */
 function compareEnds(a: Uint8Array, b: Uint8Array): number {
   const [aIsLast, bIsLast] = [isEndOfKeys(a), isEndOfKeys(b)];
   if (aIsLast || bIsLast) return Number(aIsLast) - Number(bIsLast);

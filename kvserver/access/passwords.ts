@@ -5,34 +5,34 @@ import type { Environment } from "../../lib/environment.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { Secret } from "./accessDocument.js";
 
-/** scrypt with N = 2^15 takes 32 MiB and some 60 ms. */
+/** scrypt with N = 2^15 uses 32 MiB and takes about 60 ms. */
 const costOfPasswords = 15;
 const blockSize = 8;
 const hashBytes = 32;
 const maxPasswordChars = 1024;
-/** A token gets only a fast hash, so it must be too long to guess. */
+/** Tokens use a fast hash, so they must be long enough to resist brute force. */
 const minTokenChars = 32;
 const maxWaiting = 16;
-/** A limit for each host, so that one machine that guesses passwords can't keep other clients out. */
+/** Per-host limit, so that a brute-force attack from one machine can't lock out other clients. */
 const maxWaitingOfHost = maxWaiting / 2;
 const maxKnown = 10_000;
 
 /**
- * Hashes and checks passwords. Hashes are computed one at a time, each followed by a pause of the same length,
- * because the threads that compute them also write the log to disk.
+ * Hashes and verifies passwords. Hashes are computed one at a time at a 50% duty cycle, because the same thread pool
+ * also writes the WAL.
  *
- * After one successful login, the same login takes microseconds. This matters when a node has failed, and ten
- * thousand clients log in at another one.
+ * Successful logins are cached, so that repeating one takes microseconds. This matters after a node failure, when
+ * thousands of clients reconnect to another node.
  */
 export class Passwords {
   readonly #environment: Pick<Environment, "now" | "setTimer">;
-  /** Exists only in this process, so that nobody can test passwords with what the process remembers. */
+  /** Per-process HMAC key, so that cache entries can't be used for offline password guessing. */
   readonly #key = randomBytes(hashBytes);
-  /** Proofs of logins that were right. */
+  /** Cache of successful logins, as HMACs of the credentials. */
   readonly #known = new Set<string>();
-  /** Checks in progress, by proof: clients with the same password share one. */
+  /** Verifications in flight, keyed by HMAC, so that identical concurrent logins share one. */
   readonly #running = new Map<string, Promise<boolean>>();
-  /** Stands in for the secret of an unknown user, so that the answer takes as long. */
+  /** Dummy secret for unknown users, so that response time does not reveal whether a user exists. */
   readonly #decoy: Secret = {
     id: randomBytes(16),
     salt: randomBytes(16),
@@ -41,7 +41,7 @@ export class Passwords {
   };
   #last: Promise<unknown> = Promise.resolve();
   #waiting = 0;
-  /** The number of waiting checks for each host. */
+  /** Number of pending verifications per host. */
   readonly #waitingOf = new Map<string, number>();
 
   constructor(environment: Pick<Environment, "now" | "setTimer">) {
@@ -49,8 +49,8 @@ export class Passwords {
   }
 
   /**
-   * The secret that belongs to a password or token, or null. `peer` is the address that it came from.
-   * @throws RpcError with UNAVAILABLE when too many passwords wait to be checked.
+   * Returns the secret that matches a password or token, or null. `peer` is the client's address.
+   * @throws RpcError with UNAVAILABLE if too many verifications are pending.
    */
   async find(
     user: string,
@@ -67,12 +67,12 @@ export class Passwords {
     return isRight && secret !== undefined ? secret : null;
   }
 
-  /** What the store keeps of a new password or token. */
+  /** Hashes a new password or token for storage. */
   async secretOf(id: Uint8Array, password: string, isToken: boolean): Promise<Secret> {
     const minChars = isToken ? minTokenChars : 1;
     if (password.length < minChars || password.length > maxPasswordChars) {
       const what = isToken ? "a token" : "a password";
-      const text = `${what} has ${minChars} to ${maxPasswordChars} characters`;
+      const text = `${what} must have ${minChars} to ${maxPasswordChars} characters`;
       throw new RpcError(RpcStatus.INVALID_ARGUMENT, text);
     }
     if (isToken) return { id, salt: noBytes, hash: hashOfToken(password), cost: 0 };
@@ -119,7 +119,7 @@ export class Passwords {
     return true;
   }
 
-  /** Waits for its turn, and then computes the hash. */
+  /** Queues a hash computation behind those already pending. */
   #hash(password: string, salt: Uint8Array, cost: number): Promise<Buffer> {
     if (this.#waiting >= maxWaiting) throw tooMany();
     this.#waiting++;
@@ -139,7 +139,7 @@ export class Passwords {
 }
 
 function tooMany(): RpcError {
-  return new RpcError(RpcStatus.UNAVAILABLE, "too many passwords wait to be checked");
+  return new RpcError(RpcStatus.UNAVAILABLE, "too many pending logins: retry later");
 }
 
 function hashOfToken(token: string): Buffer {
@@ -148,7 +148,7 @@ function hashOfToken(token: string): Buffer {
 
 function hashOfPassword(password: string, salt: Uint8Array, cost: number): Promise<Buffer> {
   const N = 2 ** cost;
-  // Node refuses to take more memory than `maxmem`.
+  // Node.js rejects scrypt parameters that need more memory than `maxmem`.
   const options = { N, r: blockSize, p: 1, maxmem: 2 * 128 * N * blockSize };
   return new Promise((resolve, reject) =>
     scrypt(password, salt, hashBytes, options, (error, hash) =>

@@ -1,6 +1,6 @@
 /**
- * The permissions that a request needs. Each check returns the first one that the user lacks, or null. A range must be
- * allowed as a whole: results are never filtered.
+ * Permission checks for requests. Each returns the first missing permission, or null. A range must be permitted in
+ * full: results are never filtered.
  */
 import { equalBytes, hexOf, noBytes } from "../../lib/bytes.js";
 import { escapeBytes } from "../../lib/escape.js";
@@ -21,7 +21,7 @@ type KeyPermission = "read" | "write";
 
 export interface Denial {
   readonly permission: KeyPermission | "admin";
-  /** What it is needed for, such as `key "a"`. Names only what the request names. */
+  /** What the permission is needed for, such as `key "a"`. Never reveals keys that are not in the request. */
   readonly target: string;
 }
 
@@ -56,7 +56,7 @@ export function deniedInRange(permission: KeyPermission, range: Range, user: Use
   return user[permission].includes(range) ? null : { permission, target: describeRange(range) };
 }
 
-/** Leases and sessions are for users that may write at least one key. */
+/** Leases and sessions require write permission for at least one key. */
 export function deniedAsWriter(user: User): Denial | null {
   return user.write.isEmpty ? { permission: "write", target: "any key" } : null;
 }
@@ -73,12 +73,12 @@ function deniedInOperations(
   const usable = new Set<number>();
   const check = (operation: KvOperation): Denial | null =>
     deniedInOperation(operation, user, state, usable);
-  // A lock's grant precedes its put, whose denial is the more useful one because it names the key.
+  // Check the grant last: when acquiring a lock, the put's denial is more useful because it names the key.
   const hasGrant = operations.some(({ kind }) => kind === OperationKind.grant);
   return findDenial(operations, check) ?? (hasGrant ? deniedAsWriter(user) : null);
 }
 
-/** @param usable leases into which the user may put keys, as found for earlier operations. */
+/** @param usable leases already authorized by earlier operations of the same request. */
 function deniedInOperation(
   operation: KvOperation,
   user: User,
@@ -94,7 +94,7 @@ function deniedInOperation(
     case OperationKind.grant:
       return null;
     case OperationKind.revoke:
-      // This deletes the keys of the lease, and the revision tells whether others have replaced them before.
+      // Revoking deletes the lease's keys, and the resulting revision reveals whether they had been overwritten.
       return (
         deniedInLease("write", lease, user, state) ?? deniedInLease("read", lease, user, state)
       );
@@ -108,20 +108,19 @@ function deniedInOperation(
       return deniedInLease("write", lease, user, state);
     }
     default:
-      // The outcome, or a revision that stays the same, tells what was there.
+      // These also need read permission, because the outcome or an unchanged revision reveals the previous value.
       return deniedInRange("write", operation, user) ?? deniedInRange("read", operation, user);
   }
 }
 
-/** Whether a put tells of the entry before it, or later, by the end of its lease, whether its own is still there. */
+/** Whether a put can leak information: about the previous entry or, when its lease expires, about later writes. */
 function showsEntry({ previous, keepValue, keepLease, lease }: KvOperation): boolean {
   return previous || keepValue || keepLease || lease.length > 0;
 }
 
 /**
- * A client that renews or ends a lease decides how long all keys of the lease live. A client that adds a key to a
- * lease can keep others from renewing it. So both need rights for all its keys. A lease that does not exist may be
- * named by any client that may write.
+ * Requires the permission for every key attached to the lease: renewing or revoking it controls their lifetime, and
+ * attaching a key can prevent others from renewing it. Any writer may refer to a nonexistent lease.
  */
 function deniedInLease(
   permission: KeyPermission,
@@ -132,7 +131,7 @@ function deniedInLease(
   const lease = leases.find(id);
   if (lease !== 0 && !user[permission].isAll)
     for (const key of leases.keysOf(lease, data))
-      // The key isn't named, because the user may not be allowed to know that it exists.
+      // Omit the key from the error, because the user may not be allowed to know that it exists.
       if (!user[permission].includes({ key, end: noBytes }))
         return { permission, target: `a key attached to lease ${hexOf(id)}` };
   return deniedAsWriter(user);

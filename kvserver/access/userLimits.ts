@@ -1,16 +1,13 @@
 import type { User } from "./users.js";
 
-/** The requests and bytes that a user has left. The budget holds at most one second's worth of each. */
+/** A user's token buckets for requests and bytes. Each holds at most one second's worth. */
 interface Budget {
   requests: number;
   bytes: number;
   atMs: number;
 }
 
-/**
- * The limits of users on this node. A user that has done nothing for a second may do the work of a second at
- * once.
- */
+/** Per-user rate limiter for this node. Allows bursts of up to one second's worth of requests and bytes. */
 export class UserLimits {
   readonly #now: () => number;
   readonly #budgets = new Map<string, Budget>();
@@ -19,27 +16,27 @@ export class UserLimits {
     this.#now = now;
   }
 
-  /** Counts a request, or returns which limit it exceeds. */
+  /** Charges a request and returns null, or returns an error message if a limit is exceeded. */
   refusalOf(user: User, bytes: number): string | null {
     const { requestsPerSecond, bytesPerSecond } = user;
     if (requestsPerSecond === 0 && bytesPerSecond === 0) return null;
     const budget = this.#budgetOf(user);
     if (requestsPerSecond > 0 && budget.requests < 1)
-      return `the user "${user.name}" may send ${requestsPerSecond} requests a second`;
-    // The last request may overdraw the budget. Otherwise a large one could never be sent.
+      return `user "${user.name}" exceeded the rate limit of ${requestsPerSecond} requests per second`;
+    // A request may overdraw the budget; otherwise one larger than the bucket would never be accepted.
     if (bytesPerSecond > 0 && budget.bytes <= 0)
-      return `the user "${user.name}" may send and receive ${bytesPerSecond} bytes a second`;
+      return `user "${user.name}" exceeded the rate limit of ${bytesPerSecond} bytes per second`;
     budget.requests--;
     budget.bytes -= bytes;
     return null;
   }
 
-  /** False when the user has to wait for more bytes. */
+  /** False while the user's byte budget is exhausted. */
   hasBytesLeft(user: User): boolean {
     return user.bytesPerSecond === 0 || this.#budgetOf(user).bytes > 0;
   }
 
-  /** Counts the bytes of a reply. */
+  /** Charges the size of a reply to the user's budget. */
   replied(user: User, bytes: number): void {
     if (user.bytesPerSecond > 0) this.#budgetOf(user).bytes -= bytes;
   }

@@ -10,25 +10,25 @@ import {
 } from "./accessDocument.js";
 import { KeyRanges } from "./keyRanges.js";
 
-/** Why a request is refused. */
+/** The status code and message of a rejected request. */
 export interface Refusal {
   readonly status: RpcStatus;
   readonly text: string;
 }
 
-/** What one client may do. */
+/** A client's effective permissions and rate limits. */
 export interface User {
-  /** Empty for a client that is no user. */
+  /** Empty for an anonymous client. */
   readonly name: string;
-  /** An administrator also has all keys in `read` and `write`. */
+  /** For an administrator, `read` and `write` also contain all keys. */
   readonly isAdmin: boolean;
   readonly read: KeyRanges;
   readonly write: KeyRanges;
   readonly secrets: readonly Secret[];
-  /** 0: no limit. */
+  /** 0 means unlimited. */
   readonly requestsPerSecond: number;
   readonly bytesPerSecond: number;
-  /** Why the client may do nothing at all, or null. */
+  /** If set, every request from this client is rejected with this error. */
   readonly refusal: Refusal | null;
 }
 
@@ -46,23 +46,23 @@ const nobody: User = {
   refusal: null,
 };
 
-/** Any client of a store without users. */
+/** The user that all clients act as while access control is disabled. */
 export const everybody: User = { ...nobody, isAdmin: true, read: allKeys, write: allKeys };
 
 export function refusedClient(status: RpcStatus, text: string): User {
   return { ...nobody, refusal: { status, text } };
 }
 
-/** The users and roles of one document. */
+/** An indexed view of the users and roles in one version of the access document. */
 export class Users {
   /**
-   * False as long as there is no administrator: then everybody may do everything. So users can be made, and
-   * their clients get passwords, before anything is forbidden.
+   * Access control is enabled once an administrator exists. Until then all requests are allowed, so that users and
+   * credentials can be set up before enforcement starts.
    */
   readonly areInForce: boolean;
   readonly #roles: ReadonlyMap<string, Role>;
   readonly #entries: ReadonlyMap<string, UserEntry>;
-  /** Each user is created when it is first needed. */
+  /** Cache of users, populated lazily. */
   readonly #users = new Map<string, User>();
 
   constructor({ roles, users }: AccessDocument) {
@@ -80,7 +80,7 @@ export class Users {
     return user;
   }
 
-  /** Whether an administrator can log in. */
+  /** Whether at least one administrator has a password or a token. */
   get haveAdministratorWithSecret(): boolean {
     return [...this.#entries.values()].some(
       (user) => user.secrets.length > 0 && this.#isAdmin(user),

@@ -8,19 +8,19 @@ import type { TlsFiles } from "../../rpc/tls/tlsFiles.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { HttpProblem, refuseOtherSites, visitorOf, type GateConfig, type Visitor } from "./gate.js";
 
-/** Answers a request for one path. A text is sent as it is, and anything else as JSON. */
+/** Handles requests for one path. A string result is sent as plain text, anything else as JSON. */
 export type Handler = (query: URLSearchParams, visitor: Visitor) => unknown;
 
 export interface AdminServerConfig extends GateConfig {
-  /** By path. Everybody may ask for these, also programs that know no password, such as load balancers. */
+  /** Health checks by path. They require no authentication, so that load balancers can use them. */
   readonly health: Readonly<Record<string, () => string>>;
-  /** By path. */
+  /** Request handlers by path. */
   readonly routes: Readonly<Record<string, Handler>>;
-  /** Paths that every program on this machine may ask for, also when the store has users. */
+  /** Paths that loopback clients may request without authentication, even if access control is enabled. */
   readonly localPaths: readonly string[];
-  /** Calls `send` with each new event, until the returned function is called. */
+  /** Calls `send` for each new event. Returns a function that unsubscribes. */
   readonly follow: (visitor: Visitor, send: (event: unknown) => void) => () => void;
-  /** Null: without encryption. */
+  /** Null for plain HTTP. */
   readonly tls: TlsFiles | null;
   readonly onError: (error: unknown) => void;
 }
@@ -33,7 +33,7 @@ const types: Readonly<Record<string, string>> = {
   ".css": "text/css; charset=utf-8",
   ".txt": "text/plain; charset=utf-8",
 };
-/** The page loads nothing from elsewhere, and text from the store can't become a script. */
+/** Blocks third-party resources, and prevents stored data from being executed as script (XSS). */
 export const contentSecurityPolicy =
   "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; " +
   "frame-ancestors 'none'; base-uri 'none'; form-action 'none'; require-trusted-types-for 'script'";
@@ -45,7 +45,7 @@ const headers = {
   "X-Content-Type-Options": "nosniff",
 };
 
-/** The HTTP server for browsers and Prometheus. It only shows things. */
+/** Read-only HTTP server for the admin UI, the JSON API and Prometheus. */
 export class AdminServer {
   readonly #config: AdminServerConfig;
   readonly #files = pageFiles();
@@ -65,7 +65,7 @@ export class AdminServer {
         rejectUnauthorized: false,
       } as const;
       const server = createTlsServer({ ...options, ...credentials }, answer);
-      // New files are used from the next connection on. If they are broken, the old ones stay in use.
+      // Reload the certificate on each new connection. If the new files are invalid, keep the current one.
       server.on("connection", () => {
         try {
           const newest = tls.load();
@@ -82,7 +82,7 @@ export class AdminServer {
     this.#server.headersTimeout = maxRequestMs;
   }
 
-  /** @throws Error when the address is in use. */
+  /** @throws Error if the address is in use. */
   static async start(config: AdminServerConfig, host: string, port: number): Promise<AdminServer> {
     const admin = new AdminServer(config);
     const server = admin.#server;
@@ -94,7 +94,7 @@ export class AdminServer {
         resolve();
       });
     });
-    // The page alone must not keep the process alive.
+    // The admin server alone must not keep the process alive.
     server.unref();
     return admin;
   }
@@ -125,7 +125,7 @@ export class AdminServer {
 
   async #route(request: IncomingMessage, response: ServerResponse): Promise<void> {
     if (request.method !== "GET" && request.method !== "HEAD")
-      throw new HttpProblem(405, "this port only shows things: use GET");
+      throw new HttpProblem(405, "the admin API is read-only: use GET");
     const path = (request.url ?? "").replace(/^\/+/, "");
     const { pathname, searchParams } = new URL(`http://localhost/${path}`);
     const { health, routes, localPaths, hostNames } = this.#config;
@@ -134,22 +134,22 @@ export class AdminServer {
     const visitor = await visitorOf(request, this.#config);
     const isOpen = visitor.isLocal && localPaths.includes(pathname);
     if (!visitor.mayLook && !isOpen)
-      throw new HttpProblem(401, visitor.user.refusal?.text ?? "log in");
+      throw new HttpProblem(401, visitor.user.refusal?.text ?? "authentication required");
     if (pathname === "/api/events") return this.#stream(visitor, response);
     if (Object.hasOwn(routes, pathname))
       return send(response, 200, await routes[pathname]!(searchParams, visitor));
     const file = this.#files.get(pathname === "/" ? "/index.html" : pathname);
-    if (file === undefined) throw new HttpProblem(404, `there is nothing at ${pathname}`);
+    if (file === undefined) throw new HttpProblem(404, `not found: ${pathname}`);
     response.writeHead(200, { ...headers, "Content-Type": file.type }).end(file.bytes);
   }
 
   #stream(visitor: Visitor, response: ServerResponse): void {
-    // The browser may have gone while its password was checked. Then nothing would end the events.
+    // If the client disconnected during authentication, "close" has already fired and the subscription would leak.
     if (response.destroyed) return;
     response.writeHead(200, { ...headers, "Content-Type": "text/event-stream" });
     const stop = this.#config.follow(visitor, (event) => {
       if (!visitor.mayLook) response.end();
-      // A browser that is not reading misses this event, and gets a later one.
+      // Drop the event under backpressure; the next one supersedes it.
       else if (!response.writableNeedDrain) response.write(`data: ${JSON.stringify(event)}\n\n`);
     });
     response.on("close", stop);
@@ -167,10 +167,10 @@ function problemOf(error: unknown): { status: number; text: string } {
   if (error instanceof HttpProblem) return { status: error.status, text: error.message };
   if (error instanceof RpcError && error.status === RpcStatus.UNAVAILABLE)
     return { status: 503, text: error.message };
-  return { status: 500, text: `this is an error in the program: ${messageOf(error)}` };
+  return { status: 500, text: `internal error: ${messageOf(error)}` };
 }
 
-/** The built page, by path. The tests run the sources of this file, from another folder. */
+/** Loads the built UI assets, keyed by URL path. Their location depends on whether this runs from source or dist/. */
 function pageFiles(): Map<string, { readonly type: string; readonly bytes: Buffer }> {
   for (const folder of [
     new URL("../../dist/ui/", import.meta.url),
@@ -185,7 +185,7 @@ function pageFiles(): Map<string, { readonly type: string; readonly bytes: Buffe
         ]),
       );
     } catch {
-      // The next folder may have it.
+      // Try the next directory.
     }
   return new Map();
 }

@@ -1,4 +1,4 @@
-/** Findings about who can reach whom, and whether there is a leader. None claims more than the nodes have reported. */
+/** Findings about connectivity and leadership, based only on what the nodes have reported. */
 import { isBrief, type NodeAnswer, type NodeStatus } from "../../proto/status.js";
 import type { Finding } from "./api/types.js";
 import { expired } from "./certificates.js";
@@ -32,7 +32,7 @@ function describeNoConnection(nodes: readonly NodeStatus[]): Finding {
   const { problem, advice, isRejection } = findCause(nodes.flatMap((node) => node.problem ?? []));
   return {
     id: "cannot-connect",
-    // A server that rejects this client may well serve all others.
+    // A server that rejects this client may still be serving all others.
     severity: isRejection ? "warning" : "critical",
     what: "Can't connect to any node, so the state of the cluster is unknown",
     why: problem,
@@ -48,7 +48,7 @@ function isLeaderKnown(reachability: Reachability, voters: readonly number[]): b
       const reached = voters.filter((voter) => reachability.reaches(id, voter) !== false);
       return reached.length >= getQuorum(voters.length);
     }
-    // Only the caller may be cut off from the leader.
+    // The leader may be unreachable only from the caller.
     const leader = status.LeaderHint - 1;
     if (leader < 0 || reachability.responds(leader)) return false;
     return reachability.reaches(id, leader) !== false;
@@ -67,8 +67,8 @@ function describeNoLeader(
   const finding = {
     id: "no-leader",
     severity: "critical",
-    what: "The cluster has no leader, and serves no requests",
-    doNext: "Resolve the other findings. The nodes then elect a leader by themselves",
+    what: "The cluster has no leader and is unavailable",
+    doNext: "Resolve the other findings. The nodes then elect a leader automatically",
   } as const;
   const awaited = voters.filter((id) =>
     joining.some((from) => reachability.reaches(from, id) === false),
@@ -82,7 +82,7 @@ function describeNoLeader(
       what: `The cluster is new, and is waiting for ${formatNodes(awaited)}`,
       why: "nodes without data elect their first leader only after they have heard from every voter. A majority is not enough, because a missing node might hold the data of an existing cluster",
       doNext: awaited.every((id) => missing.includes(id))
-        ? `Start ${formatNodes(awaited)}. If that is done already, see the other findings`
+        ? `Start ${formatNodes(awaited)}. If already started, see the other findings`
         : finding.doNext,
     };
   const unseen = voters.filter((id) => !reachability.responds(id));
@@ -92,7 +92,7 @@ function describeNoLeader(
       ...(unseen.length >= quorum && {
         what: `No leader and no quorum can be reached from here: ${formatNodes(missing)} can't be contacted`,
       }),
-      why: `only ${running} of ${voters.length} voters can be reached, and a quorum is ${quorum}${unseen.length >= quorum ? ". The others are either down, or work on the other side of a partition" : ""}`,
+      why: `only ${running} of ${voters.length} voters can be reached, and a quorum is ${quorum}${unseen.length >= quorum ? ". The others are either down or on the other side of a network partition" : ""}`,
       doNext: `Bring back ${formatNodes(missing)}: see the other findings`,
     };
   if (joining.length > 0 && running - joining.length < quorum && !isNew)
@@ -105,7 +105,7 @@ function describeNoLeader(
   if (reachability.getFaultTolerance(voters).max < 0)
     return {
       ...finding,
-      why: `${running} of ${voters.length} voters are running, but no ${quorum} of them all reach each other`,
+      why: `${running} of ${voters.length} voters are running, but no ${quorum} of them are fully connected`,
     };
   return {
     ...finding,
@@ -140,7 +140,7 @@ function describeSilentNode(
   const down = {
     ...finding,
     id: "node-down",
-    what: `Node ${node} does not answer`,
+    what: `Node ${node} is not responding`,
     why: cause.problem,
   };
   const advice = (isConfirmed ? cause.peerAdvice : undefined) ?? cause.advice;
@@ -149,7 +149,11 @@ function describeSilentNode(
   const isMixed = reachability.nodes.some(
     (each) => each.cppRole !== undefined || each.status?.AllowsCppNodes,
   );
-  if (isMixed) return { ...down, doNext: `${advice}. Do not restart it on a guess: ${cppWarning}` };
+  if (isMixed)
+    return {
+      ...down,
+      doNext: `${advice}. Do not restart it before you know the cause: ${cppWarning}`,
+    };
   const steps = [
     advice,
     'If its process has exited, the last line of its log and its exit code say why (docs/guides/cluster.md, "When a node stops"); then start it again',
@@ -238,7 +242,7 @@ function cppFindings(nodes: readonly NodeStatus[]): Finding[] {
   ];
 }
 
-/** Such as "node 2" or "nodes 1, 2 and 4". */
+/** Formats ids as "node 2" or "nodes 1, 2 and 4". */
 export function formatNodes(ids: readonly number[]): string {
   return ids.length === 1
     ? `node ${ids[0]}`

@@ -3,15 +3,15 @@ import type { Finding, Severity } from "./api/types.js";
 
 const dayMs = 24 * 3600 * 1000;
 
-/** How to renew the authority of a cluster. */
-export const exchange = 'Exchange the authority in the three steps that "mprpc cert --help" shows';
+/** Operator instructions for rotating the cluster's CA. */
+export const exchange = 'Rotate the CA by following the three steps in "mprpc cert --help"';
 
-/** How to renew the certificate of a node. */
+/** Returns operator instructions for renewing a node's certificate. */
 export function renewal(node: number): string {
-  return `Run "mprpc cert node DIR -f NODES -i ${node}", where DIR is the folder with ca.key, and NODES the node list. Copy DIR/node${node} to the machine of node ${node}. The node needs no restart`;
+  return `Run "mprpc cert node DIR -f NODES -i ${node}", where DIR is the directory with ca.key and NODES is the config file. Copy DIR/node${node} to the machine of node ${node}. No restart is required`;
 }
 
-/** The other nodes only know that they can't connect to this one. */
+/** The finding for a node whose expired certificate is known only from connection errors. */
 export function expired(node: number): Finding {
   const what = `The certificate of node ${node} has expired`;
   const doNext = `Check the clocks first ("date -u"): a clock that is ahead makes a valid certificate look expired. ${renewal(node)}`;
@@ -24,13 +24,11 @@ export function certificateFindings({ id, status }: NodeAnswer, nowMs: number): 
   const isOwn = CertificateExpiresAtMs <= CaExpiresAtMs;
   const days = (Math.min(CertificateExpiresAtMs, CaExpiresAtMs) - nowMs) / dayMs;
   if (days >= 30) return [];
-  const what = isOwn
-    ? `The certificate of node ${id}`
-    : `An authority that node ${id} trusts (ca.crt)`;
+  const what = isOwn ? `The certificate of node ${id}` : `A CA certificate of node ${id} (ca.crt)`;
   const doNext = isOwn ? renewal(id) : exchange;
   if (days < 0) return [certificateFinding(id, "critical", `${what} has expired`, doNext)];
   const severity = days < 7 ? "warning" : "notice";
-  return [certificateFinding(id, severity, `${what} ends in ${Math.floor(days)} days`, doNext)];
+  return [certificateFinding(id, severity, `${what} expires in ${Math.floor(days)} days`, doNext)];
 }
 
 function unreadable(node: number): Finding {
@@ -38,8 +36,8 @@ function unreadable(node: number): Finding {
     id: "certificate-unreadable",
     severity: "warning",
     node,
-    what: `The certificate files of node ${node} are missing or broken`,
-    why: "the node goes on with the old certificate until that expires, and can't start again",
+    what: `The certificate files of node ${node} are missing or invalid`,
+    why: "the node keeps using the previously loaded certificate until it expires, but would fail to restart",
     doNext: renewal(node),
   };
 }
@@ -51,7 +49,7 @@ function certificateFinding(
   doNext: string,
 ): Finding {
   return {
-    id: severity === "critical" ? "certificate-expired" : "certificate-ends",
+    id: severity === "critical" ? "certificate-expired" : "certificate-expiring",
     severity,
     node,
     what,

@@ -5,7 +5,7 @@ interface NodeClock extends ClockOffset {
   readonly id: number;
 }
 
-/** Time synchronization keeps clocks much closer together than this. */
+/** Well above the error of clocks that are synchronized by NTP. */
 const maxSkewMs = 2_000;
 /** The clock that all offsets are relative to. */
 const localClock: ClockOffset = { minMs: 0, maxMs: 0 };
@@ -21,7 +21,7 @@ export function clockFindings(nodes: readonly NodeStatus[]): Finding[] {
   const clocks = nodes.flatMap(({ id, clockOffset }) =>
     clockOffset === undefined ? [] : [{ id, ...clockOffset }],
   );
-  // A slow response agrees with every clock, so it must not serve as the reference.
+  // A slow response gives a wide interval that overlaps every clock, so it must not be the reference.
   clocks.sort((a, b) => a.maxMs - a.minMs - (b.maxMs - b.minMs));
   const [mostPrecise] = clocks;
   if (mostPrecise === undefined) return [];
@@ -48,7 +48,7 @@ export function clockFindings(nodes: readonly NodeStatus[]): Finding[] {
       node: clock.id,
       what: `The clock of node ${clock.id} is ${describeSkew(clock, majority)} the other nodes`,
       why: `most nodes agree to within ${formatDuration(maxSkewMs)}. ${impact}`,
-      doNext: `Check time synchronization on the machine of node ${clock.id} (timedatectl). The node needs no restart`,
+      doNext: `Check time synchronization on the machine of node ${clock.id} (timedatectl). No restart is required`,
     }));
   const [other] = findSkewed(mostPrecise);
   if (other === undefined) return [];
@@ -64,12 +64,12 @@ export function clockFindings(nodes: readonly NodeStatus[]): Finding[] {
   ];
 }
 
-/** The smallest difference that the measurements allow: positive if `clock` is ahead of `reference`. */
+/** Returns the smallest skew consistent with the measurements; positive if `clock` is ahead of `reference`. */
 function measureSkewMs(clock: ClockOffset, reference: ClockOffset): number {
   return Math.max(0, clock.minMs - reference.maxMs) + Math.min(0, clock.maxMs - reference.minMs);
 }
 
-/** Such as "3.0 h ahead of". */
+/** Formats a skew, for example as "3.0 h ahead of". */
 function describeSkew(clock: ClockOffset, reference: ClockOffset): string {
   const skewMs = measureSkewMs(clock, reference);
   return `${formatDuration(Math.abs(skewMs))} ${skewMs > 0 ? "ahead of" : "behind"}`;

@@ -11,18 +11,18 @@ export interface ClusterViewConfig extends ObserverConfig {
 }
 
 const periodMs = 5_000;
-/** While the page is open or clients are affected by a problem, this node asks the others more often. */
+/** Polling interval while the admin UI is open or a finding is critical. */
 const livePeriodMs = 1_000;
 const maxPoints = (15 * 60_000) / periodMs;
 const stageNames: readonly StageName[] = ["queue", "disk", "network", "apply"];
 const noTime: Latency = { p50Ms: 0, p99Ms: 0 };
 
-/** What this node knows of the whole cluster. It asks all nodes every few seconds. */
+/** This node's view of the cluster, refreshed by polling all nodes every few seconds. */
 export class ClusterView {
   readonly config: ClusterViewConfig;
   readonly timeline = new Timeline();
   readonly trends = new Trends();
-  /** The last 15 minutes, the oldest first. */
+  /** Samples of the last 15 minutes, oldest first. */
   readonly points: Point[] = [];
   readonly #listeners = new Set<() => void>();
   #latest: Observation = { atMs: 0, nodes: [] };
@@ -40,13 +40,13 @@ export class ClusterView {
     return this.#latest;
   }
 
-  /** @param seesClients whether the findings may name clients. */
+  /** @param seesClients whether the findings may identify clients. */
   verdict(seesClients: boolean): Verdict {
     const { nodes, atMs } = this.#latest;
     return diagnose(seesClients ? nodes : nodes.map(withoutClients), atMs);
   }
 
-  /** Calls `listener` after each look at the cluster, until the returned function is called. */
+  /** Calls `listener` after each poll. Returns a function that unsubscribes. */
   follow(listener: () => void): () => void {
     this.#listeners.add(listener);
     if (this.#listeners.size === 1 && !this.#isLooking) this.#lookSoon(0);

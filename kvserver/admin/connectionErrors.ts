@@ -1,17 +1,17 @@
-/** What the error of a failed connection says about its cause. Errors of peers arrive as text, so text is matched. */
+/** Classifies connection errors by cause. Peers report their errors as strings, so this matches on the message. */
 
 export interface ConnectionCause {
   readonly id: string;
   readonly pattern: RegExp;
-  /** Whether a server has accepted the connection. If so, neither the network nor a restart is the remedy. */
+  /** True if the server was reached but rejected the connection, so neither a network fix nor a restart will help. */
   readonly isRejection: boolean;
-  /** What to do if a client gets the error. */
+  /** Remedy for an error between a client and a node. */
   readonly advice: string;
-  /** What to do if a node gets the error from a peer. Default: `advice`. */
+  /** Remedy for an error between two nodes. Default: `advice`. */
   readonly peerAdvice?: string;
 }
 
-/** The most specific first. */
+/** Ordered from most to least specific. */
 const causes: readonly ConnectionCause[] = [
   {
     id: "certificate-validity",
@@ -93,7 +93,7 @@ const unknownCause: ConnectionCause = {
     "Check the host and the port, the network and firewalls in both directions, and that the process is not paused or overloaded",
 };
 
-/** Returns the error that says the most, with its cause. */
+/** Returns the most specific of the error messages, with its cause. */
 export function findCause(problems: readonly string[]): ConnectionCause & { problem: string } {
   for (const cause of causes) {
     const problem = problems.find((text) => cause.pattern.test(text));

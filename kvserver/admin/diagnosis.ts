@@ -17,29 +17,29 @@ import { watcherFindings } from "./watchers.js";
 
 export interface Verdict {
   readonly severity: Severity;
-  /** Such as "Healthy. One more node may fail." */
+  /** One-line summary, such as "Healthy. Tolerates 1 node failure." */
   readonly sentence: string;
-  /** How many more voters are known to be dispensable, whichever fail: see `Reachability.getFaultTolerance`. */
+  /** Number of additional voter failures that are certain to be tolerated: see `Reachability.getFaultTolerance`. */
   readonly mayFail: number;
-  /** The worst first. */
+  /** Sorted by severity, most severe first. */
   readonly findings: readonly Finding[];
 }
 
-/** The share of a limit at which an operator should be told. */
+/** Fraction of a limit at which a warning is raised. */
 const nearlyFull = 0.8;
-/** More elections than this in ten minutes can't be explained by a rolling update. */
+/** A rolling upgrade causes at most this many elections in ten minutes. */
 const usualElections = 5;
-/** With one of these, whether the next failure stops the cluster depends on which node fails, and when. */
+/** With any of these findings, the effect of the next failure depends on which node fails, and when. */
 const uncertainFindings = new Set(["links-broken", "node-cut-off", "node-behind", "node-stalled"]);
 const severities: readonly Severity[] = ["critical", "warning", "notice", "ok"];
 
 /**
- * Says what is wrong with a cluster, why, and what to do: for the page, `mprpc doctor`, and the alerts. What the
- * nodes say of themselves is all that this needs, provided that they were asked to probe their peers.
+ * Diagnoses a cluster's problems, with causes and remedies, for the admin UI, `mprpc doctor` and the alerts.
+ * The only input is each node's status, which must include the results of probing its peers.
  *
- * - critical: clients notice it now.
- * - warning: the next failure may stop the cluster, or something will soon.
- * - notice: there is time.
+ * - critical: clients are affected now.
+ * - warning: an outage is imminent, or may follow the next failure.
+ * - notice: no immediate action is required.
  */
 export function diagnose(nodes: readonly NodeStatus[], nowMs: number): Verdict {
   const answers = nodes.flatMap(({ id, address, status }) =>
@@ -73,7 +73,7 @@ export function diagnose(nodes: readonly NodeStatus[], nowMs: number): Verdict {
   return { severity, sentence, mayFail: Math.max(0, tolerance.min), findings };
 }
 
-/** The worst first. A flood comes before other findings of the same severity, because it may be their cause. */
+/** Sort key, most severe first. A client flood precedes findings of equal severity, because it may be their cause. */
 function rankOf({ id, severity }: Finding): number {
   return 2 * severities.indexOf(severity) - (id === "client-flood" ? 1 : 0);
 }
@@ -85,7 +85,7 @@ function sentenceOf(
 ): string {
   const [worst] = findings;
   if (worst?.id === "cannot-connect") return `${worst.what}.`;
-  // The other nodes work on without a node whose certificate has expired.
+  // An expired certificate affects only one node; the rest of the cluster stays available.
   const felt = findings.find(
     ({ id, severity }) => severity === "critical" && id !== "certificate-expired",
   );
@@ -93,22 +93,22 @@ function sentenceOf(
     felt !== undefined
       ? `${felt.what}.`
       : worst?.severity === "critical" || worst?.severity === "warning"
-        ? `The cluster works, but ${inSentence(worst, findings)}.`
+        ? `The cluster is available, but ${inSentence(worst, findings)}.`
         : "Healthy.";
   if (felt?.id === "no-leader") return state;
-  if (voters === 1) return `${state} This is the only node: if it fails, the cluster stops.`;
+  if (voters === 1) return `${state} A single-node cluster tolerates no node failure.`;
   const isCertain = findings.every(({ id }) => !uncertainFindings.has(id));
   if (max <= 0)
-    return `${state} If one more node fails, the cluster ${isCertain ? "stops" : "may stop"}.`;
+    return `${state} Another node failure ${isCertain ? "will" : "may"} cause an outage.`;
   if (min < max)
     return `${state} Fault tolerance can't be verified: it is at most ${max} of ${voters} nodes.`;
-  return `${state} ${min === 1 ? "One more node" : `${min} more nodes`} may fail.`;
+  return `${state} Tolerates ${min} node ${min === 1 ? "failure" : "failures"}.`;
 }
 
-/** Reports several nodes that don't answer as one finding. */
+/** Formats a finding as a clause of the summary, merging all unresponsive nodes into one clause. */
 function inSentence({ id, what }: Finding, findings: readonly Finding[]): string {
   const down = findings.filter((finding) => finding.id === "node-down").map(({ node }) => node!);
-  if (id === "node-down" && down.length > 1) return `${formatNodes(down)} do not answer`;
+  if (id === "node-down" && down.length > 1) return `${formatNodes(down)} are not responding`;
   return lowered({ what });
 }
 
@@ -123,20 +123,20 @@ function secrecyFindings(answers: readonly NodeAnswer[]): Finding[] {
   const isPartial = brief.length < answers.length;
   return [
     {
-      id: "not-told",
+      id: "status-denied",
       severity: "warning",
       what: isPartial
         ? `This client is not allowed to see the status of ${formatNodes(brief)}`
-        : "The nodes do not tell this client how they are",
-      why: "only clients that may read all keys learn more than who leads",
+        : "This client is not allowed to see the cluster status",
+      why: "the detailed status requires read permission for all keys; other clients see only which node is the leader",
       doNext: isPartial
-        ? "The other nodes accept this client's credentials, so check the clock and the ca.crt there"
-        : "Log in as a user who may read all keys, or show such a certificate (--login or --certs)",
+        ? "The other nodes accept this client's credentials, so check the clock and ca.crt on the nodes that do not"
+        : "Authenticate as a user with read permission for all keys (--login or --certs)",
     },
   ];
 }
 
-/** A flood slows disks down and makes nodes look for a new leader. These effects are then not reported separately. */
+/** A client flood can slow down disks and trigger elections, so those findings are merged into the flood finding. */
 function loadFindings(answers: readonly NodeAnswer[]): Finding[] {
   const [floods, disks] = [floodFindings(answers), diskFindings(answers)];
   const elections = electionFindings(answers);
@@ -145,12 +145,12 @@ function loadFindings(answers: readonly NodeAnswer[]): Finding[] {
   const effects = [...disks.filter(({ id }) => id === "disk-slow"), ...elections];
   const others = disks.filter((finding) => !effects.includes(finding));
   if (effects.length === 0) return [flood, ...others];
-  const why = `${flood.why}. This may also be the reason for: ${effects.map(lowered).join("; ")}`;
+  const why = `${flood.why}. Possible side effects: ${effects.map(lowered).join("; ")}`;
   return [{ ...flood, why }, ...others];
 }
 
 function electionFindings(answers: readonly NodeAnswer[]): Finding[] {
-  // A node that was away learns of many terms at once, so the nodes that have seen fewer are right.
+  // Use the lower median, because a node that rejoins skips many terms and overcounts.
   const seen = answers.map(({ status }) => status.Load?.Elections ?? 0).sort((a, b) => a - b);
   const elections = seen[Math.floor((seen.length - 1) / 2)] ?? 0;
   if (elections <= usualElections) return [];
@@ -159,9 +159,9 @@ function electionFindings(answers: readonly NodeAnswer[]): Finding[] {
       id: "many-elections",
       severity: "warning",
       what: `The cluster has held ${elections} elections in the last ten minutes`,
-      why: "requests wait during each election. The nodes elect another leader when they don't hear from the present one in time",
+      why: "requests stall during each election. Followers start an election when the leader's heartbeats do not arrive in time",
       doNext:
-        'Look for the nodes that led ("What happened" on the page): their processors, disks and network may be overloaded',
+        'Check the recent leaders ("Recent events" in the admin UI) for CPU, disk or network overload',
     },
   ];
 }
@@ -174,9 +174,9 @@ function connectionFindings({ id, status: { Load } }: NodeAnswer): Finding[] {
       severity: Load.Connections >= Load.MaxConnections ? "critical" : "warning",
       node: id,
       what: `Node ${id} is ${Load.Connections >= Load.MaxConnections ? "at" : "near"} its connection limit (${Load.Connections} of ${Load.MaxConnections})`,
-      why: "at the limit, the node closes each further connection",
+      why: "at the limit, the node rejects new connections",
       doNext:
-        "Find out who opens so many (ss -tn on that machine), or raise maxConnections and the limit of open files (ulimit -n)",
+        "Identify the clients that hold the connections (ss -tn on that machine), or raise maxConnections and the file descriptor limit (ulimit -n)",
     },
   ];
 }
@@ -190,7 +190,7 @@ function backupFindings({ id, status: { BackupProblem } }: NodeAnswer): Finding[
       node: id,
       what: `The last scheduled backup of node ${id} has failed`,
       why: BackupProblem,
-      doNext: `Make room in the folder that backupDir of node ${id} names, or change the setting. The node tries again each minute`,
+      doNext: `Free up space in the backupDir of node ${id}, or change that setting. The node retries every minute`,
     },
   ];
 }
@@ -207,12 +207,12 @@ function followerFindings(answers: readonly NodeAnswer[]): Finding[] {
         id: "node-behind",
         severity: "warning",
         node: NodeId,
-        what: `Node ${NodeId} lacks ${behind.toLocaleString("en-US")} entries of the log`,
+        what: `Node ${NodeId} is ${behind.toLocaleString("en-US")} log entries behind the leader`,
         why:
           State === "snapshot"
-            ? "it is getting a snapshot of all data, because it was away for long"
-            : "its disk or its network is slower than the writes, or it has just started",
-        doNext: `Wait. If the number does not fall, look at the disk and the network of node ${NodeId}`,
+            ? "it is receiving a snapshot, because the entries it needs have been compacted"
+            : "its disk or network can't keep up with the write rate, or it has just started",
+        doNext: `Wait. If the lag does not decrease, check the disk and the network of node ${NodeId}`,
       });
   }
   return findings;
@@ -240,7 +240,7 @@ function dataFindings(answers: readonly NodeAnswer[]): Finding[] {
   return findings;
 }
 
-/** What the node that has applied the most says about the last comparison of all nodes: see `StateChecks`. */
+/** Reports the last consistency check, according to the node with the highest applied index: see `StateChecks`. */
 function differenceFindings(answers: readonly NodeAnswer[]): Finding[] {
   const newest = answers.toSorted((a, b) => b.status.LastApplied - a.status.LastApplied)[0];
   const nodes = newest?.status.DifferingNodes ?? [];
@@ -252,14 +252,14 @@ function differenceFindings(answers: readonly NodeAnswer[]): Finding[] {
       id: "replicas-differ",
       severity: isMinority ? "warning" : "critical",
       what: isMinority
-        ? `The data of node ${names} is wrong`
+        ? `The data of node ${names} has diverged`
         : `The data of nodes ${names} differs`,
       why: isMinority
-        ? "a majority of the nodes has other data: a bug, or memory that has lost a bit"
-        : "no majority has the same data, so nobody knows which is right. Nothing was changed",
+        ? "it differs from the data of the majority, which indicates a bug or memory corruption"
+        : "no majority agrees, so the correct state is unknown. No data was modified",
       doNext: isMinority
-        ? "The node rebuilds itself from the others. If this happens again, test the memory of its machine"
-        : 'Start the nodes that are down: with a majority that agrees, the others rebuild themselves. Otherwise compare the nodes (docs/guides/cluster.md, "When nodes have different data")',
+        ? "The node rebuilds its state from the others automatically. If this recurs, run a memory test on its machine"
+        : 'Start the nodes that are down: once a majority agrees, the divergent nodes are rebuilt automatically. Otherwise compare the nodes (docs/guides/cluster.md, "When nodes have different data")',
     },
   ];
 }

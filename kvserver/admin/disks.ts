@@ -3,7 +3,7 @@ import type { NodeAnswer } from "../../proto/status.js";
 import { formatBytes } from "../../lib/bytes.js";
 import type { Finding } from "./api/types.js";
 
-/** A disk is slow if half of its syncs take longer than this, and much longer than those of the others. */
+/** A disk is slow if its median fsync latency exceeds both this threshold and a multiple of the other nodes'. */
 const slowSyncMs = 20;
 const slowSyncFactor = 5;
 
@@ -23,8 +23,8 @@ function full({ id, status }: NodeAnswer, answers: readonly NodeAnswer[]): Findi
     severity: isFelt ? "critical" : "warning",
     node: id,
     what: `The disk of node ${id} is full`,
-    why: `${formatBytes(status.DiskFreeBytes)} are free, less than the node keeps in reserve (diskReserveBytes). ${isFelt ? "The cluster refuses writes" : "The node can't lead"} until there is room`,
-    doNext: `Free some space on the disk with ${Directory || "the data directory"}, or enlarge the disk. The node then goes on by itself, and says so in its log${Directory && `: ${logOf(Directory)}`}`,
+    why: `only ${formatBytes(status.DiskFreeBytes)} free, which is below diskReserveBytes. ${isFelt ? "The cluster rejects writes" : "The node can't become the leader"} until space is freed`,
+    doNext: `Free up space on the disk with ${Directory || "the data directory"}, or enlarge the disk. The node then resumes automatically and reports this in its log${Directory && `: ${logOf(Directory)}`}`,
   };
 }
 
@@ -46,18 +46,18 @@ function slow({ id, status }: NodeAnswer, answers: readonly NodeAnswer[]): Findi
       severity: "warning",
       node: id,
       what: `The disk of node ${id} is slow`,
-      why: `its median sync latency is ${syncMs.toFixed(1)} ms${usual}. ${others.length > 1 ? "The others confirm writes without it. When some of them fail, writes will wait for this disk" : "Writes wait for this disk"}`,
-      doNext: `On the machine of node ${id}, look for programs that write much (iostat -x 1, iotop), and for errors of the disk (dmesg, smartctl)${leads ? `. Node ${id} leads: restart it, and another node with a faster disk takes over` : ""}`,
+      why: `its median sync latency is ${syncMs.toFixed(1)} ms${usual}. ${others.length > 1 ? "The other nodes commit writes without it, but if some of them fail, writes will wait for this disk" : "Writes wait for this disk"}`,
+      doNext: `On the machine of node ${id}, check for write-heavy processes (iostat -x 1, iotop) and disk errors (dmesg, smartctl)${leads ? `. Node ${id} is the leader: restart it so that a node with a faster disk takes over` : ""}`,
     },
   ];
 }
 
-/** Where the log of a node is, for an operator who has no other name for it. */
+/** Describes the default locations of a node's log output. */
 export function logOf(directory: string): string {
   return `"journalctl -u mprpc" or ${directory}.log`;
 }
 
-/** Guesses the data directory of a node that does not report it. The machines of a cluster are mostly set up alike. */
+/** Guesses the data directory of an unresponsive node, assuming that all machines are set up alike. */
 export function directoryOf(id: number, answers: readonly NodeAnswer[]): string | null {
   const known = answers.find(({ status }) => status.Directory !== "")?.status.Directory;
   return known === undefined ? null : path.join(path.dirname(known), `node${id}`);

@@ -3,29 +3,29 @@ import type { LoadStatus, NodeAnswer } from "../../proto/status.js";
 import { formatBytes } from "../../lib/bytes.js";
 import type { Finding } from "./api/types.js";
 
-/** A node whose event loop is busy for a larger part of the time has no room for more. */
+/** Event-loop utilization above which a node is considered overloaded. */
 const maxBusy = 0.85;
-/** If half of the puts wait longer than this for their turn, a node that is less busy has no room either. */
+/** Median queue wait above which a node is considered overloaded even at a lower utilization. */
 const maxQueueMs = 20;
 const busyMaxWithQueue = 0.5;
-/** A client floods the cluster if it sends at least this share of the requests or of the bytes. */
+/** Minimum share of all requests or bytes for a client to be reported as the cause of an overload. */
 const floodShare = 0.5;
-/** A client with fewer requests and bytes is not blamed, because a node can also be busy for lack of CPU time. */
+/** Clients below both rates are never blamed, because a node can also be overloaded by CPU starvation. */
 const floodCallsPerS = 100;
 const floodBytesPerS = 1_000_000;
 
-/** All connections of one user, or of one host without a user. */
+/** Aggregates the connections of one user, or of one host for anonymous clients. */
 interface Client {
   readonly name: string;
   readonly user: string;
   connections: number;
   callsPerS: number;
   bytesPerS: number;
-  /** Address and port of the connection with the most requests. */
+  /** The connection with the highest request rate; `peer` is its address and port. */
   busiest: { readonly peer: string; readonly callsPerS: number };
 }
 
-/** Says who keeps nodes so busy that other clients wait or are refused. */
+/** Reports overloaded nodes, and the responsible client if a single one dominates the load. */
 export function floodFindings(answers: readonly NodeAnswer[]): Finding[] {
   const busy = answers.flatMap(({ id, status: { Load } }) => {
     const state = Load === null ? null : stateOf(id, Load);
@@ -40,32 +40,33 @@ export function floodFindings(answers: readonly NodeAnswer[]): Finding[] {
   const shareOf = ({ callsPerS, bytesPerS }: Client): number =>
     Math.max(callsPerS / allCalls || 0, bytesPerS / allBytes || 0);
   const [client] = clients.toSorted((a, b) => shareOf(b) - shareOf(a));
-  // Only administrators are told who the clients are.
+  // Client details are redacted for non-administrators.
   const isHidden = client === undefined;
   if (isHidden || shareOf(client) < floodShare || !sendsMuch(client))
     return busy.map(({ id, state }) => ({
       id: "node-busy",
       severity: "warning",
       node: id,
-      what: `Node ${id} has more work than it can do`,
-      why: isHidden ? state : `${state}, and no single client is the reason`,
+      what: `Node ${id} is overloaded`,
+      why: isHidden ? state : `${state}, and no single client dominates the load`,
       doNext:
-        'Look for the busiest clients (mprpc top). Other nodes can take some of the reads (docs/guides/data-model.md, "Reads")',
+        'Identify the busiest clients (mprpc top), or spread reads across the other nodes (docs/guides/data-model.md, "Reads")',
     }));
   const { name, user, connections, callsPerS, bytesPerS, busiest } = client;
-  const rate = `${count(callsPerS)} requests and ${formatBytes(bytesPerS)} a second`;
+  const rate = `${count(callsPerS)} requests and ${formatBytes(bytesPerS)} per second`;
   const measure = shareOf(client) === callsPerS / allCalls ? "requests" : "bytes";
   const over = connections === 1 ? "" : ` over ${connections} connections`;
   const port = busiest.peer.slice(busiest.peer.lastIndexOf(":") + 1);
-  const limit = user === "" ? "" : `. Or limit this user: "mprpc user set ${user} --requests N"`;
+  const limit =
+    user === "" ? "" : `. Or rate-limit the user: "mprpc user set ${user} --requests N"`;
   return [
     {
       id: "client-flood",
       severity: "warning",
       node: first.id,
-      what: `The ${name} floods the cluster`,
-      why: `it sends ${rate}${over}, ${percent(shareOf(client))} of all ${measure}, and ${first.state}. So others wait`,
-      doNext: `Stop that program: on ${hostOf(busiest.peer)}, "ss -tnp sport = :${port}" names it${limit}`,
+      what: `The ${name} is flooding the cluster`,
+      why: `it sends ${rate}${over}, ${percent(shareOf(client))} of all ${measure}, and ${first.state}. This delays other clients`,
+      doNext: `Stop the client: on ${hostOf(busiest.peer)}, "ss -tnp sport = :${port}" shows the process${limit}`,
     },
   ];
 }
@@ -74,12 +75,12 @@ function sendsMuch({ callsPerS, bytesPerS }: Client): boolean {
   return callsPerS >= floodCallsPerS || bytesPerS >= floodBytesPerS;
 }
 
-/** How a node says that it has no room for more; null when there is room. */
+/** Describes a node's overload symptoms, or returns null if it is not overloaded. */
 function stateOf(id: number, { Busy, RejectedPerS, Stages }: LoadStatus): string | null {
-  if (RejectedPerS >= 1) return `node ${id} refuses ${count(RejectedPerS)} requests a second`;
+  if (RejectedPerS >= 1) return `node ${id} rejects ${count(RejectedPerS)} requests per second`;
   const queueMs = Stages.find(({ Name }) => Name === "queue")?.P50Ms ?? 0;
   if (Busy < (queueMs > maxQueueMs ? busyMaxWithQueue : maxBusy)) return null;
-  const state = `node ${id} is busy for ${percent(Busy)} of the time`;
+  const state = `node ${id} is busy ${percent(Busy)} of the time`;
   return Busy < maxBusy ? `${state}, with a median queue wait of ${count(queueMs)} ms` : state;
 }
 

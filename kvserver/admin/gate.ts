@@ -7,7 +7,7 @@ import type { CallOrigin } from "../../rpc/mprpcController.js";
 import { wrongLoginText, type AccessControl } from "../access/accessControl.js";
 import type { User } from "../access/users.js";
 
-/** An HTTP error that is sent to the client in place of the answer it asked for. */
+/** An error that is returned to the client with the given HTTP status. */
 export class HttpProblem extends Error {
   readonly status: number;
 
@@ -19,39 +19,39 @@ export class HttpProblem extends Error {
 
 export interface GateConfig {
   readonly access: Pick<AccessControl, "users" | "login" | "userOfOrigin" | "loginRefused">;
-  /** The host names of the members. */
+  /** Returns the host names of the cluster members. */
   readonly hostNames: () => ReadonlySet<string>;
-  /** Whether clients of the node's other port must show a certificate or log in. */
+  /** Whether the node's RPC port requires a client certificate or a login. */
   readonly isProtected: boolean;
 }
 
-/** Who sends a request, and from where. The rights are always the current ones, even during a stream. */
+/** The sender of an HTTP request. Permissions are evaluated on every access, so changes apply to open streams. */
 export interface Visitor {
   readonly user: User;
-  /** Whether the visitor may see how the cluster is, but not necessarily any key. */
+  /** Whether the client may view the cluster status. This does not imply access to any key. */
   readonly mayLook: boolean;
   readonly isLocal: boolean;
 }
 
 /**
- * Keeps other web sites away from the admin page. A browser that shows another site also sends that site's requests to
- * addresses that only this machine can reach. @throws HttpProblem
+ * Rejects cross-site requests. Without this check, any web site could use the operator's browser to reach addresses on
+ * loopback or a private network. @throws HttpError
  */
 export function refuseOtherSites(request: IncomingMessage, hostNames: ReadonlySet<string>): void {
   const { host = "", origin, "sec-fetch-site": site, "sec-fetch-mode": mode } = request.headers;
-  // An attacker's own host name may lead to this address (DNS rebinding). An IP address can't be redirected.
+  // Guard against DNS rebinding: accept only IP addresses and known host names.
   const name = hostNameOf(host);
   if (isIP(name) === 0 && name !== "localhost" && !hostNames.has(name))
     throw new HttpProblem(
       421,
-      `this page has no host name "${name}": use the IP address, or a name from the list of the nodes`,
+      `unknown host name "${name}": use the IP address, or a host name from the member list`,
     );
   const isFromHere = site === undefined || site === "same-origin" || site === "none";
-  // Following a link shows the page, and tells the other site nothing.
+  // Cross-site navigation is safe, because the linking site can't read the response.
   if (!isFromHere && mode !== "navigate")
-    throw new HttpProblem(403, "requests of other web sites are refused");
+    throw new HttpProblem(403, "cross-site requests are not allowed");
   if (origin !== undefined && origin.replace(/^https?:\/\//, "") !== host)
-    throw new HttpProblem(403, "requests of other web sites are refused");
+    throw new HttpProblem(403, "cross-site requests are not allowed");
 }
 
 function hostNameOf(host: string): string {
@@ -61,7 +61,7 @@ function hostNameOf(host: string): string {
     .toLowerCase();
 }
 
-/** Finds out which user of the store a request comes from. */
+/** Authenticates a request by client certificate or HTTP Basic credentials. */
 export async function visitorOf(request: IncomingMessage, config: GateConfig): Promise<Visitor> {
   const { socket, headers } = request;
   const { access } = config;
@@ -71,7 +71,7 @@ export async function visitorOf(request: IncomingMessage, config: GateConfig): P
   const origin: CallOrigin = {
     revision: 2,
     peer,
-    // Without TLS, a page on loopback must not show more than the node's other port.
+    // Plain HTTP on loopback must not grant more access than the RPC port does.
     encrypted: isEncrypted || config.isProtected,
     identity: isEncrypted ? peerIdentity(socket) : undefined,
     principal: await principalOf(headers.authorization, access, peer),

@@ -21,7 +21,7 @@ export interface LoadMeterConfig {
   readonly busyKeys: Pick<BusyKeys, "readCount">;
 }
 
-/** What had been counted at one moment. */
+/** A point-in-time sample of the node's counters. */
 interface Counts {
   readonly atMs: number;
   readonly busyTime: EventLoopUtilization;
@@ -36,17 +36,14 @@ const clientsShown = 10;
 const electionsMs = 10 * 60_000;
 const stages = ["queue", "disk", "network", "apply", "total"] as const;
 
-/**
- * Makes rates and quantiles of what the node counts while it works. Nothing else happens for them while requests
- * are answered.
- */
+/** Periodically derives rates and quantiles from the node's counters. The request path only increments the counters. */
 export class LoadMeter {
   readonly #config: LoadMeterConfig;
   readonly #stages: readonly (readonly [name: string, times: RecentTimes])[];
   readonly #syncs: RecentTimes;
   #last: Counts;
   #beforeLast: Counts;
-  /** The term at each moment of the last ten minutes, the oldest first. */
+  /** Samples of the Raft term over the last ten minutes, oldest first. */
   readonly #terms: { readonly atMs: number; readonly term: number }[] = [];
   #report: LoadReport = {};
 
@@ -64,8 +61,8 @@ export class LoadMeter {
   }
 
   /**
-   * Begins the next period of some seconds. The report is about the last two, because a flood pauses while the nodes
-   * elect another leader.
+   * Starts the next measurement interval. The report covers the last two intervals, because a client flood pauses
+   * during a leader election.
    */
   advance(): void {
     const { provider, watches, persister } = this.#config;
@@ -83,7 +80,7 @@ export class LoadMeter {
     this.#report = {
       StartedMs: Math.round(performance.timeOrigin),
       MemoryBytes: process.memoryUsage.rss(),
-      // Less than a second is too short to measure how busy the node is.
+      // Utilization is unreliable over less than a second.
       Busy: seconds < 1 ? 0 : busy,
       // A hanging sync never reaches the histogram, so the time of the sync in progress counts too.
       SyncP50Ms: Math.max(syncingMs, this.#syncs.quantileMs(0.5)),
@@ -114,14 +111,14 @@ export class LoadMeter {
 
   #electionsUntil(atMs: number): number {
     const { term } = this.#config.raft;
-    // A new node learns at once of all terms that the cluster ever had.
+    // A new node jumps from term 0 to the cluster's current term; don't count that as elections.
     if (this.#terms[0]?.term === 0) this.#terms.length = 0;
     this.#terms.push({ atMs, term });
     while (this.#terms[0]!.atMs < atMs - electionsMs) this.#terms.shift();
     return term - this.#terms[0]!.term;
   }
 
-  /** The busiest first. */
+  /** Returns per-client rates, busiest first. */
   #clientsSince(before: Counts, now: Counts, seconds: number) {
     const clients = Array.from(now.calls, ([origin, { calls, bytes }]) => {
       const then = before.calls.get(origin) ?? { calls: 0, bytes: 0 };
@@ -152,8 +149,7 @@ export class LoadMeter {
       atMs: performance.now(),
       busyTime: performance.eventLoopUtilization(),
       reads: busyKeys.readCount + (gets?.ended[RpcStatus.OK] ?? 0),
-      // This leaves out requests that were refused for a user's limit or for lack of room for data, because they
-      // don't show that the node is overloaded.
+      // Excludes rejections due to user rate limits or the storage quota, which don't indicate overload.
       refused: load.refused + raft.putTimes.refusedCount,
       writes: raft.putTimes.commandCount,
       watchEvents: watches.eventCount,

@@ -32,14 +32,14 @@ interface Family {
   }[];
 }
 
-/** Every fourth limit: each bucket in Prometheus is twice as wide as the one before it. */
+/** Export every fourth bucket bound, so that each Prometheus bucket is twice as wide as the previous one. */
 const limitsShown = bucketLimitsMs.flatMap((ms, bucket) =>
   bucket % 4 === 0 ? [{ ms, bucket }] : [],
 );
 
 /**
- * Shows in the format of Prometheus what the node has counted. All values are looked up on request, so the library is
- * not loaded until the first request.
+ * Exports the node's metrics in the Prometheus text format. Values are collected at scrape time, so prom-client is
+ * loaded lazily on the first scrape.
  */
 export class Metrics {
   readonly #config: MetricsConfig;
@@ -60,7 +60,7 @@ export class Metrics {
     const { Registry, collectDefaultMetrics } = await import("prom-client");
     const registry = new Registry();
     for (const name of this.#families.keys()) {
-      // The library only asks a metric for its name and its present state.
+      // prom-client uses only `name` and `get()` of a registered metric.
       const metric = { name, get: () => this.#families.get(name) };
       registry.registerMetric(metric as unknown as Metric);
     }
@@ -88,28 +88,38 @@ export class Metrics {
     return [
       histogram(
         "mprpc_put_seconds",
-        "From the arrival of a write until it is applied: samples, at the leader.",
+        "Write latency from arrival to apply, sampled on the leader.",
         [[putTimes.total, {}]],
       ),
-      histogram("mprpc_put_stage_seconds", "Where writes spend that time.", [
+      histogram("mprpc_put_stage_seconds", "Write latency by stage.", [
         [putTimes.queue, { stage: "queue" }],
         [putTimes.disk, { stage: "disk" }],
         [putTimes.network, { stage: "network" }],
         [putTimes.apply, { stage: "apply" }],
       ]),
-      histogram("mprpc_log_sync_seconds", "Writes of the log, each with its sync.", [
+      histogram("mprpc_log_sync_seconds", "Latency of WAL writes, including fsync.", [
         [persister.syncTimes, {}],
       ]),
-      counter("mprpc_requests_total", "Requests that have ended.", ...requests),
-      counter("mprpc_received_bytes_total", "Bytes from clients and other nodes.", [receivedBytes]),
-      counter("mprpc_sent_bytes_total", "Bytes to clients and other nodes.", [sentBytes]),
-      counter("mprpc_watch_events_total", "Events for watchers.", [kvServer.watches.eventCount]),
-      gauge("mprpc_watchers", "Watches at this node.", [kvServer.watches.watchers.length]),
-      gauge("mprpc_watchers_stalled", "Watches whose clients have stopped reading events.", [
-        kvServer.watches.stalledWatchers.length,
+      counter("mprpc_requests_total", "Total number of completed requests.", ...requests),
+      counter("mprpc_received_bytes_total", "Total bytes received from clients and peers.", [
+        receivedBytes,
       ]),
-      gauge("mprpc_connections", "Connections of clients.", [provider.clients]),
-      gauge("mprpc_connections_limit", "At most so many.", [provider.maxConnections]),
+      counter("mprpc_sent_bytes_total", "Total bytes sent to clients and peers.", [sentBytes]),
+      counter("mprpc_watch_events_total", "Total number of watch events sent.", [
+        kvServer.watches.eventCount,
+      ]),
+      gauge("mprpc_watchers", "Number of watchers on this node.", [
+        kvServer.watches.watchers.length,
+      ]),
+      gauge(
+        "mprpc_watchers_stalled",
+        "Number of watchers whose clients have stopped reading events.",
+        [kvServer.watches.stalledWatchers.length],
+      ),
+      gauge("mprpc_connections", "Number of open client connections.", [provider.clients]),
+      gauge("mprpc_connections_limit", "Maximum number of client connections.", [
+        provider.maxConnections,
+      ]),
     ];
   }
 
@@ -121,14 +131,18 @@ export class Metrics {
       { member: String(id) },
     ]);
     return [
-      gauge("mprpc_is_leader", "1 if this node leads.", [Number(role === "leader")]),
-      gauge("mprpc_has_leader", "1 if this node knows a leader.", [Number(raft.leaderHint > 0)]),
-      gauge("mprpc_term", "Rises with each election.", [term]),
-      gauge("mprpc_commit_index", "The last committed entry of the log.", [commitIndex]),
-      gauge("mprpc_applied_index", "The last applied entry of the log.", [kvServer.lastApplied]),
+      gauge("mprpc_is_leader", "1 if this node is the leader, otherwise 0.", [
+        Number(role === "leader"),
+      ]),
+      gauge("mprpc_has_leader", "1 if this node has a known leader, otherwise 0.", [
+        Number(raft.leaderHint > 0),
+      ]),
+      gauge("mprpc_term", "Current Raft term.", [term]),
+      gauge("mprpc_commit_index", "Index of the last committed log entry.", [commitIndex]),
+      gauge("mprpc_applied_index", "Index of the last applied log entry.", [kvServer.lastApplied]),
       gauge(
         "mprpc_member_lag_entries",
-        "Entries that a member lacks; only at the leader.",
+        "Replication lag of each member, in log entries. Reported only by the leader.",
         ...behind,
       ),
     ];
@@ -140,48 +154,64 @@ export class Metrics {
     const { CertificateExpiresAtMs, CaExpiresAtMs } = kvServer.status;
     const ends = [
       [CertificateExpiresAtMs, "own"],
-      [CaExpiresAtMs, "authority"],
+      [CaExpiresAtMs, "ca"],
     ] as const;
     const { freeBytes, isLow } = persister.space;
     return [
-      gauge("mprpc_keys", "Keys in the store.", [machine.keyCount]),
-      gauge("mprpc_data_bytes", "Memory that the data takes.", [machine.dataBytes]),
-      gauge("mprpc_data_limit_bytes", "With more, writes are refused.", [dataLimit.maxBytes]),
-      gauge("mprpc_history_bytes", "Old versions of keys.", [machine.data.historyBytes]),
-      gauge("mprpc_history_limit_bytes", "With more, the oldest are forgotten.", [
-        replicated.maxHistoryBytes,
+      gauge("mprpc_keys", "Number of keys in the store.", [machine.keyCount]),
+      gauge("mprpc_data_bytes", "Memory used by the stored data.", [machine.dataBytes]),
+      gauge("mprpc_data_limit_bytes", "Storage quota, above which writes are rejected.", [
+        dataLimit.maxBytes,
       ]),
-      gauge("mprpc_sessions", "Sessions of clients.", [machine.sessionCount]),
-      gauge("mprpc_sessions_limit", "With more, the idlest is dropped.", [replicated.maxSessions]),
-      gauge("mprpc_leases", "Leases that clients hold.", [machine.leases.sharedCount]),
-      gauge("mprpc_log_bytes", "Bytes of the log on the disk.", [persister.logBytes]),
+      gauge("mprpc_history_bytes", "Memory used by previous versions of keys.", [
+        machine.data.historyBytes,
+      ]),
+      gauge(
+        "mprpc_history_limit_bytes",
+        "History size above which the oldest revisions are compacted.",
+        [replicated.maxHistoryBytes],
+      ),
+      gauge("mprpc_sessions", "Number of client sessions.", [machine.sessionCount]),
+      gauge(
+        "mprpc_sessions_limit",
+        "Session count above which the least recently used session is evicted.",
+        [replicated.maxSessions],
+      ),
+      gauge("mprpc_leases", "Number of leases held by clients.", [machine.leases.sharedCount]),
+      gauge("mprpc_log_bytes", "Size of the WAL on disk.", [persister.logBytes]),
       gauge(
         "mprpc_disk_free_bytes",
-        "Free space for the data directory; absent if unknown.",
+        "Free space on the data directory's file system; absent if unknown.",
         ...(Number.isFinite(freeBytes) ? [[freeBytes] as const] : []),
       ),
-      gauge("mprpc_disk_is_low", "1 if the node refuses writes for lack of space.", [
-        Number(isLow),
-      ]),
+      gauge(
+        "mprpc_disk_is_low",
+        "1 if the node rejects writes because of low disk space, otherwise 0.",
+        [Number(isLow)],
+      ),
       gauge(
         "mprpc_certificate_expiry_timestamp_seconds",
-        "When a certificate ends, since 1970.",
+        "Certificate expiry time, in seconds since the Unix epoch.",
         ...ends.flatMap(([ms, certificate]): Value[] => (ms ? [[ms / 1000, { certificate }]] : [])),
       ),
     ];
   }
 
-  /** What the page, `mprpc doctor` and the alerts have in common. */
+  /** Metrics derived from the diagnosis, which the admin UI and `mprpc doctor` also show. */
   #ofCluster(): Family[] {
     const { findings, mayFail } = this.#config.view.verdict(true);
     return [
-      gauge("mprpc_voters", "Members that vote.", [votersOf(this.#config.raft.members).length]),
-      gauge("mprpc_fault_tolerance", "How many more voters may fail before the cluster stops.", [
-        mayFail,
+      gauge("mprpc_voters", "Number of voting members.", [
+        votersOf(this.#config.raft.members).length,
       ]),
       gauge(
+        "mprpc_fault_tolerance",
+        "Number of additional voter failures that the cluster can tolerate.",
+        [mayFail],
+      ),
+      gauge(
         "mprpc_finding",
-        "1 for each thing that is wrong: see docs/guides/operating.md.",
+        "1 for each active finding: see docs/guides/operating.md.",
         ...findings.map(({ id, severity, node }): Value => {
           const member = node === undefined ? "" : String(node);
           return [1, { finding: id, severity, member }];

@@ -31,13 +31,13 @@ export interface NodeAdminConfig {
   readonly kvServer: KvServer;
   readonly persister: Persister;
   readonly provider: RpcProvider;
-  /** What clients do, on all ports of the node. */
+  /** Returns request statistics aggregated over all of the node's ports. */
   readonly load: () => ProviderLoad;
   readonly security: Pick<NodeSecurity, "files" | "isInsecure" | "exposesDataAt">;
   readonly log: Logger;
 }
 
-/** Measures a node, asks the others for their status, and shows all that on the admin port. */
+/** Collects this node's metrics, polls the status of its peers, and serves both on the admin port. */
 export class NodeAdmin {
   readonly view: ClusterView;
   readonly #config: NodeAdminConfig;
@@ -54,12 +54,12 @@ export class NodeAdmin {
     this.#metrics = new Metrics({ raft, kvServer, persister, provider, load, view: this.view });
   }
 
-  /** Where the page is; null without one. */
+  /** The admin port, or null if the admin server is not listening. */
   get port(): number | null {
     return this.#server?.port ?? null;
   }
 
-  /** Opens the admin port. A node that can't open it runs without the page, and says so in its log. */
+  /** Opens the admin port. On failure, the node logs a warning and runs without the admin server. */
   async listen(): Promise<void> {
     const { options, log, security, kvServer, raft } = this.#config;
     const { files, isInsecure } = security;
@@ -71,7 +71,9 @@ export class NodeAdmin {
       const { address } = await lookup(adminHost);
       const tls = isLoopback(address) ? null : files;
       if (security.exposesDataAt(address))
-        throw new Error("everybody on that network could read the data: see adminHost");
+        throw new Error(
+          "it would expose the data to unauthenticated clients on that network: see adminHost",
+        );
       const server = await AdminServer.start(
         {
           access: kvServer.access,
@@ -89,16 +91,16 @@ export class NodeAdmin {
             return this.view.follow(sendNow);
           },
           tls,
-          onError: (err) => complaints.add({ err }, "the admin page has failed"),
+          onError: (err) => complaints.add({ err }, "admin server error"),
         },
         address,
         port,
       );
       this.#server = server;
       const url = `${tls === null ? "http" : "https"}://${formatAddress(address, server.port)}/`;
-      log.info({ node: raft.id, url }, "the admin page is ready");
+      log.info({ node: raft.id, url }, "admin server is listening");
     } catch (error) {
-      const text = `there is no admin page, because port ${port} of ${adminHost} can't be used: ${messageOf(error)}`;
+      const text = `admin server is disabled: can't listen on port ${port} of ${adminHost}: ${messageOf(error)}`;
       log.warn({ node: raft.id }, text);
     }
   }
@@ -133,7 +135,7 @@ export class NodeAdmin {
         if (denial !== null)
           throw new HttpProblem(403, user.refusal?.text ?? formatDenial(user, denial));
         const found = await keyView(kvServer, key);
-        if (found === null) throw new HttpProblem(404, "there is no such key");
+        if (found === null) throw new HttpProblem(404, "key not found");
         return found;
       },
     };
@@ -151,13 +153,13 @@ export class NodeAdmin {
       : kvServer.lastApplied === 0
         ? "the node is loading its state"
         : raft.leaderHint === 0
-          ? "the node knows no leader"
+          ? "the node has no leader"
           : null;
     if (problem !== null) throw new HttpProblem(503, problem);
     return "ok";
   }
 
-  /** The host names that a browser may show in the address of this page. */
+  /** Returns the host names that are accepted in the Host header. */
   #hostNames(): Set<string> {
     const { members } = this.#config.raft.members;
     const addresses = members.flatMap((member) => member.addresses);

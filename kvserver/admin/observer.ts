@@ -11,13 +11,13 @@ export interface ObserverConfig {
   readonly kvServer: Pick<KvServer, "status">;
 }
 
-/** What all nodes have said of themselves at one moment. */
+/** The status reported by every node in one polling round. */
 export interface Observation {
   readonly atMs: number;
   readonly nodes: readonly NodeStatus[];
 }
 
-/** The node that leads in the newest term. */
+/** Returns the leader with the highest term. */
 export function leaderOf(nodes: readonly NodeStatus[]): NodeStatus | undefined {
   return nodes
     .filter(({ status }) => status?.Role === "leader")
@@ -25,8 +25,8 @@ export function leaderOf(nodes: readonly NodeStatus[]): NodeStatus | undefined {
 }
 
 /**
- * Asks this node and all others for their status. A node that only others can reach is asked through one of them, so
- * that all nodes come to the same verdict during a partial partition.
+ * Polls the status of all nodes. A node that is not directly reachable is queried through a peer, so that all nodes
+ * reach the same diagnosis during a partial partition.
  */
 export async function observe(config: ObserverConfig): Promise<Observation> {
   const direct = await Promise.all(
@@ -61,7 +61,7 @@ async function fetchStatus(
   }
 }
 
-/** This node's status is encoded and decoded like that of the others, which fills in the missing fields. */
+/** Round-trips the local status through protobuf to fill in default values, as for remote nodes. */
 async function getOwnStatus({
   raft,
   kvServer,

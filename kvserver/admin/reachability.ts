@@ -1,6 +1,6 @@
 import type { NodeStatus } from "../../proto/status.js";
 
-/** A connection that node `from` can't open or use to node `to`. */
+/** A failed connection from node `from` to node `to`. */
 export interface BrokenLink {
   readonly from: number;
   readonly to: number;
@@ -8,26 +8,26 @@ export interface BrokenLink {
 }
 
 /**
- * How many more voters may fail, whichever they are, with a leader still certain to be elected. Negative: it is not
- * certain now. The bounds differ when some links are unreported: `min` assumes that they are broken, `max` that they work.
+ * Number of arbitrary voter failures after which a leader can still be elected; negative if that is not guaranteed even
+ * now. The bounds differ when links are unreported: `min` assumes that they are down, `max` that they are up.
  */
 export interface FaultTolerance {
   readonly min: number;
   readonly max: number;
 }
 
-/** A node that lacks more entries than this is behind: see `trailingEntries` in kvserver/options.ts. */
+/** Replication lag above which a node is reported as behind: see `trailingEntries` in kvserver/options.ts. */
 export const maxLagEntries = 10_000;
 
 export function getQuorum(voterCount: number): number {
   return Math.floor(voterCount / 2) + 1;
 }
 
-/** Which node reaches which, according to the nodes themselves. A link is directed, and may be unreported. */
+/** The cluster's connectivity graph, as reported by the nodes. Links are directed, and may be unreported. */
 export class Reachability {
   readonly nodes: readonly NodeStatus[];
   readonly brokenLinks: readonly BrokenLink[];
-  /** By sender, then by receiver. An empty string: the link works. */
+  /** Link errors by sender, then by receiver. An empty string means that the link is up. */
   readonly #problems = new Map<number, Map<number, string>>();
 
   constructor(nodes: readonly NodeStatus[]) {
@@ -92,7 +92,7 @@ export class Reachability {
     };
   }
 
-  /** Such a node acknowledges no new write until it has caught up, which it never does if its disk hangs. */
+  /** A lagging node can't acknowledge new writes until it catches up, which never happens if its disk hangs. */
   #isBehind(id: number): boolean {
     return this.nodes.some(({ status }) =>
       status?.Peers.some(
@@ -107,7 +107,7 @@ export class Reachability {
   }
 }
 
-/** Branches only at missing links, so a healthy cluster of any size is cheap. */
+/** Finds the size of a maximum clique. It branches only at missing links, so a healthy cluster of any size is cheap. */
 function getLargestCliqueSize(
   ids: readonly number[],
   reaches: (from: number, to: number) => boolean,

@@ -5,17 +5,22 @@ import type { Verdict } from "./diagnosis.js";
 import { leaderOf, type Observation } from "./observer.js";
 
 const maxEvents = 500;
+const roleChanges = {
+  voter: "was promoted to voter",
+  learner: "became a learner",
+  leaving: "is leaving",
+};
 
-/** What has happened in the cluster since this node has started. It finds that out by comparing observations. */
+/** Cluster events since this node started, derived by comparing successive observations. */
 export class Timeline {
-  /** The newest first. */
+  /** Recorded events, newest first. */
   readonly events: TimelineEvent[] = [];
   #term = 0;
   #leader = -1;
   #members: Members | null = null;
   readonly #startedMs = new Map<number, number>();
   readonly #backupMs = new Map<number, number>();
-  /** What the last observation has found, and what is in `events`, both by id and node. */
+  /** Findings of the last observation, and findings recorded in `events`; both keyed by finding id and node. */
   #found = new Map<string, string>();
   readonly #noted = new Map<string, string>();
 
@@ -37,7 +42,7 @@ export class Timeline {
     );
   }
 
-  /** A finding is recorded as begun or ended only after two observations in a row agree on it. */
+  /** Debounces findings: one is recorded as raised or resolved only after two consecutive observations agree. */
   #compareFindings(now: Map<string, string>, atMs: number): void {
     const before = this.#found;
     this.#found = now;
@@ -49,7 +54,7 @@ export class Timeline {
     for (const [id, what] of this.#noted) {
       if (now.has(id) || before.has(id)) continue;
       this.#noted.delete(id);
-      this.add("finding", `Over: ${what}`, atMs);
+      this.add("finding", `Resolved: ${what}`, atMs);
     }
   }
 
@@ -57,14 +62,14 @@ export class Timeline {
     const startedMs = status?.Load?.StartedMs ?? 0;
     if (startedMs === 0 || startedMs === this.#startedMs.get(id)) return;
     this.#startedMs.set(id, startedMs);
-    this.add("start", `Node ${id} has started`, atMs - status!.UptimeMs);
+    this.add("start", `Node ${id} started`, atMs - status!.UptimeMs);
   }
 
   #compareBackup({ id, status }: NodeStatus): void {
     const backupMs = status?.LastBackupMs ?? 0;
     if (backupMs === 0 || backupMs === this.#backupMs.get(id)) return;
     this.#backupMs.set(id, backupMs);
-    this.add("backup", `A backup was made with the data of node ${id}`, backupMs);
+    this.add("backup", `A backup was taken from node ${id}`, backupMs);
   }
 
   #compareLeader(nodes: readonly NodeStatus[], atMs: number): void {
@@ -74,7 +79,7 @@ export class Timeline {
     const { Term } = leader.status!;
     this.#term = Term;
     this.#leader = leader.id;
-    this.add("election", `Node ${leader.id} leads since term ${Term}`, atMs);
+    this.add("election", `Node ${leader.id} became the leader in term ${Term}`, atMs);
   }
 
   #compareMembers(now: Members, atMs: number): void {
@@ -84,11 +89,11 @@ export class Timeline {
     for (const { id, role } of now.members) {
       const old = before.members.find((member) => member.id === id);
       if (old?.role === role) continue;
-      const what = { voter: "votes", learner: "is a learner", leaving: "is leaving" }[role];
-      this.add("members", `Node ${id} ${what}${old === undefined ? ", and is new" : ""}`, atMs);
+      const what = old === undefined ? `was added (${role})` : roleChanges[role];
+      this.add("members", `Node ${id} ${what}`, atMs);
     }
     for (const { id } of before.members)
       if (!now.members.some((member) => member.id === id))
-        this.add("members", `Node ${id} is no member any more`, atMs);
+        this.add("members", `Node ${id} was removed from the cluster`, atMs);
   }
 }

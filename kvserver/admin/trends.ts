@@ -11,12 +11,12 @@ interface Sample {
 
 const sampleMs = 60_000;
 const maxSamples = 24 * 60;
-/** A trend over a shorter time is not reliable. */
+/** Minimum sampling period for a reliable trend. */
 const minTrendMs = 10 * 60_000;
-/** What is further away than this is not forecast. */
+/** Events beyond this horizon are not forecast. */
 const horizonMs = 365 * 24 * 3600 * 1000;
 
-/** Keeps one value a minute, for a day, of everything that may fill up, in order to forecast when it will. */
+/** Samples disk and storage usage once a minute, retained for a day, to forecast when capacity runs out. */
 export class Trends {
   readonly #samples = new Map<string, Sample[]>();
   #sampledMs = 0;
@@ -34,8 +34,8 @@ export class Trends {
   }
 
   /**
-   * The soonest first.
-   * @param findings some of which say what has expired or is full already.
+   * Returns the forecasts, soonest first.
+   * @param findings current findings; those about expired certificates or exhausted capacity are listed first.
    */
   forecasts({ atMs, nodes }: Observation, findings: readonly Finding[]): Forecast[] {
     const forecasts: Forecast[] = [];
@@ -58,35 +58,35 @@ export class Trends {
 
   #diskForecast(id: number, { DiskFreeBytes }: ServerStatus, nowMs: number): Forecast {
     return {
-      what: `The disk of node ${id} is full`,
+      what: `The disk of node ${id} fills up`,
       atMs: this.#zeroAt(`disk ${id}`, nowMs),
-      why: `${formatBytes(DiskFreeBytes)} are free`,
-      doNext: `Free some space on the disk of node ${id}, or enlarge it`,
+      why: `${formatBytes(DiskFreeBytes)} free`,
+      doNext: `Free up space on the disk of node ${id}, or enlarge it`,
     };
   }
 
   #dataForecast({ DataBytes, MaxDataBytes }: ServerStatus, nowMs: number): Forecast {
     return {
-      what: "Storage is full",
+      what: "Storage fills up",
       atMs: this.#zeroAt("data", nowMs),
-      why: `${formatBytes(DataBytes)} of ${formatBytes(MaxDataBytes)} are used`,
+      why: `${formatBytes(DataBytes)} of ${formatBytes(MaxDataBytes)} used`,
       doNext: "Delete keys, or raise maxDataBytes on all nodes",
     };
   }
 
-  /** The history never runs full: it forgets the oldest versions. */
+  /** The history never fills up, because the oldest revisions are compacted automatically. */
   #historyForecast({ HistoryFloor, HistoryBytes }: ServerStatus, nowMs: number): Forecast {
     const samples = this.#samples.get("revision") ?? [];
     const oldest = samples.findLast(({ value }) => value <= HistoryFloor);
     const reach =
       oldest === undefined || HistoryFloor <= 1
-        ? "all since this node has begun to look"
+        ? "all changes since this node started sampling"
         : `about the last ${Math.round((nowMs - oldest.atMs) / 60_000)} minutes`;
     return {
-      what: "Old versions of keys are forgotten",
+      what: "Old revisions are compacted",
       atMs: null,
-      why: `the history has ${formatBytes(HistoryBytes)}, and holds ${reach}`,
-      doNext: "Nothing. Watchers that are away for longer begin anew",
+      why: `the history uses ${formatBytes(HistoryBytes)} and covers ${reach}`,
+      doNext: "No action is required. Watchers that are disconnected for longer must resynchronize",
     };
   }
 
@@ -97,7 +97,7 @@ export class Trends {
     this.#samples.set(name, samples);
   }
 
-  /** When a value that falls as it has fallen so far will be 0; null if that is far away. */
+  /** Linearly extrapolates when a series reaches 0. Returns null if that is beyond the horizon. */
   #zeroAt(name: string, nowMs: number): number | null {
     const samples = this.#samples.get(name) ?? [];
     const [first, last] = [samples[0], samples.at(-1)];
@@ -109,7 +109,7 @@ export class Trends {
   }
 }
 
-/** Whether something has expired, or is full. */
+/** Whether the finding reports an expired certificate or exhausted capacity. */
 function isOver({ id, severity }: Finding): boolean {
   if (id === "data-full") return severity === "critical";
   return id === "disk-full" || id === "certificate-expired";
@@ -119,11 +119,11 @@ function certificateForecast(id: number, status: ServerStatus): Forecast[] {
   const { CertificateExpiresAtMs, CaExpiresAtMs } = status;
   if (CertificateExpiresAtMs === 0) return [];
   const doNext = renewal(id);
-  const why = "certificates are valid for a year, and authorities for ten";
+  const why = "node certificates are valid for one year, CA certificates for ten";
   return [
-    { what: `The certificate of node ${id} ends`, atMs: CertificateExpiresAtMs, why, doNext },
+    { what: `The certificate of node ${id} expires`, atMs: CertificateExpiresAtMs, why, doNext },
     {
-      what: `The authority that node ${id} trusts ends`,
+      what: `The CA certificate of node ${id} expires`,
       atMs: CaExpiresAtMs,
       why,
       doNext: exchange,

@@ -21,15 +21,15 @@ import { addMember, promoteMember, removeMember, type NewMember } from "./plan.j
 
 type MemberList = mprpc.cluster.v1.MemberList.$Properties;
 
-/** The time between two checks whether a change is committed. */
+/** Polling interval while waiting for a change to commit. */
 const pollMs = 2;
 /** How long a request waits for an earlier change to complete. */
 const maxEarlierChangeMs = 5_000;
 
 const noCertificateText =
-  'a new node needs the certificate of a node: "mprpc cert node --new" creates it';
+  'a joining node requires a node certificate: create one with "mprpc cert node --new"';
 
-/** In the order of their numbers in proto/cluster.proto. */
+/** Indexed by the `Role` enum values in proto/cluster.proto. */
 const roleNames: readonly MemberRole[] = ["voter", "learner", "leaving"];
 
 export interface ClusterServiceConfig extends Pick<
@@ -39,7 +39,7 @@ export interface ClusterServiceConfig extends Pick<
   readonly audit: Audit;
 }
 
-/** The service `Cluster` of one node: see proto/cluster.proto. */
+/** Implements the `Cluster` service: see proto/cluster.proto. */
 export class ClusterService extends Cluster {
   readonly #config: ClusterServiceConfig;
 
@@ -55,7 +55,7 @@ export class ClusterService extends Cluster {
     const isNewLeader = raft.getState().isLeader && !raft.hasSettledLeader;
     return {
       answered_by: raft.id,
-      // A new leader may show old members, and does not know yet who answers.
+      // Don't advertise a new leader yet: its member list and reachability data may be stale.
       leader: isNewLeader ? 0 : raft.leaderHint,
       index,
       members: members.map((member) => this.#describe(member)),
@@ -108,7 +108,9 @@ export class ClusterService extends Cluster {
     return this.#change("RemoveMember", controller, (now) => removeMember(now, id, answers, force));
   }
 
-  /** A new leader does not know yet which members answer. After an election timeout it has heard from all that do. */
+  /**
+   * Waits up to an election timeout for the other voters to respond, since a new leader has no reachability data yet.
+   */
   async #hearFromOthersThan(id: number): Promise<void> {
     const { raft, environment } = this.#config;
     const until = environment.now() + raft.options.maxElectionTimeoutMs;
@@ -117,7 +119,7 @@ export class ClusterService extends Cluster {
     await this.#whileLeading(raft.term, () => isDone() || environment.now() > until);
   }
 
-  /** Resolves when the members are as `planned`, and this is committed. */
+  /** Proposes the configuration returned by `planned`, and resolves once it is committed. */
   async #change(
     method: string,
     controller: MprpcController,
@@ -130,7 +132,7 @@ export class ClusterService extends Cluster {
     await this.#whileLeading(term, () => isSettled(raft) || environment.now() > until);
     const now = raft.members;
     const next = planned(now);
-    // A repeated request must wait for the first one, whose log entry may still be overwritten.
+    // A retry must wait for the original request's entry to commit, because it could still be overwritten.
     const index = next === now ? now.index : raft.changeMembers(next);
     if (typeof index === "string") throw refused(index);
     await this.#whileLeading(term, () => raft.committedMembers.index >= index);
@@ -138,18 +140,18 @@ export class ClusterService extends Cluster {
     const { name: user } = access.userOf(controller);
     const ids = next.members.map(({ id }) => id);
     const fields = { user, peer: controller.peer, method, members: ids };
-    audit.changed(fields, "the members of the cluster were changed");
+    audit.changed(fields, "cluster membership changed");
     return this.ListMembers();
   }
 
-  /** Waits until `isDone`. @throws RpcError when this node no longer leads in `term`. */
+  /** Polls until `isDone`. @throws RpcError if this node is no longer the leader in `term`. */
   async #whileLeading(term: number, isDone: () => boolean): Promise<void> {
     const { raft, environment } = this.#config;
     while (!isDone()) {
       await new Promise<void>((resolve) => environment.setTimer(pollMs, resolve));
       const now = raft.getState();
       if (!now.isLeader || now.term !== term || !raft.isRunning)
-        throw new RpcError(RpcStatus.UNAVAILABLE, "the leader has changed: repeat the request");
+        throw new RpcError(RpcStatus.UNAVAILABLE, "the leader has changed: retry the request");
     }
   }
 
@@ -176,7 +178,7 @@ export class ClusterService extends Cluster {
   }
 }
 
-/** A node that joins repeats its request after UNAVAILABLE, and gives up after any other refusal. */
+/** Maps transient failures to UNAVAILABLE, which a joining node retries; it treats other rejections as fatal. */
 function refused(why: string): RpcError {
   const { isChanging, takesNoEntries } = membersBusy;
   const isTemporary = why === isChanging || why === takesNoEntries;
@@ -184,8 +186,8 @@ function refused(why: string): RpcError {
 }
 
 /**
- * Whether the leader can begin a change: it knows what is committed, and no other change is under way. A new cluster
- * must first log the members of its node list, if it can.
+ * Whether the leader can start a membership change: its commit index is current and no other change is in progress. A
+ * new cluster must first commit its initial configuration, if its version supports that.
  */
 function isSettled({ members, committedMembers, knownVersion, hasSettledLeader }: Raft): boolean {
   if (!hasSettledLeader) return false;

@@ -3,28 +3,28 @@ import type { Member, Members } from "../../raft/core/members.js";
 import { impossible } from "../access/accessChange.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 
-/** How many certificates of former members are remembered. */
+/** Maximum number of removed members' certificate ids kept on the deny list. */
 const maxFormerCertificates = 1_000;
 
 export interface NewMember {
   readonly addresses: readonly string[];
   /** Undefined when an administrator adds a node that has not started yet. */
   readonly storageId: string | undefined;
-  /** What the node's certificate names; undefined without TLS. */
+  /** The id in the node's certificate; undefined without TLS. */
   readonly certificateId: string | undefined;
   readonly staysLearner: boolean;
-  /** The member whose place the new one takes. */
+  /** Id of the member to replace. */
   readonly replaces: number | undefined;
 }
 
 /*
- * Each function returns the next members of the cluster, or `now` itself if they are already as wanted, so that a
- * request can be repeated. It throws an RpcError that says why a change is impossible.
+ * Each function returns the next configuration, or `now` itself if the change is already in effect, which makes
+ * requests idempotent. An invalid change throws an RpcError.
  */
 
 /**
- * Adds a learner. Its place may exist: an administrator can add a node before it has started, and let a learner
- * that exists replace another member.
+ * Adds a learner, or updates an existing one: an administrator can add a node before it starts, or designate an
+ * existing learner to replace another member.
  */
 export function addMember(now: Members, wanted: NewMember): { id: number; next: Members } {
   const { addresses, storageId, certificateId, replaces } = wanted;
@@ -47,7 +47,7 @@ export function addMember(now: Members, wanted: NewMember): { id: number; next: 
     ...(storageId !== undefined && { storageId, addresses }),
     ...(certificateId !== undefined && { certificateId }),
   };
-  // A learner has no vote, so it leaves at once. A voter leaves when its successor has caught up.
+  // A replaced learner is removed immediately; a replaced voter stays until its successor has caught up.
   const leaves = (other: Member): boolean =>
     other === place || (other === old && old.role === "learner");
   const members = [...now.members.filter((other) => !leaves(other)), member];
@@ -62,8 +62,8 @@ export function promoteMember(now: Members, id: number): Members {
 }
 
 /**
- * @param answers whether a member has answered the leader lately.
- * @param force accepts that the cluster stops until more of its members answer.
+ * @param answers whether a member has recently responded to the leader.
+ * @param force remove the member even if the cluster loses its quorum.
  */
 export function removeMember(
   now: Members,
@@ -80,13 +80,15 @@ export function removeMember(
   if (voters.length === 0) throw impossible(`node ${id} is the last voter: add another one first`);
   const up = voters.filter((voter) => answers(voter.id)).length;
   if (removed.role === "voter" && up <= voters.length / 2 && !force) {
-    const text = `only ${up} of the ${voters.length} voters that would be left answer, which is no majority`;
-    throw impossible(`${text}: the cluster would stop. Start or replace the others first`);
+    const text = `only ${up} of the ${voters.length} remaining voters are reachable, which is not a quorum`;
+    throw impossible(
+      `${text}: the cluster would become unavailable. Start or replace the others first`,
+    );
   }
   return { ...withFormer(now, removed), members };
 }
 
-/** Updates the members with what the nodes have since reported about themselves. Returns `now` if nothing is new. */
+/** Applies the addresses and certificate ids that members have reported. Returns `now` if nothing changed. */
 export function withNews(
   now: Members,
   newsOf: (id: number) => {
@@ -122,7 +124,7 @@ function roleOf(
     };
   }
   const other = now.members.find(({ replaces }) => replaces === old.id);
-  if (other !== undefined) throw impossible(`node ${other.id} replaces node ${old.id} already`);
+  if (other !== undefined) throw impossible(`node ${other.id} is already replacing node ${old.id}`);
   return { role: "learner", becomesVoter: true, replaces: old.id };
 }
 
@@ -135,7 +137,7 @@ function withChanged(now: Members, member: Member, changed: Member): Members {
   return { ...now, members: now.members.map((each) => (each === member ? changed : each)) };
 }
 
-/** Remembers the certificate of a member that leaves, so that no new node can join with it. */
+/** Adds a removed member's certificate to the deny list, so that no new node can join with it. */
 function withFormer(now: Members, old: Member | undefined): Members {
   if (old?.certificateId === undefined) return now;
   const formerCertificates = [...(now.formerCertificates ?? []), old.certificateId];
@@ -147,7 +149,7 @@ function checkAddress(address: string): void {
   if (host === undefined)
     throw impossible(`${JSON.stringify(address)} is not of the form HOST:PORT`);
   if (everywhere.includes(host))
-    throw impossible(`other nodes can't connect to ${address}: name the machine's address`);
+    throw impossible(`other nodes can't connect to ${address}: use a routable address`);
 }
 
 function checkCertificate(now: Members, certificateId: string | undefined): void {
@@ -156,16 +158,16 @@ function checkCertificate(now: Members, certificateId: string | undefined): void
   const isFormer = now.formerCertificates?.includes(certificateId) === true;
   if (owner === undefined && !isFormer) return;
   const whose = owner === undefined ? "a node that was removed" : `node ${owner.id}`;
-  throw impossible(`this is the certificate of ${whose}: a new node needs one of its own`);
+  throw impossible(`this is the certificate of ${whose}: a new node needs its own certificate`);
 }
 
 function mustHave({ members }: Members, id: number): Member {
   const member = members.find((each) => each.id === id);
   if (member !== undefined) return member;
-  throw new RpcError(RpcStatus.NOT_FOUND, `there is no node ${id}`);
+  throw new RpcError(RpcStatus.NOT_FOUND, `node ${id} is not a member`);
 }
 
 function taken({ id, addresses }: Member): RpcError {
   const cure = `replace it (--replace ${id}), or remove it first`;
-  return impossible(`node ${id} has the address ${addresses.join(", ")}: ${cure}`);
+  return impossible(`node ${id} already has the address ${addresses.join(", ")}: ${cure}`);
 }

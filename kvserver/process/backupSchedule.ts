@@ -20,22 +20,22 @@ export interface BackupScheduleConfig {
   readonly log: Logger;
 }
 
-/** The time between two checks whether a backup is due. */
+/** Interval between checks for a due backup. */
 const lookMs = 1_000;
 const minuteMs = 60_000;
-/** A backup that has failed is tried again after this time. */
+/** Delay before retrying a failed backup. */
 const retryMs = minuteMs;
 
 /**
- * Makes the backups of one node that its settings ask for, such as `node0-20270131T100000Z.backup`. The names tell
- * when the last one was made, so a restart changes nothing.
+ * Takes a node's scheduled backups, named like `node0-20270131T100000Z.backup`. The time of the last backup is read
+ * from the file names, so the schedule survives restarts.
  */
 export class BackupSchedule {
   readonly #config: BackupScheduleConfig;
   readonly #options: NodeOptions;
   readonly #ending = new AbortController();
   readonly #timer: NodeJS.Timeout | undefined;
-  /** When the next backup is due, as a time of `performance.now()`: an operator may change the clock of the machine. */
+  /** Due time of the next backup on the monotonic clock, which is immune to wall-clock changes. */
   #nextMs = 0;
   #making: Promise<void> | null = null;
 
@@ -46,7 +46,7 @@ export class BackupSchedule {
       this.#timer = setInterval(() => this.#look(), lookMs).unref();
   }
 
-  /** Ends a backup that is being made, and removes its file. */
+  /** Aborts any backup in progress and removes its partial file. */
   async stop(): Promise<void> {
     clearInterval(this.#timer);
     this.#ending.abort();
@@ -61,7 +61,7 @@ export class BackupSchedule {
         if (this.#ending.signal.aborted) return;
         this.#nextMs = performance.now() + retryMs;
         maintenance.backupProblem = messageOf(error);
-        log.error({ node: raft.id, err: error }, "the scheduled backup has failed");
+        log.error({ node: raft.id, err: error }, "scheduled backup failed");
       })
       .finally(() => (this.#making = null));
   }
@@ -89,14 +89,14 @@ export class BackupSchedule {
     const state = await maintenance.stateForBackup({ allowStale: false, goOn });
     try {
       const freeBytes = await nodeFs.freeBytes(backupDir);
-      // The data directory may be on the same disk.
+      // Respect the disk reserve, because the data directory may be on the same disk.
       if (!snapshotFits(state.bytes, { ...persister.space, freeBytes }))
-        throw new Error(`${formatBytes(freeBytes)} are free in ${backupDir}, which is too little`);
+        throw new Error(`not enough space in ${backupDir}: only ${formatBytes(freeBytes)} free`);
       const file = join(backupDir, `node${raft.id}-${timeForName()}.backup`);
       const source = { ...state, file: "the state of this node", chunks: () => state.chunks };
       const summary = await writeBackup(source, file, worldOf(signal));
       maintenance.backupEnded();
-      log.info({ node: raft.id, file, ...summary }, "made a backup");
+      log.info({ node: raft.id, file, ...summary }, "backup completed");
     } finally {
       state.close();
     }
@@ -109,8 +109,8 @@ export class BackupSchedule {
   }
 
   /**
-   * The backups of this node, the oldest first. A backup dated in the future was made while the clock was wrong. It
-   * counts as the oldest; otherwise the node would make no new backup until that date.
+   * Lists this node's backups, oldest first. A backup dated in the future (due to a wrong clock) sorts as the oldest;
+   * otherwise it would suppress new backups until that date.
    */
   async #backups(): Promise<{ readonly name: string; readonly atMs: number }[]> {
     const pattern = new RegExp(
@@ -129,12 +129,12 @@ export class BackupSchedule {
   }
 }
 
-/** The present time for the name of a file or folder, such as 20270131T100000Z. */
+/** Formats the current time for use in a file name, such as 20270131T100000Z. */
 export function timeForName(): string {
   return new Date().toISOString().replaceAll(/[-:]|\.\d+/g, "");
 }
 
-/** A scheduled backup shows no progress. */
+/** Creates a context that discards progress output. */
 function worldOf(signal: AbortSignal): DataWorld {
   return {
     fs: nodeFs,

@@ -3,26 +3,26 @@ import { closeSync, openSync, writeSync } from "node:fs";
 import { exitCodes } from "../../lib/commandLine.js";
 import { platform } from "../../lib/platform.js";
 
-/** How the process of a node ended. */
+/** Exit status of a node's process. */
 export interface ChildExit {
-  /** "with code 1", "with signal SIGKILL". */
+  /** For messages: "with code 1" or "with signal SIGKILL". */
   readonly how: string;
-  /** The cluster has removed the node. */
+  /** Whether the node exited because it was removed from the cluster. */
   readonly wasRemoved: boolean;
-  /** The last line on its stderr, or "". */
+  /** The last line written to stderr, or "". */
   readonly lastError: string;
 }
 
 const errorBytesKept = 4096;
 
 /**
- * One node as a child process. Its output goes to a log file. The node leads a process group of its
- * own, so that Ctrl-C reaches only the launcher, which then stops the nodes in good order.
+ * Runs a node as a child process, with its output redirected to a log file. The child has its own process group, so
+ * that Ctrl-C reaches only the launcher, which then stops the nodes gracefully.
  */
 export class ChildNode {
   readonly id: number;
   readonly logFile: string;
-  /** Never rejects. */
+  /** Resolves when the process exits; never rejects. */
   readonly ended: Promise<ChildExit>;
   readonly #child: ChildProcess;
   readonly #log: number;
@@ -36,9 +36,9 @@ export class ChildNode {
     this.#log = openSync(logFile, "a");
     this.#child = spawn(process.execPath, script, {
       detached: true,
-      // On Windows a detached process would get a console window of its own.
+      // On Windows, a detached process would otherwise open its own console window.
       windowsHide: true,
-      // The channel is what `stopWhenParentDies` listens to.
+      // `stopWhenParentDies` uses the IPC channel to detect that the launcher has exited.
       stdio: ["ignore", this.#log, "pipe", "ipc"],
     });
     this.#child.stderr?.on("data", (chunk: Buffer) => this.#keepError(chunk));
@@ -52,12 +52,12 @@ export class ChildNode {
     });
   }
 
-  /** Undefined when the process could not be started. */
+  /** Undefined if the process could not be spawned. */
   get pid(): number | undefined {
     return this.#child.pid;
   }
 
-  /** Null while the process runs. */
+  /** Null while the process is running. */
   get exited(): ChildExit | null {
     return this.#exit;
   }
@@ -74,7 +74,7 @@ export class ChildNode {
     try {
       writeSync(this.#log, chunk);
     } catch {
-      // The disk with the log file may be full. That must not end this process, or all nodes would stop with it.
+      // Ignore write errors such as a full disk: crashing the launcher would stop all nodes.
     }
     this.#errors = (this.#errors + chunk.toString()).slice(-errorBytesKept);
   }

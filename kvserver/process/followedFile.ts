@@ -1,6 +1,6 @@
 import { stat } from "node:fs/promises";
 
-/** What a file says, also after it was replaced or written to. */
+/** The parsed content of a file, reloadable when the file is modified or replaced. */
 export class FollowedFile<T> {
   readonly path: string;
   readonly #load: (path: string) => T | Promise<T>;
@@ -19,12 +19,12 @@ export class FollowedFile<T> {
     this.#content = content;
   }
 
-  /** @throws what `load` throws. */
+  /** @throws any error thrown by `load`. */
   static async open<T>(
     path: string,
     load: (path: string) => T | Promise<T>,
   ): Promise<FollowedFile<T>> {
-    // Before the content: a change in between is then found by the first `refresh`.
+    // Stat before reading, so that the first `refresh` detects a change between the two.
     const version = await versionOf(path);
     return new FollowedFile(path, load, version, await load(path));
   }
@@ -34,8 +34,8 @@ export class FollowedFile<T> {
   }
 
   /**
-   * Loads the file again if it has changed, and tells whether it has.
-   * @throws what `load` throws, once for each change. The old content then stays.
+   * Reloads the file if it has changed, and returns whether it did.
+   * @throws any error thrown by `load`, once per change. The previous content is kept.
    */
   async refresh(): Promise<boolean> {
     const version = await versionOf(this.path);
@@ -46,7 +46,7 @@ export class FollowedFile<T> {
   }
 }
 
-/** Differs after each change, also when a symbolic link points to another file now. */
+/** Returns a fingerprint that changes whenever the file is modified or replaced, or a symlink is retargeted. */
 async function versionOf(path: string): Promise<string> {
   const found = await stat(path, { bigint: true }).catch(() => null);
   if (found === null) return "missing";

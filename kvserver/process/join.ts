@@ -1,4 +1,4 @@
-/** How a node joins a cluster that runs: `mprpc server --join`. */
+/** Options for joining a running cluster: `mprpc server --join`. */
 import { randomBytes } from "node:crypto";
 import { createSocket } from "node:dgram";
 import { lookup } from "node:dns/promises";
@@ -31,11 +31,13 @@ import { checkCanServe } from "./preflight.js";
 import { mustBeUnused } from "./setAside.js";
 
 export interface JoinOptions {
-  /** Addresses of any members. */
+  /** Addresses of one or more existing members. */
   readonly seeds: readonly ServerAddress[];
-  /** Where the node listens. Default: this machine's address in the seeds' network, with the last port or `defaultNodePort`. */
+  /**
+   * Listen address. Default: the local address that routes to the seeds, with the previous port or `defaultNodePort`.
+   */
   readonly listen: ServerAddress | undefined;
-  /** Where others reach this node, as `host:port`; empty: where it listens. */
+  /** Addresses advertised to other nodes, as `host:port`. If empty, the listen address is used. */
   readonly advertise: readonly string[];
   readonly staysLearner: boolean;
   /** The id of the member that the new node replaces. */
@@ -45,7 +47,7 @@ export interface JoinOptions {
 export interface JoinContext {
   readonly dataDir: string;
   readonly key: ClusterKey;
-  /** The folder with the certificate of this node. */
+  /** The directory with this node's certificate. */
   readonly certs: string | undefined;
   readonly settings: Settings;
   readonly version: string;
@@ -56,7 +58,7 @@ const retryMs = 500;
 const maxConnectMs = 2_000;
 const maxAddMs = 15_000;
 
-/** The node tries again after these statuses; all others are final. */
+/** Status codes that are retried; all others are fatal. */
 const temporary: ReadonlySet<RpcStatus> = new Set([
   RpcStatus.UNAVAILABLE,
   RpcStatus.DEADLINE_EXCEEDED,
@@ -64,9 +66,9 @@ const temporary: ReadonlySet<RpcStatus> = new Set([
 ]);
 
 /**
- * Adds this node to the cluster, or finds out that it has joined before.
- * @throws RpcError if the cluster rejects the node. ConfigError, before anything has changed, if the node could not
- *   serve or `joined.json` can't be read.
+ * Adds this node to the cluster, or restores its membership if it has already joined.
+ * @throws RpcError if the cluster rejects the node. ConfigError, before any change is made, if a preflight check fails
+ *   or `joined.json` can't be read.
  */
 export async function joinCluster(
   options: JoinOptions,
@@ -74,7 +76,8 @@ export async function joinCluster(
 ): Promise<{ place: Place; storageId: Uint8Array; newNode: NewNode }> {
   const { dataDir, certs, settings } = context;
   if (settings.kv.commandCodec === "boost") {
-    const problem = "the members of a cluster with C++ nodes (commandCodec=boost) can't change";
+    const problem =
+      "membership changes are not supported in a cluster with C++ nodes (commandCodec=boost)";
     throw new ConfigError("--join", 0, `${problem}: finish the migration first`);
   }
   const before = await readJoined(dataDir);
@@ -90,11 +93,11 @@ export async function joinCluster(
   await writeJoined(dataDir, joined);
   if (joined.id === undefined) {
     const added = await addToCluster(options, storageId, own.addresses, context);
-    // The directory shows that the node has joined. If somebody deletes it, the node joins as a new one.
+    // The directory marks the node as joined. If it is deleted, the node joins as a new member.
     await mkdir(path.join(dataDir, `node${added.id}`), { recursive: true });
     joined = { ...joined, ...added };
   }
-  // A member that is new has forgotten nothing, so it needs no permission to vote. This is true only once.
+  // A new member can't have lost any state, so it may vote immediately. This holds only for its first start.
   const newNode = joined.isUsed === true ? "join" : "newCluster";
   await writeJoined(dataDir, { ...joined, isUsed: true });
   const place: Place = {
@@ -112,13 +115,13 @@ interface OwnAddress {
   readonly addresses: readonly string[];
 }
 
-/** The machine may have another address than last time. A member keeps its port. */
+/** Determines the listen and advertised addresses. The host may change between starts; a member keeps its port. */
 async function ownAddress(
   { seeds, listen, advertise }: JoinOptions,
   before: Joined | null,
 ): Promise<OwnAddress> {
   const isKnown = listen !== undefined && !everywhere.includes(listen.host);
-  // The machines at `seeds` may have been replaced since, and their names may be gone.
+  // Also try the known members, because the seeds may have been replaced and may no longer resolve.
   const members = before?.members?.members.flatMap(({ addresses }) => addresses) ?? [];
   const others = [...seeds, ...members.flatMap((address) => parseAddress(address) ?? [])];
   const host = isKnown ? listen.host : await hostTowards(others);
@@ -128,7 +131,7 @@ async function ownAddress(
 }
 
 /**
- * A node that can be reached only over loopback would be a dead member of a cluster on other machines.
+ * Rejects a loopback-only address if the cluster runs on other machines, which could never reach this node.
  * @param address the IP address on which the node will listen.
  */
 async function checkReachable(address: string, { seeds, advertise }: JoinOptions): Promise<void> {
@@ -149,8 +152,8 @@ async function checkReachable(address: string, { seeds, advertise }: JoinOptions
 }
 
 /**
- * The address of this machine in the network of the other nodes. They need not be running, because connecting a UDP
- * socket sends nothing.
+ * Finds the local address that routes to the other nodes. They need not be running, because connecting a UDP socket
+ * sends no packets.
  */
 async function hostTowards(others: readonly ServerAddress[]): Promise<string> {
   let problem: unknown;
@@ -169,11 +172,11 @@ async function hostTowards(others: readonly ServerAddress[]): Promise<string> {
       problem = error;
     }
   }
-  const text = `this machine's address in the network is unknown: ${messageOf(problem)}; name it with --listen`;
+  const text = `can't determine this machine's network address: ${messageOf(problem)}; specify it with --listen`;
   throw new ConfigError("--join", 0, text);
 }
 
-/** Asks the seeds, and the members that they name, until the leader has added this node. */
+/** Sends AddMember to the seeds, and to the members that they list, until the leader accepts it. */
 async function addToCluster(
   { seeds, staysLearner, replaces }: JoinOptions,
   storageId: string,
@@ -210,14 +213,14 @@ async function addToCluster(
         const known = await stub.ListMembers({}, { timeoutMs: maxConnectMs }).catch(() => null);
         for (const address of known?.members.flatMap((member) => member.addresses ?? []) ?? []) {
           const parsed = parseAddress(address);
-          // The loop also visits the entries that are added to the map while it runs.
+          // Map iteration also visits entries added during the loop.
           if (parsed !== null) candidates.set(textOf(parsed), parsed);
         }
       } finally {
         channel.close();
       }
     }
-    complaints.add({}, `can't join the cluster yet; still trying: ${problem}`);
+    complaints.add({}, `can't join the cluster yet; retrying: ${problem}`);
     await sleep(retryMs);
   }
 }

@@ -1,4 +1,4 @@
-/** The options of `mprpc server` for a node that joins a cluster. */
+/** The `mprpc server` flags for joining a cluster. */
 import { everywhere, formatAddress, parseAddress } from "../../lib/address.js";
 import { parseInteger, UsageError, type Values } from "../../lib/commandLine.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
@@ -12,7 +12,7 @@ export const joinFlags = {
   replace: { type: "string" },
 } as const;
 
-/** Undefined unless a new node joins. @param isNew false: the command line names a node of the node list. */
+/** Returns undefined unless the flags request a join. @param isNew false if `-i` selects a node of the config file. */
 export function joinOptionsOf(
   { join, listen, advertise, learner, replace }: Values<typeof joinFlags>,
   isNew: boolean,
@@ -22,12 +22,12 @@ export function joinOptionsOf(
     if ([listen, advertise, learner, replace].every((value) => value === undefined))
       return undefined;
     const text =
-      "--listen, --advertise, --learner and --replace are for a new node: --join, without -i";
+      "--listen, --advertise, --learner and --replace require --join and can't be used with -i";
     throw new UsageError(text);
   }
   if (learner === true && replace !== undefined)
     throw new UsageError(
-      "--learner and --replace exclude each other: a replacement inherits its role",
+      "--learner and --replace are mutually exclusive: a replacement inherits its role",
     );
   const [own, second] = addressesOf("--listen", listen);
   if (second !== undefined)
@@ -36,7 +36,7 @@ export function joinOptionsOf(
   const wildcard = advertised.find(({ host }) => everywhere.includes(host));
   if (wildcard !== undefined)
     throw new UsageError(
-      `--advertise: other nodes can't connect to ${wildcard.host}: name this machine's address`,
+      `--advertise: other nodes can't connect to ${wildcard.host}: use a routable address`,
     );
   return {
     seeds,
@@ -47,7 +47,7 @@ export function joinOptionsOf(
   };
 }
 
-/** Reads a list with commas. */
+/** Parses a comma-separated list of addresses. */
 export function addressesOf(flag: string, text = ""): ServerAddress[] {
   return text
     .split(",")
@@ -55,6 +55,6 @@ export function addressesOf(flag: string, text = ""): ServerAddress[] {
     .map((part) => {
       const address = parseAddress(part.trim());
       if (address !== null) return address;
-      throw new UsageError(`${flag} takes HOST:PORT, not ${JSON.stringify(part)}`);
+      throw new UsageError(`${flag} expects HOST:PORT, not ${JSON.stringify(part)}`);
     });
 }

@@ -1,4 +1,4 @@
-/** The file `joined.json`. With it, a node that has joined a cluster finds its place again. */
+/** Reads and writes `joined.json`, which preserves a joined node's identity across restarts. */
 import { existsSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import path from "node:path";
@@ -9,20 +9,20 @@ import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
 import { replaceFile } from "../../raft/persister/disk/storageFs.js";
 import { isSetAside } from "./setAside.js";
 
-/** What a node that has joined a cluster keeps in its data folder. */
+/** The content of `joined.json`. */
 export interface Joined {
-  /** The id of the data directory, in hexadecimal digits. The cluster recognises a repeated request by this id. */
+  /** Hexadecimal id of the data directory. The cluster uses it to deduplicate retried join requests. */
   readonly storageId: string;
   readonly port: number;
-  /** Missing until a leader has added the node. */
+  /** Absent until the leader has added the node. */
   readonly id?: number;
-  /** The members at that time. */
+  /** The cluster's members when the node joined. */
   readonly members?: Members;
-  /** The node has begun to use its data directory. */
+  /** Whether the node has started using its data directory. */
   readonly isUsed?: boolean;
 }
 
-/** Null when the node has not joined yet. */
+/** Returns null if the node has not joined yet. */
 export async function readJoined(dataDir: string): Promise<Joined | null> {
   const file = fileIn(dataDir);
   let joined: Joined;

@@ -10,7 +10,7 @@ import { ChildNode } from "./childNode.js";
 export interface LaunchedStatus {
   readonly role: string;
   readonly term: number;
-  /** The process that answered. It is not the node's when another process has the port. */
+  /** Pid of the responding process, used to detect that an unrelated process holds the port. */
   readonly processId?: number;
 }
 
@@ -22,17 +22,17 @@ export interface SignalSource {
 
 export interface LauncherConfig {
   readonly nodes: readonly NodeAddress[];
-  /** Created when it is missing; node i logs to `node<i>.log` in it. */
+  /** Created if missing. Node i logs to `node<i>.log` in this directory. */
   readonly dataDir: string;
   /** The script that runs a node, and its arguments. */
   readonly script: (nodeId: number) => readonly string[];
-  /** Resolves to undefined while the node does not answer. */
+  /** Resolves to undefined if the node does not respond. */
   readonly queryStatus: (node: NodeAddress) => Promise<LaunchedStatus | undefined>;
-  /** Commands to try, shown when the cluster is ready. */
+  /** Example commands, printed when the cluster is ready. */
   readonly hints: readonly string[];
   /** Prints one line. */
   readonly print: (line: string) => void;
-  /** Prints one line about a failure; by default as `print` does. */
+  /** Prints one line of error output. Default: `print`. */
   readonly printError?: (line: string) => void;
   readonly signals?: SignalSource;
   readonly timing?: Partial<LauncherTiming>;
@@ -40,20 +40,19 @@ export interface LauncherConfig {
 
 const timingDefaults = {
   pollMs: 50,
-  /** After this time without a leader, the user is told once. */
+  /** Delay before printing a one-time notice that there is no leader yet. */
   noLeaderMs: 10_000,
-  /** The time between SIGTERM and SIGKILL. */
+  /** Grace period between SIGTERM and SIGKILL. */
   graceMs: 10_000,
 };
 
 type LauncherTiming = Readonly<typeof timingDefaults>;
 
 /**
- * Runs each node of a list in its own process, until a signal comes or no node is left. If a node dies
- * before there is a leader, all others are stopped. If a node dies later, the user is told, and the node
- * is not started again.
- * @returns the exit code: 0 if one signal was enough to end all nodes, else 1.
- * @throws Error when the data directory can't be used.
+ * Runs each node in its own process until a stop signal arrives or all nodes have exited. If a node exits before a
+ * leader is elected, all others are stopped. A later exit is reported, and the node is not restarted.
+ * @returns the exit code: 0 if all nodes stopped after a single signal, otherwise 1.
+ * @throws Error if the data directory can't be used.
  */
 export async function launch(config: LauncherConfig): Promise<number> {
   await mkdir(config.dataDir, { recursive: true });
@@ -68,7 +67,7 @@ class Launcher {
   readonly #signals: SignalSource;
   #stopRequests = 0;
   #leaderFound = false;
-  /** Ends the current `#wait`. */
+  /** Resolves the pending `#wait`. */
   #wake: () => void = () => {};
 
   constructor(config: LauncherConfig) {
@@ -95,7 +94,7 @@ class Launcher {
 
   readonly #onSignal = (): void => {
     this.#stopRequests++;
-    // A second signal means that the user does not want to wait.
+    // A second signal skips the graceful shutdown.
     if (this.#stopRequests > 1) for (const child of this.#children) child.kill();
     this.#wake();
   };
@@ -115,7 +114,7 @@ class Launcher {
     }
   }
 
-  /** Null when there is a leader or a signal has come; else the node that ended. */
+  /** Returns the node that exited during startup, or null once a leader is elected or a signal arrives. */
   async #waitForLeader(): Promise<ChildNode | null> {
     let told = false;
     while (this.#stopRequests === 0) {
@@ -143,10 +142,10 @@ class Launcher {
     if (this.#failed() !== undefined) return false;
     this.#leaderFound = true;
     const seconds = ((performance.now() - this.#startedAt) / 1000).toFixed(1);
-    print(`Ready after ${seconds} s: node ${leader} leads (term ${answers[leader]?.term})`);
+    print(`Ready after ${seconds} s: node ${leader} is the leader (term ${answers[leader]?.term})`);
     if (hints.length > 0) print("Try:");
     for (const hint of hints) print(`  ${hint}`);
-    print("Ctrl-C stops the nodes");
+    print("Press Ctrl-C to stop the nodes");
     return true;
   }
 
@@ -163,26 +162,28 @@ class Launcher {
     if (child.exited?.wasRemoved === true)
       this.#complain(`Node ${child.id} was removed from the cluster: its data can be deleted`);
     else if (this.#leaderFound && this.#stopRequests === 0)
-      this.#complain(`Node ${child.id} ended ${reason(child)}`);
+      this.#complain(`Node ${child.id} exited ${reason(child)}`);
   }
 
-  /** A node that the cluster has removed stops, and the others go on without it, if there are any. */
+  /**
+   * Returns a failed node. Exiting after removal from the cluster is not a failure, unless no other node is running.
+   */
   #failed(): ChildNode | undefined {
     const isLast = this.#running().length === 0;
     return this.#children.find(({ exited }) => exited !== null && (isLast || !exited.wasRemoved));
   }
 
   async #giveUp(failed: ChildNode): Promise<number> {
-    this.#complain(`Node ${failed.id} ended during the start ${reason(failed)}`);
+    this.#complain(`Node ${failed.id} exited during startup ${reason(failed)}`);
     await this.#stopAll();
     return 1;
   }
 
-  /** Waits until a signal comes or no node is left. */
+  /** Waits until a signal arrives or all nodes have exited. */
   async #serve(): Promise<void> {
     while (this.#stopRequests === 0) {
       if (this.#running().length === 0) {
-        this.#config.print("No node is left");
+        this.#config.print("All nodes have exited");
         return;
       }
       await this.#wait(null);
@@ -210,7 +211,7 @@ class Launcher {
     return this.#children.filter(({ exited }) => exited === null);
   }
 
-  /** Waits until a node ends, a signal comes or the time is over. */
+  /** Waits until a node exits, a signal arrives or the timeout expires. */
   #wait(ms: number | null): Promise<void> {
     return new Promise((resolve) => {
       const timer = ms === null ? null : setTimeout(() => this.#wake(), ms);

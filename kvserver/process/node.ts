@@ -42,50 +42,50 @@ const cppFirstRequestTimeoutMs = 60 * 60_000;
 const removedNodeDrainMs = 8_000;
 
 /**
- * What a node does when its data directory is new.
- * - "join": the node asks all others first, and votes once it can't have lost anything.
- * - "newCluster": the node votes at once. So does a new member, which can't have lost anything either.
- * - "rebuild": the old directory is renamed first; then the same as "join".
+ * Startup mode for a node with an empty data directory.
+ * - "join": contact all other nodes first, and vote only once it is certain that no state was lost.
+ * - "newCluster": vote immediately. Also used by a new member, which has no state to lose.
+ * - "rebuild": quarantine the old directory, then proceed as for "join".
  */
 export type NewNode = "join" | "newCluster" | "rebuild";
 
 export interface NodeConfig {
-  /** See `placeIn`. */
+  /** The node's id, addresses and initial members. */
   readonly place: Place;
-  /** The folder of all nodes. The files of this node are in `node<id>` there. */
+  /** Parent data directory. This node's files are in its `node<id>` subdirectory. */
   readonly dataDir: string;
   readonly newNode: NewNode;
-  /** The id that a new data directory gets. Default: random. */
+  /** Id to assign to a new data directory. Default: random. */
   readonly storageId?: Uint8Array | undefined;
-  /** The secret of the cluster, which a function may change; null when this is the only node. */
+  /** The cluster's shared secret, or a getter to support key rotation; null for a single-node cluster. */
   readonly clusterKey: ClusterKey | (() => ClusterKey) | null;
-  /** The folder with the certificate of this node: `mprpc cert node` makes it. Default: none. */
+  /** The directory with this node's certificate, created by `mprpc cert node`. Default: none. */
   readonly certs?: string | undefined;
   readonly settings: Settings;
   readonly log: Logger;
-  /** Gets what administrators change, and what is refused. Default: `log`. */
+  /** Audit log for administrative changes and denied requests. Default: `log`. */
   readonly audit?: Logger;
   readonly version: string;
-  /** Makes the stub of another node. Default: a `RaftRpcUtil`. */
+  /** Creates the stub for a peer. Default: a `RaftRpcUtil`. */
   readonly connect?: (node: number, options: RaftRpcUtilOptions) => RaftPeer;
 }
 
 /** The newest cluster version that this binary supports. docs/upgrading.md says when to increase it. */
 export const knownVersion: number = nativeVersion;
-/** A leader that stops waits at most this long for another node to take over. */
+/** Maximum time that a stopping leader waits for the leadership transfer. */
 const maxHandoverMs = 500;
-/** C++ nodes send all entries that a follower lacks in one request. */
+/** C++ nodes send all of a follower's missing entries in one request, so they need higher limits. */
 const cppConnections = {
   maxRequestBytes: maxCppRequestBytes,
   firstRequestTimeoutMs: cppFirstRequestTimeoutMs,
 };
-/** The time between two checks of what the members have reported about themselves. */
+/** Interval between checks for address and certificate updates reported by members. */
 const newsMs = 1_000;
 const drainPollMs = 50;
-/** Calls in flight have this much time to end when a node stops. */
+/** Grace period for in-flight calls at shutdown. */
 const closeGraceMs = 1_000;
 
-/** A node: its data directory, Raft, the key-value service, and the port for both. */
+/** A complete node: storage, Raft, the key-value service and the RPC server. */
 export class KvNode {
   readonly raft: Raft;
   readonly kvServer: KvServer;
@@ -117,15 +117,15 @@ export class KvNode {
   }
 
   /**
-   * Recovers the node's data and begins to serve.
-   * @throws StorageError when the data directory can't be used, RpcError when the port can't,
-   *   ConfigError when the cluster key or a certificate is missing.
+   * Recovers the node's state and starts serving.
+   * @throws StorageError if the data directory can't be used, RpcError if the port can't be opened, ConfigError if the
+   *   cluster key or a certificate is missing.
    */
   static async start(config: NodeConfig): Promise<KvNode> {
     const { place, dataDir, storageId, settings, log, version } = config;
     const { id, members, source } = place;
     if (config.clusterKey === null && members.members.length > 1)
-      throw new ConfigError(source.name, 0, "several nodes need a cluster key");
+      throw new ConfigError(source.name, 0, "a multi-node cluster requires a cluster key");
     const security = new NodeSecurity(config);
     const address = await security.address();
     const directory = path.join(dataDir, `node${id}`);
@@ -136,7 +136,7 @@ export class KvNode {
       newNodeVotes: config.newNode === "newCluster",
       clusterIsOld: isSetAside(directory),
       ...(storageId && { randomBytes: () => storageId }),
-      // This runs late, so that requests to followers leave before the event loop waits for this node's disk.
+      // Run late in the tick, so that requests to followers are sent before the event loop blocks on the local disk.
       schedule: (task) => turn.late(task),
       log: (message) => log.warn({ node: id }, message),
     });
@@ -178,7 +178,7 @@ export class KvNode {
     return node;
   }
 
-  /** Called when the node can't go on, even if that happened before; the process should end. */
+  /** Called on a fatal error, including one that occurred before the handler was set. The process should then exit. */
   set onFailure(handler: (error: Error) => void) {
     this.#onFailure = handler;
     if (this.#earlyFailure !== null) handler(this.#earlyFailure);
@@ -190,7 +190,9 @@ export class KvNode {
     else this.#onFailure(error);
   }
 
-  /** A Clerk that knows only this node must get the chance to learn the members that replace it. */
+  /**
+   * Keeps serving briefly after removal, so that a Clerk that knows only this node can discover the current members.
+   */
   async #drainAndFail(error: RemovedError): Promise<void> {
     this.#health.shutdown();
     this.kvServer.watches.stop();
@@ -200,18 +202,18 @@ export class KvNode {
     this.#fail(error);
   }
 
-  /** The port of the admin page; null without one. */
+  /** The admin port, or null if the admin server is not listening. */
   get adminPort(): number | null {
     return this.#admin?.port ?? null;
   }
 
-  /** Hands leadership over, finishes what is in flight, and closes everything. */
+  /** Shuts down gracefully: transfers leadership, drains in-flight requests and releases all resources. */
   async stop(): Promise<void> {
     this.#stopping ??= this.#shutDown();
     return this.#stopping;
   }
 
-  /** Makes connections to other nodes anew, because a cluster key is no longer valid. */
+  /** Reconnects to all peers after a cluster key has been revoked. */
   reconnect(): void {
     if (this.#stopping === null) this.#peers?.reconnect();
   }
@@ -238,7 +240,7 @@ export class KvNode {
       this.#provider.notifyService(traceService(service));
     this.#provider.notifyService(this.#health);
     this.#provider.notifyService(new ReflectionService(this.#provider));
-    // If the port is in use, the start must fail before the other nodes hear of this node.
+    // Listen first, so that a port conflict fails the startup before any peer is contacted.
     await this.#provider.run(address, place.port);
     const { rpc, raft: raftOptions } = settings;
     const options = { rpc, raft: raftOptions, appendEntries: newAppendEntriesMethod(), log };
@@ -252,7 +254,7 @@ export class KvNode {
     book.hasNoData = () => raft.isJoining;
     book.onOldCluster = () => raft.clusterIsOld();
     book.onForgotten = (members) => {
-      // Until Raft runs, the book has not seen the members in the log, so it may be wrong that this node is alone.
+      // Ignore this until Raft is running: before that, the peer directory has not seen the members in the log.
       if (raft.isRunning) this.#fail(new ForgottenError(me, config.dataDir, members));
     };
     raft.onMembers = () => this.#followMembers(book);
@@ -272,12 +274,12 @@ export class KvNode {
       maintenance: this.kvServer.services[4],
       log,
     });
-    // There is no admin page with C++ nodes, because they can't report their status.
+    // The admin server is disabled in clusters with C++ nodes, which can't report their status.
     await this.#openAdmin(config, security);
     if (settings.node.etcdPort) await this.#openEtcdPort(config, security, handshake, book);
   }
 
-  /** What clients do, on both ports. */
+  /** Request statistics, summed over the RPC port and the etcd port. */
   get #load(): ProviderLoad {
     const [{ load }, etcd] = [this.#provider, this.#etcdPort?.load];
     if (etcd === undefined) return load;
@@ -290,14 +292,15 @@ export class KvNode {
     };
   }
 
-  /** Loads the code for etcd's API, which most clusters don't need. */
+  /** Opens the etcd port. Its code is loaded lazily, because most clusters don't use it. */
   async #openEtcdPort(
     { place, settings, clusterKey: key, log }: NodeConfig,
     security: NodeSecurity,
     handshake: NodeHandshake | null,
     book: PeerDirectory,
   ): Promise<void> {
-    if (key === null) throw new ConfigError("etcdPort", 0, "the logins of etcd need a cluster key");
+    if (key === null)
+      throw new ConfigError("etcdPort", 0, "etcd authentication requires a cluster key");
     const { EtcdPort } = await import("../etcd/etcdPort.js");
     const tls = security.tlsTo(null, book);
     this.#etcdPort = await EtcdPort.open({
@@ -332,7 +335,7 @@ export class KvNode {
     await this.#admin.listen();
   }
 
-  /** If this node leads, the log gets what the members have reported about themselves in their handshakes. */
+  /** On the leader, proposes the address and certificate updates that members have reported in their handshakes. */
   #logNews(book: PeerDirectory): void {
     const { members } = this.raft;
     if (!this.raft.getState().isLeader || members.index === 0) return;
@@ -340,7 +343,7 @@ export class KvNode {
       addresses: book.toldBy(id),
       certificateId: book.certificateIdOf(id),
     }));
-    // Raft refuses the change while another one is under way. Then the next attempt logs it.
+    // Raft rejects this while another change is in progress; the next interval retries it.
     if (next !== members) this.raft.changeMembers(next);
   }
 
@@ -368,9 +371,8 @@ export class KvNode {
   }
 
   /**
-   * If a leader just disappears, the cluster has none for an election timeout. So this node stays until
-   * another leader is known, to which it can send its clients, and until that leader has committed an
-   * entry: a majority forms sooner while this node still answers.
+   * Transfers leadership, to avoid an election timeout without a leader. Waits until the new leader is known, so that
+   * clients can be redirected, and has committed an entry, which is faster while this node still acknowledges.
    */
   async #handOver(): Promise<void> {
     const { raft } = this;
@@ -380,10 +382,10 @@ export class KvNode {
   }
 }
 
-/** Files that are kept free for the log, the snapshots and the connections to other nodes. */
+/** File descriptors reserved for the WAL, snapshots and peer connections. */
 const ownFiles = 256;
 
-/** How many of `wanted` connections fit. A node that can't open its next file would have to stop. */
+/** Caps the connection limit to the available file descriptors, because running out of them is fatal for storage. */
 export function connectionsThatFit(wanted: number, maxFiles: number): number {
   const kept = Math.min(ownFiles, Math.ceil(maxFiles / 2));
   return Math.max(1, Math.min(wanted, maxFiles - kept));
@@ -394,7 +396,7 @@ function connectionsMaxOf({ rpc }: Settings, log: Logger): number {
   const maxFiles = platform.maxOpenFiles();
   const maxConnections = connectionsThatFit(wanted, maxFiles);
   if (maxConnections < wanted)
-    log.warn({ maxFiles, maxConnections }, "ulimit -n leaves room for fewer connections");
+    log.warn({ maxFiles, maxConnections }, "connection limit reduced to fit ulimit -n");
   return maxConnections;
 }
 
@@ -402,7 +404,7 @@ export function describeNode({ id, host, port }: Place): string {
   return `node ${id} on ${formatAddress(host, port)}`;
 }
 
-/** Loads the code for C++ nodes, which other clusters don't need. */
+/** Lazily loads the C++ compatibility code, which native clusters don't need. */
 async function loadCppCluster({ place, settings }: NodeConfig): Promise<CppCluster> {
   const { CppCluster } = await import("../../raft/cpp/cppCluster.js");
   return CppCluster.of(place.nodes, settings.node.cppSourceAddresses);

@@ -19,22 +19,22 @@ import type { Settings } from "../settings.js";
 import type { Place } from "./place.js";
 
 export interface NodeSecurityOptions {
-  /** A node that has yet to join has no id. */
+  /** `id` is absent for a node that has not joined yet. */
   readonly place: Pick<Place, "host" | "source" | "nodes"> & { readonly id?: number };
-  /** The folder with this node's certificate, its key, and the authority of the cluster. */
+  /** The directory with this node's certificate, its private key and the cluster's CA certificate. */
   readonly certs?: string | undefined;
   readonly settings: Settings;
   readonly log: Logger;
 }
 
-/** Whom a node lets in, and how its connections are encrypted. */
+/** A node's TLS configuration, and the checks against exposing an unprotected port. */
 export class NodeSecurity {
   readonly #options: NodeSecurityOptions;
   readonly #insecure: boolean;
-  /** Null when the node has no certificate. */
+  /** Null if the node has no certificate. */
   readonly #files: TlsFiles | null;
 
-  /** @throws ConfigError when the certificate is missing, or is not that of this node. */
+  /** @throws ConfigError if the certificate is missing or belongs to another node. */
   constructor(options: NodeSecurityOptions) {
     const { certs, settings } = options;
     this.#options = options;
@@ -44,9 +44,8 @@ export class NodeSecurity {
   }
 
   /**
-   * The address to listen on.
-   * @throws ConfigError when everybody on the network could read and change the data there, and
-   *   `insecure` does not accept that.
+   * Resolves the listen address.
+   * @throws ConfigError if it would expose the data to the network without TLS, unless `insecure` is set.
    */
   async address(): Promise<string> {
     const { place, log } = this.#options;
@@ -56,23 +55,23 @@ export class NodeSecurity {
       throw new ConfigError(source.name, source.line, `${host}: ${messageOf(error)}`);
     });
     if (!isLoopback(address) && this.#insecure) {
-      const text = `insecure=true: ${node} accepts connections on ${address} that are not encrypted`;
+      const text = `insecure=true: ${node} accepts unencrypted connections on ${address}`;
       log.warn({ address }, text);
     }
     if (this.exposesDataAt(address)) {
-      const problem = `${node} would listen on ${address} without encryption: everybody on that network could read and change all data`;
-      const advice = `Create certificates with "npx mprpc cert init" (docs/guides/cluster.md) and name them with --certs, or accept the risk with insecure=true`;
+      const problem = `${node} would listen on ${address} without encryption: anyone on that network could read and modify all data`;
+      const advice = `Create certificates with "npx mprpc cert init" (docs/guides/cluster.md) and pass them with --certs, or accept the risk with insecure=true`;
       throw new ConfigError(source.name, source.line, `${problem}. ${advice}`);
     }
     return address;
   }
 
-  /** Whether everybody on the network of this address could read and change the data, and nobody has accepted that. */
+  /** Whether listening on this address would expose the data to the network without TLS and without `insecure`. */
   exposesDataAt(address: string): boolean {
     return !isLoopback(address) && this.#files === null && !this.#insecure;
   }
 
-  /** This node's certificate and its key; null without one. */
+  /** This node's certificate and private key; null without TLS. */
   get files(): TlsFiles | null {
     return this.#files;
   }
@@ -81,20 +80,20 @@ export class NodeSecurity {
     return this.#insecure;
   }
 
-  /** For the port of this node. Undefined: it takes only connections that are not encrypted. */
+  /** TLS options for the RPC port; undefined if it accepts only plaintext connections. */
   get serverTls(): ServerTlsOptions | undefined {
     if (this.#files === null) return undefined;
     return {
       credentials: this.#files,
       minVersion: "TLSv1.3",
-      // Users with a password have no certificate.
+      // Client certificates are optional, because users can log in with a password instead.
       requestCert: true,
       rejectUnauthorized: false,
       allowPlain: this.#insecure,
     };
   }
 
-  /** For connections to the node `member`, which must have the certificate of this member; null: to any node. */
+  /** Returns TLS options that verify the certificate of `member`, or accept any node certificate if it is null. */
   tlsTo(member: number | null, book: PeerDirectory): ClientTlsOptions | undefined {
     const { certs } = this.#options;
     if (certs === undefined) return undefined;
@@ -103,7 +102,7 @@ export class NodeSecurity {
     return { ...options, servername: () => nodeNameOf(book.certificateIdOf(member) ?? "none") };
   }
 
-  /** For the status of this node. */
+  /** Returns the security-related fields of the node's status. */
   status(): PortSecurity {
     const ends = this.#files === null ? null : getCertificateExpiry(this.#files);
     return {
@@ -118,24 +117,24 @@ export class NodeSecurity {
     const { id, nodes, source } = place;
     const missing = nodes.find(({ nodeId }) => nodeId === undefined);
     if (missing !== undefined) {
-      const advice = `"npx mprpc cert node" adds it; then copy the node list to all machines`;
-      const problem = `node${missing.id}id is missing, which the certificates need: ${advice}`;
+      const advice = `add it with "npx mprpc cert node", then copy the config file to all machines`;
+      const problem = `node${missing.id}id is missing, but is required with certificates: ${advice}`;
       throw new ConfigError(source.name, missing.line, problem);
     }
     if (settings.kv.commandCodec === "boost" && !this.#insecure) {
-      const problem = "C++ nodes know no encryption: commandCodec=boost needs insecure=true";
+      const problem = "C++ nodes don't support TLS: commandCodec=boost requires insecure=true";
       throw new ConfigError(source.name, 0, problem);
     }
     const { cert } = loadFiles(this.#files!, certs);
     if (cert === undefined)
-      throw new ConfigError(certs, 0, `there is no tls.crt: "npx mprpc cert node" creates it`);
+      throw new ConfigError(certs, 0, `tls.crt is missing: create it with "npx mprpc cert node"`);
     const own = nodes.find((node) => node.id === id)?.nodeId;
     const name = own === undefined ? anyNodeName : nodeNameOf(own);
     if (new X509Certificate(cert).checkHost(name) !== undefined) return;
     const problem =
       own === undefined
         ? `this is not a node certificate: "npx mprpc cert node --new" creates one`
-        : `this is not the certificate of node ${id}: its name and node${id}id differ`;
+        : `this is not the certificate of node ${id}: its name does not match node${id}id`;
     throw new ConfigError(certs, 0, problem);
   }
 }

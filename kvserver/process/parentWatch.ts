@@ -4,7 +4,7 @@ import type { SignalSource } from "./launcher.js";
 
 /** The part of `process` that `stopWhenParentDies` needs. */
 export interface ChildSide {
-  /** Undefined when the process was started without an IPC channel. Stays when the channel closes. */
+  /** Undefined if the process was started without an IPC channel. Remains set after the channel closes. */
   readonly send?: unknown;
   readonly connected: boolean;
   readonly channel?: { unref(): void } | null | undefined;
@@ -12,9 +12,8 @@ export interface ChildSide {
 }
 
 /**
- * Calls `callback` once when the launcher that started this process has ended. The system closes the
- * IPC channel to the launcher even after kill -9, so that no node is left behind. Does nothing in a
- * process without a channel, and does not keep the process alive.
+ * Calls `callback` once when the parent launcher exits. The OS closes the IPC channel even after kill -9, so no node is
+ * orphaned. Does nothing without an IPC channel, and does not keep the process alive.
  */
 export function stopWhenParentDies(callback: () => void, self: ChildSide = process): void {
   if (self.send === undefined) return;
@@ -26,17 +25,16 @@ export function stopWhenParentDies(callback: () => void, self: ChildSide = proce
   self.channel?.unref();
 }
 
-/** How often `ScriptSignals` checks whether the parent process still runs. */
+/** Interval at which `ScriptSignals` checks that the parent process is alive. */
 const parentCheckMs = 200;
-/** Two signals within this time come from one press of Ctrl-C. */
+/** Signals within this interval are treated as a single Ctrl-C. */
 const sameSignalMs = 500;
 
 /**
- * The signals of a process that a package manager runs as a script. They differ from those of
- * `process` in two ways:
+ * Signal source for a process that runs as a package manager script. It differs from `process` in two ways:
  *
- * - The end of the parent counts as a SIGTERM, because npm can't pass a SIGKILL on.
- * - Ctrl-C counts once, although the terminal and npm both send it.
+ * - The parent's exit is reported as SIGTERM, because npm can't forward SIGKILL.
+ * - Ctrl-C is reported once, although both the terminal and npm send it.
  */
 export class ScriptSignals implements SignalSource {
   readonly #listeners = new EventEmitter();

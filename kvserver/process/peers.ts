@@ -6,7 +6,7 @@ import type { ServerAddress } from "../../rpc/client/dial.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import type { NodeSecurity } from "./nodeSecurity.js";
 
-/** How long this node waits without a leader before it looks for the others. The wait doubles with each attempt. */
+/** Initial delay before peer discovery while there is no leader. It doubles with each attempt. */
 const minSearchMs = 1_000;
 const maxSearchMs = 8_000;
 
@@ -15,11 +15,11 @@ export interface PeersConfig {
   readonly handshake: NodeHandshake;
   readonly security: NodeSecurity;
   readonly options: Omit<PeerOptions, "credentials" | "tls">;
-  /** Makes the stub of another node. Default: a `RaftRpcUtil`. */
+  /** Creates the stub for a peer. Default: a `RaftRpcUtil`. */
   readonly connect?: ((node: number, options: RaftRpcUtilOptions) => RaftPeer) | undefined;
 }
 
-/** The connections of a node to the other members. */
+/** Manages a node's connections to the other members. */
 export class Peers {
   readonly #config: PeersConfig;
   readonly #peers = new Map<number, RaftPeer>();
@@ -30,7 +30,7 @@ export class Peers {
     config.book.onMoved = (member) => this.#peers.get(member)?.reconnect?.();
   }
 
-  /** For `RaftConfig.connect`. Raft closes the stub when the node is no member any more. */
+  /** Implements `RaftConfig.connect`. Raft closes the stub when the peer is removed from the cluster. */
   connect(id: number): RaftPeer {
     const { book, handshake, security, options, connect = connectTo } = this.#config;
     const peer = connect(id, {
@@ -47,15 +47,15 @@ export class Peers {
     for (const id of this.#peers.keys()) if (!ids.has(id)) this.#peers.delete(id);
   }
 
-  /** Makes all connections anew, because a cluster key is no longer valid. */
+  /** Reconnects to all peers after a cluster key has been revoked. */
   reconnect(): void {
     for (const peer of this.#peers.values()) peer.reconnect?.();
   }
 
   /**
-   * While no leader is known, asks the other members and the nodes at `seeds` who the members are and where they can
-   * be reached. All members may have new addresses; then it is enough that each member knows the address of one
-   * other. This is also how a removed node learns of its removal.
+   * While there is no leader, queries the peers and `seeds` for the current members and their addresses. Even if every
+   * address has changed, it is enough for each member to reach one other. This is also how a removed node learns of its
+   * removal.
    */
   findLeader(seeds: readonly ServerAddress[], isLeaderKnown: () => boolean): void {
     const { book } = this.#config;
@@ -76,13 +76,13 @@ export class Peers {
     clearTimeout(this.#search);
   }
 
-  /** The handshake alone tells both nodes what they want to know. */
+  /** Connects only to perform the handshake, which exchanges membership and addresses. */
   #ask(member: number | null, addresses: () => readonly ServerAddress[]): void {
     const { book, handshake, security } = this.#config;
     const tls = security.tlsTo(member, book);
     const credentials = handshake.credentialsFor(member);
     const channel = new MprpcChannel({ addresses, credentials, ...(tls && { tls }) });
-    // After a failure the channel may go on to the next address.
+    // Keep the channel open while it is trying the next address.
     const close = (): void => {
       if (channel.state !== "connecting") channel.close();
     };

@@ -3,21 +3,21 @@ import { everywhere, formatAddress } from "../../lib/address.js";
 import { firstMembers, type Members } from "../../raft/core/members.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
 
-/** Which member a node is, and what it knows of the cluster before it has read its log. */
+/** A node's identity, and its initial view of the cluster before it has read its log. */
 export interface Place {
   readonly id: number;
-  /** Where the node listens. */
+  /** The listen address. */
   readonly host: string;
   readonly port: number;
-  /** Where others reach the node; empty: they know that already, or learn it from the node list. */
+  /** Addresses advertised to peers. If empty, they use the address they already have or the one in the config file. */
   readonly addresses: readonly string[];
-  /** The members of a new cluster, or as another node has told them. */
+  /** The initial members of a new cluster, or the members received when joining. */
   readonly members: Members;
-  /** Where to ask for the others while no leader is known. */
+  /** Addresses used for peer discovery while there is no leader. */
   readonly seeds: readonly ServerAddress[];
-  /** Where `host` was set, for error texts: a line of the node list, or an option. */
+  /** Origin of `host`, for error messages: a config file line or a command-line flag. */
   readonly source: { readonly name: string; readonly line: number };
-  /** The nodes of the node list; empty when the node has joined a cluster without one. */
+  /** The nodes in the config file; empty if the node joined without one. */
   readonly nodes: readonly NodeAddress[];
 }
 
@@ -25,7 +25,7 @@ function addressOf({ host, port }: NodeAddress): string[] {
   return everywhere.includes(host) ? [] : [formatAddress(host, port)];
 }
 
-/** The place of the node `id` of a node list. */
+/** Creates the bootstrap information for node `id` of a config file. */
 export function placeIn(nodeList: MprpcConfig, id: number): Place {
   const { fileName, nodes } = nodeList;
   const { host, port, line } = nodes[id]!;

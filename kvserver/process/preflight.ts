@@ -1,6 +1,6 @@
 /**
- * Checks that run before a step that a failed start would not undo: joining a cluster, or moving the data directory
- * away for `--rebuild`. They change nothing.
+ * Side-effect-free checks that run before irreversible startup steps: joining a cluster, or quarantining the data
+ * directory for `--rebuild`.
  */
 import { once } from "node:events";
 import { createServer, type Server } from "node:net";
@@ -15,8 +15,8 @@ import { NodeSecurity, type NodeSecurityOptions } from "./nodeSecurity.js";
 import type { Place } from "./place.js";
 
 /**
- * Checks the certificate, and that the node may and can listen on its ports. The admin port is not checked, because
- * a node runs without it.
+ * Checks the certificate, and that the node can safely listen on its ports. The admin port is optional, so it is not
+ * checked.
  * @returns the IP address on which the node will listen.
  * @throws ConfigError
  */
@@ -25,7 +25,7 @@ export async function checkCanServe(
   port: number,
 ): Promise<string> {
   const { place, settings } = options;
-  // The start itself logs the warnings.
+  // Suppress warnings here, because the actual startup logs them.
   const security = new NodeSecurity({ ...options, log: silentLogger });
   const address = await security.address();
   const probes: Server[] = [];
@@ -55,8 +55,8 @@ export async function checkCanServe(
 }
 
 /**
- * Rejects the rebuild of a cluster's only voter, which no leader could ever send the data to. A directory that is
- * missing or corrupt can't tell who the voters are, and passes.
+ * Rejects rebuilding a cluster's only voter, because no other node could send it the data. The check passes if the
+ * directory is missing or corrupt, since the voters are then unknown.
  * @throws ConfigError
  */
 export async function checkHasOtherVoters(directory: string, place: Place): Promise<void> {

@@ -22,45 +22,45 @@ export type LogLevel = (typeof logLevels)[number];
 /** For `readSettings`, when all settings come from flags and the environment. */
 export const noConfigFile = { fileName: "", options: new Map() };
 
-/** What the flags and the environment say about the nodes to run. */
+/** The parsed flags and environment variables of `mprpc server`. */
 export interface RunArguments {
-  /** Empty for a node that joins without one. */
+  /** Empty for a node that joins without a config file. */
   readonly configPath: string;
-  /** The one node to run in this process; null: all nodes, each in its own process. */
+  /** The node to run in this process, or null to run every node in its own child process. */
   readonly nodeId: number | null;
-  /** Addresses of members, beside those of the node list. */
+  /** Member addresses in addition to those in the config file. */
   readonly seeds: readonly ServerAddress[];
-  /** Join a cluster that runs; undefined: run nodes of the node list. */
+  /** Set to join a running cluster; undefined to run nodes from the config file. */
   readonly join: JoinOptions | undefined;
-  /** Write a list of this many nodes first; null: the list exists. */
+  /** Number of nodes in the config file to generate, or null to use an existing file. */
   readonly newNodes: number | null;
   readonly newNode: NewNode;
-  /** Holds a directory for each node. */
+  /** Parent directory, with one subdirectory per node. */
   readonly dataDir: string;
-  /** The secret of the cluster: see `ClusterKey`. */
+  /** Path of the cluster's shared secret: see `ClusterKey`. */
   readonly clusterKeyFile: string;
   /**
-   * The folder that `mprpc cert` has made for the node `nodeId`, or the one with the folders of all nodes.
-   * Undefined: no certificates.
+   * The certificate directory from `mprpc cert` for `nodeId`, or its parent when running all nodes. Undefined disables
+   * TLS.
    */
   readonly certs: string | undefined;
-  /** Stop when the process that started this one has ended. */
+  /** Stop when the parent process exits. */
   readonly stopWithParent: boolean;
   readonly logLevel: LogLevel;
-  /** Settings by key. They override the environment and the node list: see `readSettings`. */
+  /** Settings from `--set`. They override the environment and the config file: see `readSettings`. */
   readonly settings: ReadonlyMap<string, string>;
 }
 
 /**
- * Runs the node `id` of the node list in this process until `stop` is called on what it returns, or until it fails.
- * @throws ConfigError, StorageError or RpcError when it can't start.
+ * Runs node `id` of the config file in this process, until it is stopped or fails.
+ * @throws ConfigError, StorageError or RpcError if the node can't start.
  */
 export async function runNode(args: RunArguments, id: number): Promise<RunningNode> {
   const nodeList = MprpcConfig.loadFile(args.configPath);
   nodeList.mustHave(id);
   const { clusterKeyFile, seeds } = args;
   const settings = readSettings(nodeList, process.env, args.settings);
-  // Other nodes can join a cluster of one node later.
+  // Create a key even for a single-node cluster, so that other nodes can join later.
   if (nodeList.nodes.length === 1) await ClusterKey.loadOrCreate(clusterKeyFile);
   const log = makeLogger(args.logLevel);
   for (const warning of nodeList.warnings) log.warn({}, warning);
@@ -69,7 +69,7 @@ export async function runNode(args: RunArguments, id: number): Promise<RunningNo
   return start(args, settings, log, keyFile, { ...place, seeds: [...seeds, ...place.seeds] });
 }
 
-/** As `runNode`, for a node that joins a cluster, or has joined it before. */
+/** Like `runNode`, for a node that is joining a cluster or has previously joined one. */
 export async function runJoiningNode(
   args: RunArguments,
   options: JoinOptions,
@@ -88,7 +88,7 @@ export async function runJoiningNode(
     log,
   };
   const { place, storageId, newNode } = await joinCluster(options, context);
-  // A node that has yet to join has nothing to rebuild.
+  // A node that is joining for the first time has nothing to rebuild.
   const isRebuilt = args.newNode === "rebuild" && newNode === "join";
   const how = { ...args, newNode: isRebuilt ? args.newNode : newNode };
   return start(how, settings, log, keyFile, place, storageId);
@@ -122,14 +122,14 @@ async function start(
     await checkHasOtherVoters(directory, place);
   }
   const running = new RunningNode(await KvNode.start(config), config);
-  log.info({ pid: process.pid }, `${describeNode(place)} serves`);
+  log.info({ pid: process.pid }, `${describeNode(place)} is serving`);
   running.follow(keyFile, (key, before) => {
     if (!key.includes(before)) running.reconnect();
   });
   return running;
 }
 
-/** @throws ConfigError that says how to get a key when there is none. */
+/** @throws ConfigError with setup instructions if the key file is missing. */
 async function loadClusterKey(file: string): Promise<ClusterKey> {
   try {
     return await ClusterKey.load(file);
@@ -137,11 +137,11 @@ async function loadClusterKey(file: string): Promise<ClusterKey> {
     if (!isMissing(error)) throw error;
     const command = `npx mprpc server --create-cluster-key ${file}`;
     const advice = `copy this file from another machine of the cluster; for a new cluster, create it on one machine with: ${command}`;
-    throw new ConfigError(file, 0, `there is no cluster key; ${advice}`, { cause: error });
+    throw new ConfigError(file, 0, `the cluster key is missing; ${advice}`, { cause: error });
   }
 }
 
-/** The time between two checks of the cluster key file. */
+/** Polling interval for the cluster key file. */
 const followMs = 1_000;
 
 export class RunningNode {
@@ -165,7 +165,7 @@ export class RunningNode {
     this.#watch(node);
   }
 
-  /** Makes connections to other nodes anew. */
+  /** Reconnects to all peers. */
   reconnect(): void {
     this.#node.reconnect();
   }
@@ -179,12 +179,12 @@ export class RunningNode {
   }
 
   /**
-   * Has the same effect as a start with `--rebuild`. A node that needs this twice has a lasting fault, such as bad
-   * memory, so it stops instead, before old data directories fill the disk.
+   * Restarts the node as if with `--rebuild`. This happens at most once: a second divergence indicates a persistent
+   * fault such as bad memory, and repeated rebuilds would fill the disk with quarantined directories.
    */
   async #rebuild(cause: StateDiffersError): Promise<void> {
     this.#wasRebuilt = true;
-    this.#complain(`rebuilds itself from the others: ${cause.message}`);
+    this.#complain(`is rebuilding from its peers: ${cause.message}`);
     try {
       await this.#node.stop();
       if (this.#isStopping) return;
@@ -201,27 +201,26 @@ export class RunningNode {
     this.#end(storageExitCode(error, exitCodes.broken));
   }
 
-  /** Looks once a second whether `file` has changed, and then gives its content to `changed`. */
+  /** Polls `file` once a second, and calls `changed` with the new content after each change. */
   follow<T>(file: FollowedFile<T>, changed: (content: T, before: T) => void): void {
     const look = async (): Promise<void> => {
       const before = file.content;
       try {
         if (!(await file.refresh())) return;
-        this.#log.info({}, `read ${file.path} again, because it has changed`);
+        this.#log.info({}, `reloaded ${file.path}`);
         changed(file.content, before);
       } catch (error) {
-        this.#log.error({}, `${messageOf(error)}; the old content stays in use`);
+        this.#log.error({}, `${messageOf(error)}; keeping the previous content`);
       }
     };
-    // A check starts only after the previous one has ended. So a hanging disk blocks at most one thread of the pool
-    // that also syncs the log.
+    // Polls never overlap, so a hanging disk blocks at most one thread of the pool that also syncs the WAL.
     const lookAgain = (): void => {
       setTimeout(() => void look().then(lookAgain), followMs).unref();
     };
     lookAgain();
   }
 
-  /** Hands leadership over and closes everything; then `ended` resolves. */
+  /** Starts a graceful shutdown. `ended` resolves when it is complete. */
   readonly stop = (): void => {
     this.#isStopping = true;
     this.#log.info({}, `node ${this.#id} is stopping`);
@@ -249,8 +248,8 @@ function makeLogger(level: string): Logger {
 function logOutput(): pino.DestinationStream {
   const open = (): pino.DestinationStream => {
     const stdout = pino.destination({ dest: 1, sync: true });
-    // A write fails when the disk with the log file is full, and an error without a listener would end the node. The
-    // listener opens a new destination, because the old one would keep every unwritten line in memory.
+    // Without a listener, a write error such as a full disk would crash the node. Open a new destination, because the
+    // failed one would buffer every unwritten line in memory.
     return stdout.on("error", () => (output = open()));
   };
   let output = open();

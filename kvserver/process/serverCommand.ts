@@ -1,4 +1,4 @@
-/** `mprpc server`: runs one node in this process, or each node of a list in its own. */
+/** `mprpc server`: runs one node in this process, or every node of a config file as a child process. */
 import { existsSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
@@ -40,56 +40,56 @@ import { storageExitCode } from "./storageExitCode.js";
 const help = `Usage: mprpc server -f FILE [-i N | -n N] [options]
        mprpc server --join HOST:PORT [options]
 
-Runs a replicated key-value store on the nodes of a node list. Without -i it
-runs every node of the list, each in a process of its own, until Ctrl-C.
-With --join it adds a new node to a cluster that runs.
+Runs the nodes of a replicated key-value store. Without -i, runs every node in
+the config file as a child process until Ctrl-C. With --join, adds a new node
+to a running cluster.
 
-  -f, --file FILE    the node list
-  -i, --id N         run node N alone, in this process
-  -n, --nodes N      write a list of N nodes on free local ports to FILE, which
-                     must not exist yet, and run them
-  --new-cluster      the whole cluster is new: nodes without data vote at once,
-                     without asking all others first
-  --rebuild          set the node's data aside, and get all of it from the
-                     others; needs -i or --join, and all other nodes running
-  --join HOST:PORT   add a node to the cluster that has a member at this
-                     address, or start this node again; several with commas. The
-                     node gets all data, and then votes. With -i: where to look
-                     for the others, beside the node list
-  --listen HOST:PORT where a node that joins listens (default: port ${defaultNodePort}, at
-                     the address by which it reaches the others; later starts
-                     keep the last port). Its admin port is 1000 higher
+  -f, --file FILE    the config file
+  -i, --id N         run only node N, in this process
+  -n, --nodes N      create FILE (which must not exist) with N nodes on free
+                     local ports, and run them
+  --new-cluster      bootstrap a new cluster: nodes without data vote
+                     immediately, without first contacting all other nodes
+  --rebuild          quarantine the node's data and fetch it from its peers;
+                     requires -i or --join, and all other nodes to be running
+  --join HOST:PORT   join the cluster through these comma-separated members, or
+                     restart a node that has joined. The node becomes a voter
+                     once it has caught up. With -i: peer addresses to try in
+                     addition to those in the config file
+  --listen HOST:PORT listen address of a joining node (default: port ${defaultNodePort} on
+                     the interface that routes to the cluster; restarts keep
+                     the previous port). The admin port is 1000 higher
   --advertise HOST:PORT
-                     where others reach it, if not there; several with commas
-  --learner          it never votes: it only has all data
-  --replace N        it takes the place of node N, which may be down
-  --data-dir DIR     where the nodes keep their data (default ./data)
-  --cluster-key FILE the secret by which the nodes know each other: the same
-                     file on each machine (default cluster.key in the data
-                     directory); without -i it is created when it is missing
-  --certs DIR        the node's folder from "mprpc cert node"; without -i and
-                     --join the folder that holds those of all nodes
+                     comma-separated addresses to advertise (default: --listen)
+  --learner          join as a non-voting member
+  --replace N        replace node N, which may be down
+  --data-dir DIR     data directory (default ./data)
+  --cluster-key FILE shared secret that authenticates the nodes to each other,
+                     identical on all machines (default cluster.key in the data
+                     directory); without -i, it is created if missing
+  --certs DIR        the node's directory from "mprpc cert node"; without -i and
+                     --join, the parent directory of all nodes' certificates
   --create-cluster-key FILE
-                     create such a file, and do nothing else
-  --stop-with-parent stop when the process that started this one has ended; for
-                     scripts of a package.json, after "exec"
+                     generate a cluster key file and exit
+  --stop-with-parent stop when the parent process exits; intended for
+                     package.json scripts, after "exec"
   --log-level LEVEL  ${logLevels.join(", ")}
                      (default info)
-  --set KEY=VALUE    override a setting of the node list; may be repeated
+  --set KEY=VALUE    override a config file setting; may be repeated
   -h, --help
   -v, --version
 
 The environment variables KV_DATA_DIR, KV_CLUSTER_KEY, KV_CERTS and
-KV_LOG_LEVEL stand for the options of the same name.
+KV_LOG_LEVEL set the options of the same name.
 
-Settings are lines KEY=VALUE of the node list. The environment variable
-KV_HEARTBEAT_MS beats the line heartbeatMs=..., and --set beats both.
+Settings are KEY=VALUE lines in the config file. Environment variables override
+them (KV_HEARTBEAT_MS for heartbeatMs), and --set overrides both.
 
 ${describeSettings()}
-Exit codes: 0 stopped by SIGTERM or Ctrl-C; 2 wrong usage; 65 the data is
-damaged or missing; 70 an error in the program; 73 the disk is full; 74 the disk
-failed; 77 the data directory is in use or belongs to another node; 78 the node
-was removed from the cluster; 1 anything else.
+Exit codes: 0 stopped by SIGTERM or Ctrl-C; 2 usage error; 65 data is corrupt
+or missing; 70 internal error; 73 disk full; 74 disk I/O error; 77 the data
+directory is in use or belongs to another node; 78 the node was removed from
+the cluster; 1 any other error.
 `;
 
 const flags = {
@@ -131,7 +131,7 @@ export const command: Command<typeof flags> = {
     const { join, nodeId } = args;
     if (join !== undefined) return runOne(args, () => runJoiningNode(args, join));
     if (args.newNodes !== null) {
-      // Validate first: the corrected command would fail because the file exists.
+      // Validate before creating the file; otherwise rerunning the corrected command would fail because it exists.
       readSettings(noConfigFile, terminal.env, args.settings);
       await writeConfigWithFreePorts(args.configPath, args.newNodes);
     }
@@ -141,7 +141,7 @@ export const command: Command<typeof flags> = {
 
 async function runOne(args: RunArguments, start: () => Promise<RunningNode>): Promise<number> {
   const signals = signalsFor(args);
-  // The first process of a container ignores signals without a handler, and a start may take long.
+  // Install handlers before the possibly slow startup, because PID 1 in a container ignores unhandled signals.
   let stop = endNow;
   for (const signal of stopSignals) signals.on(signal, () => stop());
   const node = await start();
@@ -179,20 +179,20 @@ async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
   });
 }
 
-/** A shell in which `KV_CERTS` names the certificate of a client may start nodes, too. */
+/** Catches the case where `KV_CERTS` points to a client certificate instead of the parent directory of all nodes. */
 function checkFolderOfAll(certs: string, nodes: readonly NodeAddress[]): void {
   const missing = nodes.find(({ id }) => !existsSync(nodeFolder(certs, id)));
   if (missing === undefined) return;
-  const cure = `"npx mprpc cert node" creates it. To start the nodes without certificates, unset KV_CERTS and leave out --certs`;
-  throw new ConfigError(certs, 0, `there is no folder node${missing.id} in this folder: ${cure}`);
+  const cure = `create it with "npx mprpc cert node". To start the nodes without certificates, unset KV_CERTS and omit --certs`;
+  throw new ConfigError(certs, 0, `subdirectory node${missing.id} is missing: ${cure}`);
 }
 
-/** The folder of one node in the folder of all nodes. */
+/** Returns a node's subdirectory of the certificate directory. */
 function nodeFolder(certs: string, id: number): string {
   return path.join(certs, `node${id}`);
 }
 
-/** Resolves to undefined when the node does not answer. */
+/** Resolves to undefined if the node does not respond. */
 async function queryStatus(
   { host, port }: NodeAddress,
   certs: string | undefined,
@@ -218,21 +218,23 @@ export function runArguments(values: ServerFlags, env: Terminal["env"]): RunArgu
   const nodeId = parseNodeId(values.id);
   const join = joinOptionsOf(values, nodeId === null);
   if (values.file === undefined && join === undefined)
-    throw new UsageError("-f FILE is missing: name the node list");
+    throw new UsageError("-f FILE is missing: specify the config file");
   const newNodes = values.nodes === undefined ? null : parseInteger("-n", values.nodes, 1, 100);
   if (nodeId !== null && newNodes !== null)
-    throw new UsageError("-i and -n exclude each other: -i runs one node of a list that exists");
+    throw new UsageError(
+      "-i and -n are mutually exclusive: -i runs one node of an existing config file",
+    );
   const newNode = newNodeOf(values);
   if (newNode === "rebuild" && nodeId === null && join === undefined)
-    throw new UsageError("--rebuild needs -i or --join: only one node at a time can be rebuilt");
+    throw new UsageError("--rebuild requires -i or --join: only one node can be rebuilt at a time");
   if (join !== undefined && (newNodes !== null || newNode === "newCluster"))
     throw new UsageError(
-      "--join adds a node to a cluster that runs: -n and --new-cluster make a new one",
+      "--join adds a node to a running cluster, but -n and --new-cluster create a new one",
     );
   const certs = values.certs || env["KV_CERTS"] || undefined;
   if (newNodes !== null && certs !== undefined)
     throw new UsageError(
-      "-n and --certs exclude each other: certificates are issued for an existing config file. Unset KV_CERTS and leave out --certs",
+      "-n and --certs are mutually exclusive: certificates are issued for an existing config file. Unset KV_CERTS and omit --certs",
     );
   const dataDir = dataDirOf(values["data-dir"], env);
   return {
@@ -252,7 +254,7 @@ export function runArguments(values: ServerFlags, env: Terminal["env"]): RunArgu
   };
 }
 
-/** The arguments that make a child process run one node of the same command. */
+/** Builds the command line for the child process that runs one node. */
 export function nodeArguments(args: RunArguments, nodeId: number): string[] {
   const settings = [...args.settings].flatMap(([key, value]) => ["--set", `${key}=${value}`]);
   const own = ["-f", args.configPath, "-i", String(nodeId), "--data-dir", args.dataDir];
@@ -262,19 +264,19 @@ export function nodeArguments(args: RunArguments, nodeId: number): string[] {
   return [...own, ...key, ...certs, "--log-level", args.logLevel, ...newNode, ...settings];
 }
 
-/** Null without `-i`. */
+/** Returns null if `-i` was not specified. */
 export function parseNodeId(text: string | undefined): number | null {
   return text === undefined ? null : parseInteger("-i", text, 0, 1_000_000);
 }
 
-/** The folder of all nodes. An empty flag or variable counts as missing. */
+/** Returns the parent data directory. An empty flag or variable is treated as unset. */
 export function dataDirOf(flag: string | undefined, env: Terminal["env"]): string {
   return flag || env["KV_DATA_DIR"] || "./data";
 }
 
 function newNodeOf({ "new-cluster": isNewCluster, rebuild }: ServerFlags): NewNode {
   if (isNewCluster === true && rebuild === true)
-    throw new UsageError("--new-cluster and --rebuild exclude each other");
+    throw new UsageError("--new-cluster and --rebuild are mutually exclusive");
   if (isNewCluster === true) return "newCluster";
   return rebuild === true ? "rebuild" : "join";
 }
@@ -284,7 +286,9 @@ function logLevelOf(flag: string | undefined, variable: string | undefined): Log
     flag === undefined ? ["KV_LOG_LEVEL", variable || "info"] : ["--log-level", flag];
   const level = logLevels.find((each) => each === text);
   if (level !== undefined) return level;
-  throw new UsageError(`${name} takes one of ${logLevels.join(", ")}, not ${JSON.stringify(text)}`);
+  throw new UsageError(
+    `${name} must be one of ${logLevels.join(", ")}, not ${JSON.stringify(text)}`,
+  );
 }
 
 function settingsOf(texts: readonly string[]): Map<string, string> {
@@ -292,7 +296,7 @@ function settingsOf(texts: readonly string[]): Map<string, string> {
   for (const text of texts) {
     const [, key, value] = /^([^=\s]+)=(.+)$/.exec(text) ?? [];
     if (key === undefined || value === undefined)
-      throw new UsageError(`--set takes KEY=VALUE, not ${JSON.stringify(text)}`);
+      throw new UsageError(`--set expects KEY=VALUE, not ${JSON.stringify(text)}`);
     settings.set(key, value);
   }
   return settings;

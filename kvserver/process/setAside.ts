@@ -1,10 +1,10 @@
 /**
- * How a node begins with a new data directory while the other nodes have the data of the cluster.
+ * Crash-safe replacement of a node's data directory, for a rebuild from its peers:
  *
- *     node0.rebuilding is written -> node0 is renamed -> a new node0 is made -> node0.rebuilding is removed
+ *     node0.rebuilding is written -> node0 is renamed -> a new node0 is created -> node0.rebuilding is removed
  *
- * The process may be killed at any time. A node that finds no directory at its next start could take itself for a new
- * one, and begin a new cluster. The file says that the cluster has data.
+ * A node that crashes midway and finds no directory on restart could mistake itself for a new node and bootstrap
+ * a new cluster. The marker file records that the cluster already has data.
  */
 import { existsSync } from "node:fs";
 import { rm } from "node:fs/promises";
@@ -14,7 +14,7 @@ import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
 import { replaceFile } from "../../raft/persister/disk/storageFs.js";
 import { timeForName } from "./backupSchedule.js";
 
-/** Renames a data directory, so that a new one takes its place. Nothing is deleted. */
+/** Quarantines a data directory by renaming it, so that a new one can be created. Nothing is deleted. */
 export async function setAside(directory: string, log: Logger): Promise<void> {
   const isThere = existsSync(directory);
   await mustBeUnused(directory);
@@ -23,22 +23,22 @@ export async function setAside(directory: string, log: Logger): Promise<void> {
   if (!isThere) return;
   const to = `${directory}.broken-${timeForName()}`;
   await nodeFs.rename(directory, to);
-  log.warn({ directory, to }, "set the data directory aside");
+  log.warn({ directory, to }, "quarantined the data directory");
 }
 
-/** @throws StorageError when a running node uses the data directory. */
+/** @throws StorageError if a running node holds the directory's lock. */
 export async function mustBeUnused(directory: string): Promise<void> {
   if (!existsSync(directory)) return;
   const unlock = await nodeFs.lock(directory);
   await unlock();
 }
 
-/** Whether the directory was set aside, and the new one may not be complete. */
+/** Whether the directory was quarantined and its replacement may be incomplete. */
 export function isSetAside(directory: string): boolean {
   return existsSync(fileBeside(directory));
 }
 
-/** The new directory is complete. */
+/** Removes the marker file once the new directory is initialized. */
 export async function replaced(directory: string): Promise<void> {
   await rm(fileBeside(directory), { force: true });
 }

@@ -5,7 +5,7 @@ import { UnknownVersionError } from "../../raft/core/clusterVersions.js";
 import type { Members } from "../../raft/core/members.js";
 import { StorageError, type StorageErrorCode } from "../../raft/persister/disk/storageError.js";
 
-/** The cluster has removed this node. */
+/** This node was removed from the cluster. */
 export class RemovedError extends Error {
   override readonly name = "RemovedError";
 
@@ -17,7 +17,7 @@ export class RemovedError extends Error {
   }
 }
 
-/** This node has begun a new cluster, because it has lost its data and its node list names no other node. */
+/** This node bootstrapped a new cluster by mistake: it lost its data, and its config file lists no other node. */
 export class ForgottenError extends Error {
   override readonly name = "ForgottenError";
 
@@ -26,8 +26,8 @@ export class ForgottenError extends Error {
     const directory = path.join(dataDir, `node${node}`);
     super(
       `node ${node} has lost its data, and other nodes have the data of its cluster: delete ${directory}, ` +
-        `and bring the node back with "mprpc server --join ${address} --replace ${node}". ` +
-        "If you have restored a backup that takes the place of this cluster, stop the other nodes for good instead",
+        `and rejoin with "mprpc server --join ${address} --replace ${node}". ` +
+        "If you restored a backup to replace this cluster, stop the other nodes permanently instead",
     );
   }
 }
@@ -46,7 +46,7 @@ const ofCode: Readonly<Record<StorageErrorCode, number>> = {
   MISUSE: exitCodes.broken,
 };
 
-/** Tells a supervisor of the process whether starting again can help. */
+/** Maps an error to an exit code that tells a process supervisor whether a restart can help. */
 export function storageExitCode(error: unknown, otherwise: number = exitCodes.failed): number {
   const isDamaged = [UnknownVersionError, ForgottenError, StateDiffersError].some(
     (kind) => error instanceof kind,

@@ -12,24 +12,24 @@ interface State extends WatchedState {
 }
 
 /**
- * Reads the history once for many groups of watchers. When a node fails, all its watchers go on at other nodes, and
- * each of them would have to look through all changes of the last seconds.
+ * A single history scan shared by many watch groups. When a node fails, all its watchers resume on other nodes, and
+ * each would otherwise scan the recent changes separately.
  */
 export class CatchUp<Watcher extends { reached: number }> {
   readonly #groups: WatchGroup<Watcher>[] = [];
   readonly #to: number;
-  /** All changes up to this revision were read. */
+  /** The scan has covered all changes up to this revision. */
   #at: number;
   #bytes = 0;
 
-  /** @param to the last revision that was distributed. */
+  /** @param to the last broadcast revision. */
   constructor(groups: Iterable<WatchGroup<Watcher>>, { data }: State, to: number) {
     this.#to = to;
     this.#at = to;
     for (const group of groups) {
       const after = group.beginPast();
       if (after < data.changesFloor) {
-        // Some of its watchers will learn that the history does not reach back so far.
+        // Some of this group's watchers need compacted revisions, so it is handled separately.
         group.endPast(false);
         continue;
       }
@@ -38,7 +38,7 @@ export class CatchUp<Watcher extends { reached: number }> {
     }
   }
 
-  /** Reads one turn's part. Returns false if there is more to read. */
+  /** Scans one tick's worth of changes. Returns false if more remain. */
   read({ data, leases }: State, index: RangeIndex<WatchGroup<Watcher>>): boolean {
     if (this.#at < data.changesFloor) return this.#end(false);
     let left = watchLimits.changesPerTick;

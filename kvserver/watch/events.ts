@@ -1,4 +1,4 @@
-/** Encodes the changes of the store for watchers. */
+/** Encodes store changes as watch events. */
 import { noBytes } from "../../lib/bytes.js";
 import type { KvEntry, Outcome, Range, WatchReply } from "../../proto/keyValue.js";
 import {
@@ -16,19 +16,19 @@ import type { Leases } from "../state/leases.js";
 import type { Change, Version, VersionedStore } from "../store/versionedStore.js";
 import { RangeIndex } from "./rangeIndex.js";
 
-/** What encoding needs of `KvStateMachine`. */
+/** The subset of `KvStateMachine` needed to encode events. */
 export interface WatchedState {
   readonly data: Pick<VersionedStore, "changes">;
   readonly leases: Pick<Leases, "idIn">;
 }
 
-/** What a client wants to see. Watchers with the same demand share their events. */
+/** The ranges and options of a watch. Watchers with equal subscriptions share encoded events. */
 export interface Demand {
   readonly ranges: readonly Range[];
   readonly previous: boolean;
 }
 
-/** A `WatchReply` whose events are encoded already. */
+/** A `WatchReply` with pre-encoded events. */
 export interface EncodedReply {
   readonly outcome: Outcome;
   readonly revision: number;
@@ -36,7 +36,7 @@ export interface EncodedReply {
   readonly history: Uint8Array;
 }
 
-/** Also of a `WatchReply`, field for field. */
+/** Produces the same wire format as the `WatchReply` codec. */
 const encodedReplyCodec: Codec<WatchReply, EncodedReply> = {
   encode({ outcome, revision, events, history }, writer) {
     writeNumber(writer, 8, outcome);
@@ -47,21 +47,21 @@ const encodedReplyCodec: Codec<WatchReply, EncodedReply> = {
   decode: (bytes) => watchReplyCodec.decode(bytes),
 };
 
-/** `KeyValue.Watch` as the hub answers it. */
+/** The `KeyValue.Watch` method descriptor, with pre-encoded replies. */
 export const encodedWatchMethod: MethodDescriptor = { ...watchMethod, response: encodedReplyCodec };
 
-/** Tells demands from one another. */
+/** Returns a map key that uniquely identifies a subscription. */
 export function nameOf(demand: Demand): string {
   const encoded = new ByteWriter();
   watchRequestCodec.encode(demand, encoded);
   return encoded.finish().toString("latin1");
 }
 
-/** Grows to the size of the largest event so far, up to this. */
+/** The shared scratch buffer is replaced if it grows beyond this size. */
 const maxWriterBytes = 1024 * 1024;
 let writer = new ByteWriter();
 
-/** A change, encoded at most once for each form in which watchers want it. */
+/** A change that is encoded lazily and at most once per variant: with and without the previous value. */
 export class SharedEvent {
   readonly revision: number;
   readonly #change: Change;
@@ -69,7 +69,7 @@ export class SharedEvent {
   #short: Uint8Array | null = null;
   #full: Uint8Array | null = null;
 
-  /** @param change is read until the next event is made. */
+  /** @param change borrowed; valid only until the next event is created. */
   constructor(change: Change, leases: WatchedState["leases"]) {
     this.#leases = leases;
     this.revision = change.now.modRevision;
@@ -108,20 +108,20 @@ function entryOf(found: Version, leases: WatchedState["leases"]): Init<KvEntry> 
   return { key, value, createRevision, modRevision, version, lease };
 }
 
-/** The events of some whole revisions. */
+/** The encoded events of a range of complete revisions. */
 export interface Slice {
-  /** The slice begins after this revision, */
+  /** Start revision, exclusive. */
   readonly after: number;
-  /** and ends with this one. */
+  /** End revision, inclusive. */
   readonly revision: number;
   readonly events: Uint8Array;
-  /** Changes that were read, whether somebody watches their keys or not. */
+  /** Number of changes scanned, including those outside the watched ranges. */
   readonly changeCount: number;
 }
 
 /**
- * Reads a part of the history that begins after the revision `after` and ends with `last` or earlier. Null:
- * the next revision is too large for a reply.
+ * Reads events from the history, starting after revision `after` and ending at or before `last`. Returns null if the
+ * next revision is too large for one reply.
  */
 export function readSlice(
   { data, leases }: WatchedState,
@@ -134,7 +134,7 @@ export function readSlice(
   const changes = data.changes(after);
   const events = new ByteWriter();
   let changeCount = 0;
-  /** The revision that is being read, and where its events begin. */
+  /** The current revision, and the buffer offset at which its events start. */
   let revision = after;
   let start = 0;
   const sliceTo = (end: number): Slice => {

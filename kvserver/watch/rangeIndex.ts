@@ -7,12 +7,12 @@ interface RangeOf<Item> {
 }
 
 /**
- * Finds the items whose ranges contain a key. Single keys and prefixes are looked up in maps; only other
- * ranges are compared one by one.
+ * Finds the items whose ranges contain a key. Single keys and prefixes use hash lookups; other ranges are scanned
+ * linearly.
  */
 export class RangeIndex<Item> {
   readonly #keys = new Map<string, Set<Item>>();
-  /** By the length of the prefix. */
+  /** Prefix maps, keyed by prefix length. */
   readonly #prefixes = new Map<number, Map<string, Set<Item>>>();
   #others: RangeOf<Item>[] = [];
 
@@ -38,7 +38,7 @@ export class RangeIndex<Item> {
     if (prefixes.size === 0) this.#prefixes.delete(key.length);
   }
 
-  /** Calls `found` for each range that contains the key, so perhaps several times for one item. */
+  /** Calls `found` for each range that contains the key, possibly several times for the same item. */
   find(key: Uint8Array, found: (item: Item) => void): void {
     const name = latin1Of(key);
     this.#keys.get(name)?.forEach(found);

@@ -14,45 +14,45 @@ import {
 export const recentBytesPerWatcher = 4 * 1024;
 const maxRecentBytes = 1024 * 1024;
 
-/** The events of one distribution. */
+/** The events of one broadcast. */
 interface Batch {
-  /** The last change in the ranges before the batch. */
+  /** Revision of the last matching change before this batch. */
   readonly after: number;
-  /** The revisions of the first and the last event. */
+  /** Revisions of the first and the last event. */
   readonly first: number;
   readonly last: number;
   readonly events: Uint8Array;
 }
 
-/** What a `CatchUp` collects. */
+/** Historical events being collected by a `CatchUp` scan. */
 interface Past {
-  /** No watcher needs older events. */
+  /** Start revision, exclusive: no watcher needs older events. */
   readonly after: number;
-  /** `#newest` when the `CatchUp` began. */
+  /** The value of `#newest` when the scan started. */
   readonly newest: number;
   readonly collected: Collected;
 }
 
 /**
- * The watchers with the same demand, and the last events for them.
+ * A set of watchers with the same subscription, and a buffer of their recent events.
  *
- *     changes of the store     1  2  3 | 4  5 | 6  7  8  9 |
+ *     store changes            1  2  3 | 4  5 | 6  7  8  9 |
  *     events for this group    .     . |    . |    .  .    |
  *     batches                          | after 3: 5..5     | after 5: 7..8 |
  *
- * A watcher that has reached revision 5 or 6 gets the last batch. Batches are kept only while a watcher
- * lacks them, and only a few. A watcher that lacks more reads the history.
+ * A watcher at revision 5 or 6 receives the last batch. A bounded number of batches is kept until all watchers
+ * have received them. A watcher that lags further reads from the history.
  */
 export class WatchGroup<Watcher extends { reached: number }> {
   readonly name: string;
   readonly demand: Demand;
   readonly watchers = new Set<Watcher>();
-  /** The last change in the ranges that was distributed. */
+  /** Revision of the last broadcast change in the watched ranges. */
   #newest: number;
   #batches: Batch[] = [];
   #bytes = 0;
   #next = new Collected();
-  /** The last reply, which the next watcher is likely to need, too. */
+  /** Cache of the last reply, which the next watcher probably needs too. */
   #reply: { readonly batch: number; readonly reply: EncodedReply } | null = null;
   #slice: Slice | null = null;
   #past: Past | null = null;
@@ -63,23 +63,23 @@ export class WatchGroup<Watcher extends { reached: number }> {
     this.#newest = revision;
   }
 
-  /** Whether a watcher that has reached `revision` lacks nothing. */
+  /** Whether a watcher at `revision` has received all events. */
   isUpToDate(revision: number): boolean {
     return revision >= this.#newest;
   }
 
-  // --- distributing
+  // --- broadcasting
 
-  /** Adds an event to the next batch. Returns true for the first one. */
+  /** Adds an event to the pending batch. Returns true if it is the batch's first event. */
   collect(event: SharedEvent): boolean {
     return this.#next.add(event, this.demand.previous);
   }
 
-  /** Ends the batch. @param before the last revision that was distributed before it. */
+  /** Seals the pending batch. @param before the last revision of the previous broadcast. */
   closeBatch(before: number): void {
     const { events, first, last } = this.#next;
     this.#next = new Collected();
-    // Watchers that were up to date need nothing older from the history.
+    // Advance up-to-date watchers, so that they never rescan older history.
     for (const watcher of this.watchers)
       if (this.isUpToDate(watcher.reached)) watcher.reached = before;
     if (events === null) return this.skipTo(last);
@@ -92,13 +92,13 @@ export class WatchGroup<Watcher extends { reached: number }> {
     this.#dropOld();
   }
 
-  /** There may be any changes up to `revision`, which watchers must read from the history. */
+  /** Advances to `revision` without buffering events; watchers must read the gap from the history. */
   skipTo(revision: number): void {
     this.#newest = revision;
     this.forgetBatches();
   }
 
-  /** Forgets the batches if all watchers have them. */
+  /** Drops the batches once all watchers have received them. */
   forgetSent(): void {
     for (const watcher of this.watchers) if (!this.isUpToDate(watcher.reached)) return;
     this.forgetBatches();
@@ -111,9 +111,9 @@ export class WatchGroup<Watcher extends { reached: number }> {
     this.#slice = null;
   }
 
-  // --- the past, for watchers that have begun there
+  // --- catch-up for watchers that start at a past revision
 
-  /** Returns the revision after which the watchers need events. */
+  /** Starts a catch-up. Returns the revision after which the watchers need events. */
   beginPast(): number {
     let after = this.#newest;
     for (const { reached } of this.watchers) after = Math.min(after, reached);
@@ -121,7 +121,7 @@ export class WatchGroup<Watcher extends { reached: number }> {
     return after;
   }
 
-  /** Returns how many bytes the event takes. */
+  /** Collects a historical event, and returns the number of bytes added. */
   collectPast(event: SharedEvent): number {
     if (this.#past === null || event.revision <= this.#past.after) return 0;
     const { collected } = this.#past;
@@ -130,7 +130,7 @@ export class WatchGroup<Watcher extends { reached: number }> {
     return collected.bytes - before;
   }
 
-  /** Adds the events before all others. Watchers read the history if that is not possible. */
+  /** Prepends the collected events to the batches. If that is not possible, the watchers read the history instead. */
   endPast(isWhole: boolean): void {
     const { after, newest, collected } = this.#past!;
     this.#past = null;
@@ -138,7 +138,7 @@ export class WatchGroup<Watcher extends { reached: number }> {
     if (!isWhole || events === null) return;
     const lastChange = events.length > 0 ? last : after;
     const [next] = this.#batches;
-    // Changes that were distributed meanwhile must follow without a gap.
+    // Changes broadcast during the scan must follow without a gap.
     if ((next?.after ?? this.#newest) !== newest) return;
     if (next === undefined) this.#newest = lastChange;
     else this.#batches[0] = { ...next, after: lastChange };
@@ -152,7 +152,7 @@ export class WatchGroup<Watcher extends { reached: number }> {
   // --- reading
 
   /**
-   * Everything after the revision `reached`, up to the revision `last` that was distributed. Null: the
+   * Returns the buffered events after revision `reached`, up to the last broadcast revision `last`, or null if the
    * watcher must read the history.
    */
   recent(reached: number, last: number): EncodedReply | null {
@@ -168,7 +168,7 @@ export class WatchGroup<Watcher extends { reached: number }> {
     return reply;
   }
 
-  /** See `readSlice`. Many watchers may begin at the same revision, such as after a failure of their node. */
+  /** A cached `readSlice`: many watchers may resume from the same revision, for example after a node failure. */
   read(state: WatchedState, after: number, last: number): Slice | null {
     if (this.#slice?.after === after) return { ...this.#slice, changeCount: 0 };
     this.#slice = readSlice(state, this.demand, after, last);
@@ -178,25 +178,25 @@ export class WatchGroup<Watcher extends { reached: number }> {
   #dropOld(): void {
     const maxBytes = Math.min(maxRecentBytes, recentBytesPerWatcher * this.watchers.size);
     let dropped = 0;
-    // The newest batch is needed in any case.
+    // Always keep the newest batch.
     while (this.#bytes > maxBytes && dropped < this.#batches.length - 1)
       this.#bytes -= this.#batches[dropped++]!.events.length;
     if (dropped > 0) this.#batches = this.#batches.slice(dropped);
   }
 }
 
-/** The events of the next batch. */
+/** Accumulates the events of a batch. */
 class Collected {
-  /** Null: they are too much for one reply. */
+  /** Null once the events exceed the size limit of a reply. */
   events: Uint8Array[] | null = [];
   first = 0;
   last = 0;
   bytes = 0;
   #event: SharedEvent | null = null;
 
-  /** Returns true for the first event. */
+  /** Returns true if this is the first event. */
   add(event: SharedEvent, previous: boolean): boolean {
-    // Two ranges of the group contain the key.
+    // Deduplicate an event that matches several ranges of the group.
     if (event === this.#event) return false;
     this.#event = event;
     this.last = event.revision;

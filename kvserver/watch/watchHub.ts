@@ -54,17 +54,17 @@ const tickMs = 1_000;
 const ticksPerProgress = progressMs / tickMs;
 
 /**
- * All watches of one node. The changes of the store are read once for all of them, and encoded once for
- * all with the same demand.
+ * Manages all watches on a node. Each store change is read once for all watchers, and its encoding is shared
+ * among them.
  *
- *     waiting ──► up to date ──── the client takes nothing ───► behind ──► COMPACTED, if the history
- *                   ▲   each distribution brings new events       │        does not reach back so far
- *                   └──── the last events, or the history ◄───────┘
+ *     waiting ──► up to date ────── client backpressure ──────► behind ──► COMPACTED, if the needed
+ *                   ▲   each broadcast delivers new events        │        revisions are compacted
+ *                   └──── buffered events, or the history ◄───────┘
  *
- * A snapshot of another node replaces the state with its history, so watches just go on.
+ * Snapshots include the history, so watches continue across a snapshot install.
  */
 export class WatchHub implements WatcherOwner {
-  /** Events for all watchers since the start. */
+  /** Total number of events broadcast to watchers since startup. */
   eventCount = 0;
   readonly #raft: WatchHubConfig["raft"];
   readonly #environment: RaftEnvironment;
@@ -73,29 +73,26 @@ export class WatchHub implements WatcherOwner {
   readonly #groups = new Map<string, WatchGroup<Watcher>>();
   readonly #index = new RangeIndex<WatchGroup<Watcher>>();
   readonly #watchers = new Set<Watcher>();
-  /** Watches that can't begin yet, with the time since when they wait. */
+  /** Watches that can't start yet, with the time at which they began waiting. */
   readonly #waiting = new Map<Watcher, number>();
-  /** Watchers that are to read the history. */
+  /** Lagging watchers that must read from the history. */
   readonly #behind = new Set<Watcher>();
-  /** Groups whose first watcher has begun in the past, while there is anybody behind. */
+  /** Groups whose first watcher started at a past revision. Cleared when no watcher is lagging. */
   readonly #begunInPast = new Set<WatchGroup<Watcher>>();
   #catchUp: CatchUp<Watcher> | null = null;
-  /** All changes up to this revision were distributed. */
+  /** All changes up to this revision have been broadcast. */
   #revision = 0;
-  /** Whether new changes are distributed at the end of this turn. */
+  /** Whether a broadcast is scheduled for the end of this tick. */
   #hasNews = false;
   #isCatchingUp = false;
   #cancelWork: Timer | null = null;
-  /**
-   * The next distribution waits until then. With many watchers each event takes long to send, so several
-   * are sent together.
-   */
+  /** Earliest time of the next broadcast. Fan-out to many watchers is expensive, so the delay batches events. */
   #restUntilMs = 0;
   #cancelTick: Timer | null = null;
   #ticks = 0;
   #leaderSeenMs = 0;
   #stopped = false;
-  /** The users for which `recheck` was called last. */
+  /** The access record that watches were last authorized against. */
   #access = noAccessRecord;
 
   constructor({ raft, environment, state, reads }: WatchHubConfig) {
@@ -116,24 +113,24 @@ export class WatchHub implements WatcherOwner {
       .sort((a, b) => b.stalledMs - a.stalledMs);
   }
 
-  /** How many watches there are. */
+  /** Number of open watches. */
   get size(): number {
     return this.#watchers.size;
   }
 
-  /** Whether a watch from now on begins at once. Otherwise it would miss the changes until it begins. */
+  /** Whether a watch at the current revision can start immediately. A delayed start would miss intervening changes. */
   get canBegin(): boolean {
     return this.#canRead && hasLeader(this.#raft) && this.#reads.hasCaughtUp;
   }
 
-  /** Answers one call of Watch. */
+  /** Handles a Watch call. */
   watch(request: WatchRequest, controller: MprpcController, limits: EventLimits): StreamSource {
     return new Watcher(this, request, controller, limits);
   }
 
   /**
-   * Tells a client how far it has got, if it has got everything. Otherwise the replies that it lacks will tell
-   * that. @param source what `watch` has returned.
+   * Sends a progress notification if the watcher is up to date; otherwise its pending replies report the progress.
+   * @param source the value returned by `watch`.
    */
   showProgress(source: StreamSource): void {
     const { group } = source as Watcher;
@@ -142,13 +139,13 @@ export class WatchHub implements WatcherOwner {
     this.#showProgress(source as Watcher, group);
   }
 
-  /** Log entries were applied, or a snapshot was installed. */
+  /** Called after log entries are applied or a snapshot is installed. */
   applied(): void {
     if (this.#hasNews || (this.#groups.size === 0 && this.#waiting.size === 0)) return;
     const restMs = Math.floor(this.#restUntilMs - this.#environment.now());
     if (restMs > 0) return this.#workLater(restMs);
     this.#hasNews = true;
-    // A timer would take a millisecond, for which a client that waits for a lock would wait, too.
+    // Avoid a timer, which would add a millisecond to every lock handoff.
     this.#environment.schedule(() => {
       this.#hasNews = false;
       if (!this.#stopped) this.#work();
@@ -156,8 +153,8 @@ export class WatchHub implements WatcherOwner {
   }
 
   /**
-   * Ends the watches for which `refusalOf` gives a reason. To be called before `applied`: until then nobody
-   * gets events that came after a change of users.
+   * Reauthorizes all watches and cancels those that are denied. Must be called before `applied`, because events are
+   * held back after a permission change until then.
    */
   recheck(
     access: AccessRecord,
@@ -171,7 +168,7 @@ export class WatchHub implements WatcherOwner {
     }
   }
 
-  /** Ends all watches, so that their clients go to other nodes. */
+  /** Cancels all watches, so that their clients fail over to other nodes. */
   stop(): void {
     this.#stopped = true;
     this.#endAll("the node is stopping");
@@ -179,7 +176,7 @@ export class WatchHub implements WatcherOwner {
     this.#cancelTick?.();
   }
 
-  // --- the life of a watch
+  // --- watch lifecycle
 
   started(watcher: Watcher): void {
     if (this.#stopped) return watcher.fail(RpcStatus.UNAVAILABLE, "the node is stopping");
@@ -207,7 +204,7 @@ export class WatchHub implements WatcherOwner {
     for (const range of group.demand.ranges) this.#index.remove(range, group);
   }
 
-  /** Begins a watch if that is possible now. */
+  /** Starts a pending watch if the node is ready for it. */
   #begin(watcher: Watcher): void {
     if (!this.#canRead || !hasLeader(this.#raft)) return;
     const { data, clusterVersion, isNative } = this.#state.machine;
@@ -228,8 +225,7 @@ export class WatchHub implements WatcherOwner {
   }
 
   /**
-   * After its start, a node applies its log, which may be long. A watch from now on begins only then, because it must
-   * not report those old changes.
+   * Defers watches at the current revision until the node has replayed its log, so that they don't report old changes.
    */
   #awaitLog(): void {
     if (this.#isCatchingUp) return;
@@ -282,12 +278,12 @@ export class WatchHub implements WatcherOwner {
     if (this.#behind.size > 0) this.#workLater();
   }
 
-  /** False while a snapshot is being installed, and after a change of users. `applied` is called afterwards. */
+  /** False during a snapshot install, and after a permission change until `recheck`. Both are followed by `applied`. */
   get #canRead(): boolean {
     return this.#state.lastApplied > 0 && this.#state.machine.access === this.#access;
   }
 
-  /** Gives the new changes to those who watch them. Returns how many watchers that are. */
+  /** Broadcasts new changes to the matching watchers, and returns the number of those watchers. */
   #distribute(): number {
     const { data } = this.#state.machine;
     const before = this.#revision;
@@ -326,7 +322,7 @@ export class WatchHub implements WatcherOwner {
     return groups;
   }
 
-  /** Sends a watcher the events that it lacks, as far as its client takes them. */
+  /** Sends a watcher its pending events, subject to backpressure. */
   #serve(watcher: Watcher, group: WatchGroup<Watcher>): void {
     if (group.isUpToDate(watcher.reached) || !watcher.isReady) return;
     const reply = group.recent(watcher.reached, this.#revision);
@@ -335,7 +331,7 @@ export class WatchHub implements WatcherOwner {
     this.#workLater();
   }
 
-  /** One turn's work for the watchers that are behind. */
+  /** Performs one tick's worth of history reads for lagging watchers. */
   #readHistory(): void {
     if (!this.#readTogether()) return;
     let changeCount = 0;
@@ -347,7 +343,7 @@ export class WatchHub implements WatcherOwner {
     this.#begunInPast.clear();
   }
 
-  /** Reads for many groups at once. False if that needs more turns. */
+  /** Advances the shared history scan. Returns false if it needs more ticks. */
   #readTogether(): boolean {
     const { machine } = this.#state;
     if (this.#catchUp === null && this.#begunInPast.size >= minCatchUpGroups) {
@@ -359,7 +355,7 @@ export class WatchHub implements WatcherOwner {
     return true;
   }
 
-  /** Returns how many changes it has read. */
+  /** Sends a lagging watcher its next events. Returns the number of changes scanned. */
   #readSlice(watcher: Watcher, group: WatchGroup<Watcher>): number {
     if (group.isUpToDate(watcher.reached) || !watcher.isReady) return 0;
     const recent = group.recent(watcher.reached, this.#revision);
@@ -381,7 +377,7 @@ export class WatchHub implements WatcherOwner {
     return changeCount;
   }
 
-  // --- what happens without any changes
+  // --- periodic work
 
   #tickLater(): void {
     this.#cancelTick = this.#environment.setTimer(tickMs, () => this.#tick());
@@ -393,11 +389,11 @@ export class WatchHub implements WatcherOwner {
     const nowMs = this.#environment.now();
     if (hasLeader(this.#raft)) this.#leaderSeenMs = nowMs;
     else if (nowMs - this.#leaderSeenMs >= maxLeaderlessMs)
-      this.#endAll("the node has lost the cluster's leader");
+      this.#endAll("the node has lost contact with the leader");
     for (const [watcher, sinceMs] of this.#waiting)
       if (nowMs - sinceMs >= watchLimits.maxBeginMs) this.#refuse(watcher);
       else this.#begin(watcher);
-    // The users of some watchers may have bytes left again.
+    // Resume rate-limited watchers whose byte budget has refilled.
     for (const group of this.#groups.values())
       for (const watcher of group.watchers) this.#serve(watcher, group);
     for (const watcher of this.#watchers) watcher.trackStall(tickMs);
@@ -405,7 +401,7 @@ export class WatchHub implements WatcherOwner {
     if (this.#groups.size > 0 || this.#waiting.size > 0) this.#tickLater();
   }
 
-  /** Says why a watch could not begin. */
+  /** Fails a watch that could not start in time, with the reason. */
   #refuse(watcher: Watcher): void {
     const { data, isNative } = this.#state.machine;
     if (!this.canBegin)
@@ -413,7 +409,7 @@ export class WatchHub implements WatcherOwner {
     else if (isNative) watcher.end(Outcome.revisionAhead, data.revision);
     else if (this.#raft.status().role === "leader" && watcher.request.history.length === 0)
       watcher.fail(RpcStatus.FAILED_PRECONDITION, noWatchesText);
-    // The cluster's version may have been raised in entries that this node does not have yet.
+    // The cluster version may have been raised by entries that this node has not received yet.
     else watcher.fail(RpcStatus.UNAVAILABLE, "the node is catching up");
   }
 
@@ -425,7 +421,7 @@ export class WatchHub implements WatcherOwner {
   #showAllProgress(): void {
     for (const group of this.#groups.values()) {
       for (const watcher of group.watchers) this.#showProgress(watcher, group);
-      // Otherwise a watcher that takes nothing could keep them in memory forever.
+      // Otherwise a stalled watcher could pin the batches in memory indefinitely.
       group.forgetBatches();
     }
   }

@@ -8,23 +8,23 @@ import type { WatchGroup } from "./watchGroup.js";
 
 export interface WatcherOwner {
   started(watcher: Watcher): void;
-  /** The client may take something again. */
+  /** Called when backpressure from the client is relieved. */
   ready(watcher: Watcher): void;
   ended(watcher: Watcher): void;
 }
 
-/** The limits of users. */
+/** Per-user rate limits on event bytes. */
 export interface EventLimits {
   hasBytesLeft(controller: MprpcController): boolean;
-  /** Counts bytes that were sent. */
+  /** Charges sent bytes to the user's limit. */
   replied(bytes: number, controller: MprpcController): void;
 }
 
-/** One call of Watch. It keeps no events, and only remembers how far its client has got. */
+/** The server side of one Watch call. It buffers no events and tracks only the client's position. */
 export class Watcher implements StreamSource {
   readonly request: WatchRequest;
   readonly controller: MprpcController;
-  /** Null until the watch has begun. */
+  /** Null until the watch has started. */
   group: WatchGroup<Watcher> | null = null;
   /** All changes up to this revision were sent, or are not in the watched ranges. */
   reached = 0;
@@ -33,7 +33,7 @@ export class Watcher implements StreamSource {
   readonly #owner: WatcherOwner;
   readonly #limits: EventLimits;
   #output: StreamOutput | null = null;
-  /** The history's id, until it was sent. */
+  /** The history id; cleared after it is sent with the first reply. */
   #history = noBytes;
 
   constructor(
@@ -49,8 +49,8 @@ export class Watcher implements StreamSource {
   }
 
   /**
-   * True when events can be sent. When the client can take events again, the owner's `ready` is called. Nobody
-   * tells the owner when the user has bytes left again.
+   * True if events can be sent. The owner's `ready` is called when backpressure is relieved, but the owner must poll
+   * for a refilled rate limit.
    */
   get isReady(): boolean {
     return this.#output!.ready && this.#limits.hasBytesLeft(this.controller);
@@ -80,13 +80,13 @@ export class Watcher implements StreamSource {
     this.stalledMs = isStalled ? this.stalledMs + elapsedMs : 0;
   }
 
-  /** Tells the client how far it has got, and that this node is alive. */
+  /** Sends a progress notification, which also serves as a heartbeat. */
   showProgress(): void {
     if (!this.#output!.ready) return;
     this.send({ outcome: Outcome.ok, revision: this.reached, events: [], history: noBytes });
   }
 
-  /** Ends the call with this outcome. If the client takes nothing now, it only learns that the call has ended. */
+  /** Closes the stream with this outcome. Under backpressure, the final reply is dropped and only the close is sent. */
   end(outcome: Outcome, revision: number): void {
     if (this.#output!.ready) this.send({ outcome, revision, events: [], history: noBytes });
     this.#finish();

@@ -175,7 +175,7 @@ describe("mprpc cert", () => {
     expect(await errorOf("init", folder)).toContain("ca.crt already exists");
     expect(await errorOf("node", folder)).toContain("-f FILE is missing");
     expect(await errorOf("node", folder, "-f", nodeList, "-i", "2")).toContain(
-      "there is no node 2",
+      "node 2 is not defined",
     );
     for (const name of ["node1", "../alice", ".", "", "a b", "x".repeat(65)])
       expect(await errorOf("client", folder, name)).toContain("invalid name");

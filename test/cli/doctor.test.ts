@@ -49,7 +49,7 @@ describe("a cluster without TLS", () => {
     if (!isOneWay) cluster.cutLink(b, a);
     const link = isOneWay ? `node ${a} can't reach node ${b}` : `nodes ${a} and ${b} can't reach`;
     const texts = [
-      `The cluster works, but links between nodes are broken: ${link}`,
+      `The cluster is available, but links between nodes are broken: ${link}`,
       `"mayFail":${mayFail}`,
     ];
     await vi.waitFor(async () => {
@@ -125,7 +125,7 @@ describe("a healthy cluster with TLS is not reported as down", () => {
   });
 
   it("without permissions", async () => {
-    const texts = ["Log in as a user", "Fault tolerance can't be verified"];
+    const texts = ["Authenticate as a user", "Fault tolerance can't be verified"];
     await expectDiagnosis(cluster.nodes, texts, ["--certs", cluster.certs("stranger")]);
   });
 

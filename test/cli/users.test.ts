@@ -109,10 +109,10 @@ it("let the doctor examine the nodes, which say nearly nothing to others", async
   const stranger = await run(doctor, `-f ${cluster.nodesFile}`);
   expect(stranger).toMatchObject({ code: 1, err: "" });
   expect(stranger.out).not.toContain("Healthy");
-  expect(stranger.out).toContain("Log in as a user who may read all keys");
+  expect(stranger.out).toContain("Authenticate as a user with read permission for all keys");
   const env = { KV_USER: "root", KV_PASSWORD: "new" };
   const { code, out } = await run(doctor, `-f ${cluster.nodesFile}`, "", { env });
-  expect({ code, out }).toEqual({ code: 0, out: "Healthy. One more node may fail.\n" });
+  expect({ code, out }).toEqual({ code: 0, out: "Healthy. Tolerates 1 node failure.\n" });
 });
 
 it("make status show only what the nodes report to a user with limited permissions", async () => {

@@ -54,7 +54,7 @@ describe("a node list", () => {
     expect(options.size).toBe(0);
     expect(() => parse(`${two}node1id=${id}0\n`)).toThrow("nodes.conf:5: node1id must be 32 hex");
     expect(() => parse(`${two}node0id=${id}\nnode1id=${id}\n`)).toThrow(
-      "node1 has the id of node0",
+      "node1 has the same id as node0",
     );
   });
 
@@ -63,15 +63,15 @@ describe("a node list", () => {
     expect(parse(own).warnings).toEqual([]);
     const { warnings } = parse(two.replaceAll("127.0.0.1", "0.0.0.0"));
     expect(warnings).toEqual([
-      "nodes.conf:2: other nodes can't reach node0 at 0.0.0.0: name an address of its machine",
-      "nodes.conf:4: other nodes can't reach node1 at 0.0.0.0: name an address of its machine",
+      "nodes.conf:2: other nodes can't reach node0 at 0.0.0.0: use a routable address",
+      "nodes.conf:4: other nodes can't reach node1 at 0.0.0.0: use a routable address",
     ]);
   });
 
   test("keeps the first value of a repeated key, and warns", () => {
     const config = parse(`${two}node0port=1\n`);
     expect(config.nodes[0]?.port).toBe(29016);
-    expect(config.warnings).toEqual(["nodes.conf:5: node0port is ignored: line 2 set it"]);
+    expect(config.warnings).toEqual(["nodes.conf:5: node0port is ignored: already set on line 2"]);
   });
 
   test.each([
@@ -125,7 +125,7 @@ describe("a faulty node list", () => {
     ["", "nodes.conf: no nodes"],
     ["# nothing\nfoo=bar", "nodes.conf: no nodes"],
     [`${two}node1`, 'nodes.conf:5: expected key=value, found "node1"'],
-    [`${two}=5`, 'nodes.conf:5: there is no key before "="'],
+    [`${two}=5`, 'nodes.conf:5: missing key before "="'],
     [`${two}key=`, "nodes.conf:5: key has no value"],
     [`${two}node2ip=::1`, "nodes.conf:5: node2port is missing"],
     [`${two}node2port=5`, "nodes.conf:5: node2ip is missing"],
@@ -144,14 +144,14 @@ describe("a faulty node list", () => {
     ["node0ip=[127.0.0.1]\nnode0port=5", "nodes.conf:1: node0ip must be"],
     ["node0ip=-x\nnode0port=5", "nodes.conf:1: node0ip must be"],
     ["node0ip=a..b\nnode0port=5", "nodes.conf:1: node0ip must be"],
-    ["node0ip=::1", "nodes.conf:1: node0port is missing: add it beside node0ip"],
+    ["node0ip=::1", "nodes.conf:1: node0port is missing: add it next to node0ip"],
     [
       "node0ip=::1\nnode0port=5\nnode1ip=[0:0::1]\nnode1port=5",
-      "nodes.conf:4: node1 has the address of node0, [::1]:5",
+      "nodes.conf:4: node1 has the same address as node0, [::1]:5",
     ],
     [
       "node0ip=Host\nnode0port=5\nnode1ip=hosT\nnode1port=05",
-      "nodes.conf:4: node1 has the address of node0, host:5",
+      "nodes.conf:4: node1 has the same address as node0, host:5",
     ],
   ])("is refused with file and line: %j", (text, message) => {
     expect(() => parse(text)).toThrow(ConfigError);

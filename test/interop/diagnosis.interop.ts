@@ -49,7 +49,7 @@ it("a mixed cluster under a C++ leader is healthy, and a paused C++ node is not 
   const leader = await cluster.leader();
   const paused = idsOf(cluster, "cpp").find((id) => id !== leader)!;
   cluster.pause(paused);
-  await expectOutput(doctor, [], 1, `but node ${paused} does not answer. If one more node fails`);
+  await expectOutput(doctor, [], 1, `but node ${paused} is not responding. Another node failure`);
   expect(cluster.unexpectedExits).toEqual([]);
 });
 

@@ -27,8 +27,8 @@ interface Signs {
 }
 
 const healthy: Signs = {
-  doctor: /^Healthy\. One more node may fail\.\n$/,
-  page: /^Healthy\. One more node may fail\.$/,
+  doctor: /^Healthy\. Tolerates 1 node failure\.\n$/,
+  page: /^Healthy\. Tolerates 1 node failure\.$/,
   alerts: [],
 };
 
@@ -71,7 +71,7 @@ test.for<readonly [AccidentName, Signs]>([
     "fullDisk",
     {
       doctor: /^warning: The disk of node \d is full$/m,
-      page: /^The cluster works, but the disk of node \d is full/,
+      page: /^The cluster is available, but the disk of node \d is full/,
       alerts: ["MprpcDiskFull"],
     },
   ],
@@ -86,8 +86,8 @@ test.for<readonly [AccidentName, Signs]>([
   [
     "flood",
     {
-      doctor: /^warning: The client 127\.0\.0\.1 floods the cluster$/m,
-      page: /the client 127\.0\.0\.1 floods the cluster/,
+      doctor: /^warning: The client 127\.0\.0\.1 is flooding the cluster$/m,
+      page: /the client 127\.0\.0\.1 is flooding the cluster/,
       alerts: ["MprpcOverload"],
     },
   ],
@@ -101,14 +101,14 @@ test("two of five nodes are gone, and then a third", async ({ skip }) => {
   const leader = await strike();
   await expectSigns(cluster, leader, {
     doctor:
-      /If one more node fails, the cluster stops\.\n[^]*^warning: Nodes? \d( and \d do| does) not answer$/m,
-    page: /nodes \d and \d do not answer. If one more node fails, the cluster stops/,
-    alerts: ["MprpcNoSpareNode", "MprpcNodeDown"],
+      /Another node failure will cause an outage\.\n[^]*^warning: Nodes? \d( and \d are| is) not responding$/m,
+    page: /nodes \d and \d are not responding. Another node failure will cause an outage/,
+    alerts: ["MprpcNoFaultTolerance", "MprpcNodeDown"],
   });
   await cluster.stop((leader + 3) % 5, "SIGKILL");
   await expectAlerts(cluster.adminUrl(leader), [
     "MprpcNoLeader",
-    "MprpcNoSpareNode",
+    "MprpcNoFaultTolerance",
     "MprpcNodeDown",
   ]);
 });
@@ -120,12 +120,12 @@ test("a certificate ends soon, and then another has expired", async ({ skip }) =
 
   const endsSoon = (leader + 2) % 3;
   await reissueCertificate(cluster, endsSoon, { days: 5 });
-  await expectAlerts(cluster.adminUrl(leader), ["MprpcCertificateEnds"]);
+  await expectAlerts(cluster.adminUrl(leader), ["MprpcCertificateExpiring"]);
   await reissueCertificate(cluster, endsSoon);
 
   await expectSigns(cluster, await strike(), {
     doctor: /^critical: The certificate of node \d has expired$/m,
-    page: /^The cluster works, but the certificate of node \d has expired/,
-    alerts: ["MprpcCertificateExpired", "MprpcNoSpareNode"],
+    page: /^The cluster is available, but the certificate of node \d has expired/,
+    alerts: ["MprpcCertificateExpired", "MprpcNoFaultTolerance"],
   });
 });

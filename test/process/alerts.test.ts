@@ -40,7 +40,7 @@ test.skipIf(!hasPromtool)(
       "MprpcConnectionsFull",
       "MprpcDataFull",
       "MprpcDiskSlow",
-      "MprpcNoSpareNode",
+      "MprpcNoFaultTolerance",
       "MprpcNodeBehind",
     ];
     await expectAlerts(cluster.adminUrl(leader), alerts);
@@ -56,7 +56,7 @@ test.skipIf(!hasPromtool)("nodes that have different data, and a backup that fai
   const clerk = cluster.client;
   await clerk.put("key7", "7");
   // With two nodes there is no majority that agrees, so nothing repairs itself.
-  const alerts = ["MprpcBackupFailed", "MprpcDataDiffers"];
+  const alerts = ["MprpcBackupFailed", "MprpcReplicasDiverged"];
   await expectAlerts(cluster.adminUrl(0), alerts);
 });
 
@@ -108,7 +108,7 @@ test.skipIf(!hasPromtool)("all nodes are gone, so that none can tell", async () 
     { series: 'mprpc_voters{job="mprpc",instance="a"}', values: "1x60 stale" },
     { series: 'up{job="something else",instance="b"}', values: "0x130" },
   ]);
-  expect(alerts).toEqual(["MprpcNoNodeAnswers"]);
+  expect(alerts).toEqual(["MprpcAllNodesDown"]);
 });
 
 /** The node `instance` gets no answer from `member`. */

@@ -85,7 +85,7 @@ describe("every node of a list", () => {
     await ready(second);
     expect(await clerk("get", "x")).toMatchObject({ code: 0, out: "12" });
     process.kill(Number(/node 1 .*pid (\d+)/.exec(second.out)![1]), "SIGKILL");
-    const report = "Node 1 ended with signal SIGKILL";
+    const report = "Node 1 exited with signal SIGKILL";
     await eventually("the report of the end", async () => second.err.includes(report));
     expect(await clerk("put", "x", "1")).toMatchObject({ code: 0 });
     second.child.kill("SIGTERM");
@@ -159,7 +159,7 @@ describe("a wrong command line", () => {
     await writeFile(path.join(dir, "one.conf"), `node0ip=127.0.0.1\nnode0port=${port}\n`);
     const args = ["-f", "one.conf", "-i", "0"];
     const first = run(mainScript, ...args);
-    await eventually("the node to serve", async () => first.out.includes("serves"));
+    await eventually("the node to serve", async () => first.out.includes("is serving"));
     const elsewhere = run(mainScript, ...args, "--data-dir", "other");
     expectRefusal(await ends(elsewhere), 1, `${port}`);
     expectRefusal(await ends(run(mainScript, ...args)), 77, "in use");

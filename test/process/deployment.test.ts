@@ -53,7 +53,9 @@ beforeEach(() => void (dir = tempDir()));
 test("a node that can't start yet stops in good order, also as the first process of a container", async () => {
   const cluster = await createProcesses(1);
   const node = await cluster.join(1);
-  await eventually("the node tries to join", async () => node.output.includes("still trying"));
+  await eventually("the node tries to join", async () =>
+    node.output.includes("join the cluster yet; retrying"),
+  );
   node.child.kill("SIGTERM");
   // The kernel does not end the first process of a container, which must do so itself.
   expect(await node.exited).toEqual({ code: 0, signal: null });

@@ -89,7 +89,7 @@ test("--rebuild brings back a node that has joined later", async () => {
   await cluster.stop(2, "SIGKILL");
   await cluster.join(2, ["--rebuild"]);
   await votesAgain(2);
-  expect(cluster.processes.get(2)!.output).toContain("set the data directory aside");
+  expect(cluster.processes.get(2)!.output).toContain("quarantined the data directory");
   await votersBecome(cluster, 0, 1, 2);
 });
 
@@ -141,10 +141,10 @@ test("a node whose data differs from that of the others rebuilds itself", async 
   cluster.start(2);
   clerk = cluster.client;
   for (let i = 0; i < 20; i++) await clerk.put(`key${i}`, `${i}`);
-  const text = "node 1 rebuilds itself from the others: the data of this node differs";
+  const text = "node 1 is rebuilding from its peers: the data of this node differs";
   await eventually("the node to notice", async () => wrong.errors.includes(text));
   await eventually("the node to vote again", async () =>
-    /set the data directory aside.*node can now vote/s.test(wrong.output),
+    /quarantined the data directory.*node can now vote/s.test(wrong.output),
   );
   await eventually("no difference", async () => {
     const nodes = await clerk.status();

@@ -41,15 +41,15 @@ const gone = { answers: false, syncP99Ms: -1, memoryBytes: -1, diskFreeBytes: -1
 const accidents: Readonly<Record<string, (nowMs: number) => Accident>> = {
   healthy: () => ({}),
   fullDisk: (nowMs) => ({
-    overview: trouble("critical", "The disk of node 0 is full. One more node may fail.", 1, [
+    overview: trouble("critical", "The disk of node 0 is full. Tolerates 1 node failure.", 1, [
       {
         id: "disk-full",
         severity: "critical",
         node: 0,
         what: "The disk of node 0 is full",
-        why: "12.1 MiB are free, less than the node keeps in reserve (diskReserveBytes). The cluster refuses writes until there is room",
+        why: "only 12.1 MiB free, which is below diskReserveBytes. The cluster rejects writes until space is freed",
         doNext:
-          'Free some space on the disk with /var/lib/mprpc/node0, or enlarge the disk. The node then goes on by itself, and says so in its log: "journalctl -u mprpc" or /var/lib/mprpc/node0.log',
+          'Free up space on the disk with /var/lib/mprpc/node0, or enlarge the disk. The node then resumes automatically and reports this in its log: "journalctl -u mprpc" or /var/lib/mprpc/node0.log',
       },
     ]),
     nodes: { 0: { diskFreeBytes: 12.1 * 1024 ** 2 } },
@@ -60,7 +60,7 @@ const accidents: Readonly<Record<string, (nowMs: number) => Accident>> = {
   slowDisk: () => ({
     overview: trouble(
       "warning",
-      "The cluster works, but the disk of node 0 is slow. One more node may fail.",
+      "The cluster is available, but the disk of node 0 is slow. Tolerates 1 node failure.",
       1,
       [
         {
@@ -68,9 +68,9 @@ const accidents: Readonly<Record<string, (nowMs: number) => Accident>> = {
           severity: "warning",
           node: 0,
           what: "The disk of node 0 is slow",
-          why: "its median sync latency is 310.0 ms, compared with 0.9 ms on other nodes. The others confirm writes without it. When some of them fail, writes will wait for this disk",
+          why: "its median sync latency is 310.0 ms, compared with 0.9 ms on other nodes. The other nodes commit writes without it, but if some of them fail, writes will wait for this disk",
           doNext:
-            "On the machine of node 0, look for programs that write much (iostat -x 1, iotop), and for errors of the disk (dmesg, smartctl)",
+            "On the machine of node 0, check for write-heavy processes (iostat -x 1, iotop) and disk errors (dmesg, smartctl)",
         },
       ],
     ),
@@ -79,7 +79,7 @@ const accidents: Readonly<Record<string, (nowMs: number) => Accident>> = {
   expiredCertificate: (nowMs) => ({
     overview: trouble(
       "critical",
-      "The cluster works, but the certificate of node 2 has expired. If one more node fails, the cluster stops.",
+      "The cluster is available, but the certificate of node 2 has expired. Another node failure will cause an outage.",
       0,
       [
         {
@@ -89,7 +89,7 @@ const accidents: Readonly<Record<string, (nowMs: number) => Accident>> = {
           what: "The certificate of node 2 has expired",
           why: "with an expired certificate, neither clients nor the other nodes can connect to the node",
           doNext:
-            'Run "mprpc cert node DIR -f NODES -i 2", where DIR is the folder with ca.key, and NODES the node list. Copy DIR/node2 to the machine of node 2. The node needs no restart',
+            'Run "mprpc cert node DIR -f NODES -i 2", where DIR is the directory with ca.key and NODES is the config file. Copy DIR/node2 to the machine of node 2. No restart is required',
         },
       ],
     ),
@@ -109,28 +109,28 @@ const accidents: Readonly<Record<string, (nowMs: number) => Accident>> = {
         doNext: "Renew it",
       },
       {
-        what: "The certificate of node 0 ends",
+        what: "The certificate of node 0 expires",
         atMs: nowMs + 3 * dayMs,
-        why: "certificates are valid for a year, and authorities for ten",
+        why: "node certificates are valid for one year, CA certificates for ten",
         doNext:
-          'Run "mprpc cert node DIR -f NODES -i 0", where DIR is the folder with ca.key, and NODES the node list. Copy DIR/node0 to the machine of node 0. The node needs no restart',
+          'Run "mprpc cert node DIR -f NODES -i 0", where DIR is the directory with ca.key and NODES is the config file. Copy DIR/node0 to the machine of node 0. No restart is required',
       },
     ],
   }),
   flood: (nowMs) => ({
     overview: trouble(
       "warning",
-      "The cluster works, but the user import floods the cluster. One more node may fail.",
+      "The cluster is available, but the user import is flooding the cluster. Tolerates 1 node failure.",
       1,
       [
         {
           id: "client-flood",
           severity: "warning",
           node: 0,
-          what: "The user import floods the cluster",
-          why: "it sends 48,200 requests and 11.8 MiB a second, 97 % of all, and node 0 is busy for 99 % of the time. So others wait",
+          what: "The user import is flooding the cluster",
+          why: "it sends 48,200 requests and 11.8 MiB per second, 97 % of all requests, and node 0 is busy 99 % of the time. This delays other clients",
           doNext:
-            'Stop that program: on 10.0.7.31, "ss -tnp sport = :52144" names it. Or limit this user: "mprpc user set import --requests N"',
+            'Stop the client: on 10.0.7.31, "ss -tnp sport = :52144" shows the process. Or rate-limit the user: "mprpc user set import --requests N"',
         },
       ],
     ),
@@ -142,34 +142,34 @@ const accidents: Readonly<Record<string, (nowMs: number) => Accident>> = {
     size: 5,
     overview: trouble(
       "warning",
-      "The cluster works, but nodes 3 and 4 do not answer. If one more node fails, the cluster stops.",
+      "The cluster is available, but nodes 3 and 4 are not responding. Another node failure will cause an outage.",
       0,
       [3, 4].map((node) => ({
         id: "node-down",
         severity: "warning",
         node,
-        what: `Node ${node} does not answer`,
-        why: "it has not answered in time",
-        doNext: `Start it again. If its process has ended, the last line of its log and its exit code say why (docs/guides/cluster.md, "When a node stops"). If its machine is lost: "mprpc member replace ${node} HOST:PORT"`,
+        what: `Node ${node} is not responding`,
+        why: "the request timed out",
+        doNext: `Start it again. If its process has exited, the last line of its log and its exit code say why (docs/guides/cluster.md, "When a node stops"). If its machine is lost: "mprpc member replace ${node} HOST:PORT"`,
       })),
     ),
     nodes: { 3: { ...gone, behindEntries: 90_113 }, 4: { ...gone, behindEntries: 20_480 } },
     events: [
-      { atMs: nowMs - 2 * minuteMs, kind: "election", text: "Node 0 leads since term 8" },
-      { atMs: nowMs - 9 * minuteMs, kind: "finding", text: "Node 3 does not answer" },
+      { atMs: nowMs - 2 * minuteMs, kind: "election", text: "Node 0 became the leader in term 8" },
+      { atMs: nowMs - 9 * minuteMs, kind: "finding", text: "Node 3 is not responding" },
     ],
   }),
   noLeader: () => ({
     size: 5,
     overview: {
       leader: null,
-      ...trouble("critical", "The cluster has no leader, and answers no requests.", 0, [
+      ...trouble("critical", "The cluster has no leader and is unavailable.", 0, [
         {
           id: "no-leader",
           severity: "critical",
-          what: "The cluster has no leader, and answers no requests",
-          why: "only 2 of 5 voters answer, and 3 are needed",
-          doNext: "Start the nodes that don't answer",
+          what: "The cluster has no leader and is unavailable",
+          why: "only 2 of 5 voters can be reached, and a quorum is 3",
+          doNext: "Start the nodes that are down",
         },
       ]),
     },
@@ -193,7 +193,7 @@ export function recordedState(name: string, nowMs = Date.now()): RecordedState {
       leader: 0,
       term: 8,
       verdict: "ok",
-      sentence: "Healthy. One more node may fail.",
+      sentence: "Healthy. Tolerates 1 node failure.",
       mayFail: 1,
       findings: [],
       nodes: nodesOf(nowMs, accident),
@@ -229,12 +229,12 @@ export function recordedState(name: string, nowMs = Date.now()): RecordedState {
       },
       ...(accident.forecasts ?? []),
       {
-        what: "The data reaches its limit",
+        what: "Storage fills up",
         atMs: nowMs + 64 * dayMs,
-        why: "3.1 GiB of 8 GiB are used",
+        why: "3.1 GiB of 8 GiB used",
         doNext: "Delete keys, or raise maxDataBytes on all nodes",
       },
-      { what: "The disk of node 0 is full", atMs: null, why: "181 GiB are free", doNext: "" },
+      { what: "The disk of node 0 is full", atMs: null, why: "181 GiB free", doNext: "" },
     ],
   };
 }

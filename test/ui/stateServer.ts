@@ -45,7 +45,7 @@ async function answer(
   if (make === undefined) return sendFile(path || "index.html", response);
   const body = make();
   response.writeHead(body === null ? 404 : 200, { "content-type": "application/json" });
-  response.end(JSON.stringify(body ?? { error: "There is no such key." }));
+  response.end(JSON.stringify(body ?? { error: "key not found" }));
 }
 
 function stream(state: string, response: ServerResponse): void {

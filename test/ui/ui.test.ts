@@ -51,7 +51,7 @@ describe.skipIf(chromiumPath === null)("the page", () => {
   test("names the nodes that don't answer, also when nobody leads", async () => {
     const { page } = await openPage(browser, `${address}/noLeader/`);
     await page.getByRole("heading", { name: "no leader" }).waitFor();
-    expect(await page.getByRole("row", { name: "no answer" }).count()).toBe(3);
+    expect(await page.getByRole("row", { name: "unreachable" }).count()).toBe(3);
   });
 
   test("says when the node no longer answers, and where the others are", async () => {
@@ -59,7 +59,7 @@ describe.skipIf(chromiumPath === null)("the page", () => {
     await page.getByText("Healthy").waitFor();
     await page.context().setOffline(true);
     server.closeAllConnections();
-    await page.getByRole("heading", { name: "Node 0 has not answered since" }).waitFor();
+    await page.getByRole("heading", { name: "Node 0 has not responded since" }).waitFor();
     expect(await page.getByRole("status").textContent()).toContain("node 1 at 10.0.0.12:8000");
     await page.context().setOffline(false);
     await page.getByRole("heading", { name: "Healthy" }).waitFor();
@@ -68,7 +68,7 @@ describe.skipIf(chromiumPath === null)("the page", () => {
   test("does not move while its numbers change", async () => {
     const { page } = await openPage(browser, `${address}/slowDisk/`);
     await page.getByText("Node 2 joined").waitFor();
-    await page.getByText("The data reaches its limit").waitFor();
+    await page.getByText("Storage fills up").waitFor();
     await page.evaluate(`
       globalThis.moved = [];
       new PerformanceObserver((list) => {
@@ -86,17 +86,17 @@ describe.skipIf(chromiumPath === null)("the page", () => {
 
   test("tells how it was at a time that the arrow keys choose", async () => {
     const { page } = await openPage(browser, `${address}/flood/`);
-    const altogether = page.getByRole("row", { name: "altogether" }).getByRole("cell").nth(1);
+    const total = page.getByRole("row", { name: "total" }).getByRole("cell").nth(1);
     await page.getByRole("table", { name: "Latency and load" }).focus();
     await eventually("before the flood", async () => {
       await page.keyboard.press("ArrowLeft");
-      return /^\d\.\d ms$/.test((await altogether.textContent()) ?? "");
+      return /^\d\.\d ms$/.test((await total.textContent()) ?? "");
     });
-    expect(await page.getByRole("heading", { name: "The last 15 minutes" }).textContent()).toMatch(
+    expect(await page.getByRole("heading", { name: "Last 15 minutes" }).textContent()).toMatch(
       /At \d\d:\d\d:\d\d\./,
     );
     await page.keyboard.press("Escape");
-    expect(await altogether.textContent()).toMatch(/^\d{3} ms$/);
+    expect(await total.textContent()).toMatch(/^\d{3} ms$/);
   });
 
   test("finds a key with the keyboard alone", async () => {

@@ -59,7 +59,7 @@ describe.skipIf(chromiumPath === null)("in a cluster with users, the page", () =
     const page = await keysOf("ada", "ada's password");
     await page.getByRole("link", { name: "Locks" }).click();
     await page.getByText("Only leases on keys that you may read are shown.").waitFor();
-    expect(await page.getByText(/Nobody (holds|watches)/).count()).toBe(0);
+    expect(await page.getByText(/No (locks are held|watchers)/).count()).toBe(0);
   });
 
   test("says why somebody sees no keys, and still shows how the cluster is", async () => {

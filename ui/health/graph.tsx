@@ -1,21 +1,21 @@
 interface GraphProps {
-  /** How much time the graph shows. */
+  /** Time span of the x-axis. */
   readonly shownMs: number;
-  /** Milliseconds since 1970. */
+  /** Sample times, in milliseconds since the Unix epoch. */
   readonly times: readonly number[];
   /** Negative values are unknown, and leave a gap. */
   readonly line: readonly number[];
   readonly area?: readonly number[];
   readonly max: number;
   readonly format: (value: number) => string;
-  /** Times at which a vertical line stands. */
+  /** Times to mark with a vertical line. */
   readonly marks: readonly number[];
-  /** The point that somebody looks at, in all graphs. */
+  /** Index of the selected sample, shared by all graphs. */
   readonly chosen: number | null;
   readonly choose: (at: number | null) => void;
 }
 
-/** A line over an area. The table around it says in words and numbers what it shows. */
+/** A line and area chart. Hidden from screen readers, because the enclosing table has the same data as text. */
 export function Graph(props: GraphProps) {
   const { shownMs, times, line, area, max, format, marks, chosen, choose } = props;
   const end = times.at(-1) ?? 0;

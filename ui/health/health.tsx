@@ -6,15 +6,15 @@ import { Nodes } from "./nodes.js";
 import { Room } from "./room.js";
 import { Verdict } from "./verdict.js";
 
-/** How often the page asks for what changes seldom. */
+/** Polling interval for data that rarely changes. */
 const slowPollMs = 5000;
 const entriesShown = 10;
-/** What happens within this time deserves an explanation. */
+/** Forecasts within this period are shown with their cause and remedy. */
 const soonMs = 30 * 24 * 3600 * 1000;
-/** What is less than this ahead counts as now. */
+/** Forecasts within this period are labeled "now". */
 const nowWithinMs = 60_000;
 
-/** The verdict and what to do, and below that whatever explains it, in the order in which one looks for it. */
+/** The health view: summary and findings first, then supporting details in troubleshooting order. */
 export function Health({ live }: { readonly live: Live }) {
   const { overview } = live;
   const timeline = usePolled<Timeline>("api/timeline", slowPollMs).value;
@@ -22,7 +22,7 @@ export function Health({ live }: { readonly live: Live }) {
     <>
       <Verdict live={live} />
       {overview !== null && (
-        <div class={live.isLive ? "" : "old"}>
+        <div class={live.isLive ? "" : "stale"}>
           <Nodes overview={overview} />
           <Load overview={overview} events={timeline?.events ?? []} />
           <div class="columns">
@@ -41,8 +41,8 @@ function Ahead({ overview: { nowMs } }: { readonly overview: Overview }) {
   const ahead = forecasts?.filter(({ atMs }) => atMs !== null).slice(0, entriesShown);
   return (
     <section>
-      <h2>What will expire or run full</h2>
-      {ahead?.length === 0 && <p class="quiet">Nothing within sight.</p>}
+      <h2>Expiry and capacity forecast</h2>
+      {ahead?.length === 0 && <p class="quiet">Nothing upcoming.</p>}
       <ul class="entries">
         {ahead?.map(({ what, atMs, why, doNext }) => {
           const leftMs = atMs! - nowMs;
@@ -70,8 +70,8 @@ interface PastProps {
 function Past({ overview, timeline }: PastProps) {
   return (
     <section>
-      <h2>What happened</h2>
-      {timeline?.events.length === 0 && <p class="quiet">Nothing since this node started.</p>}
+      <h2>Recent events</h2>
+      {timeline?.events.length === 0 && <p class="quiet">No events since this node started.</p>}
       <ul class="entries">
         {timeline?.events.slice(0, entriesShown).map(({ atMs, text }) => (
           <li key={`${atMs} ${text}`}>

@@ -13,15 +13,15 @@ import { Graph } from "./graph.js";
 const pollMs = 5000;
 const minuteMs = 60_000;
 
-/** What the page shows of a moment, which may be now. */
+/** The values displayed for one point in time, past or current. */
 type Moment = Pick<Point, "put" | "stages" | "writesPerS" | "readsPerS">;
 
 const latencies: Readonly<Record<string, (moment: Moment) => Latency>> = {
-  altogether: ({ put }) => put,
-  "in the queue": ({ stages }) => stageOf(stages, "queue"),
-  "for the disk": ({ stages }) => stageOf(stages, "disk"),
-  "for other nodes": ({ stages }) => stageOf(stages, "network"),
-  "to be applied": ({ stages }) => stageOf(stages, "apply"),
+  total: ({ put }) => put,
+  queue: ({ stages }) => stageOf(stages, "queue"),
+  disk: ({ stages }) => stageOf(stages, "disk"),
+  replication: ({ stages }) => stageOf(stages, "network"),
+  apply: ({ stages }) => stageOf(stages, "apply"),
 };
 
 const rates: Readonly<Record<string, (moment: Moment) => number>> = {
@@ -35,8 +35,8 @@ interface LoadProps {
 }
 
 /**
- * The last minutes: how long puts took, where they waited, and how many requests there were. All latencies have
- * the same scale, so the stage that makes puts slow looks like the whole put.
+ * Charts of recent write latency by stage, and of request rates. All latency charts share one scale, so the
+ * dominant stage is easy to spot.
  */
 export function Load({ overview, events }: LoadProps) {
   const points = usePolled<Series>("api/series", pollMs).value?.points ?? [];
@@ -45,7 +45,7 @@ export function Load({ overview, events }: LoadProps) {
   const shown: Moment = past ?? { ...overview, ...overview.rates };
   const times = points.map(({ atMs }) => atMs);
   const [first = 0, last = 0] = [times[0], times.at(-1)];
-  // A node that has just started knows no more.
+  // Use a shorter time axis while a recently started node has few samples.
   const minutes = last - first < 3 * minuteMs ? 3 : 15;
   const elections = events
     .filter(({ kind }) => kind === "election")
@@ -56,23 +56,23 @@ export function Load({ overview, events }: LoadProps) {
   return (
     <section>
       <h2>
-        The last {minutes} minutes
+        Last {minutes} minutes
         <small>
           {past !== undefined && `At ${clockTime(past.atMs)}. `}
-          {elections.length > 0 && "Dashed: a new leader."}
+          {elections.length > 0 && "Dashed lines mark leader elections."}
         </small>
       </h2>
       <table
         class="load"
         tabIndex={0}
-        aria-label="Latency and load. The left and right arrow keys choose a time."
+        aria-label="Latency and load. The left and right arrow keys select a time."
         onKeyDown={({ key }) => choose(moved(key, chosen, points.length))}
       >
         <tbody>
           <tr>
-            <th scope="col">How long a put waits</th>
-            <th scope="col">half</th>
-            <th scope="col">99 %</th>
+            <th scope="col">Write latency</th>
+            <th scope="col">p50</th>
+            <th scope="col">p99</th>
             <th>
               <TimeAxis minutes={minutes} />
             </th>
@@ -120,7 +120,7 @@ export function Load({ overview, events }: LoadProps) {
   );
 }
 
-/** The labels stand at the lines of the graphs below. */
+/** Axis labels, aligned with the grid lines of the graphs below. */
 function TimeAxis({ minutes }: { readonly minutes: number }) {
   return (
     <div class="axis">
@@ -135,13 +135,13 @@ function stageOf(stages: Point["stages"], name: Point["stages"][number]["name"])
   return stages.find((stage) => stage.name === name) ?? { p50Ms: 0, p99Ms: 0 };
 }
 
-/** The next number that starts with 1, 2 or 5 and ends in zeros, so that the scale of a graph seldom changes. */
+/** Rounds up to 1, 2 or 5 times a power of ten, to keep a graph's scale stable. */
 function roundedUp(value: number): number {
   const power = 10 ** Math.floor(Math.log10(value));
   return [1, 2, 5, 10].map((digit) => digit * power).find((round) => round >= value) ?? value;
 }
 
-/** The arrow keys choose a point in time, and any other key goes back to now. */
+/** The arrow keys move the selected sample; any other key clears the selection. */
 function moved(key: string, chosen: number | null, length: number): number | null {
   const step = key === "ArrowLeft" ? -1 : key === "ArrowRight" ? 1 : null;
   if (step === null || length === 0) return null;

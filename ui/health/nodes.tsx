@@ -8,16 +8,7 @@ export function Nodes({ overview }: { readonly overview: Overview }) {
     <section class="nodes">
       <h2>Nodes</h2>
       <Table
-        columns={[
-          "Node",
-          "Role",
-          "Behind",
-          "Disk sync, 99 %",
-          "Disk free",
-          "Memory",
-          "Up for",
-          "Version",
-        ]}
+        columns={["Node", "Role", "Lag", "Fsync p99", "Disk free", "Memory", "Uptime", "Version"]}
         rows={nodes.map((node) => ({
           key: `${node.id}`,
           hasTrouble: !node.answers,
@@ -26,7 +17,7 @@ export function Nodes({ overview }: { readonly overview: Overview }) {
               node={node}
               hasTrouble={findings.some((one) => one.node === node.id && one.severity !== "notice")}
             />,
-            !node.answers ? "no answer" : node.role,
+            !node.answers ? "unreachable" : node.role,
             count(node.behindEntries),
             latency(node.syncP99Ms),
             bytes(node.diskFreeBytes),

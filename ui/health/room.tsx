@@ -1,20 +1,20 @@
 import type { Overview } from "../../kvserver/admin/api/types.js";
 import { bytes, count } from "../format.js";
 
-/** From this share on a limit counts as nearly reached. */
+/** Fraction of a limit at which usage is highlighted. */
 const nearlyFull = 0.9;
 
 export function Room({ store }: { readonly store: Overview["store"] }) {
   return (
     <section>
-      <h2>What is in it</h2>
+      <h2>Usage</h2>
       <dl>
         <Figure name="Data" value={store.dataBytes} max={store.maxDataBytes} text={bytes} />
-        <Figure name="Old versions" value={store.historyBytes} text={bytes} />
+        <Figure name="History" value={store.historyBytes} text={bytes} />
         <Figure name="Keys" value={store.keys} />
         <Figure name="Revision" value={store.revision} />
         <Figure name="Connections" value={store.connections} max={store.maxConnections} />
-        <Figure name="Clients that write" value={store.sessions} />
+        <Figure name="Sessions" value={store.sessions} />
         <Figure name="Leases" value={store.leases} />
         <Figure name="Watchers" value={store.watchers} />
       </dl>
@@ -37,7 +37,7 @@ function Figure({ name, value, max, text = count }: FigureProps) {
       <dd>
         {text(value)}
         {max !== undefined && <span class="quiet"> of {text(max)}</span>}
-        {max !== undefined && <progress value={share} aria-label={`${name}: how full`} />}
+        {max !== undefined && <progress value={share} aria-label={`${name} usage`} />}
       </dd>
     </div>
   );

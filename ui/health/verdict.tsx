@@ -7,7 +7,7 @@ const severityNames = { ok: "", notice: "Notice", warning: "Warning", critical: 
 export function Verdict({ live }: { readonly live: Live }) {
   const { overview, isLive } = live;
   if (!isLive) return <Silent live={live} />;
-  if (overview === null) return <h1>Asking the node…</h1>;
+  if (overview === null) return <h1>Connecting…</h1>;
   return (
     <div role="status">
       <Headline severity={overview.verdict}>{overview.sentence}</Headline>
@@ -44,7 +44,7 @@ function Headline({ severity, children }: HeadlineProps) {
 
 interface EntryProps {
   readonly finding: Finding;
-  /** Then the headline has said what the matter is. */
+  /** True for a sole finding, whose title is omitted because the headline already states it. */
   readonly isAlone: boolean;
 }
 
@@ -64,22 +64,23 @@ function Entry({ finding: { severity, what, why, doNext }, isAlone }: EntryProps
   );
 }
 
-/** Commands stand between quotation marks, and so do titles, which begin with a capital letter. */
+/** Renders quoted commands as code. Quoted text that starts with a capital letter is a title, not a command. */
 function WithCommands({ text }: { readonly text: string }) {
   const parts = text.split(/"([a-z][^"]*)"/);
   return <>{parts.map((part, at) => (at % 2 === 0 ? part : <code>{part}</code>))}</>;
 }
 
-/** The node of this page may be the one that failed, so the page names the others. */
+/** Shown while disconnected. Lists the other nodes, because the node serving the UI may be the one that failed. */
 function Silent({ live: { overview, heardMs } }: { readonly live: Live }) {
-  if (overview === null) return <Headline severity="critical">This node does not answer.</Headline>;
+  if (overview === null)
+    return <Headline severity="critical">This node is not responding.</Headline>;
   return (
     <div role="status">
       <Headline severity="critical">
-        {`Node ${overview.node} has not answered since ${clockTime(heardMs)}.`}
+        {`Node ${overview.node} has not responded since ${clockTime(heardMs)}.`}
       </Headline>
       <p>
-        Everything below is from that time. Open the page of another node
+        The data below is stale. Open the admin UI of another node
         {otherAddresses(overview)}, or run <code>mprpc doctor</code>.
       </p>
     </div>

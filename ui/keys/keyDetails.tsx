@@ -33,18 +33,18 @@ function Details({ view }: { readonly view: KeyView }) {
       <p class="quiet">
         {bytes(valueBytes)}, written {counted(version, "time")} since revision{" "}
         {count(createRevision)}, last at {count(revision)}
-        {ttlMs !== null && `, ends in ${span(ttlMs)}`}
-        {lease !== null && `, belongs to lease ${lease}`}
+        {ttlMs !== null && `, expires in ${span(ttlMs)}`}
+        {lease !== null && `, attached to lease ${lease}`}
       </p>
       <Value text={view.value} isCut={view.isCut} />
-      <h3>Older values</h3>
+      <h3>Previous values</h3>
       {older.map((one) => (
         <Version key={one.revision} version={one} />
       ))}
       <p class="quiet">
         {older.length === 0 && "None. "}
         {view.historyFloor > 1 &&
-          `Values from before revision ${count(view.historyFloor)} are no longer kept.`}
+          `Revisions before ${count(view.historyFloor)} have been compacted.`}
       </p>
     </>
   );
@@ -66,7 +66,7 @@ function Value({ text, isCut }: { readonly text: string; readonly isCut: boolean
   return (
     <>
       <pre tabIndex={0}>{text}</pre>
-      {isCut && <p class="quiet">Only the beginning is shown.</p>}
+      {isCut && <p class="quiet">The value is truncated.</p>}
     </>
   );
 }

@@ -7,10 +7,10 @@ import { KeyDetails } from "./keyDetails.js";
 import { Search } from "./search.js";
 
 const pollMs = 5000;
-/** The node counts no more keys than this below a prefix. */
+/** The server stops counting the keys under a prefix at this limit. */
 const maxCounted = 1000;
 
-/** The tree of keys. The prefix and the key that is open stand in the address, so the browser's back button works. */
+/** The key browser. The prefix and the selected key are stored in the URL, so the back button works. */
 export function Keys({ parameters }: { readonly parameters: URLSearchParams }) {
   const [prefix, after, key] = ["prefix", "after", "key"].map((name) => parameters.get(name));
   const query = linkTo("", { prefix: prefix!, after: after! }).slice(1);
@@ -24,7 +24,7 @@ export function Keys({ parameters }: { readonly parameters: URLSearchParams }) {
       <section class="tree">
         <Search shown={page?.prefix ?? ""} />
         {error !== null && <p class="trouble">{error}</p>}
-        {page?.entries.length === 0 && <p class="quiet">No keys here that you may read.</p>}
+        {page?.entries.length === 0 && <p class="quiet">No readable keys with this prefix.</p>}
         <ul onKeyDown={moveFocus}>
           {prefix && (
             <li key="">
@@ -61,7 +61,7 @@ function keyCount(keys: number): string {
   return keys < maxCounted ? counted(keys, "key") : `${count(maxCounted)} keys or more`;
 }
 
-/** The arrow keys go up and down in the list. */
+/** Moves the focus through the list with the up and down arrow keys. */
 function moveFocus(event: KeyboardEvent): void {
   const item = document.activeElement?.closest("li");
   const next =

@@ -4,7 +4,7 @@ import { base64Of } from "./base64.js";
 
 const searchLink = "#keys?search";
 
-/** The key `/` goes to the search field, from every view. */
+/** Registers `/` as a global shortcut that focuses the search field. */
 export function useSearchKey(): void {
   useEffect(() => {
     const search = (event: KeyboardEvent): void => {
@@ -19,7 +19,7 @@ export function useSearchKey(): void {
   }, []);
 }
 
-/** @param shown The prefix of the list, which a link may have chosen. */
+/** @param shown the currently listed prefix, which also changes through navigation. */
 export function Search({ shown }: { readonly shown: string }) {
   const field = useRef<HTMLInputElement>(null);
   const [text, setText] = useState(shown);
@@ -35,12 +35,12 @@ export function Search({ shown }: { readonly shown: string }) {
   };
   return (
     <label>
-      Keys that start with
+      Key prefix
       <input
         ref={field}
         type="search"
         value={text}
-        placeholder="press / to type here"
+        placeholder="press / to search"
         autoComplete="off"
         autoCapitalize="off"
         spellcheck={false}

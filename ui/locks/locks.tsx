@@ -8,9 +8,9 @@ const pollMs = 2000;
 export function Locks() {
   const { value, error } = usePolled<Leases>("api/leases", pollMs);
   if (value === null)
-    return <p class={error === null ? "quiet" : "trouble"}>{error ?? "Asking…"}</p>;
+    return <p class={error === null ? "quiet" : "trouble"}>{error ?? "Loading…"}</p>;
   const locks = value.leases.filter(({ isLock }) => isLock);
-  // A client that waits for a lock has a lease, too. The row of the lock counts it.
+  // Exclude the leases of lock waiters, which are counted in the lock's row.
   const others = value.leases.filter(
     ({ isLock, id, keys }) => !isLock && keys.every((key) => lockOf(key, id) === key),
   );
@@ -22,14 +22,14 @@ export function Locks() {
       )}
       {value.leftOut > 0 && (
         <p class="trouble">
-          {`Only the oldest leases are shown: ${count(value.leftOut)} are left out, and may hold locks.`}
+          {`Only the oldest leases are shown: ${count(value.leftOut)} are omitted and may hold locks.`}
         </p>
       )}
       <section class="leases">
         <h2>Locks</h2>
         <Table
-          columns={["Lock", "Others that wait", "Ends unless renewed", "Lease"]}
-          ifEmpty={isComplete ? "Nobody holds a lock." : "None of the leases shown holds a lock."}
+          columns={["Lock", "Waiters", "Expires", "Lease"]}
+          ifEmpty={isComplete ? "No locks are held." : "None of the leases shown holds a lock."}
           rows={locks
             .toSorted((a, b) => b.waiting - a.waiting)
             .map(({ id, keys, waiting, leftMs }) => ({
@@ -46,8 +46,8 @@ export function Locks() {
       <section class="leases">
         <h2>Other leases</h2>
         <Table
-          columns={["Keys that end with it", "Ends unless renewed", "Lease"]}
-          ifEmpty={isComplete ? "There are none." : "None to show."}
+          columns={["Attached keys", "Expires", "Lease"]}
+          ifEmpty={isComplete ? "No other leases." : "None to show."}
           rows={others.map(({ id, keys, leftMs }) => ({
             key: id,
             cells: [<Codes texts={keys} />, endOf(leftMs), <code>{id}</code>],
@@ -55,13 +55,13 @@ export function Locks() {
         />
       </section>
       <section>
-        <h2>Watchers of this node</h2>
+        <h2>Watchers on this node</h2>
         {!value.showsAllWatchers && (
           <p class="quiet">Only administrators see the watchers of other users.</p>
         )}
         <Table
-          columns={["Client", "User", "Watches", "Changes behind"]}
-          ifEmpty={value.showsAllWatchers ? "Nobody watches." : "None to show."}
+          columns={["Client", "User", "Key ranges", "Lag (revisions)"]}
+          ifEmpty={value.showsAllWatchers ? "No watchers." : "None to show."}
           rows={value.watchers.map(({ peer, user, ranges, behindRevisions }, at) => ({
             key: `${peer} ${at}`,
             cells: [peer, user || "–", <Codes texts={ranges} />, count(behindRevisions)],
@@ -72,16 +72,16 @@ export function Locks() {
   );
 }
 
-/** The Clerk ends the key of each place in a queue with the id of its lease. */
+/** Returns the lock name. The Clerk appends the lease id to it to form each contender's key. */
 function lockOf(key: string, lease: string): string {
   return key.endsWith(`/${lease}`) ? key.slice(0, -lease.length - 1) : key;
 }
 
 function endOf(leftMs: number | null): string {
-  return leftMs === null ? "only the leader knows" : `in ${span(leftMs)}`;
+  return leftMs === null ? "known only to the leader" : `in ${span(leftMs)}`;
 }
 
-/** One text in each line. */
+/** Renders each string as code on its own line. */
 function Codes({ texts }: { readonly texts: readonly string[] }) {
   return (
     <>

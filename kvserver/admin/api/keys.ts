@@ -10,19 +10,19 @@ import type { KeyEntry, KeyPage, KeyVersion, KeyView } from "./types.js";
 type Store = Pick<KvServer, "machine" | "leaseLeftMs">;
 
 const maxEntries = 200;
-/** Keys and prefixes that one page looks at. Those that the user may not read are left out. */
+/** Maximum number of keys and prefixes scanned per page, including those that the user may not read. */
 const maxSteps = 1_000;
-/** Keys below one prefix that are counted. */
+/** Counting the keys under a prefix stops at this limit. */
 const maxCountedKeys = 1_000;
 const valueBytesShown = 64 * 1024;
 const versionsShown = 50;
-/** How much of each older value is shown. */
+/** Previous values are truncated to this size. */
 const oldValueBytesShown = 16 * 1024;
-/** Reading this many changes takes about 1 ms. */
+/** Scanning this many changes takes about 1 ms. */
 const changesPerTick = 4_096;
 const separator = "/".charCodeAt(0);
 
-/** One level of the tree of keys: those between `prefix` and the next "/". */
+/** Lists one level of the key hierarchy under `prefix`, with "/" as the delimiter. */
 export function keyPage(
   { machine }: Store,
   user: User,
@@ -65,7 +65,7 @@ function keyEntry(key: Uint8Array, { value, modRevision }: Version): KeyEntry {
   return { kind: "key", name, keyBase64: base64(key), valueBytes, revision: modRevision };
 }
 
-/** A key with its value and its former values; null if it does not exist. */
+/** Returns a key's current value and its history, or null if the key does not exist. */
 export async function keyView(store: Store, key: Uint8Array): Promise<KeyView | null> {
   const { data, leases, logTimeMs } = store.machine;
   const newest = data.newest(key);
@@ -90,14 +90,14 @@ export async function keyView(store: Store, key: Uint8Array): Promise<KeyView | 
   return { ...view, history: await historyOf(data, key) };
 }
 
-/** The newest first. Reads the whole history in slices, because deletions can't be found in another way. */
+/** Returns a key's versions, newest first. Deletions are not indexed, so this scans the whole history in batches. */
 async function historyOf(
   data: Pick<VersionedStore, "changes" | "floor">,
   key: Uint8Array,
 ): Promise<KeyVersion[]> {
   const versions: Version[] = [];
   const keep = (version: Version): void => {
-    // Copy the value, because the store may reuse its memory. One extra byte shows that the value was cut.
+    // Copy the value, because the store may reuse its buffer. One extra byte is kept to detect truncation.
     const value = Uint8Array.from(version.value.subarray(0, oldValueBytesShown + 1));
     if (versions.push({ ...version, value }) > versionsShown) versions.shift();
   };
@@ -112,12 +112,12 @@ async function historyOf(
       keep(change.now);
     }
   } catch (error) {
-    // Writes have come so fast that the history no longer has the changes that were to be read next.
+    // A RangeError means that compaction has overtaken the scan.
     if (!(error instanceof RangeError)) throw error;
   }
   const shown: KeyVersion[] = [];
   for (const version of versions.toReversed()) {
-    // Bytes that are no text take some ms to escape, and heartbeats must not wait for all of them.
+    // Escaping a binary value can take milliseconds, so yield to avoid delaying heartbeats.
     await nextTick();
     shown.push(versionOf(version));
   }
@@ -139,10 +139,10 @@ function base64(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString("base64url");
 }
 
-/** Bytes as text for people: characters that can't be shown become escapes, except for those in `except`. */
+/** Decodes bytes for display, escaping non-printable characters other than those in `except`. */
 export function textOf(bytes: Uint8Array, except = ""): string {
   try {
-    // A character at the end may have been cut.
+    // Streaming mode tolerates a truncated multi-byte character at the end.
     const text = new TextDecoder("utf-8", { fatal: true }).decode(bytes, { stream: true });
     return escapeControls(text, except);
   } catch {

@@ -14,13 +14,13 @@ const maxLeases = 1_000;
 const maxKeysPerLease = 20;
 const maxWatchers = 1_000;
 
-/** The clients that want the same lock: see clerk/locks/queue.ts. */
+/** The clients that hold or wait for one lock: see clerk/locks/. */
 interface Queue {
   first: number;
   members: number;
 }
 
-/** Locks, other leases, and the watches at this node. */
+/** Lists locks, other leases, and this node's watchers. */
 export function leasesOf(store: Store, user: User): Leases {
   const leftOut = Math.max(0, store.machine.leases.sharedCount - maxLeases);
   return {
@@ -71,7 +71,7 @@ function leaseViews(store: Store, user: User): LeaseView[] {
     });
 }
 
-/** Users see their own watchers, and administrators all. An anonymous visitor could be anybody, and sees none. */
+/** Administrators see all watchers, other users only their own, and anonymous users none. */
 function watcherViews({ watches, access, machine }: Store, user: User): WatcherView[] {
   const watchers = watches.watchers.map((watcher) => ({
     watcher,
@@ -91,7 +91,7 @@ function watcherViews({ watches, access, machine }: Store, user: User): WatcherV
     }));
 }
 
-/** A key, "prefix*", or "first … end". */
+/** Formats a range as "key", "prefix*" or "start … end". */
 function rangeText({ key, end }: Range): string {
   if (end.length === 0) return textOf(key);
   if (equalBytes(end, prefixRange(key).end)) return `${textOf(key)}*`;

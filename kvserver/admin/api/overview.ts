@@ -4,7 +4,7 @@ import { latencyOf, stagesOf, sumOf, type ClusterView } from "../clusterView.js"
 import { leaderOf, type Observation } from "../observer.js";
 import type { NodeView, Overview } from "./types.js";
 
-/** @param seesClients whether the user may learn who the clients are. */
+/** @param seesClients whether the response may include client addresses and user names. */
 export function overviewOf(view: ClusterView, seesClients: boolean): Overview {
   const { raft } = view.config;
   const { nodes, atMs } = view.latest;
@@ -54,7 +54,7 @@ function nodeView(
   const status = nodes.find((node) => node.id === id)?.status ?? null;
   const load = status?.Load ?? null;
   const peer = leader?.status?.Peers.find(({ NodeId }) => NodeId === id);
-  // A new leader starts with a match index of 0 for every node.
+  // A new leader resets every match index to 0, so 0 means unknown.
   const isMatchKnown = peer !== undefined && peer.MatchIndex > 0;
   const behindEntries = isMatchKnown ? leader!.status!.LastLogIndex - peer.MatchIndex : -1;
   return {

@@ -1,30 +1,30 @@
 /**
- * What the admin server answers in JSON, for the page in the browser and for other programs. Keys and values are
- * text, with escapes for what can't be shown. A key that is a parameter of another request is also there in
- * base64url. Times are milliseconds since 1970. A number is -1 if it is
+ * JSON responses of the admin API, used by the admin UI and other clients. Keys and values are strings with
+ * non-printable bytes escaped. Keys that serve as request parameters are also provided in base64url.
+ * Timestamps are milliseconds since the Unix epoch. A number is -1 if
  * unknown, and a latency is 0 if nothing was measured.
  *
- * | path                              | answer                                      |
+ * | path                              | response                                     |
  * | --------------------------------- | ------------------------------------------- |
  * | `/api/overview`                   | `Overview`                                  |
  * | `/api/series`                     | `Series`                                    |
- * | `/api/keys?prefix=P&after=K`      | `KeyPage`; P and K in base64url, or left out |
+ * | `/api/keys?prefix=P&after=K`      | `KeyPage`; P and K in base64url, or omitted  |
  * | `/api/key?key=K`                  | `KeyView`, or status 404                    |
  * | `/api/leases`                     | `Leases`                                    |
  * | `/api/timeline`                   | `Timeline`                                  |
  * | `/api/forecast`                   | `Forecasts`                                 |
  * | `/api/events`                     | server-sent events, each with an `Overview` |
  *
- * A request that fails gets an HTTP status of 400 or higher and an `ApiError`.
+ * A failed request returns an HTTP status of 400 or higher and an `ApiError`.
  */
 
 export type Severity = "ok" | "notice" | "warning" | "critical";
 
-/** One thing that somebody should know, in plain words. The `id` is stable: alerts and docs refer to it. */
+/** A diagnosed problem, with its cause and remedy. The `id` is stable: alerts and docs refer to it. */
 export interface Finding {
   id: string;
   severity: Severity;
-  /** The node that this is about; without one, the finding is about the cluster. */
+  /** The affected node; absent for cluster-wide findings. */
   node?: number;
   what: string;
   why: string;
@@ -38,7 +38,7 @@ export interface Latency {
   p99Ms: number;
 }
 
-/** Where puts spend their time, in the last 10 s. The leader measures this. */
+/** Latency of one stage of the write path over the last 10 s, measured on the leader. */
 export interface Stage extends Latency {
   name: StageName;
 }
@@ -48,10 +48,10 @@ export interface NodeView {
   addresses: string[];
   role: "leader" | "follower" | "learner" | "leaving";
   isSelf: boolean;
-  /** Whether the node has answered the leader within the last election timeout. */
+  /** Whether the node has responded to the leader within the last election timeout. */
   answers: boolean;
   behindEntries: number;
-  /** Until the node has reported them, this text is empty and the numbers that follow are -1. */
+  /** Empty until the node has reported its status; the following numbers are -1 until then. */
   version: string;
   startedMs: number;
   syncP99Ms: number;
@@ -61,14 +61,14 @@ export interface NodeView {
 
 export interface Overview {
   nowMs: number;
-  /** The node that answers. */
+  /** Id of the node that served this response. */
   node: number;
   leader: number | null;
   term: number;
   verdict: Severity;
-  /** The verdict in a sentence: "Healthy. One more node may fail." */
+  /** One-line health summary, such as "Healthy. Tolerates 1 node failure." */
   sentence: string;
-  /** How many more voting members may fail before the cluster stops. */
+  /** Number of additional voter failures that the cluster can tolerate. */
   mayFail: number;
   findings: Finding[];
   nodes: NodeView[];
@@ -98,27 +98,27 @@ export interface Point {
   syncP99Ms: number;
 }
 
-/** The last 15 minutes, one point each 5 s, oldest first. */
+/** The last 15 minutes at 5 s resolution, oldest first. */
 export interface Series {
   points: Point[];
 }
 
 export type KeyEntry =
-  /** At most 1000 `keys` are counted. 0: the user may not read all of them. */
+  /** `keys` is capped at 1000, and is 0 if the user may not read the entire prefix. */
   | { kind: "prefix"; name: string; prefixBase64: string; keys: number }
   | { kind: "key"; name: string; keyBase64: string; valueBytes: number; revision: number };
 
-/** One level of the tree of keys, in which `/` separates the levels. */
+/** One level of the key hierarchy, with `/` as the delimiter. */
 export interface KeyPage {
   prefix: string;
   entries: KeyEntry[];
-  /** What `after` must be to get the next entries, or null at the end. */
+  /** Pagination cursor to pass as `after`; null on the last page. */
   afterBase64: string | null;
 }
 
 export interface KeyVersion {
   revision: number;
-  /** Null: the key was deleted at this revision. */
+  /** Null if the key was deleted at this revision. */
   value: string | null;
   isCut: boolean;
 }
@@ -127,28 +127,28 @@ export interface KeyView {
   key: string;
   value: string;
   valueBytes: number;
-  /** Whether `value` is only the beginning of a large value. */
+  /** Whether `value` has been truncated. */
   isCut: boolean;
   revision: number;
   createRevision: number;
   version: number;
   ttlMs: number | null;
   lease: string | null;
-  /** What the history still has of this key, the newest first. */
+  /** The versions of this key that have not been compacted, newest first. */
   history: KeyVersion[];
-  /** Older revisions than this one are no longer kept. */
+  /** Revisions below this one have been compacted. */
   historyFloor: number;
 }
 
 export interface LeaseView {
   id: string;
   ttlMs: number;
-  /** Null when another node leads: only the leader knows which leases were renewed. */
+  /** Remaining TTL. Null on followers, because only the leader tracks lease renewals. */
   leftMs: number | null;
   keys: string[];
-  /** True if the owner of the lease holds a lock or a permit. A client that waits for one has a lease, too. */
+  /** True if the lease's owner holds a lock or a semaphore permit; false if it is only waiting for one. */
   isLock: boolean;
-  /** How many others wait for this lock. */
+  /** Number of clients waiting for this lock. */
   waiting: number;
 }
 
@@ -160,13 +160,13 @@ export interface WatcherView {
 }
 
 export interface Leases {
-  /** The oldest leases, in order. */
+  /** Up to 1000 leases, oldest first. */
   leases: LeaseView[];
-  /** How many newer ones there are. */
+  /** Number of newer leases omitted from `leases`. */
   leftOut: number;
-  /** The watchers of the node that answers. */
+  /** Watchers on the node that served this response. */
   watchers: WatcherView[];
-  /** False if the user's permissions may hide some. */
+  /** False if the list may be filtered by the user's permissions. */
   showsAllLeases: boolean;
   showsAllWatchers: boolean;
 }
@@ -177,21 +177,21 @@ export interface TimelineEvent {
   text: string;
 }
 
-/** Newest first. */
+/** Cluster events, newest first. */
 export interface Timeline {
   events: TimelineEvent[];
 }
 
-/** What will expire or run full. */
+/** A predicted certificate expiry or capacity exhaustion. */
 export interface Forecast {
   what: string;
-  /** Null if it is too far away to forecast. If it has already happened, this is the time of the answer. */
+  /** Null if beyond the forecast horizon; the current time if the event has already occurred. */
   atMs: number | null;
   why: string;
   doNext: string;
 }
 
-/** The soonest first. */
+/** Forecasts, soonest first. */
 export interface Forecasts {
   forecasts: Forecast[];
 }

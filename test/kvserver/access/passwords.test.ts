@@ -13,6 +13,6 @@ it("a host that guesses passwords keeps no other one out", async () => {
   expect(await guess("10.0.0.2", "other")).toBe("checked");
   const answers = await Promise.all(guesses);
   expect(answers.filter((answer) => answer === "checked")).toHaveLength(8);
-  expect(answers.at(-1)).toBe("too many passwords wait to be checked");
+  expect(answers.at(-1)).toBe("too many pending logins: retry later");
   expect(await guess("10.0.0.1", "again")).toBe("checked");
 });

@@ -45,7 +45,7 @@ describe("fault tolerance", () => {
       severity: "warning",
       mayFail: 0,
       sentence:
-        "The cluster works, but links between nodes are broken: nodes 1 and 2 can't reach each other. If one more node fails, the cluster may stop.",
+        "The cluster is available, but links between nodes are broken: nodes 1 and 2 can't reach each other. Another node failure may cause an outage.",
     });
   });
 
@@ -106,7 +106,7 @@ describe("a node that the caller can't reach", () => {
     expect(judge(hide(clusterOf(3, {}, { LeaderHint: 1 }), [0]))).toMatchObject({
       ids: ["node-unreachable"],
       sentence:
-        "The cluster works, but node 0 can be reached only by other nodes, not from here. Fault tolerance can't be verified: it is at most 1 of 3 nodes.",
+        "The cluster is available, but node 0 can be reached only by other nodes, not from here. Fault tolerance can't be verified: it is at most 1 of 3 nodes.",
     });
   });
 
@@ -133,7 +133,7 @@ describe("without a leader, the diagnosis", () => {
     const nodes = clusterOf(3, follower);
     expect(JSON.stringify(judge(nodes))).not.toContain("network");
     const { findings } = judge(breakLinks(nodes, ["0>1", "1>2", "2>0"]));
-    expect(findings[0]!.why).toContain("no 2 of them all reach each other");
+    expect(findings[0]!.why).toContain("no 2 of them are fully connected");
   });
 
   it("says that nodes without data do not vote", () => {

@@ -33,18 +33,18 @@ describe("the verdict", () => {
   it("says how many more nodes may fail", () => {
     expect(diagnose(clusterOf(5), nowMs)).toEqual({
       severity: "ok",
-      sentence: "Healthy. 2 more nodes may fail.",
+      sentence: "Healthy. Tolerates 2 node failures.",
       mayFail: 2,
       findings: [],
     });
-    expect(sentenceOf(3)).toBe("Healthy. One more node may fail.");
-    expect(sentenceOf(2)).toBe("Healthy. If one more node fails, the cluster stops.");
-    expect(sentenceOf(1)).toContain("This is the only node");
+    expect(sentenceOf(3)).toBe("Healthy. Tolerates 1 node failure.");
+    expect(sentenceOf(2)).toBe("Healthy. Another node failure will cause an outage.");
+    expect(sentenceOf(1)).toContain("single-node cluster tolerates no node failure");
   });
 
   it("does not count learners", () => {
     expect(sentenceOf(4, { Voters: [0, 1, 2], CommitIndex: 11 })).toBe(
-      "Healthy. One more node may fail.",
+      "Healthy. Tolerates 1 node failure.",
     );
   });
 });
@@ -55,7 +55,7 @@ describe("the five accidents", () => {
     expect(findingsIn(3, {}, isFull)).toEqual(["warning disk-full 1"]);
     expect(findingsIn(3, isFull, isFull, isFull)[0]).toBe("critical disk-full 0");
     expect(sentenceOf(3, isFull, isFull, isFull)).toBe(
-      "The disk of node 0 is full. One more node may fail.",
+      "The disk of node 0 is full. Tolerates 1 node failure.",
     );
   });
 
@@ -69,15 +69,15 @@ describe("the five accidents", () => {
   test("a certificate that has expired", () => {
     expect(findingsIn(3, {}, endsIn(-1))).toEqual(["critical certificate-expired 1"]);
     expect(findingsIn(3, endsIn(3), endsIn(20), endsIn(40))).toEqual([
-      "warning certificate-ends 0",
-      "notice certificate-ends 1",
+      "warning certificate-expiring 0",
+      "notice certificate-expiring 1",
     ]);
     // The other nodes only know that they can't connect.
     expect(findingsIn(3, {}, "TLS with 10.0.0.2:1: certificate has expired")).toEqual([
       "critical certificate-expired 1",
     ]);
     expect(sentenceOf(3, {}, {}, "certificate has expired")).toBe(
-      "The cluster works, but the certificate of node 2 has expired. If one more node fails, the cluster stops.",
+      "The cluster is available, but the certificate of node 2 has expired. Another node failure will cause an outage.",
     );
   });
 
@@ -100,8 +100,8 @@ describe("the five accidents", () => {
       const [flood, ...more] = diagnose(cluster, nowMs).findings;
       expect(more).toEqual([]);
       expect(flood).toMatchObject({ id: "client-flood", severity: "warning", node: 0 });
-      expect(flood!.what).toBe("The client 10.0.0.9 floods the cluster");
-      expect(flood!.why).toContain("1,500 requests and 0 B a second over 2 connections, 75 %");
+      expect(flood!.what).toBe("The client 10.0.0.9 is flooding the cluster");
+      expect(flood!.why).toContain("1,500 requests and 0 B per second over 2 connections, 75 %");
       expect(flood!.doNext).toContain('on 10.0.0.9, "ss -tnp sport = :5001"');
       expect(flood!.doNext).not.toContain("mprpc user set");
     });
@@ -109,7 +109,7 @@ describe("the five accidents", () => {
     it("is told by its user, whom a limit stops", () => {
       const Clients = [connection("10.0.0.9:1", 450, "app"), connection("10.0.0.7:1", 450, "app")];
       const [flood] = diagnose(clusterOf(3, { Load: { ...load, Clients } }), nowMs).findings;
-      expect(flood!.what).toBe("The user app floods the cluster");
+      expect(flood!.what).toBe("The user app is flooding the cluster");
       expect(flood!.doNext).toContain('"mprpc user set app --requests N"');
     });
 
@@ -148,7 +148,7 @@ describe("the five accidents", () => {
       "warning node-down 4",
     ]);
     expect(sentenceOf(5, {}, {}, {}, gone, gone)).toBe(
-      "The cluster works, but nodes 3 and 4 do not answer. If one more node fails, the cluster stops.",
+      "The cluster is available, but nodes 3 and 4 are not responding. Another node failure will cause an outage.",
     );
   });
 });
@@ -194,7 +194,7 @@ describe("nodes with different data", () => {
   it("names a minority, which rebuilds itself", () => {
     const knows = { DifferingNodes: [2] };
     expect(findingsIn(3, knows, knows, knows)).toEqual(["warning replicas-differ"]);
-    expect(sentenceOf(3, knows)).toContain("the data of node 2 is wrong");
+    expect(sentenceOf(3, knows)).toContain("the data of node 2 has diverged");
   });
 
   it("is critical when no majority agrees", () => {

@@ -12,7 +12,7 @@ it("begins with what is full or has expired already, and tells each once", () =>
     ["The certificate of node 3 has expired", atMs],
     ["The certificate of node 2 has expired", atMs],
     ["The disk of node 1 is full", atMs],
-    ["The authority that node 2 trusts ends", atMs + 1],
+    ["The CA certificate of node 2 expires", atMs + 1],
   ]);
   expect(forecasts.filter(({ what }) => what === "The disk of node 1 is full")).toHaveLength(1);
 });

@@ -306,7 +306,7 @@ describe("import", () => {
     expect(await made()).toEqual(["node1"]);
     const { code, err } = await importBackup(disk, ["-i", "3"]);
     expect(code).toBe(1);
-    expect(err).toContain("there is no node 3: the list has 0 to 2");
+    expect(err).toContain("node 3 is not defined: valid ids are 0 to 2");
   });
 
   test("restores any keys and values", async () => {

@@ -65,7 +65,7 @@ describe("a node that joins", () => {
 
   test("gets no place that another node has", () => {
     expect(() => addMember(three, joining("n1"))).toThrow(
-      "node 1 has the address n1:1: replace it",
+      "node 1 already has the address n1:1: replace it",
     );
     const { next } = addMember(three, joining("a"));
     expect(() => addMember(next, joining("b", { addresses: ["a:1"] }))).toThrow("node 3 has the");
@@ -90,7 +90,9 @@ describe("a replacement", () => {
       "3 learner",
     ]);
     expect(memberOf(next, 3)).toMatchObject({ replaces: 2, becomesVoter: true });
-    expect(() => addMember(next, joining("b", { replaces: 2 }))).toThrow("node 3 replaces node 2");
+    expect(() => addMember(next, joining("b", { replaces: 2 }))).toThrow(
+      "node 3 is already replacing node 2",
+    );
   });
 
   test("can be a learner that exists", () => {
@@ -115,7 +117,7 @@ describe("a replacement", () => {
   });
 
   test("needs a member that exists", () => {
-    expect(() => addMember(three, joining("a", { replaces: 7 }))).toThrow("there is no node 7");
+    expect(() => addMember(three, joining("a", { replaces: 7 }))).toThrow("node 7 is not a member");
   });
 });
 
@@ -126,13 +128,13 @@ test("a learner that stays one can be promoted", () => {
   expect(memberOf(promoted, 3)?.becomesVoter).toBe(true);
   expect(promoteMember(promoted, 3)).toBe(promoted);
   expect(promoteMember(promoted, 0)).toBe(promoted);
-  expect(() => promoteMember(next, 4)).toThrow("there is no node 4");
+  expect(() => promoteMember(next, 4)).toThrow("node 4 is not a member");
 });
 
 describe("a removal", () => {
   test("is refused when the voters that are left can't decide", () => {
     expect(removeMember(three, 1, allButNode1, false).members).toHaveLength(2);
-    const text = "only 1 of the 2 voters that would be left answer, which is no majority";
+    const text = "only 1 of the 2 remaining voters are reachable, which is not a quorum";
     expect(() => removeMember(three, 2, allButNode1, false)).toThrow(text);
     expect(removeMember(three, 2, allButNode1, true).members).toHaveLength(2);
   });
@@ -142,7 +144,7 @@ describe("a removal", () => {
     expect(removeMember(two, 2, all, false)).toBe(two);
     const one = removeMember(two, 0, all, false);
     expect(() => removeMember(one, 1, all, true)).toThrow("node 1 is the last voter");
-    expect(() => removeMember(one, 9, all, true)).toThrow("there is no node 9");
+    expect(() => removeMember(one, 9, all, true)).toThrow("node 9 is not a member");
   });
 
   test("of a member that is being replaced makes its successor a plain new voter", () => {

@@ -102,11 +102,11 @@ describe("the launcher", () => {
       `  node 0  127.0.0.1:29016  pid ${pids[0]}`,
       `  node 1  127.0.0.1:29017  pid ${pids[1]}`,
       `  node 2  127.0.0.1:29018  pid ${pids[2]}`,
-      expect.stringMatching(/^Ready after [0-9.]+ s: node 1 leads \(term 7\)$/),
+      expect.stringMatching(/^Ready after [0-9.]+ s: node 1 is the leader \(term 7\)$/),
       "Try:",
       "  first hint",
       "  second hint",
-      "Ctrl-C stops the nodes",
+      "Press Ctrl-C to stop the nodes",
       "Stopping 3 nodes",
     ]);
     expect(pids.filter((pid) => isRunning(pid))).toEqual([]);
@@ -118,7 +118,7 @@ describe("the launcher", () => {
     expect(await cluster.run()).toBe(1);
     const log = join(cluster.dataDir, "node1.log");
     expect(cluster.lines).toContain(
-      `Node 1 ended during the start with code 3: port 1 is in use (log: ${log})`,
+      `Node 1 exited during startup with code 3: port 1 is in use (log: ${log})`,
     );
     expect(cluster.log(1)).toContain("a warning\nport 1 is in use\n");
     expect(cluster.lines).not.toContain("Try:");
@@ -129,11 +129,11 @@ describe("the launcher", () => {
   test("reports a node that dies later, and keeps the others running", async () => {
     const cluster = new FakeNodes("run", "run");
     cluster.when("Ctrl-C", () => process.kill(cluster.pid(0), "SIGKILL"));
-    cluster.when("Node 0 ended", () => cluster.signals.emit("SIGTERM"));
+    cluster.when("Node 0 exited", () => cluster.signals.emit("SIGTERM"));
     expect(await cluster.run()).toBe(0);
     const log = join(cluster.dataDir, "node0.log");
     expect(cluster.lines.slice(-2)).toEqual([
-      `Node 0 ended with signal SIGKILL (log: ${log})`,
+      `Node 0 exited with signal SIGKILL (log: ${log})`,
       "Stopping 1 node",
     ]);
   });
@@ -143,8 +143,8 @@ describe("the launcher", () => {
     const removed = "Node 2 was removed from the cluster: its data can be deleted";
     // These lines may come in any order.
     for (const [line, other] of [
-      ["Ctrl-C stops the nodes", removed],
-      [removed, "Ctrl-C stops the nodes"],
+      ["Press Ctrl-C to stop the nodes", removed],
+      [removed, "Press Ctrl-C to stop the nodes"],
     ] as const)
       cluster.when(line, () => {
         if (cluster.lines.includes(other)) cluster.signals.emit("SIGINT");
@@ -160,7 +160,7 @@ describe("the launcher", () => {
       for (const id of [0, 1]) process.kill(cluster.pid(id), "SIGKILL");
     });
     expect(await cluster.run()).toBe(1);
-    expect(cluster.lines.at(-1)).toBe("No node is left");
+    expect(cluster.lines.at(-1)).toBe("All nodes have exited");
   });
 
   test("kills a node that does not stop", async () => {
@@ -222,7 +222,7 @@ describe("a new node list", () => {
     const { nodes } = MprpcConfig.loadFile(file);
     expect(new Set(nodes.map(({ port }) => port)).size).toBe(5);
     await expect(writeConfigWithFreePorts(file, 5)).rejects.toThrow(ConfigError);
-    await expect(writeConfigWithFreePorts(file, 5)).rejects.toThrow(/exists already/);
+    await expect(writeConfigWithFreePorts(file, 5)).rejects.toThrow(/already exists/);
     expect(MprpcConfig.loadFile(file).nodes).toEqual(nodes);
   });
 

@@ -55,7 +55,7 @@ describe("without certificates, a node", () => {
 
   test.each(["10.0.0.2", "0.0.0.0", "::"])("does not listen on %s", async (host) => {
     await expect(make(host).security.address()).rejects.toThrow(
-      `nodes.conf:2: node 0 would listen on ${host} without encryption: everybody on that network could read and change all data. Create certificates with "npx mprpc cert init"`,
+      `nodes.conf:2: node 0 would listen on ${host} without encryption: anyone on that network could read and modify all data. Create certificates with "npx mprpc cert init"`,
     );
   });
 
@@ -94,9 +94,7 @@ describe("without certificates, a node", () => {
   test("listens everywhere with insecure=true, and warns", async () => {
     const { security, warnings } = make("10.0.0.2", ["insecure=true"]);
     expect(await security.address()).toBe("10.0.0.2");
-    expect(warnings).toEqual([
-      "insecure=true: node 0 accepts connections on 10.0.0.2 that are not encrypted",
-    ]);
+    expect(warnings).toEqual(["insecure=true: node 0 accepts unencrypted connections on 10.0.0.2"]);
   });
 });
 
@@ -117,7 +115,7 @@ describe("with certificates, a node", () => {
     ["another node's certificate", "ID", "node1", "not the certificate of node 0"],
     ["a user's certificate", "ID", "me", "not the certificate of node 0"],
     ["no folder", "ID", "missing", "no such file"],
-    ["C++ nodes", "ID\ncommandCodec=boost", "node0", "commandCodec=boost needs insecure=true"],
+    ["C++ nodes", "ID\ncommandCodec=boost", "node0", "commandCodec=boost requires insecure=true"],
   ])("does not start with %s", (_name, lines, certs, problem) => {
     expect(() => make("127.0.0.1", [lines.replace("ID", idLine)], certs)).toThrow(problem);
   });

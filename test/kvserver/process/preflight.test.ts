@@ -77,7 +77,7 @@ describe("--join contacts no member and writes nothing", () => {
       "--listen 127.0.0.1:FREE --advertise localhost:1 --join 192.0.2.1:1",
       "--advertise: localhost:1 is a loopback",
     ],
-    ["--learner --replace 1", "--learner and --replace exclude each other"],
+    ["--learner --replace 1", "--learner and --replace are mutually exclusive"],
   ])("%s", async (flags, message) => {
     const dataDir = newDataDir();
     const line = `--join 127.0.0.1:BUSY --cluster-key TMP/cluster.key ${flags}`;
@@ -119,7 +119,7 @@ describe("--rebuild leaves the data directory in place", () => {
 
 test.each([
   ["-f TMP/new.conf -n 3 --set colour=red", "unknown setting colour"],
-  ["-f TMP/new.conf -n 3 --certs TMP/certs", "-n and --certs exclude each other"],
+  ["-f TMP/new.conf -n 3 --certs TMP/certs", "-n and --certs are mutually exclusive"],
   ["-f config/nodes.conf --set colour=red", "unknown setting colour"],
   ["-f TMP/one.conf -i 0 --set colour=red", "unknown setting colour"],
 ])("%s creates no config file and no cluster key", async (line, message) => {

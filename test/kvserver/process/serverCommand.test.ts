@@ -79,16 +79,16 @@ describe("the command line", () => {
 
   test.each([
     ["-i 1", "-f FILE is missing"],
-    ["-f a -i 1 -n 3", "-i and -n exclude each other"],
+    ["-f a -i 1 -n 3", "-i and -n are mutually exclusive"],
     ["-f a -i x", '-i must be an integer from 0 to 1000000, not "x"'],
     ["-f a -i -1", "-i"],
     ["-f a -n 0", '-n must be an integer from 1 to 100, not "0"'],
     ["-f a -n 101", "-n must be an integer"],
     ["-f a -n 1.5", "-n must be an integer"],
     ["-f", "-f"],
-    ["-f a --log-level loud", "--log-level takes one of trace, debug, info"],
-    ["-f a --set x", '--set takes KEY=VALUE, not "x"'],
-    ["-f a --set =x", "--set takes KEY=VALUE"],
+    ["-f a --log-level loud", "--log-level must be one of trace, debug, info"],
+    ["-f a --set x", '--set expects KEY=VALUE, not "x"'],
+    ["-f a --set =x", "--set expects KEY=VALUE"],
     ["-f a extra", "server expects no operands, but got 1"],
   ])("is refused in one line that says why: %s", async (line, message) => {
     const { code, err } = await runInTerminal(command, line.split(" "));
@@ -100,7 +100,7 @@ describe("the command line", () => {
     const env = { KV_CERTS: "config" };
     const { code, err } = await runInTerminal(command, ["-f", "config/nodes.conf"], { env });
     expect(code).toBe(1);
-    expect(err).toContain("config: there is no folder node0");
+    expect(err).toContain("config: subdirectory node0 is missing");
     expect(err).toContain("unset KV_CERTS");
   });
 

@@ -94,13 +94,13 @@ it("doctor reports no fault tolerance while one follower's packets to the other 
       const ran = await runInTerminal(doctor, ["-f", cluster.nodesFile]);
       return ran.code === code && ran.out.includes(text);
     });
-  await expectVerdict(0, "Healthy. One more node may fail.");
+  await expectVerdict(0, "Healthy. Tolerates 1 node failure.");
   const leader = await cluster.leader();
   const [a, b] = ids.filter((id) => id !== leader) as [number, number];
   network.cut(a, b);
-  await expectVerdict(1, `nodes ${a} and ${b} can't reach each other. If one more node fails`);
+  await expectVerdict(1, `nodes ${a} and ${b} can't reach each other. Another node failure`);
   network.heal();
-  await expectVerdict(0, "Healthy. One more node may fail.");
+  await expectVerdict(0, "Healthy. Tolerates 1 node failure.");
 });
 
 /** Breaks the network at random; returns a description for the report of a failed run. */
