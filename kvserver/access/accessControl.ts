@@ -219,7 +219,7 @@ export class AccessControl {
       const fields = { user: user.name, peer: controller.peer, method };
       // Keys can contain secrets, so they appear in the client's error but not in the audit log.
       const text = user.refusal?.text ?? formatDenial(user, { ...denial!, target: method });
-      this.#config.audit.refused("refused", fields, text);
+      this.#config.audit.refused("denied", fields, text);
     }
     return refusal;
   }

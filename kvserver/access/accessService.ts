@@ -161,8 +161,8 @@ export function namesIn(request: mprpc.access.v1.ChangeRequest.$Properties): obj
     removeRole: remove_role,
     setUser: set_user?.name,
     removeUser: remove_user,
-    addSecretOf: add_secret?.user,
-    removeSecretOf: remove_secret?.user,
+    addSecretFor: add_secret?.user,
+    removeSecretFor: remove_secret?.user,
   };
   return Object.fromEntries(Object.entries(names).filter(([, name]) => name));
 }

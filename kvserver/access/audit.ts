@@ -6,7 +6,7 @@ const maxUsers = 10_000;
 
 interface Told {
   readonly atMs: number;
-  leftOut: number;
+  suppressed: number;
 }
 
 /** Logs administrative changes, failed logins and denied requests. Keys and secrets are never logged. */
@@ -26,7 +26,7 @@ export class Audit {
 
   /** @param user empty for an unknown user, because the client may have sent a password as the user name. */
   refused(
-    audit: "login" | "refused",
+    audit: "login" | "denied",
     fields: { readonly user: string; readonly peer: string; readonly method: string },
     text: string,
   ): void {
@@ -34,12 +34,12 @@ export class Audit {
     const atMs = this.#now();
     const told = this.#told.get(name);
     if (told !== undefined && atMs - told.atMs < quietMs) {
-      told.leftOut++;
+      told.suppressed++;
       return;
     }
     if (this.#told.size >= maxUsers) this.#told.clear();
-    this.#told.set(name, { atMs, leftOut: 0 });
-    const leftOut = told?.leftOut ?? 0;
-    this.#log.warn({ audit, ...fields, ...(leftOut > 0 && { leftOut }) }, text);
+    this.#told.set(name, { atMs, suppressed: 0 });
+    const suppressed = told?.suppressed ?? 0;
+    this.#log.warn({ audit, ...fields, ...(suppressed > 0 && { suppressed }) }, text);
   }
 }

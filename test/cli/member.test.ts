@@ -106,7 +106,7 @@ Node 3 was added to the cluster. Start it on its machine:
 
   it("fails with what the cluster says", async () => {
     const cluster = threeNodes();
-    const text = "there is no node 7";
+    const text = "node 7 is not a member";
     cluster.refusal = { status: RpcStatus.NOT_FOUND, text, sent: true };
     const { code, err } = await run(cluster, ["promote", "7"]);
     expect({ code, err }).toEqual({ code: 1, err: `mprpc: request rejected: ${text}\n` });

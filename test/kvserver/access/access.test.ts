@@ -388,7 +388,7 @@ describe("with users", () => {
     await store.login("secret-name", "secret-password").catch(() => {});
     const lines = JSON.stringify(store.audited);
     expect(lines).toContain('"audit":"change","user":"root","peer":"test","method":"Change"');
-    expect(lines).toContain('"audit":"refused","user":"app","peer":"test","method":"Write"');
+    expect(lines).toContain('"audit":"denied","user":"app","peer":"test","method":"Write"');
     expect(lines).toContain('"audit":"login","user":"app"');
     expect(lines).not.toContain("secret-");
     expect(lines).not.toContain(tokenOf("app"));

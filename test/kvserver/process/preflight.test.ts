@@ -71,7 +71,10 @@ describe("--join contacts no member and writes nothing", () => {
     ["--listen 127.0.0.1:FREE --set etcdPort=-1 --set etcdHost=0.0.0.0", "etcdHost"],
     ["--listen 127.0.0.1:FREE --certs TMP/certs/me", "this is not a node certificate"],
     ["--listen 127.0.0.1:FREE --advertise 0.0.0.0:FREE", "other nodes can't connect to 0.0.0.0"],
-    ["--listen 127.0.0.1:FREE --set commandCodec=boost", "members of a cluster with C++ nodes"],
+    [
+      "--listen 127.0.0.1:FREE --set commandCodec=boost",
+      "not supported in a cluster with C++ nodes",
+    ],
     ["--listen 127.0.1.1:FREE --join 192.0.2.1:1", "--listen: 127.0.1.1 is a loopback address"],
     [
       "--listen 127.0.0.1:FREE --advertise localhost:1 --join 192.0.2.1:1",
