@@ -1,7 +1,7 @@
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 
-test("package.json names one exact version of each dependency", () => {
+test("package.json pins an exact version of each dependency", () => {
   const { dependencies, devDependencies } = JSON.parse(readFileSync("package.json", "utf8")) as {
     readonly dependencies: Record<string, string>;
     readonly devDependencies: Record<string, string>;

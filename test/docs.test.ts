@@ -6,21 +6,24 @@ const pages = readdirSync("docs", { recursive: true, encoding: "utf8" })
   .filter((name) => name.endsWith(".md"))
   .map((name) => path.join("docs", name));
 
-/** Folders of the project, so that `raft/raft.ts` is a path, and `a/b` in an example is none. */
+/** Top-level directories, used to tell a project path (`raft/raft.ts`) from an example key (`a/b`). */
 const folders = readdirSync(".", { withFileTypes: true })
   .filter((entry) => entry.isDirectory())
   .map(({ name }) => name);
 
-test.each(["README.md", "test/README.md", ...pages])("%s names only files that exist", (page) => {
-  const text = readFileSync(page, "utf8");
-  const links = [...text.matchAll(/\]\(([^)#:\s]+)(?:#[^)]*)?\)/g)].map(([, link]) =>
-    path.join(path.dirname(page), link!),
-  );
-  const named = [...text.matchAll(/`([\w./-]+\/[\w.-]*)`/g)]
-    .map(([, file]) => file!)
-    .filter((file) => folders.includes(file.split("/")[0]!));
-  const missing = [...links, ...named].filter(
-    (file) => !existsSync(file) && !existsSync(path.join(path.dirname(page), file)),
-  );
-  expect(missing).toEqual([]);
-});
+test.each(["README.md", "test/README.md", ...pages])(
+  "%s references only files that exist",
+  (page) => {
+    const text = readFileSync(page, "utf8");
+    const links = [...text.matchAll(/\]\(([^)#:\s]+)(?:#[^)]*)?\)/g)].map(([, link]) =>
+      path.join(path.dirname(page), link!),
+    );
+    const named = [...text.matchAll(/`([\w./-]+\/[\w.-]*)`/g)]
+      .map(([, file]) => file!)
+      .filter((file) => folders.includes(file.split("/")[0]!));
+    const missing = [...links, ...named].filter(
+      (file) => !existsSync(file) && !existsSync(path.join(path.dirname(page), file)),
+    );
+    expect(missing).toEqual([]);
+  },
+);

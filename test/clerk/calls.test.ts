@@ -19,7 +19,7 @@ describe("values", () => {
     expect(await emptyString).toBe("");
   });
 
-  it("may hold any bytes", async () => {
+  it("may contain arbitrary bytes", async () => {
     const { clerk, nodes } = await openedHarness(1);
     const bytes = Uint8Array.from({ length: 256 }, (_, index) => index);
     const put = clerk.put(bytes, bytes);
@@ -42,7 +42,7 @@ describe("values", () => {
     });
   });
 
-  it("are copied from the receive buffer, which may change", async () => {
+  it("are copied out of the reusable receive buffer", async () => {
     const { clerk, nodes } = knownHarness(1);
     const received = Buffer.from("before");
     const get = clerk.getString("x");
@@ -58,7 +58,7 @@ describe("values", () => {
     expect(nodes[0]!.only.read).toMatchObject({ ClientId: new Uint8Array(0), RequestId: 0 });
   });
 
-  it.each([undefined, 7, null])("have no key %s: INVALID_ARGUMENT", async (key) => {
+  it.each([undefined, 7, null])("fail with INVALID_ARGUMENT for the key %s", async (key) => {
     const { clerk } = knownHarness(1);
     // @ts-expect-error JavaScript code can pass anything.
     const failure = await failureOf(clerk.get(key));
@@ -67,7 +67,7 @@ describe("values", () => {
 });
 
 describe("a deadline", () => {
-  it("is options.timeoutMs, or the Clerk's own", async () => {
+  it("is options.timeoutMs, or the Clerk's default", async () => {
     const { clerk, clock } = await openedHarness(1, { timeoutMs: 1_000 });
     const own = failureOf(clerk.put("a", "1"));
     const short = failureOf(clerk.put("a", "1", { timeoutMs: 10 }));
@@ -84,7 +84,7 @@ describe("a deadline", () => {
     expect(ended).toBe(2);
   });
 
-  it("includes the wait in the queue, where a call ends without being sent", async () => {
+  it("includes queueing time, and a call that expires in the queue is never sent", async () => {
     const { clerk, nodes, clock } = await openedHarness(1, { maxCallsInFlight: 1 });
     const first = failureOf(clerk.put("a", "1", { timeoutMs: 200 }));
     const second = failureOf(clerk.put("b", "1", { timeoutMs: 100 }));
@@ -94,14 +94,14 @@ describe("a deadline", () => {
     expect(nodes[0]!.requests).toHaveLength(1);
   });
 
-  it("of thousands of calls at once sends none of the waiting ones", async () => {
+  it("that expires for thousands of calls together sends none of the queued ones", async () => {
     const { clerk, nodes, clock } = await openedHarness(1, { maxCallsInFlight: 2 });
     const puts = Array.from({ length: 5_000 }, () => failureOf(clerk.put("a", "1")));
     await clock.advance(30_000);
     const errors = await Promise.all(puts);
     expect(errors.filter((error) => error.mayHaveHappened)).toHaveLength(2);
     expect(nodes[0]!.requests.filter((request) => request.put?.Key[0] === 97)).toHaveLength(
-      // Two calls, each sent again whenever an attempt timed out.
+      // Two calls, each retried after every attempt timeout.
       nodes[0]!.requests.length,
     );
     expect(new Set(nodes[0]!.requests.map((request) => request.put!.RequestId)).size).toBe(2);
@@ -120,7 +120,7 @@ describe("a deadline", () => {
     expect((await failure).code).toBe("TIMEOUT");
   });
 
-  it("of 0 or less has passed at once, and Infinity means none", async () => {
+  it("of 0 or less expires immediately, and Infinity disables it", async () => {
     const { clerk, nodes, clock } = await openedHarness(1);
     for (const timeoutMs of [0, -1]) {
       const expired = { code: "TIMEOUT", mayHaveHappened: false };
@@ -135,13 +135,13 @@ describe("a deadline", () => {
     await put;
   });
 
-  it("that is NaN is refused", async () => {
+  it("of NaN is rejected", async () => {
     const { clerk } = knownHarness(1);
     const failure = await failureOf(clerk.get("a", { timeoutMs: Number.NaN }));
     expect(failure.code).toBe("INVALID_ARGUMENT");
   });
 
-  it("needs one timer for all calls, and none after close", async () => {
+  it("uses one timer for all calls, and none after close", async () => {
     const { clerk, nodes, clock } = await openedHarness(1);
     const before = clock.timerCount;
     const puts = Array.from({ length: 100 }, () => clerk.put("a", "1"));
@@ -154,7 +154,7 @@ describe("a deadline", () => {
   });
 });
 
-it("a call with a controller instead of its signal fails, and leaves nothing behind", async () => {
+it("passing an AbortController instead of its signal fails without leaking state", async () => {
   const { clerk, clock } = knownHarness(1);
   const get = clerk.get("a", { signal: new AbortController() as never });
   await expect(get).rejects.toThrow(TypeError);
@@ -162,7 +162,7 @@ it("a call with a controller instead of its signal fails, and leaves nothing beh
 });
 
 describe("an option that is undefined", () => {
-  it("has its default", async () => {
+  it("uses its default", async () => {
     const { clerk, nodes, clock } = await openedHarness(1, {
       timeoutMs: undefined,
       maxCallsInFlight: undefined,
@@ -177,7 +177,7 @@ describe("an option that is undefined", () => {
     expect((await late).code).toBe("TIMEOUT");
   });
 
-  it("does not keep the others from being checked", () => {
+  it("does not skip validation of the other options", () => {
     const bad = [{ timeoutMs: 0 }, { silenceMs: Number.NaN }, { rpc: { maxRequestBytes: -1 } }];
     for (const settings of bad) {
       expect(() => knownHarness(1, settings)).toThrow(/invalid argument: (\w+)/);
@@ -202,7 +202,7 @@ describe("an AbortSignal", () => {
     expect(new Set(codes)).toEqual(new Set(["CANCELLED"]));
   });
 
-  it("ends a call, and its reason is the cause", async () => {
+  it("cancels a call, with its reason as the error's cause", async () => {
     const { clerk, nodes } = await openedHarness(1);
     const aborter = new AbortController();
     const failure = failureOf(clerk.put("a", "1", { signal: aborter.signal }));
@@ -216,7 +216,7 @@ describe("an AbortSignal", () => {
     expect(nodes[0]!.only.cancelled).toBe(true);
   });
 
-  it("that is aborted before the call is sent means that the write did not happen", async () => {
+  it("that is aborted before the call is sent guarantees that the write was not applied", async () => {
     const { clerk, nodes } = await openedHarness(1, { maxCallsInFlight: 1 });
     void clerk.put("a", "1").catch(() => {});
     const early = await failureOf(clerk.put("b", "1", { signal: AbortSignal.abort() }));
@@ -228,7 +228,7 @@ describe("an AbortSignal", () => {
     expect(nodes[0]!.requests).toHaveLength(1);
   });
 
-  it("ends a call that waits to be repeated, or for a node's revision", async () => {
+  it("cancels a call that is waiting for a retry or for protocol detection", async () => {
     const { clerk, nodes, clock } = harness(1);
     const aborter = new AbortController();
     const { signal } = aborter;
@@ -241,7 +241,7 @@ describe("an AbortSignal", () => {
     await clock.advance(10_000);
   });
 
-  it("is not listened to after the call has ended", async () => {
+  it("has its listener removed when the call completes", async () => {
     const { clerk, nodes } = await openedHarness(1);
     const { signal } = new AbortController();
     const remove = vi.spyOn(signal, "removeEventListener");
@@ -253,7 +253,7 @@ describe("an AbortSignal", () => {
 });
 
 describe("close", () => {
-  it("rejects running, waiting and later calls", async () => {
+  it("rejects in-flight, queued and later calls", async () => {
     const { clerk, nodes, clock } = await openedHarness(1, { maxCallsInFlight: 1 });
     const flying = failureOf(clerk.put("a", "1"));
     const waiting = failureOf(clerk.put("b", "1"));
@@ -268,7 +268,7 @@ describe("close", () => {
     await clock.advance(100_000);
   });
 
-  it("ends a running OpenSession", async () => {
+  it("cancels an in-flight OpenSession", async () => {
     const { clerk, nodes, clock } = knownHarness(1);
     const put = failureOf(clerk.put("a", "1"));
     await clerk.close();
@@ -278,15 +278,15 @@ describe("close", () => {
     expect(nodes[0]!.requests).toHaveLength(1);
   });
 
-  it("is what Symbol.asyncDispose calls", async () => {
+  it("is called by Symbol.asyncDispose", async () => {
     const { clerk, nodes } = knownHarness(1);
     await clerk[Symbol.asyncDispose]();
     expect(nodes[0]!.closed).toBe(true);
   });
 });
 
-describe("the limits of a Clerk", () => {
-  it("sends maxCallsInFlight calls at once and the others in order", async () => {
+describe("concurrency limits", () => {
+  it("sends maxCallsInFlight calls concurrently and queues the rest in order", async () => {
     const { clerk, nodes } = await openedHarness(1, { maxCallsInFlight: 2 });
     const calls = ["a", "b", "c", "d"].map((key) =>
       key === "c" ? clerk.get(key) : clerk.put(key, "1"),
@@ -299,7 +299,7 @@ describe("the limits of a Clerk", () => {
     expect(nodes[0]!.requests.map((request) => request.key)).toEqual(["a", "b", "c", "d"]);
   });
 
-  it("refuses calls beyond maxQueuedCalls", async () => {
+  it("rejects calls beyond maxQueuedCalls", async () => {
     const { clerk, nodes } = await openedHarness(1, { maxCallsInFlight: 1, maxQueuedCalls: 2 });
     const calls = ["a", "b", "c"].map((key) => clerk.put(key, "1"));
     const failure = await failureOf(clerk.put("d", "1"));
@@ -319,30 +319,30 @@ describe("the limits of a Clerk", () => {
     await Promise.all(puts);
   });
 
-  it("must be above 0", () => {
+  it("must be positive", () => {
     expect(() => knownHarness(1, { maxCallsInFlight: 0 })).toThrow(/maxCallsInFlight/);
     expect(() => knownHarness(1, { timeoutMs: Number.NaN })).toThrow(/timeoutMs/);
     expect(() => knownHarness(1, { timeoutMs: "500" as never })).toThrow(/not "500"/);
   });
 });
 
-describe("the node list", () => {
-  it("must have nodes, each with a port", () => {
+describe("the node addresses", () => {
+  it("must not be empty, and each must have a port", () => {
     expect(() => new Clerk([])).toThrow(/empty/);
     expect(() => new Clerk([{ host: "h", port: 0 }])).toThrow(/h:0/);
     expect(() => new Clerk([{ host: "h", port: 65_536 }])).toThrow(/h:65536/);
     expect(() => new Clerk([{ host: "h", port: "7788" as never }])).toThrow(/h:"7788"/);
-    // As process.env.KV_NODES is, if nobody has set it.
+    // For example, process.env.KV_NODES when it is unset.
     expect(() => new Clerk(undefined as never)).toThrow("no nodes were specified");
   });
 
-  it("may be a text, with spaces", async () => {
+  it("may be a string, with spaces", async () => {
     const { nodes } = harness(2);
     const connect = ({ port }: { port: number }) => nodes[port - 1]!;
     expect(new Clerk("10.0.0.1:1, 10.0.0.2:2", { connect })).toBeInstanceOf(Clerk);
   });
 
-  it("may be a file", () => {
+  it("may come from a config file", () => {
     const seen: string[] = [];
     const { nodes } = harness(3);
     const connect = (node: { host: string; port: number }) => {
@@ -354,13 +354,13 @@ describe("the node list", () => {
     expect(seen).toEqual(["127.0.0.1:29016", "127.0.0.1:29017", "127.0.0.1:29018"]);
   });
 
-  it("that can't be read is a ConfigError", () => {
+  it("cause a ConfigError if the file is unreadable", () => {
     expect(() => new Clerk("config/none.conf")).toThrow(/none\.conf: no such file$/);
   });
 });
 
 describe("status", () => {
-  it("asks every node, and says why a node did not answer", async () => {
+  it("queries every node and reports the error of each unreachable one", async () => {
     const { clerk, nodes } = knownHarness(3);
     nodes[1]!.revision = 1;
     const all = clerk.status({ timeoutMs: 100 });
@@ -377,7 +377,7 @@ describe("status", () => {
     expect(third!.problem).toContain("100 ms");
   });
 
-  it("can ask a single node", async () => {
+  it("can query a single node", async () => {
     const { clerk, nodes } = knownHarness(3);
     const one = clerk.status({ node: 1 });
     nodes[1]!.only.fail(RpcStatus.UNAVAILABLE, "connection refused", false);

@@ -9,7 +9,7 @@ import { startTestCluster, type TestCluster } from "../../testing/index.js";
 import { eventually } from "../support/eventually.js";
 import { failureOf } from "./harness.js";
 
-/** The Clerk with real nodes. */
+/** Tests the Clerk against real nodes. */
 
 let cluster: TestCluster;
 let clerk: Clerk;
@@ -40,7 +40,7 @@ it("writes, reads and deletes keys with their revisions", async () => {
   expect(await keysOf(store)).toEqual(["a"]);
 });
 
-it("says how many keys it has deleted when they fill the history, and others write", async () => {
+it("reports the deleted count when the deletion fills the history during concurrent writes", async () => {
   const store = clerk.namespace("large/");
   const value = Buffer.alloc(6_000);
   for (let begin = 0; begin < 5_000; begin += 500) {
@@ -53,7 +53,7 @@ it("says how many keys it has deleted when they fill the history, and others wri
   expect((await deletion).count).toBe(5_000);
 });
 
-it("carries out transactions", async () => {
+it("executes transactions", async () => {
   const store = clerk.namespace("transactions/").withCodec(json<{ seats: number }>());
   await store.put("flight", { seats: 1 });
   const entry = await store.getEntry("flight");
@@ -74,7 +74,7 @@ it("carries out transactions", async () => {
   expect(loser!.reads[0]).toMatchObject({ key: "flight", value: { seats: 0 } });
 });
 
-describe("reads that don't fit into one reply", () => {
+describe("reads that span multiple replies", () => {
   const value = Buffer.alloc(400_000, "v");
   const keys = ["a", "b", "c", "d", "e", "f"];
   const filled = async (name: string): Promise<Namespace> => {
@@ -83,7 +83,7 @@ describe("reads that don't fit into one reply", () => {
     return store;
   };
 
-  it("show one revision", async () => {
+  it("see a single revision", async () => {
     const store = await filled("pages/");
     const seen: string[] = [];
     for await (const entry of store.list({ prefix: "" }, { reverse: true })) {
@@ -94,7 +94,7 @@ describe("reads that don't fit into one reply", () => {
     expect(seen).toEqual(keys.toReversed());
   });
 
-  it("are complete in a transaction, too", async () => {
+  it("are also complete inside a transaction", async () => {
     const store = await filled("results/");
     const result = await store
       .transaction()
@@ -112,7 +112,7 @@ describe("reads that don't fit into one reply", () => {
   });
 });
 
-it("deletes keys when their time to live has passed, or their lease has ended", async () => {
+it("deletes keys when their TTL or lease expires", async () => {
   const store = clerk.namespace("ttl/");
   const lease = await store.lease({ ttlMs: 60_000 });
   await store.put("short", "1", { ttlMs: 200 });
@@ -178,7 +178,7 @@ it.each<[string, string, (store: Namespace) => Promise<unknown>]>([
   ["NOT_A_NUMBER", "add", (store) => store.add("text", 1)],
   ["LEASE_NOT_FOUND", "put", (store) => store.put("a", "1", { lease: Uint8Array.of(1) })],
   ["FUTURE_REVISION", "get", (store) => store.get("a", { revision: 1_000_000 })],
-])("fails with %s and says why: %s", async (code, why, call) => {
+])("fails with %s and a reason: %s", async (code, why, call) => {
   const store = clerk.namespace("errors/");
   await store.put("text", "x");
   const failure = await failureOf(call(store));
@@ -188,7 +188,7 @@ it.each<[string, string, (store: Namespace) => Promise<unknown>]>([
 });
 
 describe("a watch", () => {
-  it("misses nothing and repeats nothing, whatever happens to the nodes", async () => {
+  it("delivers every event exactly once across node failures", async () => {
     const store = clerk.namespace("watched/");
     const events = store.watch({ prefix: "" }, { previous: true });
     const seen = (async (): Promise<string[]> => {
@@ -209,7 +209,7 @@ describe("a watch", () => {
     expect(await seen).toEqual(expected);
   });
 
-  it("can begin with everything that is there", async () => {
+  it("can start with the existing keys", async () => {
     const store = clerk.namespace("state/");
     const { revision } = await store.put("a", "1");
     for await (const event of store.watch("a", { initial: true })) {
@@ -218,7 +218,7 @@ describe("a watch", () => {
     }
   });
 
-  it("begins however many others the Clerk has, also while clients wait for locks", async () => {
+  it("starts regardless of how many other watches and lock waiters the Clerk has", async () => {
     const store = cluster.clerk({ rpc: { maxStreams: 1 } }).namespace("many/");
     const holder = await clerk.namespace("many/").lock("held");
     const waiting = Array.from({ length: 4 }, () => store.lock("held"));

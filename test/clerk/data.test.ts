@@ -4,7 +4,7 @@ import { failureOf } from "./harness.js";
 import { withStore } from "./storeHarness.js";
 
 describe("a write", () => {
-  it("returns the store's revision, which each key keeps", () =>
+  it("returns the store revision, which is recorded on each key", () =>
     withStore(async ({ clerk }) => {
       expect(await clerk.put("x", "1")).toEqual({ revision: 2 });
       expect(await clerk.append("x", "2")).toEqual({ revision: 3 });
@@ -22,7 +22,7 @@ describe("a write", () => {
       expect(await clerk.getEntry("z")).toBeUndefined();
     }));
 
-  it("is seen with its revision by a Clerk that has not called the nodes before", () =>
+  it("is visible with its revision to a new Clerk", () =>
     withStore(async ({ clerk, model }) => {
       for (let value = 0; value < 3; value++) {
         model.store.put(Buffer.from("x"), Buffer.from("1"));
@@ -41,7 +41,7 @@ describe("a write", () => {
       expect(failure).toMatchObject({ code: "NOT_A_NUMBER", mayHaveHappened: false });
     }));
 
-  it("that deletes says how many keys it has deleted", () =>
+  it("that deletes returns the number of deleted keys", () =>
     withStore(async ({ clerk, model }) => {
       for (const key of ["a", "b1", "b2", "b3", "c"]) await clerk.put(key, "1");
       expect(await clerk.delete("a")).toEqual({ revision: 7, count: 1 });
@@ -49,7 +49,7 @@ describe("a write", () => {
       expect(model.data).toEqual({ c: "1" });
     }));
 
-  it("sends the time to live, and the lease", () =>
+  it("sends the TTL and the lease", () =>
     withStore(async ({ clerk, nodes }) => {
       const lease = Uint8Array.of(7);
       await clerk.put("a", "1", { ttlMs: 1_500 });
@@ -60,30 +60,30 @@ describe("a write", () => {
     }));
 });
 
-describe("an argument that makes no sense is refused, and nothing is sent:", () => {
+describe("an invalid argument is rejected before anything is sent:", () => {
   const calls: Record<
     string,
     (clerk: Parameters<Parameters<typeof withStore>[0]>[0]["clerk"]) => Promise<unknown>
   > = {
     "a ttlMs of 0": (clerk) => clerk.put("x", "1", { ttlMs: 0 }),
-    "a ttlMs that is not whole": (clerk) => clerk.put("x", "1", { ttlMs: 0.5 }),
+    "a non-integer ttlMs": (clerk) => clerk.put("x", "1", { ttlMs: 0.5 }),
     "a ttlMs and a lease": (clerk) => clerk.put("x", "1", { ttlMs: 5, lease: Uint8Array.of(1) }),
-    "a lease that nobody has awaited": (clerk) =>
+    "a lease that was not awaited": (clerk) =>
       clerk.put("x", "1", { lease: Promise.resolve() } as never),
-    "the id of no lease": (clerk) => clerk.put("x", "1", { lease: Buffer.alloc(0) }),
-    "a lock that nobody has awaited": async (clerk) =>
+    "an empty lease id": (clerk) => clerk.put("x", "1", { lease: Buffer.alloc(0) }),
+    "a lock that was not awaited": async (clerk) =>
       clerk
         .transaction()
         .holding(Promise.resolve() as never)
         .put("x", "1")
         .commit(),
     "a promise as JSON": (clerk) => clerk.withCodec(json()).put("x", Promise.resolve(1)),
-    "an amount that is not whole": (clerk) => clerk.add("x", 1.5),
+    "a non-integer amount": (clerk) => clerk.add("x", 1.5),
     "a range without bounds": (clerk) => clerk.delete({ prefix: undefined } as never),
     "a range from null": (clerk) => clerk.delete({ from: null } as never),
     "a range with a prefix and a start": (clerk) =>
       clerk.delete({ prefix: "x", from: "x5" } as never),
-    "no key": (clerk) => clerk.delete(undefined as never),
+    "a missing key": (clerk) => clerk.delete(undefined as never),
     "a range that ends before the first key": (clerk) => clerk.count({ to: "" }),
     "a range that ends with the first key": (clerk) => clerk.count({ to: "\0" }),
   };
@@ -95,8 +95,8 @@ describe("an argument that makes no sense is refused, and nothing is sent:", () 
   );
 });
 
-describe("a read of a past revision", () => {
-  it("shows the store as it was", () =>
+describe("a read at a past revision", () => {
+  it("returns the data as of that revision", () =>
     withStore(async ({ clerk }) => {
       const { revision } = await clerk.put("x", "old");
       await clerk.put("x", "new");
@@ -109,7 +109,7 @@ describe("a read of a past revision", () => {
   it.each<[number, ClerkErrorCode]>([
     [2, "COMPACTED"],
     [9, "FUTURE_REVISION"],
-  ])("fails when the store has no revision %i: %s", (revision, code) =>
+  ])("fails if revision %i is unavailable: %s", (revision, code) =>
     withStore(async ({ clerk, model }) => {
       for (let value = 0; value < 3; value++) await clerk.put("x", "1");
       model.store.changesFloor = 3;
@@ -121,7 +121,7 @@ describe("a read of a past revision", () => {
 describe("list", () => {
   const keys = Array.from({ length: 25 }, (_, number) => `k${String(number).padStart(2, "0")}`);
 
-  it("reads page after page, in both directions, up to the limit", () =>
+  it("paginates in both directions, up to the limit", () =>
     withStore(async ({ clerk, model }) => {
       model.maxPage = 10;
       for (const key of [...keys, "z"]) await clerk.put(key, `v${key}`);
@@ -136,7 +136,7 @@ describe("list", () => {
       expect(last.map(({ key }) => key)).toEqual(["z"]);
     }));
 
-  it("shows one revision, though keys change while it runs", () =>
+  it("sees a single revision despite concurrent writes", () =>
     withStore(async ({ clerk, model }) => {
       model.maxPage = 5;
       for (const key of keys) await clerk.put(key, "before");
@@ -150,7 +150,7 @@ describe("list", () => {
       expect(seen).toEqual(keys.map((key) => `${key}=before`));
     }));
 
-  it("asks for the next page while the loop is busy with this one", () =>
+  it("prefetches the next page while the current one is consumed", () =>
     withStore(async ({ clerk, model, nodes, clock }) => {
       model.maxPage = 10;
       for (const key of keys) await clerk.put(key, "1");
@@ -165,7 +165,7 @@ describe("list", () => {
       expect(await loop.next()).toEqual({ done: true, value: undefined });
     }));
 
-  it("can leave out the values", () =>
+  it("can omit the values", () =>
     withStore(async ({ clerk }) => {
       await clerk.put("x", "1");
       const [entry] = await clerk.list({ prefix: "" }, { keysOnly: true }).toArray();
@@ -176,7 +176,7 @@ describe("list", () => {
       expect(() => other!.value.length).toThrow(TypeError);
     }));
 
-  it("throws when the history has lost its revision", () =>
+  it("throws if its revision has been compacted", () =>
     withStore(async ({ clerk, model }) => {
       model.maxPage = 10;
       for (const key of keys) await clerk.put(key, "1");
@@ -203,7 +203,7 @@ describe("a namespace", () => {
       expect(Object.keys(model.data)).toEqual(["app/users0", "b"]);
     }));
 
-  it("names the key of a malformed value, and lists the other entries", () =>
+  it("reports the key of a malformed value, and lists the other entries", () =>
     withStore(async ({ clerk }) => {
       for (const [key, value] of Object.entries({ a: "1", b: "{", c: "3" }))
         await clerk.put(`n/${key}`, value);
@@ -223,7 +223,7 @@ describe("a namespace", () => {
       }
     }));
 
-  it("turns values into bytes and back by a codec", () =>
+  it("encodes and decodes values with a codec", () =>
     withStore(async ({ clerk }) => {
       const users = clerk.withCodec(json<{ name: string }>());
       await users.put("1", { name: "Ada" });

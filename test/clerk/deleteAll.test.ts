@@ -5,7 +5,7 @@ import { RpcStatus } from "../../rpc/api/status.js";
 import { failureOf } from "./harness.js";
 import { withStore } from "./storeHarness.js";
 
-it("a deletion in steps says that something has happened when only a later step fails", () =>
+it("a batched delete reports partial completion if a later batch fails", () =>
   withStore(async ({ clerk, model, nodes }) => {
     for (let key = 0; key < 5_001; key++) model.store.put(Buffer.from(`${key}`), Buffer.from("1"));
     model.store.commit();

@@ -8,7 +8,7 @@ import { sampleOf } from "../support/thorough.js";
 
 const appendCount = 60;
 
-/** How often the token of an append with this result may occur in the data. */
+/** The allowed number of occurrences of an append's token in the data, by result. */
 const timesAllowed = { acknowledged: [1], "did not happen": [0], "may have happened": [0, 1] };
 
 interface Outcome {
@@ -40,7 +40,7 @@ async function run(seed: number, faults: Faults, inFlight: number, revisions: Re
     outcomes.push(outcomeOf(token, append));
     await clock.advance(clock.random() * 20);
   }
-  // Longer than every deadline, and than the delay of every late copy.
+  // Longer than every deadline and the delay of every duplicate request.
   await clock.advance(30_000);
   return {
     outcomes: await Promise.all(outcomes),
@@ -49,7 +49,7 @@ async function run(seed: number, faults: Faults, inFlight: number, revisions: Re
   };
 }
 
-/** The appends whose tokens occur in the data more or less often than allowed. */
+/** Returns the appends whose tokens occur an invalid number of times. */
 function wrongOutcomes(outcomes: readonly Outcome[], data: ReadonlyMap<string, string>): string[] {
   const everything = [...data.values()].join("");
   return outcomes.flatMap(({ token, result }) => {
@@ -66,7 +66,7 @@ const faultsArbitrary = fc.record({
 
 const clustersArbitrary = fc.constantFrom<Revision[]>([2], [2, 2, 2], [1, 1, 1], [1, 2, 2]);
 
-it("an acknowledged append is applied once, one that did not happen never, others at most once", async () => {
+it("acknowledged appends are applied exactly once, failed ones never, and indeterminate ones at most once", async () => {
   let allDuplicates = 0;
   await fc.assert(
     fc.asyncProperty(
@@ -90,6 +90,6 @@ it("without faults everything is acknowledged", async () => {
   const faults = { rate: 0, leaderChange: 0.05, expiry: 0 };
   const { outcomes } = await run(7, faults, 64, [2, 2, 2]);
   const acknowledged = outcomes.filter(({ result }) => result === "acknowledged");
-  // One in ten is aborted at a random moment.
+  // One in ten appends is aborted at a random time.
   expect(acknowledged.length).toBeGreaterThanOrEqual(appendCount * 0.9);
 });

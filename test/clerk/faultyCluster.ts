@@ -3,20 +3,20 @@ import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
 import { type FakeNode, type FakeRequest } from "../support/fakeNode.js";
 import type { VirtualEnvironment } from "../support/virtualClock.js";
 
-/** Probabilities from 0 to 1, for each request. */
+/** Per-request fault probabilities, from 0 to 1. */
 export interface Faults {
-  /** That the request fails in some way. */
+  /** Probability of a request fault. */
   readonly rate: number;
-  /** That another node becomes the leader. */
+  /** Probability of a leader change. */
   readonly leaderChange: number;
-  /** That the cluster forgets all sessions. */
+  /** Probability that all sessions expire. */
   readonly expiry: number;
 }
 
-/** Nodes that share one exactly-once state and answer late, wrongly, twice or not at all. */
+/** Fake nodes that share one deduplication state and inject delays, errors, duplicates and lost replies. */
 export class FaultyCluster {
   readonly model = new ExactlyOnceModel();
-  /** How often a write arrived that had been executed before. */
+  /** Number of duplicate writes received. */
   duplicates = 0;
   readonly #executed = new Set<string>();
   readonly #clock: VirtualEnvironment;
@@ -58,7 +58,7 @@ export class FaultyCluster {
         request.fail(RpcStatus.UNAVAILABLE, "connection reset", true);
         this.#later(5_000, () => this.#execute(request));
       },
-      // The reply comes after the Clerk has given up the attempt.
+      // The reply arrives after the attempt has timed out.
       () => this.#later(5_000, () => this.#answer(request)),
       () => {},
     ];

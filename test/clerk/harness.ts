@@ -22,14 +22,14 @@ export function harness(nodeCount: number, settings: ClerkSettings = {}, seed = 
   return { clock, nodes, clerk };
 }
 
-/** As `harness`, but the Clerk knows already that the nodes speak revision 2. */
+/** Like `harness`, but the Clerk has already detected protocol v2. */
 export function knownHarness(nodeCount: number, settings: ClerkSettings = {}): Harness {
   const made = harness(nodeCount, settings);
   for (const node of made.nodes) node.revision = 2;
   return made;
 }
 
-/** As `knownHarness`, with an open session. Node 0 leads. */
+/** Like `knownHarness`, but with an open session. Node 0 is the leader. */
 export async function openedHarness(
   nodeCount: number,
   settings: ClerkSettings = {},
@@ -51,12 +51,12 @@ export async function failureOf(promise: Promise<unknown>): Promise<ClerkError> 
     if (error instanceof ClerkError) return error;
     throw error;
   }
-  throw new Error("it did not fail");
+  throw new Error("expected the promise to reject");
 }
 
 const maxVirtualMs = 100_000;
 
-/** Runs `body` while the virtual time passes. Fails when that takes very long. */
+/** Runs `body` while advancing the virtual clock. Fails if it exceeds the virtual time limit. */
 export async function whileTimePasses<Result>(
   clock: VirtualEnvironment,
   body: () => Promise<Result>,
@@ -66,7 +66,7 @@ export async function whileTimePasses<Result>(
   // The error is thrown below.
   result.catch(() => {});
   for (let ms = 0; !over.signal.aborted; ms++) {
-    if (ms === maxVirtualMs) throw new Error(`the test does not end within ${ms} ms`);
+    if (ms === maxVirtualMs) throw new Error(`the test did not finish within ${ms} ms`);
     await clock.advance(1);
   }
   return result;

@@ -3,7 +3,7 @@ import { RpcStatus } from "../../rpc/api/status.js";
 import { failureOf, harness, knownHarness } from "./harness.js";
 
 describe("finding the leader", () => {
-  it("follows a hint at once", async () => {
+  it("follows a hint immediately", async () => {
     const { clerk, nodes } = knownHarness(3);
     const value = clerk.getString("x");
     nodes[0]!.only.reply("ErrWrongLeader", 3);
@@ -12,7 +12,7 @@ describe("finding the leader", () => {
     expect(nodes[1]!.requests).toHaveLength(0);
   });
 
-  it("asks the next node of the list when there is no hint", async () => {
+  it("tries the next node when there is no hint", async () => {
     const { clerk, nodes } = knownHarness(3);
     const value = clerk.getString("x");
     nodes[0]!.only.reply("ErrWrongLeader");
@@ -21,7 +21,7 @@ describe("finding the leader", () => {
     expect(await value).toBe("1");
   });
 
-  it.each([-1, 4, 1_000_000, 1])("does not follow the useless hint %i of node 0", (hint) => {
+  it.each([-1, 4, 1_000_000, 1])("ignores the invalid hint %i from node 0", (hint) => {
     const { clerk, nodes } = knownHarness(3);
     void clerk.get("x").catch(() => {});
     nodes[0]!.only.reply("ErrWrongLeader", hint);
@@ -37,7 +37,7 @@ describe("finding the leader", () => {
       for (const [position, server] of order.entries()) {
         nodes[position]!.onRequest = (request) => {
           requests++;
-          // A hint is the leader's position in the servers' own list, counted from 1.
+          // A hint is the leader's 1-based position in the server's member list.
           if (server === leader) request.reply("OK", 0, `from ${server}`);
           else request.reply("ErrWrongLeader", leader + 1);
         };
@@ -48,13 +48,13 @@ describe("finding the leader", () => {
         const value = clerk.getString("x", { timeoutMs: 100 });
         await clock.advance(100);
         expect(await value).toBe(`from ${next}`);
-        // The old leader, the node that the hint named, and the others in turn.
+        // The old leader, the hinted node, and then the remaining nodes.
         expect(requests).toBeLessThanOrEqual(4);
       }
     },
   );
 
-  it("remembers the leader for the next call", async () => {
+  it("caches the leader for the next call", async () => {
     const { clerk, nodes } = knownHarness(2);
     const first = clerk.get("x");
     nodes[0]!.only.reply("ErrWrongLeader", 2);
@@ -65,7 +65,7 @@ describe("finding the leader", () => {
     expect(nodes[1]!.open).toHaveLength(1);
   });
 
-  it("asks each node once in a round, and waits longer after each round", async () => {
+  it("tries each node once per round, with increasing backoff between rounds", async () => {
     const { clerk, nodes, clock } = knownHarness(2, { minBackoffMs: 10, maxBackoffMs: 80 });
     for (const node of nodes) node.onRequest = (request) => request.reply("ErrWrongLeader");
     const times: number[] = [];
@@ -84,7 +84,7 @@ describe("finding the leader", () => {
     expect(Math.abs(nodes[0]!.requests.length - nodes[1]!.requests.length)).toBeLessThanOrEqual(1);
   });
 
-  it("backs off when hints form a circle", async () => {
+  it("backs off when hints form a cycle", async () => {
     const { clerk, nodes, clock } = knownHarness(2, { minBackoffMs: 10 });
     nodes[0]!.onRequest = (request) => request.reply("ErrWrongLeader", 2);
     nodes[1]!.onRequest = (request) => request.reply("ErrWrongLeader", 1);
@@ -94,7 +94,7 @@ describe("finding the leader", () => {
     expect(nodes[0]!.requests.length).toBeLessThanOrEqual(11);
   });
 
-  it("repeats waiting calls as soon as one call has found a leader", async () => {
+  it("retries waiting calls as soon as one call finds the leader", async () => {
     const { clerk, nodes, clock } = knownHarness(1, { minBackoffMs: 100, maxBackoffMs: 100 });
     const sleeping = clerk.getString("x");
     nodes[0]!.only.reply("ErrWrongLeader");
@@ -107,7 +107,7 @@ describe("finding the leader", () => {
     expect(clock.now()).toBe(0);
   });
 
-  it("asks another node when one has not answered for attemptTimeoutMs", async () => {
+  it("fails over after attemptTimeoutMs without a response", async () => {
     const { clerk, nodes, clock } = knownHarness(2, { attemptTimeoutMs: 500, silenceMs: Infinity });
     const value = clerk.getString("x");
     await clock.advance(500);
@@ -115,7 +115,7 @@ describe("finding the leader", () => {
     expect(await value).toBe("1");
   });
 
-  it("asks another node even if all calls end before attemptTimeoutMs", async () => {
+  it("fails over even if all calls expire before attemptTimeoutMs", async () => {
     const { clerk, nodes, clock } = knownHarness(2, { attemptTimeoutMs: 500 });
     const failure = failureOf(clerk.get("x", { timeoutMs: 100 }));
     await clock.advance(100);
@@ -124,7 +124,7 @@ describe("finding the leader", () => {
     expect(nodes[1]!.open).toHaveLength(1);
   });
 
-  it("does the same when the node has not shown its revision", async () => {
+  it("fails over from a node whose protocol version is still unknown", async () => {
     const { clerk, nodes, clock } = harness(2, { attemptTimeoutMs: 500 });
     const failure = failureOf(clerk.put("x", "1", { timeoutMs: 100 }));
     await clock.advance(100);
@@ -134,8 +134,8 @@ describe("finding the leader", () => {
   });
 });
 
-describe("a node that fails before it has shown its revision", () => {
-  it("is not asked again, even if no call waits for it any more", async () => {
+describe("a node that fails during protocol detection", () => {
+  it("is not tried again, even if no call is still waiting for it", async () => {
     const { clerk, nodes } = harness(2);
     const aborter = new AbortController();
     const failure = failureOf(clerk.get(new Uint8Array(70_000), { signal: aborter.signal }));
@@ -148,7 +148,7 @@ describe("a node that fails before it has shown its revision", () => {
 });
 
 describe("when the leader goes down under many calls", () => {
-  it("all of them move to the next node, and no node is skipped", async () => {
+  it("all calls move to the next node, and no node is skipped", async () => {
     const { clerk, nodes } = knownHarness(3);
     const values = Promise.all([1, 2, 3].map(() => clerk.get("x")));
     for (const request of nodes[0]!.open) request.fail(RpcStatus.UNAVAILABLE);
@@ -157,7 +157,7 @@ describe("when the leader goes down under many calls", () => {
     await values;
   });
 
-  it("a late failure or hint of the old one changes nothing", async () => {
+  it("a late failure or hint from the old leader is ignored", async () => {
     const { clerk, nodes } = knownHarness(3);
     const values = Promise.all([1, 2, 3].map(() => clerk.get("x")));
     const [first, second, third] = nodes[0]!.open;

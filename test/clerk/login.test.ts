@@ -11,7 +11,7 @@ import { closeAfterTest } from "../support/fixtures.js";
 import { shareTempDir } from "../support/tempDir.js";
 import { serveModel, type ModelServer } from "../support/kvServices.js";
 
-describe("a Clerk of a node with TLS and users", () => {
+describe("a Clerk with TLS and access control", () => {
   const folder = shareTempDir();
   const access = new OneUser();
   let server: ModelServer;
@@ -32,7 +32,7 @@ describe("a Clerk of a node with TLS and users", () => {
     closeAfterTest(new Clerk([server.address], { timeoutMs: 2_000, ...settings }));
   const alice = { user: "alice", password: "secret" };
 
-  it("logs in once for all calls of a connection", async () => {
+  it("logs in once per connection", async () => {
     const tls = join(folder, "alice");
     access.logins.length = 0;
     const clerk = connect({ tls, login: alice });
@@ -41,7 +41,7 @@ describe("a Clerk of a node with TLS and users", () => {
     expect(access.logins).toEqual(["alice"]);
   });
 
-  it("says at once that the password is wrong", async () => {
+  it("fails immediately on a wrong password", async () => {
     const settings = { tls: join(folder, "alice"), login: { ...alice, password: "guess" } };
     const failure = await failureOf(connect(settings).put("x", "1"));
     expect(failure).toMatchObject({ code: "UNAUTHENTICATED", mayHaveHappened: false });
@@ -49,7 +49,7 @@ describe("a Clerk of a node with TLS and users", () => {
     expect(failure.message).not.toContain("guess");
   });
 
-  it("sends no password to a node that another authority has made", async () => {
+  it("sends no password to a node whose certificate is from another CA", async () => {
     access.logins.length = 0;
     const settings = { tls: join(folder, "strange"), login: alice };
     const failure = await failureOf(connect(settings).put("x", "1"));
@@ -57,12 +57,12 @@ describe("a Clerk of a node with TLS and users", () => {
     expect(access.logins).toEqual([]);
   });
 
-  it("says at once that there are no certificates", () => {
+  it("fails immediately if the certificates are missing", () => {
     expect(() => new Clerk([server.address], { tls: join(folder, "bob") })).toThrow(/ca\.crt/);
   });
 });
 
-it("a Clerk sends no password through a network without TLS", () => {
+it("a Clerk sends no password over a network without TLS", () => {
   const login = { user: "alice", password: "secret" };
   const remote = [{ host: "192.0.2.1", port: 1 }];
   expect(() => new Clerk(remote, { login })).toThrow(/192\.0\.2\.1 without encryption: use TLS/);

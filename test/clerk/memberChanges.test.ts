@@ -9,7 +9,7 @@ let clerk: Clerk;
 beforeEach(async () => {
   cluster = await startTestCluster();
   clerk = cluster.clerk();
-  await eventually("the log names the members", async () => (await clerk.members.list()).index > 0);
+  await eventually("the membership entry", async () => (await clerk.members.list()).index > 0);
 });
 
 afterEach(() => cluster.close());
@@ -24,7 +24,7 @@ async function remove(id: number): Promise<void> {
   });
 }
 
-test("a Clerk keeps working when the only node that it was given is removed", async () => {
+test("a Clerk keeps working when its only configured node is removed", async () => {
   const leader = await cluster.leader();
   await using other = new Clerk([cluster.nodes[leader]!]);
   await other.put("x", "1");
@@ -33,7 +33,7 @@ test("a Clerk keeps working when the only node that it was given is removed", as
   expect(await other.getString("x")).toBe("2");
 });
 
-test("watches miss nothing when the leader is removed", async () => {
+test("watches miss no events when the leader is removed", async () => {
   const watches = Array.from({ length: 6 }, () => clerk.watch({ prefix: "k" }));
   const begun = watches.map((watch) => watch.next());
   const { revision: first } = await clerk.put("k", "0");

@@ -10,14 +10,14 @@ async function valueOf(cluster: ChangingCluster, clerk: Clerk): Promise<string |
 }
 
 describe("a Clerk", () => {
-  it("finds a leader that it was not given", async () => {
+  it("discovers a leader that is not in its configured addresses", async () => {
     const cluster = new ChangingCluster({ 0: 1, 5: 7 }, 5);
     const clerk = cluster.clerk([1]);
     expect(await valueOf(cluster, clerk)).toBe("from 5");
     expect(cluster.clock.now()).toBeLessThan(10);
   });
 
-  it("still works when all nodes that it was given are replaced while it is idle", async () => {
+  it("keeps working when all configured nodes are replaced while it is idle", async () => {
     const cluster = new ChangingCluster({ 0: 1, 1: 2, 2: 3 }, 0);
     const clerk = cluster.clerk([1, 2, 3]);
     expect(await valueOf(cluster, clerk)).toBe("from 0");
@@ -43,7 +43,7 @@ describe("a Clerk", () => {
     expect(await valueOf(cluster, clerk)).toBe("from 1");
   });
 
-  it("follows hints at once when its list has another order than the ids", async () => {
+  it("follows hints immediately when its addresses are not in id order", async () => {
     const cluster = new ChangingCluster({ 0: 3, 1: 2, 2: 1 }, 2);
     const clerk = cluster.clerk([1, 2, 3]);
     expect(await valueOf(cluster, clerk)).toBe("from 2");
@@ -52,7 +52,7 @@ describe("a Clerk", () => {
     expect(cluster.node(2).requests).toHaveLength(0);
   });
 
-  it("finds each leader when it reaches the nodes only by the addresses that it was given", async () => {
+  it("finds each leader when only the configured addresses are reachable", async () => {
     const cluster = new ChangingCluster({ 0: 1, 1: 2, 2: 3 }, 0);
     // As behind a NAT: these addresses work only within the cluster.
     const inside = [0, 1, 2].map((id) => [id, { addresses: [`node:${id + 100}`] }]);
@@ -71,7 +71,7 @@ describe("a Clerk", () => {
     }
   });
 
-  it("tries the addresses that it was given when no member answers any more", async () => {
+  it("falls back to the configured addresses when no member responds", async () => {
     const cluster = new ChangingCluster({ 3: 4 }, 3);
     const clerk = cluster.clerk([9, 4]);
     expect(await valueOf(cluster, clerk)).toBe("from 3");
@@ -79,7 +79,7 @@ describe("a Clerk", () => {
     expect(await valueOf(cluster, clerk)).toBe("from 4");
   });
 
-  it("asks no more than once a second while nothing new is known", async () => {
+  it("polls at most once per second while the membership is unchanged", async () => {
     const cluster = new ChangingCluster({ 0: 1, 1: 2 }, 8);
     const clerk = cluster.clerk([1, 2]);
     await valueOf(cluster, clerk).catch(() => {});
@@ -101,13 +101,13 @@ describe("a Clerk", () => {
 });
 
 describe("when a member leaves", () => {
-  it("its running calls go to another node, writes with the same number", async () => {
+  it("its in-flight calls are retried on another node, and writes keep their request ids", async () => {
     const cluster = new ChangingCluster({ 0: 1, 1: 2 }, 0);
     const clerk = cluster.clerk([1, 2], { silenceMs: Infinity, attemptTimeoutMs: 1e6 });
     expect(await valueOf(cluster, clerk)).toBe("from 0");
     const [old, next] = [cluster.node(1), cluster.node(2)];
     await whileTimePasses(cluster.clock, () => clerk.put("x", "1"));
-    // From now on the old leader answers nothing, as if it were cut off.
+    // The old leader stops responding, as if partitioned.
     old.onRequest = null;
     const put = clerk.append("x", "2", { timeoutMs: 1e6 });
     cluster.change({ 1: 2 }, 1);
@@ -120,7 +120,7 @@ describe("when a member leaves", () => {
 });
 
 describe("clerk.members", () => {
-  it("lists the members as the leader sees them, whichever nodes the Clerk knows", async () => {
+  it("returns the leader's view of the members, regardless of the configured nodes", async () => {
     const cluster = new ChangingCluster({ 1: 2, 5: 7 }, 5);
     const { members } = cluster.clerk([2]);
     const list = await whileTimePasses(cluster.clock, () => members.list());
@@ -131,7 +131,7 @@ describe("clerk.members", () => {
     ]);
   });
 
-  it("lists them without a leader, and says which ones answer", async () => {
+  it("lists the members without a leader, and reports which are reachable", async () => {
     const cluster = new ChangingCluster({ 0: 1, 1: 2 }, -1);
     cluster.cutOff(2);
     const { members } = cluster.clerk([1, 2]);
@@ -160,7 +160,7 @@ describe("clerk.members", () => {
     ]);
   });
 
-  it("fails with what the leader says when it refuses a change", async () => {
+  it("fails with the leader's error when a change is rejected", async () => {
     const cluster = new ChangingCluster({ 0: 1, 1: 2 }, 1);
     const { members } = cluster.clerk([1, 2]);
     const text = "node 1 is the last voter: add another one first";
@@ -169,7 +169,7 @@ describe("clerk.members", () => {
     expect(failure).toMatchObject({ code: "REJECTED", message: `request rejected: ${text}` });
   });
 
-  it("says that a change may have happened when its answer is lost", async () => {
+  it("reports an unknown outcome when the response to a change is lost", async () => {
     const { clerk, clock, nodes } = knownHarness(1);
     const running = { sent: true, startCancel: () => {} };
     nodes[0]!.call = () => running;
@@ -180,12 +180,12 @@ describe("clerk.members", () => {
     expect(unsent).toMatchObject({ code: "TIMEOUT", mayHaveHappened: false });
   });
 
-  it("checks addresses before it sends them", async () => {
+  it("validates addresses before sending them", async () => {
     const { members } = new ChangingCluster({ 0: 1 }, 0).clerk([1]);
     expect((await failureOf(members.add("node"))).code).toBe("INVALID_ARGUMENT");
   });
 
-  it("fails with NOT_SUPPORTED at C++ nodes", async () => {
+  it("fails with NOT_SUPPORTED on C++ nodes", async () => {
     const { clerk } = knownHarness(1);
     expect((await failureOf(clerk.members.list())).code).toBe("NOT_SUPPORTED");
     expect((await failureOf(clerk.members.remove(0))).code).toBe("NOT_SUPPORTED");

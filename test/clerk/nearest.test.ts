@@ -6,7 +6,7 @@ import { startTestCluster } from "../../testing/index.js";
 import { answerAsLeader, type FakeNode } from "../support/fakeNode.js";
 import { knownHarness, whileTimePasses, type Harness } from "./harness.js";
 
-/** Three nodes, of which the first one leads, and which need 5, 9 and 2 ms to answer. */
+/** Creates three nodes with latencies of 5, 9 and 2 ms. The first is the leader. */
 function farAndNear(): Harness {
   const made = knownHarness(3);
   for (const [id, ms] of [5, 9, 2].entries()) {
@@ -24,13 +24,13 @@ function farAndNear(): Harness {
   return made;
 }
 
-/** Which node answers. */
+/** Performs a nearest read and returns the node that served it. */
 async function askNearest({ clerk, clock }: Harness): Promise<number> {
   return whileTimePasses(clock, () => clerk.count("k", { nearest: true }));
 }
 
-describe("a read at the nearest node", () => {
-  it("goes to the node that answers fastest, and everything else to the leader", async () => {
+describe("a read from the nearest node", () => {
+  it("goes to the lowest-latency node, while other calls go to the leader", async () => {
     const made = farAndNear();
     await askNearest(made);
     await made.clock.advance(20);
@@ -41,7 +41,7 @@ describe("a read at the nearest node", () => {
     expect(made.nodes.map(({ requests }) => requests.length)).toEqual([3, 0, 0]);
   });
 
-  it("goes to another node when that one fails or hears from no leader", async () => {
+  it("fails over when that node fails or has no leader", async () => {
     const made = farAndNear();
     await askNearest(made);
     await made.clock.advance(20);
@@ -58,7 +58,7 @@ describe("a read at the nearest node", () => {
     expect(await askNearest(made)).toBe(0);
   });
 
-  it("does not hide that the leader has fallen silent", async () => {
+  it("does not mask an unresponsive leader", async () => {
     const made = farAndNear();
     const { clerk, clock, nodes } = made;
     await askNearest(made);
@@ -74,7 +74,7 @@ describe("a read at the nearest node", () => {
     expect(await value).toBe("from the new leader");
   });
 
-  it("may be old, and then says how old", async () => {
+  it("may be stale, and then reports its staleness", async () => {
     const { clerk, nodes } = knownHarness(1);
     const read = clerk.getEntry("k", { maxAgeMs: 50 });
     const request = nodes[0]!.open.find(({ reading }) => reading?.anyNode === true)!;
@@ -89,7 +89,7 @@ describe("a read at the nearest node", () => {
   });
 });
 
-it("reads and watches at the nearest node of a real cluster see all writes", async () => {
+it("reads and watches on the nearest node of a real cluster see all writes", async () => {
   await using cluster = await startTestCluster();
   const clerk = cluster.clerk();
   const watch = clerk.watch({ prefix: "k" }, { nearest: true });

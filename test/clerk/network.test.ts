@@ -48,7 +48,7 @@ describe("over TCP", () => {
     expect(model.violations).toEqual([]);
   });
 
-  it("continues when the leader stops under load and another node leads", async () => {
+  it("continues when the leader stops under load and another node takes over", async () => {
     const apply = model.apply.bind(model);
     let executions = 0;
     model.apply = (write) => {
@@ -74,7 +74,7 @@ describe("over TCP", () => {
     expect(model.data.get("x")).toBe("2");
   });
 
-  it("sends a value of several megabytes, and refuses one that is over the limit", async () => {
+  it("sends a multi-megabyte value, and rejects one above the limit", async () => {
     const value = "v".repeat(4 * 1024 * 1024);
     await clerk.put("x", value);
     expect(await clerk.getString("x")).toBe(value);
@@ -105,7 +105,7 @@ describe("over TCP", () => {
     expect(JSON.parse(jsonLines([first!]))).toMatchObject({ id: 0, problem: null, status });
   });
 
-  it("says that a write did not happen when no node can be reached", async () => {
+  it("reports a write as not applied when no node is reachable", async () => {
     await Promise.all(servers.map((server) => server.close()));
     const failure = await failureOf(clerk.put("x", "1", { timeoutMs: 200 }));
     expect(failure).toMatchObject({ code: "UNREACHABLE", mayHaveHappened: false });
@@ -113,7 +113,7 @@ describe("over TCP", () => {
 });
 
 describe("over TCP, with a limit on one side only", () => {
-  it("fails at once when a frame is too large for the node or for this process", async () => {
+  it("fails immediately when a frame exceeds the server's or the client's limit", async () => {
     const model = new ExactlyOnceModel();
     const server = closeAfterTest(await serveModel(model, { maxRequestBytes: 1_000 }));
     const clerk = closeAfterTest(new Clerk([server.address], { rpc: { maxReplyBytes: 500 } }));
@@ -127,7 +127,7 @@ describe("over TCP, with a limit on one side only", () => {
   });
 });
 
-describe("over TCP, with a revision-1 server", () => {
+describe("over TCP, with a protocol v1 server", () => {
   it("sends one request at a time, and only PutAppend and Get", async () => {
     const model = new ExactlyOnceModel();
     const server = closeAfterTest(await V1Server.start(model));

@@ -2,10 +2,10 @@ import { Access, type mprpc } from "../../proto/index.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 
-/** The service `Access` with one user, alice, whose password is "secret". */
+/** An `Access` service with one user, alice, whose password is "secret". */
 export class OneUser extends Access {
   readonly authenticates = true;
-  /** Who has logged in. */
+  /** The names of the users who have logged in. */
   readonly logins: string[] = [];
 
   override Login(
@@ -20,10 +20,10 @@ export class OneUser extends Access {
   }
 
   override Change(): never {
-    throw new Error("not in these tests");
+    throw new Error("not implemented");
   }
 
   override List(): never {
-    throw new Error("not in these tests");
+    throw new Error("not implemented");
   }
 }

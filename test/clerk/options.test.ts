@@ -59,7 +59,7 @@ const otherCalls: Record<string, (options: never) => unknown> = {
   retry: (retry) => new MprpcController({ retry }),
 };
 
-/** The message of the INVALID_ARGUMENT that `use` throws or rejects with, before it sends anything. */
+/** Returns the message of the INVALID_ARGUMENT error that `use` raises before sending anything. */
 async function rejectionOf(use: Use, options: unknown): Promise<string> {
   const { clerk, nodes } = harness(1);
   const error = await failureOf(Promise.resolve().then(() => use(clerk, options as never)));
@@ -94,7 +94,7 @@ it.each([
   ["members.remove", { force: "false" }, 'must be true or false, not "false"'],
   ["get", { revision: 1.5 }, "revision must be an integer"],
   ["ClerkStore", { ttlMs: "1d" }, "ttlMs must be an integer"],
-])("%s with %j says: %s", async (name, options, text) => {
+])("%s with %j reports: %s", async (name, options, text) => {
   expect(await rejectionOf(clerkCalls[name]!, options)).toContain(text);
 });
 
@@ -104,7 +104,7 @@ it("a missing node id does not mean node 0", async () => {
   );
 });
 
-describe("the nodes of a Clerk", () => {
+describe("the nodes argument of a Clerk", () => {
   it.each<[ClerkNodes]>([
     [["a:1", "[::1]:2"]],
     [[{ host: "a", port: 1 }, "[::1]:2"]],

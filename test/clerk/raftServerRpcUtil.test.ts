@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { RaftServerRpcUtil, type ServerChannel } from "../../clerk/raftServerRpcUtil.js";
 import { RpcStatus } from "../../rpc/index.js";
 
-test("what a node lacks is forgotten when it has restarted, perhaps with another program", () => {
+test("cached UNIMPLEMENTED results are cleared when a node restarts, since it may have been upgraded", () => {
   const channel: ServerChannel = {
     revision: 2,
     onConnected: () => {},

@@ -12,7 +12,7 @@ const value = Buffer.alloc(MiB, "v");
 describe("an attempt", () => {
   const settings = { attemptTimeoutMs: 500, silenceMs: Infinity };
 
-  it("may take as long as its bytes need on the slowest link", async () => {
+  it("has a timeout that scales with its size at the minimum bandwidth", async () => {
     const { clerk, nodes, clock } = await openedHarness(2, settings);
     const put = clerk.put("x", value);
     await clock.advance(8_000);
@@ -21,7 +21,7 @@ describe("an attempt", () => {
     await put;
   });
 
-  it("may take as long as the bytes before it need", async () => {
+  it("has a timeout that includes the bytes queued ahead of it", async () => {
     const { clerk, nodes, clock } = await openedHarness(2, settings);
     const puts = [clerk.put("x", value), clerk.put("y", "1")];
     await clock.advance(8_000);
@@ -33,7 +33,7 @@ describe("an attempt", () => {
     expect(nodes[1]!.open).toHaveLength(1);
   });
 
-  it("of a large put moves from a frozen leader to a new one at once", async () => {
+  it("of a large put fails over from a hung leader immediately", async () => {
     const { clerk, nodes, clock } = await openedHarness(3, { silenceMs: 100 });
     for (const node of nodes.slice(1)) node.onRequest = (request) => request.reply("OK");
     const put = clerk.put("x", value);
@@ -53,14 +53,14 @@ describe("over a slow link", () => {
     expect((await clerk.get("x"))?.equals(large)).toBe(true);
   });
 
-  it("sending a large value does not count as silence, although the kernel accepts it at once", async () => {
+  it("sending a large value does not count as silence, although the kernel buffers it immediately", async () => {
     const server = closeAfterTest(await serveModel(new ExactlyOnceModel()));
     const link = closeAfterTest(new SlowLink(server.address, MiB));
     const rpc = { keepaliveMs: 200, keepaliveTimeoutMs: 100 };
     const clerk = closeAfterTest(new Clerk([await link.open()], { rpc, timeoutMs: 20_000 }));
     await clerk.put("small", "1");
     await clerk.put("x", Buffer.alloc(2 * MiB, "v"));
-    // After a lost connection everything would have been sent again.
+    // A dropped connection would have caused everything to be resent.
     expect(link.bytesSent).toBeLessThan(3 * MiB);
   });
 });

@@ -3,9 +3,9 @@ import type { ClerkNode } from "../../clerk/index.js";
 
 const ticksPerSecond = 50;
 
-/** A link to a node that carries `bytesPerSecond` in each direction. */
+/** A proxy to a node, throttled to `bytesPerSecond` in each direction. */
 export class SlowLink {
-  /** Bytes that went to the node. */
+  /** Bytes forwarded to the node. */
   bytesSent = 0;
   readonly #server = createServer((client) => this.#carry(client));
   readonly #sockets = new Set<Socket>();

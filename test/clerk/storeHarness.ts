@@ -6,7 +6,7 @@ export interface StoreHarness extends Harness {
   readonly model: StoreModel;
 }
 
-/** Runs `test` with a Clerk of one node, which serves a store. */
+/** Runs `test` with a Clerk connected to one fake node that serves a model store. */
 export async function withStore(
   test: (made: StoreHarness) => Promise<void>,
   settings: ClerkSettings = {},

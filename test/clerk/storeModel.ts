@@ -29,17 +29,17 @@ interface Session {
 
 const maxValueBytes = 1_000;
 
-/** A small model of how a cluster answers the service `KeyValue`, see keyValue.proto. */
+/** A minimal model of the `KeyValue` service. See keyValue.proto. */
 export class StoreModel {
   readonly store: ModelStore;
   readonly #leases = new Leases();
-  /** By lease id in hex. */
+  /** Lease deadlines, keyed by hex lease id. */
   readonly #endsAt = new Map<string, number>();
   /** See `ReadReply`. */
   history = noBytes;
-  /** Entries of all results of a read, and of each result of a write. */
+  /** Page size in entries: across all results for a read, per result for a write. */
   maxPage = 100;
-  /** Called after each write, and when a lease has ended. */
+  /** Called after each write and lease expiry. */
   onChange: () => void = () => {};
   readonly #sessions = new Map<string, Session>();
   readonly #clock: VirtualEnvironment;
@@ -50,12 +50,12 @@ export class StoreModel {
     this.store.countRevisions();
   }
 
-  /** Answers as the leader. */
+  /** Handles a request as the leader. */
   answer(request: FakeRequest): void {
     this.reply(request, this.execute(request));
   }
 
-  /** Sends what `execute` has returned. */
+  /** Sends a result of `execute`. */
   reply(request: FakeRequest, reply: ReturnType<StoreModel["execute"]>): void {
     if (reply !== null) return request.answer(reply);
     const value = request.read === null ? undefined : this.store.peek(request.read.Key);
@@ -76,7 +76,7 @@ export class StoreModel {
     this.#sessions.clear();
   }
 
-  /** The keys with their values as text. */
+  /** The store's contents as strings. */
   get data(): Record<string, string> {
     const all = { key: noBytes, end: endOfKeys };
     const versions = itemsOf(this.store.range(all, this.store.revision));
@@ -89,7 +89,7 @@ export class StoreModel {
     const session = this.#sessions.get(Buffer.from(request.clientId).toString("hex"));
     if (session === undefined) return replyOf(Outcome.sessionExpired, 0);
     session.mark = Math.max(session.mark, request.firstUnfinished);
-    // The client has given up this request, so the reply does not matter.
+    // The client has abandoned this request, so the reply does not matter.
     if (request.requestId < session.mark) return replyOf(Outcome.ok, this.store.revision);
     let done = session.outcomes.get(request.requestId);
     if (done === undefined) {
@@ -168,7 +168,7 @@ export class StoreModel {
 
   // --- leases
 
-  /** Returns how long the lease will live. It ends as early as the cluster's promise allows. */
+  /** Returns the lease's remaining TTL. The model expires it as early as the protocol allows. */
   #renew(id: Uint8Array): number {
     const lease = this.#leases.find(id);
     if (lease === 0) return 0;

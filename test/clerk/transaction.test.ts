@@ -6,7 +6,7 @@ import { failureOf } from "./harness.js";
 import { withStore } from "./storeHarness.js";
 
 describe("a transaction", () => {
-  it("carries out its steps only if all checks hold", () =>
+  it("executes its steps only if all checks pass", () =>
     withStore(async ({ clerk, model }) => {
       const { revision } = await clerk.put("a", "1");
       const swap = (seen: number | null) =>
@@ -42,7 +42,7 @@ describe("a transaction", () => {
       expect(await holds((one) => one.check(range, null))).toBe(false);
     }));
 
-  it("shows each read the writes before it, and not those after it", () =>
+  it("lets each read see earlier writes, but not later ones", () =>
     withStore(async ({ clerk }) => {
       await clerk.put("a", "old");
       const { reads } = await clerk
@@ -59,7 +59,7 @@ describe("a transaction", () => {
       expect(none).toBeUndefined();
     }));
 
-  it("does something else when a check does not hold", () =>
+  it("executes the else branch when a check fails", () =>
     withStore(async ({ clerk, model }) => {
       await clerk.put("a", "1");
       const done = await clerk
@@ -79,7 +79,7 @@ describe("a transaction", () => {
       const node = nodes[0]!;
       node.onRequest = (request) => {
         model.answer(request);
-        // Somebody else changes the keys between the pages.
+        // Another client modifies the keys between pages.
         if (request.write === null) return;
         model.store.put(Buffer.from("d"), Buffer.from("2"));
         model.store.commit();
@@ -117,7 +117,7 @@ describe("a transaction", () => {
       expect(nodes[0]!.requests.map(({ method }) => method)).toEqual(["Get", "Read"]);
     }));
 
-  it("that was repeated has the result of the first time", () =>
+  it("that is retried returns its original result", () =>
     withStore(async ({ clerk, model, nodes }) => {
       const node = nodes[0]!;
       await clerk.put("a", "1");
@@ -134,7 +134,7 @@ describe("a transaction", () => {
       expect(ids).toEqual([1, 2, 2, 2]);
     }));
 
-  it("says so when it has happened, but its reads are gone", () =>
+  it("reports that it was applied even if its read results are no longer available", () =>
     withStore(async ({ clerk, nodes }) => {
       await clerk.put("a", "1");
       nodes[0]!.onRequest = (request) => request.answer({ outcome: Outcome.ok, revision: 9 });
@@ -145,7 +145,7 @@ describe("a transaction", () => {
   it.each([
     ["the rest of a range can't be read", "PERMISSION_DENIED", "1", 2],
     ["a value can't be decoded", "UNDECODABLE", "no JSON", 3],
-  ])("says so when it has happened, but %s", (_why, code, value, maxPage) =>
+  ])("reports that it was applied even if %s", (_why, code, value, maxPage) =>
     withStore(async ({ clerk, model, nodes }) => {
       for (const key of ["a", "b", "c"]) await clerk.put(key, value);
       model.maxPage = maxPage;
@@ -164,7 +164,7 @@ describe("a transaction", () => {
     }),
   );
 
-  it("that makes no sense is refused", () =>
+  it("that is invalid is rejected", () =>
     withStore(async ({ clerk, nodes }) => {
       const steps = clerk.transaction();
       const wrong: (() => unknown)[] = [

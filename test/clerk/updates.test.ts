@@ -7,7 +7,7 @@ function writesOf({ nodes }: StoreHarness): number {
   return nodes[0]!.requests.filter(({ write }) => write !== null).length;
 }
 
-it("an update makes the new value from the present one, and returns it", () =>
+it("an update computes the new value from the current one and returns it", () =>
   withStore(async ({ clerk, nodes, model }) => {
     const numbers = clerk.namespace("n/").withCodec(json<number>());
     expect(await numbers.update("a", (value = 5) => value + 1)).toBe(6);
@@ -17,7 +17,7 @@ it("an update makes the new value from the present one, and returns it", () =>
     expect(put).toMatchObject({ keepLease: true });
   }));
 
-it("an update begins anew when somebody else has changed the key", () =>
+it("an update is retried when another client has modified the key", () =>
   withStore(async ({ clerk, model }) => {
     await clerk.put("a", "1");
     const seen: (string | undefined)[] = [];
@@ -32,7 +32,7 @@ it("an update begins anew when somebody else has changed the key", () =>
     expect(model.data).toEqual({ a: "nothing+" });
   }));
 
-it("updates of one key at the same time all count, and share transactions", () =>
+it("concurrent updates of one key are all applied, in shared transactions", () =>
   withStore(async (made) => {
     const { clerk, model } = made;
     const numbers = clerk.withCodec(json<number>());
@@ -44,7 +44,7 @@ it("updates of one key at the same time all count, and share transactions", () =
     expect(writesOf(made)).toBeLessThan(15);
   }));
 
-it("an update that returns undefined or throws changes nothing, and the others go on", () =>
+it("an update that returns undefined or throws has no effect on the key or other updates", () =>
   withStore(async ({ clerk, model }) => {
     const bytes = Buffer.from("x");
     const problem = new Error("no");
@@ -61,7 +61,7 @@ it("an update that returns undefined or throws changes nothing, and the others g
     expect(model.data).toEqual({ a: "x" });
   }));
 
-it("an update whose value is too large does not take the others with it", () =>
+it("an update with an oversized value does not fail the other updates", () =>
   withStore(async ({ clerk, model }) => {
     await clerk.put("a", "");
     const add = (tail: string) => clerk.update("a", (value) => `${value!.toString()}${tail}`);
@@ -74,7 +74,7 @@ it("an update whose value is too large does not take the others with it", () =>
     expect(model.data).toEqual({ a: "1245" });
   }));
 
-it("an update by an async function is refused, and keeps the value", () =>
+it("an update with an async callback is rejected and leaves the value unchanged", () =>
   withStore(async ({ clerk, model }) => {
     await clerk.put("a", "1");
     const update = clerk.withCodec(json()).update("a", async (value) => Promise.resolve(value));
@@ -82,7 +82,7 @@ it("an update by an async function is refused, and keeps the value", () =>
     expect(model.data).toEqual({ a: "1" });
   }));
 
-it("an update does not see bytes that the application has used again", () =>
+it("an update is not affected when the application reuses a buffer", () =>
   withStore(async ({ clerk, model }) => {
     const bytes = Buffer.from("1");
     const first = clerk.update("a", () => bytes).then(() => bytes.fill("9"));
@@ -91,7 +91,7 @@ it("an update does not see bytes that the application has used again", () =>
     expect(model.data).toEqual({ a: "1+" });
   }));
 
-it.each([10, 100_000])("an update that changes nothing may write to its %i bytes", (size) =>
+it.each([10, 100_000])("a no-op update may mutate its %i-byte input", (size) =>
   withStore(async ({ clerk, model }) => {
     await clerk.put("a", "1".repeat(size));
     const scribbles = clerk.update("a", (value) => {
@@ -103,7 +103,7 @@ it.each([10, 100_000])("an update that changes nothing may write to its %i bytes
   }),
 );
 
-it("an update fails as any other call", () =>
+it("an update fails like any other call", () =>
   withStore(async ({ clerk }) => {
     const options = { signal: AbortSignal.abort() };
     expect((await failureOf(clerk.update("a", () => "1", options))).code).toBe("CANCELLED");
@@ -119,7 +119,7 @@ it.each<[string, () => string | undefined]>([
     },
   ],
   ["changes nothing", () => undefined],
-  ["returns too large a value", () => "x".repeat(5_000_000)],
+  ["returns an oversized value", () => "x".repeat(5_000_000)],
 ])("an update whose callback %s for a stale value is retried", (_what, whenSoldOut) =>
   withStore(async ({ clerk, model }) => {
     await clerk.update("stock", () => "0");

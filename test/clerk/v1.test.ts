@@ -3,14 +3,14 @@ import { RpcStatus } from "../../rpc/api/status.js";
 import { answerAsLeader } from "../support/fakeNode.js";
 import { failureOf, harness, openedHarness, type Harness } from "./harness.js";
 
-/** Revision-1 nodes, whose revision the Clerk does not know yet. */
+/** Creates protocol v1 nodes whose version the Clerk has not detected yet. */
 function v1Nodes(nodeCount: number): Harness {
   const made = harness(nodeCount);
   for (const node of made.nodes) node.speaks = 1;
   return made;
 }
 
-describe("a Clerk of revision-1 nodes", () => {
+describe("a Clerk with protocol v1 nodes", () => {
   it("writes without a session, one at a time, with ids from 1", async () => {
     const { clerk, nodes } = v1Nodes(1);
     const puts = ["a", "b", "c"].map((key) => clerk.put(key, "1"));
@@ -26,7 +26,7 @@ describe("a Clerk of revision-1 nodes", () => {
     expect(nodes[0]!.requests.map((request) => request.method)).not.toContain("OpenSession");
   });
 
-  it("calls only methods that they have", async () => {
+  it("calls only methods that v1 supports", async () => {
     const { clerk, nodes, clock } = v1Nodes(3);
     for (const node of nodes) node.onRequest = answerAsLeader;
     nodes[0]!.onRequest = (request) => request.reply("ErrWrongLeader");
@@ -37,7 +37,7 @@ describe("a Clerk of revision-1 nodes", () => {
     expect([...methods].sort()).toEqual(["Get", "PutAppend"]);
   });
 
-  it("uses another client id for reads, because they change a client's last request id", async () => {
+  it("uses a separate client id for reads, because they advance a client's last request id", async () => {
     const { clerk, nodes } = v1Nodes(1);
     const get = clerk.get("a");
     const first = nodes[0]!.only.read!;
@@ -50,7 +50,7 @@ describe("a Clerk of revision-1 nodes", () => {
     expect(nodes[0]!.open.at(-1)!.put!.ClientId).not.toEqual(first.ClientId);
   });
 
-  it("regards a write with ErrWrongLeader as possibly done, because they may have logged it", async () => {
+  it("treats ErrWrongLeader on a write as an unknown outcome, because the node may have logged it", async () => {
     const { clerk, nodes, clock } = v1Nodes(1);
     nodes[0]!.onRequest = (request) =>
       request.reply(request.method === "Get" ? "ErrNoKey" : "ErrWrongLeader");
@@ -59,7 +59,7 @@ describe("a Clerk of revision-1 nodes", () => {
     expect(await failure).toMatchObject({ code: "TIMEOUT", mayHaveHappened: true });
   });
 
-  it("uses the next id after a write that has failed", async () => {
+  it("uses the next id after a failed write", async () => {
     const { clerk, nodes, clock } = v1Nodes(1);
     const failure = failureOf(clerk.put("a", "1", { timeoutMs: 100 }));
     nodes[0]!.only.reply("ErrNoKey");
@@ -73,7 +73,7 @@ describe("a Clerk of revision-1 nodes", () => {
     const { clerk, nodes } = v1Nodes(1);
     const failure = failureOf(clerk.put("a", new Uint8Array(60_000)));
     const reading = failureOf(clerk.get(new Uint8Array(60_000)));
-    // A large read also waits until the revision is known.
+    // A large read also waits until the protocol version is known.
     expect(nodes[0]!.only.key).toBe("");
     nodes[0]!.only.reply("ErrNoKey");
     expect(await failure).toMatchObject({ code: "TOO_LARGE", mayHaveHappened: false });
@@ -81,18 +81,18 @@ describe("a Clerk of revision-1 nodes", () => {
     expect(nodes[0]!.requests).toHaveLength(1);
   });
 
-  it("sends them no write of a session", async () => {
+  it("never sends a session write to a v1 node", async () => {
     const { clerk, nodes } = await openedHarness(2);
     nodes[1]!.revision = 1;
     nodes[1]!.speaks = 1;
-    // The Clerk knows that node 1 speaks revision 1, so the write gets no session.
+    // The Clerk knows that node 1 uses protocol v1, so the write has no session.
     const put = clerk.put("a", "1");
     expect(nodes[0]!.only.put!.FirstUnfinished).toBe(0);
     nodes[0]!.only.reply("OK");
     await put;
   });
 
-  it("starts the write of a session over when the next leader turns out to be one of them", async () => {
+  it("restarts a session write when the next leader turns out to be a v1 node", async () => {
     const { clerk, nodes } = await openedHarness(2);
     nodes[1]!.revision = 0;
     nodes[1]!.speaks = 1;
@@ -106,7 +106,7 @@ describe("a Clerk of revision-1 nodes", () => {
     await put;
   });
 
-  it("does not start the write over when an earlier attempt may have been applied", async () => {
+  it("does not restart the write when an earlier attempt may have been applied", async () => {
     const { clerk, nodes, clock } = await openedHarness(2);
     nodes[1]!.revision = 0;
     nodes[1]!.speaks = 1;
@@ -121,13 +121,13 @@ describe("a Clerk of revision-1 nodes", () => {
     expect(nodes[1]!.requests.map(({ method }) => method)).toEqual(["Get"]);
   });
 
-  it("opens sessions again when no revision-1 node is left", async () => {
+  it("uses sessions again once no v1 node is left", async () => {
     const { clerk, nodes } = v1Nodes(1);
     const first = clerk.put("a", "1");
     nodes[0]!.only.reply("ErrNoKey");
     nodes[0]!.only.reply("OK");
     await first;
-    // The node was replaced by one that speaks revision 2.
+    // The node was replaced by one that uses protocol v2.
     nodes[0]!.revision = 2;
     nodes[0]!.speaks = 2;
     void clerk.put("a", "2").catch(() => {});
@@ -135,8 +135,8 @@ describe("a Clerk of revision-1 nodes", () => {
   });
 });
 
-describe("a Clerk of nodes that share their log with C++ nodes", () => {
-  it("writes without a session, one at a time, though they speak revision 2", async () => {
+describe("a Clerk with nodes in C++-compatible mode", () => {
+  it("writes without a session, one at a time, even over protocol v2", async () => {
     const { clerk, nodes } = harness(1);
     const [node] = nodes;
     const puts = ["a", "b"].map((key) => clerk.put(key, "1"));
@@ -152,7 +152,7 @@ describe("a Clerk of nodes that share their log with C++ nodes", () => {
     await Promise.all(puts);
   });
 
-  it("opens a session when the node no longer refuses", async () => {
+  it("opens a session once the node accepts OpenSession", async () => {
     const { clerk, nodes, clock } = harness(1);
     const [node] = nodes;
     node!.onRequest = answerAsLeader;

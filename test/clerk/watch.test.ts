@@ -16,7 +16,7 @@ interface Watched extends Harness {
   readonly model: StoreModel;
   /** All streams so far, in the order in which they were opened. */
   readonly streams: WatchModel[];
-  /** Replaces the store by an empty one, whose revisions begin again. */
+  /** Replaces the store with an empty one, which resets the revision. */
   readonly restore: () => StoreModel;
 }
 
@@ -50,7 +50,7 @@ async function withWatches(
   await made.clerk.close();
 }
 
-/** The events as text: `put a=1@2`. */
+/** Formats an event as `put a=1@2`. */
 function textOf(event: WatchEvent<Buffer>): string {
   const { type, revision } = event;
   if (type === "reset")
@@ -71,7 +71,7 @@ function undecodable(key: string): object {
 }
 
 describe("a watch", () => {
-  it("reports what changes in its ranges, with the entry as it was before", () =>
+  it("reports changes in its ranges, with the previous value", () =>
     withWatches(async ({ clerk }) => {
       await clerk.put("a1", "old");
       const events = clerk.watch([{ prefix: "a" }, "x"], { previous: true });
@@ -88,7 +88,7 @@ describe("a watch", () => {
       ]);
     }));
 
-  it("goes on at another node when its node fails, without a gap or a repetition", () =>
+  it("resumes on another node after a failure, without gaps or duplicates", () =>
     withWatches(async ({ clerk, streams }) => {
       const seen: string[] = [];
       const end = (async (): Promise<void> => {
@@ -107,7 +107,7 @@ describe("a watch", () => {
       expect(streams).toHaveLength(4);
     }));
 
-  it("leaves a node that has fallen silent", () =>
+  it("fails over from an unresponsive node", () =>
     withWatches(async ({ clerk, clock, model, streams }) => {
       const events = clerk.watch("a");
       const first = take(events, 1);
@@ -123,7 +123,7 @@ describe("a watch", () => {
       expect(await next).toEqual(["put a=2@3"]);
     }));
 
-  it("can begin with a past revision, or with everything that is there", () =>
+  it("can start from a past revision, or with the existing keys", () =>
     withWatches(async ({ clerk }) => {
       for (const value of ["1", "2", "3"]) await clerk.put("a", value);
       const past = clerk.watch("a", { fromRevision: 3 });
@@ -138,7 +138,7 @@ describe("a watch", () => {
       await Promise.all([past, all].map((events) => events.return()));
     }));
 
-  it("begins with each key once, though several of its ranges have it", () =>
+  it("reports each existing key once, even if its ranges overlap", () =>
     withWatches(async ({ clerk }) => {
       for (const key of ["a1", "a2", "b"]) await clerk.put(key, "1");
       const all = clerk.watch([{ prefix: "a" }, "b", "a2", { from: "a2" }], { initial: true });
@@ -146,7 +146,7 @@ describe("a watch", () => {
       await all.return();
     }));
 
-  it("that was away for too long begins again with everything that is there", () =>
+  it("resynchronizes from the current keys if its revision has been compacted", () =>
     withWatches(async ({ clerk, model, streams }) => {
       const events = clerk.watch({ prefix: "" });
       const first = take(events, 1);
@@ -161,7 +161,7 @@ describe("a watch", () => {
       expect(await next).toEqual(["put c=1@23"]);
     }, 1_000));
 
-  it("begins again when an older backup was restored before its node has answered", () =>
+  it("resynchronizes if an older backup is restored before its node responds", () =>
     withWatches(async ({ clerk, restore }) => {
       for (const value of ["1", "2", "3"]) await clerk.put("a", value);
       const events = clerk.watch("a", { initial: true });
@@ -174,7 +174,7 @@ describe("a watch", () => {
       expect(await next).toEqual(["put a=later@3"]);
     }));
 
-  it("begins again when a restored store has passed its revision before its node has answered", () =>
+  it("resynchronizes if a restored store passes its revision before its node responds", () =>
     withWatches(async ({ clerk, restore }) => {
       await clerk.put("a", "1");
       const withState = clerk.watch({ prefix: "" }, { initial: true });
@@ -185,7 +185,7 @@ describe("a watch", () => {
       expect(await take(withState, 1)).toEqual([`reset@4 ${all}`]);
     }));
 
-  it("begins again when a restored store has passed its first revision before its node has answered", () =>
+  it("resynchronizes if a restored store passes its start revision before its node responds", () =>
     withWatches(async ({ clerk, nodes, restore }) => {
       await clerk.put("a", "1");
       const restoreFirst = (request: Init<WatchRequest>): WatchStream => {
@@ -201,7 +201,7 @@ describe("a watch", () => {
       expect(await take(events, 1)).toEqual(["reset@4 b=restored,c=restored,d=restored"]);
     }));
 
-  it("ends when the loop is left, the signal is aborted, or the Clerk is closed", () =>
+  it("closes when the loop exits, the signal is aborted, or the Clerk is closed", () =>
     withWatches(async ({ clerk, clock, streams }) => {
       for await (const event of clerk.watch("a", { initial: true })) {
         expect(event.type).toBe("reset");
@@ -266,7 +266,7 @@ describe("a watch", () => {
     await clerk.close();
   });
 
-  it("that waits for its first reply does not hold up other calls", () =>
+  it("that is waiting for its first reply does not block other calls", () =>
     withWatches(
       async ({ clerk, clock, nodes }) => {
         for (const node of nodes)
@@ -281,7 +281,7 @@ describe("a watch", () => {
       { maxCallsInFlight: 1 },
     ));
 
-  it("without a range is refused", () =>
+  it("without a range is rejected", () =>
     withWatches(async ({ clerk, nodes }) => {
       expect(() => clerk.watch([])).toThrow("a watch requires a key or range");
       expect(nodes.flatMap(({ requests }) => requests)).toEqual([]);

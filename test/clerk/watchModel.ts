@@ -5,13 +5,13 @@ import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { isInRange, itemsOf, type ModelStore } from "../support/modelStore.js";
 import { entryOf, type StoreModel } from "./storeModel.js";
 
-/** A watch of a model: each reply has everything that is new. */
+/** A watch stream on a `StoreModel`. Each reply carries all new events. */
 export class WatchModel implements WatchStream {
   readonly request: WatchRequest;
   readonly #store: ModelStore;
   readonly #history: Uint8Array;
   #from: number;
-  /** The first reply comes at once. */
+  /** The first reply is sent immediately. */
   #hasBegun = false;
   #failure: RpcError | null = null;
   #wake: () => void = () => {};
@@ -41,7 +41,7 @@ export class WatchModel implements WatchStream {
     this.#wake();
   }
 
-  /** The store may have changed. */
+  /** Called when the store may have changed. */
   changed(): void {
     this.#wake();
   }

@@ -20,7 +20,7 @@ import { hasOpenssl, TestPki } from "../support/certificates.js";
 import { mprpcScript } from "../support/processCluster.js";
 import { runInTerminal, type Ran } from "../support/terminal.js";
 
-/** `mprpc call` with a service whose code it does not have. */
+/** Tests `mprpc call` against a service for which it has no generated code. */
 
 const proto = `syntax = "proto3";
 package shop.v1;
@@ -44,7 +44,7 @@ service Shop {
 }
 `;
 
-/** Clears the screen, in both forms of the escape, and reverses the direction of the text. */
+/** The clear-screen escape sequence in 7-bit and 8-bit form, and a right-to-left override. */
 const hostileText = "\x1b[2J\x9b2J\u202e";
 
 const protos = new Protos("call-test");
@@ -115,7 +115,7 @@ function run(args: readonly string[], input = ""): Promise<Ran> {
   return runInTerminal(command, args, { stdin: Readable.from([Buffer.from(input)]) });
 }
 
-/** Runs the command in its own process. */
+/** Runs the command in a subprocess. */
 async function runApart(args: readonly string[], input: string) {
   const child = spawn(process.execPath, [mprpcScript, "call", ...args]);
   let out = "";
@@ -166,7 +166,7 @@ describe("mprpc call", () => {
     expect(listed.out).toBe("\\x1b[2J\\x9b2J\\u202e\n");
   });
 
-  it("describes what a service takes and gives, down to its messages", async () => {
+  it("describes services, messages and enums", async () => {
     const service = await call("describe", "shop.v1.Shop");
     expect(service.out).toBe(`// shop.v1.Shop
 service Shop {
@@ -197,7 +197,7 @@ message Order {
     expect(kind.out).toBe("// shop.v1.Kind\nenum Kind {\n  NONE = 0;\n  GIFT = 1;\n}\n");
   });
 
-  it("calls with JSON, exact for 64-bit integers, with metadata both ways", async () => {
+  it("calls with JSON, preserves 64-bit integers, and sends and receives metadata", async () => {
     const request = JSON.stringify({
       lines: [{ item: "tea", count: "9007199254740993" }],
       kinds: { tea: "GIFT" },
@@ -210,7 +210,7 @@ message Order {
       out: '{"totalCount":"9007199254740993","seen":"token=a=b","note":"AP8="}\n',
       err: 'mprpc: metadata: served-by="one"\n',
     });
-    // The request may also have the names of the .proto file, and come from a pipe.
+    // The request may also use the .proto field names and be read from stdin.
     const piped = await run([shop.address, "shop.v1.Shop/Buy", "-"], '{"account_id":1}');
     expect(piped).toMatchObject({ code: 0, out: "{}\n" });
   });
@@ -220,7 +220,7 @@ message Order {
     expect(await call("Shop.Echo", json)).toEqual({ code: 0, out: `${json}\n`, err: "" });
   });
 
-  it("does the same in its own process", async () => {
+  it("works as a subprocess", async () => {
     const request = '{"lines":[{"count":"9007199254740993"}]}';
     expect(await runApart([shop.address, "Shop.Buy", "-"], request)).toEqual({
       code: 0,
@@ -228,7 +228,7 @@ message Order {
     });
   });
 
-  it("prints a stream as it comes, and the status that it ends with", async () => {
+  it("prints streamed replies as they arrive, then the final status", async () => {
     expect(await call("Shop.Follow")).toEqual({
       code: 64 + RpcStatus.ABORTED,
       out: '{"totalCount":"1"}\n{"totalCount":"2"}\n',
@@ -236,7 +236,7 @@ message Order {
     });
   });
 
-  it("sends each line of its input as one request of a stream", async () => {
+  it("sends each input line as one message of a request stream", async () => {
     expect(await each('{"lines":[{}]}\n\n{"lines":[{},{}]}')).toEqual({
       code: 0,
       out: '{"totalCount":"1"}\n{"totalCount":"2"}\n',
@@ -249,7 +249,7 @@ message Order {
     });
   });
 
-  it("shows error details: as JSON where their type is known", async () => {
+  it("prints error details, as JSON if their type is known", async () => {
     expect(await call("Shop.Buy", '{"lines":[{"item":"gone"}]}')).toEqual({
       code: 64 + RpcStatus.FAILED_PRECONDITION,
       out: "",
@@ -261,22 +261,27 @@ message Order {
   });
 
   it.each([
-    ["a deadline that passes", ["--timeout", "300", "Shop.Wait"], 68, "DEADLINE_EXCEEDED"],
-    ["a field that no message has", ["Shop.Buy", '{"price":1}'], 67, "INVALID_ARGUMENT"],
-    ["a method that is not there", ["Shop.Sell"], 1, "shop.v1.Shop has no method Sell"],
-    ["a service that is not there", ["Bank.Pay"], 1, "Bank"],
-    ["what no schema declares", ["describe", "shop.v1.Bank"], 1, "shop.v1.Bank is not declared"],
-    ["no JSON", ["Shop.Buy", "{"], 2, "the request is not valid JSON"],
-    ["no method", [], 2, "expected HOST:PORT"],
+    ["an expired deadline", ["--timeout", "300", "Shop.Wait"], 68, "DEADLINE_EXCEEDED"],
+    ["an unknown field", ["Shop.Buy", '{"price":1}'], 67, "INVALID_ARGUMENT"],
+    ["an unknown method", ["Shop.Sell"], 1, "shop.v1.Shop has no method Sell"],
+    ["an unknown service", ["Bank.Pay"], 1, "Bank"],
+    ["an undeclared type", ["describe", "shop.v1.Bank"], 1, "shop.v1.Bank is not declared"],
+    ["invalid JSON", ["Shop.Buy", "{"], 2, "the request is not valid JSON"],
+    ["a missing method argument", [], 2, "expected HOST:PORT"],
     ["bad metadata", ["Shop.Buy", "--metadata", "A=b"], 2, "--metadata must be KEY=VALUE"],
-    ["half an identity", ["Shop.Buy", "--cert", "x"], 2, "--cert and --key must be used together"],
+    [
+      "--cert without --key",
+      ["Shop.Buy", "--cert", "x"],
+      2,
+      "--cert and --key must be used together",
+    ],
   ])("has an exit code for %s", async (_name, args, code, text) => {
     const result = await call(...args);
     expect(result.err).toContain(text);
     expect(result).toMatchObject({ code, out: "" });
   });
 
-  it("a server that is not there is UNAVAILABLE", async () => {
+  it("reports an unreachable server as UNAVAILABLE", async () => {
     const gone = await start();
     await gone.provider.close(0);
     expect(await run([gone.address, "list"])).toMatchObject({ code: 64 + RpcStatus.UNAVAILABLE });
@@ -322,7 +327,7 @@ message Order {
 });
 
 describe.runIf(hasOpenssl)("mprpc call over TLS", () => {
-  it("trusts only the given authority, and presents its certificate", async () => {
+  it("trusts only the given CA and presents its client certificate", async () => {
     const pki = new TestPki();
     const secure = await start({ tls: pki.mutualTls() });
     const own = ["--cert", pki.alice.certPath, "--key", pki.alice.keyPath];

@@ -42,7 +42,7 @@ describe("mprpc cert", () => {
     minVersion: "TLSv1.3" as const,
   });
 
-  /** The problem of a TLS 1.3 connection between two folders, or "" if both sides are satisfied. */
+  /** Attempts a TLS 1.3 connection using two certificate directories. Returns the error, or "" on success. */
   async function connectionProblem(client: string, server: string, name: string): Promise<string> {
     const listener = createServer({
       ...filesOf(server),
@@ -77,7 +77,7 @@ describe("mprpc cert", () => {
     await connectionProblem("node1", "node0", anyNodeName),
   ];
 
-  it("lets nodes and users connect to the nodes that they mean, and nothing else", async () => {
+  it("lets nodes and users connect only to the intended node", async () => {
     await cert("init", folder);
     await cert("node", folder, "-f", nodeList);
     await cert("client", folder, "alice");
@@ -93,29 +93,29 @@ describe("mprpc cert", () => {
     ["kv-1", "DNS:kv-1"],
     ["10.0.0.1", "IP Address:10.0.0.1"],
     ["fe80::1%eth0", "IP Address:FE80:0:0:0:0:0:0:1"],
-  ])(
-    "names the host %s in the certificate of its node, for clients of etcd",
-    async (host, name) => {
-      writeFileSync(nodeList, `node0ip=${host}\nnode0port=1\n`);
-      await cert("init", folder);
-      await cert("node", folder, "-f", nodeList);
-      expect(namesOf("node0")!.split(", ")).toContain(name);
-    },
-  );
+  ])("includes the host %s in the node certificate, for etcd clients", async (host, name) => {
+    writeFileSync(nodeList, `node0ip=${host}\nnode0port=1\n`);
+    await cert("init", folder);
+    await cert("node", folder, "-f", nodeList);
+    expect(namesOf("node0")!.split(", ")).toContain(name);
+  });
 
   it.each([
     ["kv-4.example.com", "DNS:kv-4.example.com"],
     ["[fd00::4]", "IP Address:FD00:0:0:0:0:0:0:4"],
-  ])("names the host %s of a node that joins later, also after a renewal", async (host, name) => {
-    await cert("init", folder);
-    await cert("node", folder, "--new", "spare", "--host", host);
-    const names = namesOf("spare");
-    expect(names!.split(", ")).toContain(name);
-    await cert("node", folder, "--new", "spare");
-    expect(namesOf("spare")).toBe(names);
-  });
+  ])(
+    "includes the host %s of a node that joins later, and keeps it on renewal",
+    async (host, name) => {
+      await cert("init", folder);
+      await cert("node", folder, "--new", "spare", "--host", host);
+      const names = namesOf("spare");
+      expect(names!.split(", ")).toContain(name);
+      await cert("node", folder, "--new", "spare");
+      expect(namesOf("spare")).toBe(names);
+    },
+  );
 
-  it("refuses a host that is none, or that the node list has already", async () => {
+  it("rejects a host that is invalid or already in the config file", async () => {
     await cert("init", folder);
     expect(await errorOf("node", folder, "--new", "a", "--host", "b c")).toContain(
       "not a valid host name",
@@ -125,14 +125,14 @@ describe("mprpc cert", () => {
     );
   });
 
-  it("keeps what it writes from other users", async () => {
+  it("creates files that other users cannot read", async () => {
     await cert("init", folder);
     await cert("node", folder, "-f", nodeList, "-i", "1");
     for (const file of ["ca.key", "node1/tls.key"])
       expect(statSync(join(folder, file)).mode & 0o777).toBe(0o600);
   });
 
-  it("renews the certificate of a node under the same id, with a new key", async () => {
+  it("renews a node certificate with the same id and a new key", async () => {
     await cert("init", folder);
     await cert("node", folder, "-f", nodeList, "-i", "1");
     const [id, key] = [idOf(1), read("node1", "tls.key")];
@@ -145,7 +145,7 @@ describe("mprpc cert", () => {
     );
   });
 
-  it("makes a certificate for a node that joins later, and renews it under the same id", async () => {
+  it("issues a certificate for a node that joins later, and renews it with the same id", async () => {
     await cert("init", folder);
     await cert("node", folder, "--new", "spare");
     const [names, key] = [namesOf("spare"), read("spare", "tls.key")];
@@ -155,7 +155,7 @@ describe("mprpc cert", () => {
     expect(read("spare", "tls.key")).not.toBe(key);
   });
 
-  it("exchanges the authority without a moment in which nodes refuse each other", async () => {
+  it("rotates the CA without nodes ever rejecting each other", async () => {
     await cert("init", folder);
     await cert("node", folder, "-f", nodeList);
     const before = read("ca.crt");
@@ -169,7 +169,7 @@ describe("mprpc cert", () => {
     expect(read("node0", "ca.crt")).not.toContain(before);
   });
 
-  it("says what is wrong, and what to do", async () => {
+  it("reports actionable errors", async () => {
     expect(await errorOf("client", folder, "alice")).toContain(`run "mprpc cert init ${folder}"`);
     await cert("init", folder);
     expect(await errorOf("init", folder)).toContain("ca.crt already exists");

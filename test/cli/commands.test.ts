@@ -36,9 +36,9 @@ const commands = {
   role,
 };
 
-/** What all commands have in common. */
+/** Checks the conventions that all commands share. */
 describe.each(Object.entries(commands))("mprpc %s", (name, command) => {
-  it("explains every flag in short lines", async () => {
+  it("documents every flag within the line width", async () => {
     const { code, out, err } = await runInTerminal(command, ["--help"]);
     expect({ code, err }).toEqual({ code: 0, err: "" });
     expect(out).toMatch(new RegExp(`^Usage: mprpc ${name} `));
@@ -46,7 +46,7 @@ describe.each(Object.entries(commands))("mprpc %s", (name, command) => {
     expect(Math.max(...out.split("\n").map((line) => line.length))).toBeLessThanOrEqual(80);
   });
 
-  it("refuses an unknown flag in one line", async () => {
+  it("rejects an unknown flag with a one-line error", async () => {
     const { code, out, err } = await runInTerminal(command, ["--bogus"]);
     expect({ code, out }).toEqual({ code: 2, out: "" });
     expect(err).toMatch(/^mprpc: .*--bogus.* \(see --help\)\n$/);

@@ -37,7 +37,7 @@ test.runIf(hasTool("fish"))("fish completes a command and its options", async ()
 
 test.runIf(hasTool("zsh"))("zsh completes the options of a command", async () => {
   const script = await scriptFor("zsh");
-  // Stands for what only works while somebody types.
+  // Stubs `compadd`, which only works during interactive completion.
   const typed = `compadd() { print -- "\${(P)2}" }; words=(mprpc backup --st); CURRENT=3; PREFIX=--st`;
   const lines = ["autoload -U compinit; compinit -D", script, typed, "_mprpc"];
   const { stdout } = await execute("zsh", ["-f", "-c", lines.join("\n")]);

@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { run } from "../kvserver/data/support.js";
 
-describe("the command line of mprpc data", () => {
+describe("mprpc data argument parsing", () => {
   test.each([
     "",
     "frob d",
@@ -17,7 +17,7 @@ describe("the command line of mprpc data", () => {
     "import f -f n -i -1",
     "import f -f n -i x",
     "list d --bogus",
-  ])("refuses %j", async (line) => {
+  ])("rejects %j", async (line) => {
     const argv = line === "" ? [] : line.split(" ");
     const { code, out, err } = await run(null, argv);
     expect({ code, out }).toEqual({ code: 2, out: "" });

@@ -39,29 +39,32 @@ describe("a cluster without TLS", () => {
     { size: 3, mayFail: 0, isOneWay: false },
     { size: 3, mayFail: 0, isOneWay: true },
     { size: 5, mayFail: 1, isOneWay: true },
-  ])("with a broken link between followers gets one verdict everywhere: %o", async (given) => {
-    const { size, mayFail, isOneWay } = given;
-    cluster = await startNodes(size);
-    await expectDiagnosis(cluster.nodes, ["Healthy.", `"mayFail":${mayFail + 1}`]);
-    const leader = await cluster.leader();
-    const [a, b] = [...cluster.nodes.keys()].filter((id) => id !== leader) as [number, number];
-    cluster.cutLink(a, b);
-    if (!isOneWay) cluster.cutLink(b, a);
-    const link = isOneWay ? `node ${a} can't reach node ${b}` : `nodes ${a} and ${b} can't reach`;
-    const texts = [
-      `The cluster is available, but links between nodes are broken: ${link}`,
-      `"mayFail":${mayFail}`,
-    ];
-    await vi.waitFor(async () => {
-      const { sentence } = await expectDiagnosis(cluster.nodes, texts);
-      for (const id of cluster.nodes.keys()) {
-        const { nodes, atMs } = await observe(cluster.node(id));
-        expect(diagnose(nodes, atMs)).toMatchObject({ sentence, mayFail });
-      }
-    }, patienceMs);
-  });
+  ])(
+    "with a broken link between followers gets the same verdict from every node: %o",
+    async (given) => {
+      const { size, mayFail, isOneWay } = given;
+      cluster = await startNodes(size);
+      await expectDiagnosis(cluster.nodes, ["Healthy.", `"mayFail":${mayFail + 1}`]);
+      const leader = await cluster.leader();
+      const [a, b] = [...cluster.nodes.keys()].filter((id) => id !== leader) as [number, number];
+      cluster.cutLink(a, b);
+      if (!isOneWay) cluster.cutLink(b, a);
+      const link = isOneWay ? `node ${a} can't reach node ${b}` : `nodes ${a} and ${b} can't reach`;
+      const texts = [
+        `The cluster is available, but links between nodes are broken: ${link}`,
+        `"mayFail":${mayFail}`,
+      ];
+      await vi.waitFor(async () => {
+        const { sentence } = await expectDiagnosis(cluster.nodes, texts);
+        for (const id of cluster.nodes.keys()) {
+          const { nodes, atMs } = await observe(cluster.node(id));
+          expect(diagnose(nodes, atMs)).toMatchObject({ sentence, mayFail });
+        }
+      }, patienceMs);
+    },
+  );
 
-  it("that is new names the node that it is waiting for", async () => {
+  it("that is bootstrapping reports the node that it is waiting for", async () => {
     cluster = await startNodes(3);
     await cluster.stopAll();
     const folder = path.join(cluster.dataDir, "new");
@@ -73,7 +76,7 @@ describe("a cluster without TLS", () => {
     ]);
   });
 
-  it("names a wrong cluster key", async () => {
+  it("reports a wrong cluster key", async () => {
     cluster = await startNodes(3);
     await cluster.stop(2);
     const folder = path.join(cluster.dataDir, "other");
@@ -83,7 +86,7 @@ describe("a cluster without TLS", () => {
     await expectDiagnosis(cluster.nodes, texts);
   });
 
-  it("names needless certificates and a wrong port, and forwards nothing for clients", async () => {
+  it("reports unnecessary certificates and a wrong port, and does not forward client probes", async () => {
     cluster = await startNodes(1);
     const certs = path.join(cluster.dataDir, "certs");
     await writeIdentity(certs, (await Authority.create()).ca);
@@ -129,7 +132,7 @@ describe("a healthy cluster with TLS is not reported as down", () => {
     await expectDiagnosis(cluster.nodes, texts, ["--certs", cluster.certs("stranger")]);
   });
 
-  it("when a node rejects the certificate of a peer, which names the server's clock", async () => {
+  it("when a node rejects a peer's certificate, and the server's clock is reported", async () => {
     const { nodeId, host } = cluster.config.nodes[2]!;
     const expired = await cluster.authority!.issueNode(nodeId!, { host, days: -0.5 });
     await writeIdentity(cluster.certs("node2"), cluster.authority!.ca, expired);

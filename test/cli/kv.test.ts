@@ -51,7 +51,7 @@ class ScriptedCli {
       await clock.advance(10);
     }
     const [result] = results;
-    if (result === undefined) throw new Error("the command does not end");
+    if (result === undefined) throw new Error("the command did not finish");
     return result;
   }
 
@@ -78,7 +78,7 @@ describe("put, append, get", () => {
     expect((await cluster.kv(["get", "x"])).out).toBe("12\n");
   });
 
-  it("copy any bytes with --escaped and --hex", async () => {
+  it("round-trip arbitrary bytes with --escaped and --hex", async () => {
     const cluster = new ScriptedCli();
     await cluster.kv(["put", "x", "--escaped", "a\\x20\\x5c\\x0a"]);
     const printed = (await cluster.kv(["get", "x", "--escaped"])).out;
@@ -88,7 +88,7 @@ describe("put, append, get", () => {
     expect((await cluster.kv(["get", "79", "--hex"])).out).toBe("61205c0a\n");
   });
 
-  it("say so when there is no such key", async () => {
+  it("report a missing key", async () => {
     const ran = await new ScriptedCli().kv(["get", "x"]);
     expect(ran).toEqual({ code: 1, out: "", err: "mprpc: key not found\n" });
   });
@@ -118,15 +118,15 @@ describe("put, append, get", () => {
     [["get", "0", "--hex"], /"0" is not hexadecimal/],
     [["get", "--escaped", "a\\b"], /write it as \\x5c/],
     [["get", "--escaped", "--hex", "00"], /mutually exclusive/],
-    // Node.js reads each byte that is not UTF-8 as this character.
+    // Node.js decodes invalid UTF-8 in arguments as U+FFFD.
     [["put", "k", "a\ufffd"], /invalid UTF-8.*--escaped/],
-  ])("refuse %j", async (args, message) => {
+  ])("reject %j", async (args, message) => {
     const ran = await new ScriptedCli().kv(args);
     expect(ran).toMatchObject({ code: 2, out: "" });
     expect(ran.err).toMatch(message);
   });
 
-  it("find the nodes by -f or KV_NODES", async () => {
+  it("read the node addresses from -f or KV_NODES", async () => {
     const cluster = new ScriptedCli();
     expect((await cluster.kv(["-f", "none.conf", "get", "x"])).err).toContain("none.conf: no such");
     cluster.env = {};
@@ -135,7 +135,7 @@ describe("put, append, get", () => {
 });
 
 describe("a failure", () => {
-  it("is one line, and exit code 1 when the write did not happen", async () => {
+  it("prints one line and exits with 1 if the write was not applied", async () => {
     const cluster = new ScriptedCli();
     cluster.answer = (request) => request.fail(RpcStatus.UNAVAILABLE, "connection\nrefused", false);
     const ran = await cluster.kv(["put", "x", "1", "--timeout", "100"]);
@@ -145,13 +145,13 @@ describe("a failure", () => {
     );
   });
 
-  it("shows control characters from a node escaped", async () => {
+  it("escapes control characters in a node's error message", async () => {
     const cluster = new ScriptedCli();
     cluster.answer = (request) => request.fail(RpcStatus.INVALID_ARGUMENT, "\x1b[2Jgone\x9b");
     expect((await cluster.kv(["get", "x"])).err).toContain("\\x1b[2Jgone\\x9b");
   });
 
-  it("is exit code 3 when the write may have happened", async () => {
+  it("exits with 3 if the write may have been applied", async () => {
     const cluster = new ScriptedCli();
     cluster.answer = (request, model) => {
       if (request.method !== "Write") asLeader(request, model);
@@ -162,7 +162,7 @@ describe("a failure", () => {
   });
 });
 
-it("status names the nodes that did not answer, and fails then", async () => {
+it("status lists unreachable nodes and fails", async () => {
   const cluster = new ScriptedCli();
   cluster.answer = (request) => request.fail(RpcStatus.UNAVAILABLE, "connection refused", false);
   const ran = await cluster.run(statusCommand, []);
@@ -173,7 +173,7 @@ it("status names the nodes that did not answer, and fails then", async () => {
   expect(lines[5]).toBe("Can't connect to any node, so the state of the cluster is unknown.");
 });
 
-it("doctor says what is wrong, why, and what to do", async () => {
+it("doctor reports the problem, its cause and the remedy", async () => {
   const cluster = new ScriptedCli();
   cluster.answer = (request) => request.fail(RpcStatus.UNAVAILABLE, "connection refused", false);
   const ran = await cluster.run(doctorCommand, []);
@@ -203,7 +203,7 @@ describe("bench", () => {
     expect(ran.out).toMatch(/latency ms: p50 [0-9.]+ {2}p90 [0-9.]+ {2}p99 [0-9.]+ {2}max [0-9.]+/);
   });
 
-  it("counts failures, quotes the first and fails", async () => {
+  it("counts failures, prints the first one and exits with an error", async () => {
     const cluster = new ScriptedCli();
     cluster.answer = (request, model) => {
       if (request.key === "bench-1") request.fail(RpcStatus.INVALID_ARGUMENT, "not that key");
@@ -218,7 +218,7 @@ describe("bench", () => {
     ["x", /expects no operands/],
     ["-n 0", /--count/],
     ["-c 99999999999", /--concurrency/],
-  ])("refuses %s", async (line, message) => {
+  ])("rejects %s", async (line, message) => {
     const ran = await new ScriptedCli().run(benchCommand, line.split(" "));
     expect(ran).toMatchObject({ code: 2, out: "" });
     expect(ran.err).toMatch(message);

@@ -12,7 +12,7 @@ import { runInTerminal, type Ran } from "../support/terminal.js";
 import { shareTempDir } from "../support/tempDir.js";
 import { InProcessCluster } from "../support/inProcessCluster.js";
 
-/** `mprpc kv` with a real node. */
+/** Tests `mprpc kv` against a real node. */
 
 let cluster: InProcessCluster;
 let clerk: Clerk;
@@ -30,7 +30,7 @@ function kv(args: readonly string[], stdin = ""): Promise<Ran> {
   return runInTerminal(command, args, { env, stdin: Readable.from([Buffer.from(stdin)]) });
 }
 
-/** The lines of the output as JSON. */
+/** Runs the command and parses each output line as JSON. */
 async function jsonOf(args: readonly string[], stdin = ""): Promise<unknown[]> {
   const { code, out, err } = await kv([...args, "--json"], stdin);
   expect({ code, err }).toEqual({ code: 0, err: "" });
@@ -40,7 +40,7 @@ async function jsonOf(args: readonly string[], stdin = ""): Promise<unknown[]> {
     .map((line) => JSON.parse(line) as unknown);
 }
 
-/** `mprpc kv` as a process, because signals and exit codes matter here. */
+/** Runs `mprpc kv` as a subprocess, to test signals and exit codes. */
 class Running {
   readonly child: ChildProcess;
   out = "";
@@ -61,18 +61,18 @@ class Running {
   }
 
   prints(text: string): Promise<true> {
-    return eventually(`it prints ${text}`, async () => this.out.includes(text));
+    return eventually(`the output to contain ${text}`, async () => this.out.includes(text));
   }
 }
 
-it("says how old an answer is that may be old", async () => {
+it("reports the staleness of a stale read", async () => {
   await clerk.put("old", "1");
   const [entry] = await jsonOf(["get", "old", "--max-age", "5000"]);
   expect(entry).toMatchObject({ value: "1", ageMs: expect.any(Number) as number });
 });
 
 describe("list, count and del", () => {
-  it("take a prefix, and print tables", async () => {
+  it("accept a prefix and print tables", async () => {
     await kv(["put", "table/b", "two\nlines"]);
     const { revision } = await clerk.put("table/long", "1", { ttlMs: 3_600_000 });
     const { out } = await kv(["list", "table/"]);
@@ -108,7 +108,7 @@ describe("list, count and del", () => {
     ]);
   });
 
-  it("delete more keys than one write can", async () => {
+  it("delete more keys than fit in one write", async () => {
     for (let step = 0; step < 11; step++) {
       const transaction = clerk.transaction();
       for (let key = 0; key < 1_000; key++) transaction.put(`many/${step}/${key}`, "");
@@ -118,7 +118,7 @@ describe("list, count and del", () => {
     expect((await kv(["count", "many/"])).out).toBe("0\n");
   });
 
-  it("refuse an empty number and an empty lease, which a script may give by mistake", async () => {
+  it("reject an empty number or lease id, such as from an unset shell variable", async () => {
     const added = await kv(["add", "by mistake", ""]);
     expect(added).toMatchObject({ code: 2, err: expect.stringContaining("NUMBER") as string });
     const put = await kv(["put", "by mistake", "1", "--lease", ""]);
@@ -129,7 +129,7 @@ describe("list, count and del", () => {
     expect(await clerk.get("by mistake")).toBeUndefined();
   });
 
-  it("refuse to print bytes as JSON that are no text", async () => {
+  it("reject JSON output for bytes that are not valid UTF-8", async () => {
     await clerk.put("binary", Uint8Array.of(0xff));
     const failed = await kv(["get", "binary", "--json"]);
     expect(failed).toMatchObject({ code: 1, out: "" });
@@ -157,7 +157,7 @@ describe("txn", () => {
     ],
   });
 
-  it("carries out what the JSON says", async () => {
+  it("executes a transaction given as JSON", async () => {
     const refused = await kv(["txn"], swap);
     expect(refused).toEqual({
       code: 1,
@@ -178,7 +178,7 @@ describe("txn", () => {
     expect(JSON.parse(again.out)).toMatchObject({ ok: false, reads: [[{ key: "txn/a" }], null] });
   });
 
-  it("does not say that nothing happened when only the output failed", async () => {
+  it("does not report the transaction as unapplied if only the output failed", async () => {
     await clerk.put("txn/bytes", Uint8Array.of(0xff));
     const steps = [
       ["add", "txn/once", 1],
@@ -199,7 +199,7 @@ describe("txn", () => {
     ['{"do": [["delete", "a", "b"]]}', /is not a step/],
     ['{"do": [["move", "a", "b"]]}', /is not a step/],
     ['{"if": [["a", "value"]]}', /is not a condition/],
-  ])("refuses %s", async (json, message) => {
+  ])("rejects %s", async (json, message) => {
     const ran = await kv(["txn"], json);
     expect(ran).toMatchObject({ code: 2, out: "" });
     expect(ran.err).toMatch(message);
@@ -239,7 +239,7 @@ describe("watch", () => {
 });
 
 describe("lock, elect and lease", () => {
-  /** Runs until it gets a signal, and says which one. */
+  /** A child command that runs until it receives a signal, and prints the signal name. */
   const untilSignal = [
     process.execPath,
     "--eval",
@@ -251,7 +251,7 @@ describe("lock, elect and lease", () => {
      console.log("runs with", process.env.KV_LOCK, process.env.KV_TOKEN, process.env.KV_LEASE);`,
   ];
 
-  it("a lock is held while the command runs, and its exit code and signals are passed on", async () => {
+  it("the lock is held while the command runs, and exit codes and signals are forwarded", async () => {
     const queue = { prefix: "locks/job/" };
     const first = new Running(["lock", "job", "--", ...untilSignal]);
     await first.prints("runs with locks/job/");
@@ -261,7 +261,7 @@ describe("lock, elect and lease", () => {
     const late = await kv(["lock", "job", "--timeout", "3000", "--", "true"]);
     expect(late).toEqual(busy);
     const second = new Running(["lock", "job", "--", "echo", "my turn"]);
-    await eventually("both are in the queue", async () => (await clerk.count(queue)) === 2);
+    await eventually("both clients to be queued", async () => (await clerk.count(queue)) === 2);
     first.child.kill("SIGINT");
     expect(await first.exitCode()).toBe(7);
     expect(first.out).toContain("got SIGINT");
@@ -271,7 +271,7 @@ describe("lock, elect and lease", () => {
   });
 
   it.each([["lock job"], ["lock job --try"], ["elect workers me"], ["lease"]])(
-    "%s blames nobody else when no node can be reached in time",
+    "%s does not report contention when no node is reachable",
     async (line) => {
       const unreachable = ["-f", "127.0.0.1:1", "--timeout", "100"];
       const ran = await kv([...line.split(" "), ...unreachable, "--", "true"]);
@@ -318,7 +318,7 @@ describe("lock, elect and lease", () => {
     await lock.release();
   });
 
-  it("ends the command when the lock is lost", async () => {
+  it("terminates the command when the lock is lost", async () => {
     const running = new Running(["lock", "lost", "--", ...untilSignal]);
     await running.prints("runs with");
     await clerk.delete({ prefix: "locks/lost/" });
@@ -327,7 +327,7 @@ describe("lock, elect and lease", () => {
     expect(running.err).toContain("the lease is no longer valid");
   });
 
-  it("a leader is known to others, until Ctrl-C when there is no command", async () => {
+  it("without a command, elect holds the leadership until Ctrl-C", async () => {
     const running = new Running(["elect", "workers", "10.0.0.7:4000"]);
     await running.prints("KV_TOKEN=");
     const election = clerk.election("workers");
@@ -337,7 +337,7 @@ describe("lock, elect and lease", () => {
     expect(await election.leader()).toBeUndefined();
   });
 
-  it("what is held can be printed as JSON", async () => {
+  it("the held resource can be printed as JSON", async () => {
     const running = new Running(["lock", "printed", "--json"]);
     await running.prints("\n");
     running.child.kill("SIGINT");
@@ -348,14 +348,14 @@ describe("lock, elect and lease", () => {
     });
   });
 
-  it("a lock is given back when the reader of the output has gone", async () => {
+  it("the lock is released when stdout is closed", async () => {
     const running = new Running(["lock", "unread"]);
     running.child.stdout!.destroy();
     expect(await running.exitCode()).toBe(130);
     expect(await clerk.count({ prefix: "locks/unread/" })).toBe(0);
   });
 
-  it("a lease lives as long as the command", async () => {
+  it("the lease is kept alive while the command runs", async () => {
     const script = `"$0" "$1" kv put leased 1 --lease $KV_LEASE && "$0" "$1" kv get leased`;
     const words = ["sh", "-c", script, process.execPath, mprpcScript];
     const running = new Running(["lease", "--ttl", "60000", "--", ...words]);

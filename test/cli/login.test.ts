@@ -12,7 +12,7 @@ import { runInTerminal, type Ran } from "../support/terminal.js";
 import { shareTempDir } from "../support/tempDir.js";
 import { serveModel, type ModelServer } from "../support/kvServices.js";
 
-describe("the credentials of a command", () => {
+describe("command-line credentials", () => {
   const folder = shareTempDir();
   const access = new OneUser();
   const loginFile = join(folder, "login");
@@ -49,7 +49,7 @@ describe("the credentials of a command", () => {
     expect(access.logins).toEqual(["alice"]);
   });
 
-  it("are refused when others may read them", async () => {
+  it("are rejected if other users can read the file", async () => {
     writeLogin("user=alice\npassword=secret\n", 0o644);
     const { code, err } = await put(["--certs", folder, "--login", loginFile], {});
     expect(code).toBe(1);

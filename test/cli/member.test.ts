@@ -6,7 +6,7 @@ import { whileTimePasses } from "../clerk/harness.js";
 import { eventually } from "../support/eventually.js";
 import { runInTerminal, type Ran, type TestTerminal } from "../support/terminal.js";
 
-/** Runs `mprpc member` with a Clerk of `cluster`, whose node at port 29016 is in the node list. */
+/** Runs `mprpc member` against `cluster`, with the node on port 29016 as the configured address. */
 function run(
   cluster: ChangingCluster,
   args: readonly string[],
@@ -33,7 +33,7 @@ function threeNodes(): ChangingCluster {
 }
 
 describe("member list", () => {
-  it("shows each node, and how many failures the cluster survives", async () => {
+  it("shows each node and the cluster's fault tolerance", async () => {
     const cluster = new ChangingCluster({ 0: 29016, 1: 29017, 2: 29018, 3: 4 }, 0);
     cluster.cutOff(29018);
     cluster.details = { 2: { behind: 7 }, 3: { role: 1, becomes_voter: true, replaces: 3 } };
@@ -67,8 +67,8 @@ id  role     address     reachable  lag
   });
 });
 
-describe("a change", () => {
-  it("tells how many failures the cluster survives, and how to start a new node", async () => {
+describe("a membership change", () => {
+  it("prints the fault tolerance and the command that starts the new node", async () => {
     const cluster = new ChangingCluster({ 0: 29016, 1: 29017, 2: 29018, 3: 4 }, 0);
     cluster.details = { 3: { role: 1, becomes_voter: true } };
     cluster.cutOff(4);
@@ -87,7 +87,7 @@ Node 3 was added to the cluster. Start it on its machine:
     expect(err).toContain("node 1 can't replace itself");
   });
 
-  it("asks first if the cluster survives fewer failures afterwards", async () => {
+  it("asks for confirmation if it reduces fault tolerance", async () => {
     const cluster = threeNodes();
     const no = await run(cluster, ["remove", "2"], { answers: ["n"] });
     expect(no).toMatchObject({ code: 1, err: "Continue? [y/N] n\n" });
@@ -104,7 +104,7 @@ Node 3 was added to the cluster. Start it on its machine:
     ]);
   });
 
-  it("fails with what the cluster says", async () => {
+  it("fails with the cluster's error message", async () => {
     const cluster = threeNodes();
     const text = "node 7 is not a member";
     cluster.refusal = { status: RpcStatus.NOT_FOUND, text, sent: true };
@@ -112,7 +112,7 @@ Node 3 was added to the cluster. Start it on its machine:
     expect({ code, err }).toEqual({ code: 1, err: `mprpc: request rejected: ${text}\n` });
   });
 
-  it("promises nothing about a node that is not there", async () => {
+  it("prints no fault tolerance for an unknown node", async () => {
     const { code, err, out } = await run(threeNodes(), ["remove", "7", "--yes"]);
     const text = 'node 7 is not a member of the cluster: see "mprpc member list"';
     expect({ code, err, out }).toEqual({
@@ -128,7 +128,7 @@ Node 3 was added to the cluster. Start it on its machine:
     cluster.details = { 3: { role: 1, becomes_voter: true, behind: 5 } };
     cluster.nextId = 3;
     const ran = start(cluster, ["add", "node:4", "--timeout", "300"]);
-    // The command measures its patience in real time.
+    // The command measures its timeout in real time.
     const passing = setInterval(() => void cluster.clock.advance(1), 1);
     await eventually("the change", async () => cluster.changes.length === 1);
     cluster.change(ports, -1);
@@ -138,7 +138,7 @@ Node 3 was added to the cluster. Start it on its machine:
     expect(err).toContain("the change has started, but the cluster has had no leader for 300 ms");
   });
 
-  it("replaces a node by a new one, or by a learner", async () => {
+  it("replaces a node with a new node or an existing learner", async () => {
     const cluster = threeNodes();
     await run(cluster, ["replace", "2", "node:4"]);
     await run(cluster, ["replace", "2", "1"]);

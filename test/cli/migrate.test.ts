@@ -21,7 +21,7 @@ function copy(keys: string, ...flags: string[]): Promise<Ran> {
   return runInTerminal(command, ["copy", "-", "--from", from!, "-f", to!, ...flags], { stdin });
 }
 
-it("copies each listed key once, with empty values and any bytes", async () => {
+it("copies each listed key once, including empty values and binary data", async () => {
   const pairs = { "with space": "a", empty: "", "line\nbreak": "b" };
   for (const [key, value] of Object.entries(pairs)) await source.clerk().put(key, value);
   const ran = await copy("with space\r\nempty\n\nline\\x0abreak\nempty\n", "--escaped");
@@ -30,7 +30,7 @@ it("copies each listed key once, with empty values and any bytes", async () => {
     expect(await target.clerk().getString(key)).toBe(value);
 });
 
-it("names a missing key, copies the others, and fails", async () => {
+it("reports a missing key, copies the others, and fails", async () => {
   await source.clerk().put("present", "1");
   const { code, out, err } = await copy("absent\npresent");
   expect({ code, out }).toEqual({ code: 1, out: "Copied and verified 1 of 2 keys.\n" });

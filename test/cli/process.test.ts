@@ -31,7 +31,7 @@ describe("mprpc kv as a process", () => {
     });
   }
 
-  it("puts what stdin has, gets it, and ends by itself", async () => {
+  it("puts a value from stdin, reads it back, and exits", async () => {
     const value = "line\n".repeat(100_000);
     expect(await run(["put", "x", "-"], Buffer.from(value))).toMatchObject({ code: 0, err: "" });
     const got = await run(["get", "x"]);
@@ -39,7 +39,7 @@ describe("mprpc kv as a process", () => {
     expect(got.out.toString()).toBe(value);
   });
 
-  it("a script that forgets to close its Clerk ends all the same", async () => {
+  it("a script exits even if it does not close its Clerk", async () => {
     const clerk = path.resolve("dist/clerk/index.js");
     const text = `
       import { Clerk } from ${JSON.stringify(clerk)};
@@ -53,7 +53,7 @@ describe("mprpc kv as a process", () => {
     expect([code, out]).toEqual([0, "1"]);
   });
 
-  it("ends quietly when nobody reads its output", async () => {
+  it("exits silently when stdout is closed", async () => {
     await run(["put", "large", "-"], Buffer.alloc(3_000_000, "v"));
     const child = spawn(process.execPath, [
       mprpcScript,

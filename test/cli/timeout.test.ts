@@ -9,7 +9,7 @@ import { RpcProvider, RpcStatus, type RpcService } from "../../rpc/index.js";
 import { runInTerminal } from "../support/terminal.js";
 import { shareTempDir } from "../support/tempDir.js";
 
-/** How long the clients wait for the members, in ms. */
+/** The timeout of each member list request, in ms. */
 const waits: number[] = [];
 
 const busyCluster: RpcService = {
@@ -37,7 +37,7 @@ test.each([
   ["backup", () => runInTerminal(backup, [path.join(folder, "x.backup"), ...options()])],
   ["member list", () => runInTerminal(member, ["list", ...options()])],
   ["top", () => runInTerminal(top, options())],
-])("%s waits for a node as long as --timeout says", async (_name, run) => {
+])("%s honors --timeout", async (_name, run) => {
   waits.length = 0;
   expect(await run()).toMatchObject({ code: 1 });
   expect(Math.max(...waits)).toBeGreaterThan(1_000_000);

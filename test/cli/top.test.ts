@@ -5,11 +5,11 @@ import { runInTerminal } from "../support/terminal.js";
 import { startNodes } from "../support/fixtures.js";
 import { BackgroundLoad } from "../support/backgroundLoad.js";
 
-test("top names the busiest client and key of a cluster", async () => {
+test("top shows the busiest client and key", async () => {
   const cluster = await startNodes();
   const clerk = cluster.clerk({ timeoutMs: patienceMs });
   const load = new BackgroundLoad(() => clerk.put("hot-key", "1"), callPauseMs);
-  const first = await eventually("both are known", async () => {
+  const first = await eventually("the client and key to be listed", async () => {
     const { out } = await runInTerminal(command, [], { env: { KV_NODES: cluster.nodesFile } });
     const [clients, keys] = out.split("\n\n");
     const [, client] = clients!.split("\n");
@@ -21,7 +21,7 @@ test("top names the busiest client and key of a cluster", async () => {
   expect(first.keys).toMatch(/^reads\/s +writes\/s +key\n[\d.]+ +[\d.]+ +hot-key\n/);
 });
 
-test("top names the nodes that its figures leave out", async () => {
+test("top lists the nodes that are missing from its totals", async () => {
   const cluster = await startNodes();
   await cluster.stop(2);
   const { out } = await runInTerminal(command, [], { env: { KV_NODES: cluster.nodesFile } });

@@ -41,7 +41,7 @@ async function output(...args: Parameters<typeof run>): Promise<string> {
   return out;
 }
 
-it("show rights for single keys and ranges, and keep them when a role is set", async () => {
+it("show key and range permissions, and preserve them when a role is updated", async () => {
   const [a, b] = [Buffer.from("a"), Buffer.from("b")];
   const range_grants = [
     { key: a, read: true, write: true },
@@ -57,10 +57,10 @@ it("show rights for single keys and ranges, and keep them when a role is set", a
   await output(role, "remove ranger");
 });
 
-it("make users, give them rights and take them away", async () => {
+it("create users, and grant and revoke permissions", async () => {
   const root = join(folder, "root");
   const ada = join(folder, "ada");
-  // Users can get everything that they need before anything is forbidden.
+  // Users can be fully set up before access control is enforced.
   await output(role, "set writer --read a/ --write a/");
   await output(user, `set ada --role writer --requests 1000 --token ${ada}`);
   await output(user, "set root --admin --password", "", {
@@ -87,14 +87,14 @@ it("make users, give them rights and take them away", async () => {
   await output(role, "remove writer", root);
   expect(await output(user, "list", root)).toBe("root --admin --password\n");
 
-  // Nobody could change users any more.
+  // Removing the last administrator would lock out user management.
   expect((await run(user, "remove root", root)).err).toContain("at least one administrator");
   const secrets = ["new", "new"];
   await output(user, "set root --password", root, { secrets });
   expect((await run(user, "list", root)).err).toContain("wrong user or password");
 });
 
-it("write a token into a file that only its owner can read, and show it nowhere", async () => {
+it("write a token to an owner-only file and never print it", async () => {
   const file = join(folder, "token");
   const printed = await run(user, `set bob --token ${file}`, "", {
     env: { KV_NODES: cluster.nodesFile, KV_USER: "root", KV_PASSWORD: "new" },
@@ -105,7 +105,7 @@ it("write a token into a file that only its owner can read, and show it nowhere"
   expect(printed.out).not.toContain(token);
 });
 
-it("let the doctor examine the nodes, which say nearly nothing to others", async () => {
+it("let the doctor inspect nodes that hide their details from unauthenticated clients", async () => {
   const stranger = await run(doctor, `-f ${cluster.nodesFile}`);
   expect(stranger).toMatchObject({ code: 1, err: "" });
   expect(stranger.out).not.toContain("Healthy");
@@ -115,7 +115,7 @@ it("let the doctor examine the nodes, which say nearly nothing to others", async
   expect({ code, out }).toEqual({ code: 0, out: "Healthy. Tolerates 1 node failure.\n" });
 });
 
-it("make status show only what the nodes report to a user with limited permissions", async () => {
+it("limit status to what the nodes report to a user with restricted permissions", async () => {
   const [, row] = (await output(status, `-f ${cluster.nodesFile}`)).split("\n");
   expect(row).toMatch(/^0 +\S+ +[a-z-]+ +\d+( +-){7} +\d+\.\d+\S+( +-){2} +details require/);
   const [json] = (await output(status, `-f ${cluster.nodesFile} --json`)).split("\n");
@@ -123,7 +123,7 @@ it("make status show only what the nodes report to a user with limited permissio
   expect(JSON.parse(json!)).not.toHaveProperty("status.Keys");
 });
 
-it("change nothing when the second password differs from the first", async () => {
+it("change nothing if the password confirmation does not match", async () => {
   const { err } = await run(user, "set root --password", "", {
     env: { KV_NODES: cluster.nodesFile, KV_USER: "root", KV_PASSWORD: "new" },
     secrets: ["newer", "never"],
@@ -131,10 +131,10 @@ it("change nothing when the second password differs from the first", async () =>
   expect(err).toContain("the passwords do not match");
 });
 
-it.runIf(hasTool("script"))("don't show a password that is typed on a terminal", async () => {
+it.runIf(hasTool("script"))("don't echo a password that is typed on a terminal", async () => {
   const line = `${process.execPath} ${mprpcScript} user set root --password`;
   const env = { ...process.env, KV_NODES: cluster.nodesFile, KV_USER: "root", KV_PASSWORD: "new" };
-  // `script` gives the command a terminal.
+  // `script` runs the command in a pseudo-terminal.
   const child = spawn("script", ["-qec", line, "/dev/null"], { env });
   let shown = "";
   child.stdout.on("data", (chunk: Buffer) => {

@@ -13,8 +13,8 @@ function parse(text: string): MprpcConfig {
   return MprpcConfig.parse(text, "nodes.conf");
 }
 
-describe("a node list", () => {
-  test("names the nodes, and everything else is an option", () => {
+describe("a config file", () => {
+  test("lists the nodes and treats all other keys as options", () => {
     const config = parse(`${two}commandCodec=boost\nmyKey = some value\n`);
     expect(config.nodes).toEqual([
       { id: 0, host: "127.0.0.1", port: 29016, line: 2 },
@@ -30,7 +30,7 @@ describe("a node list", () => {
     expect(config.warnings).toEqual([]);
   });
 
-  test("may have comments, blanks, CRLF, a byte order mark and any order", () => {
+  test("may have comments, whitespace, CRLF, a byte order mark and keys in any order", () => {
     const text = [
       "\uFEFF# a comment",
       "  node1port =  29017  ",
@@ -47,7 +47,7 @@ describe("a node list", () => {
     ]);
   });
 
-  test("may name what the certificate of a node must name", () => {
+  test("may specify each node's certificate id", () => {
     const id = "0123456789abcdef".repeat(2);
     const { nodes, options } = parse(`${two}node1id=${id.toUpperCase()}\n`);
     expect(nodes.map(({ nodeId }) => nodeId)).toEqual([undefined, id]);
@@ -58,7 +58,7 @@ describe("a node list", () => {
     );
   });
 
-  test("warns of nodes that listen everywhere, and so can't find each other", () => {
+  test("warns about wildcard addresses, which peers cannot connect to", () => {
     const own = two.replace("127.0.0.1", "0.0.0.0");
     expect(parse(own).warnings).toEqual([]);
     const { warnings } = parse(two.replaceAll("127.0.0.1", "0.0.0.0"));
@@ -68,7 +68,7 @@ describe("a node list", () => {
     ]);
   });
 
-  test("keeps the first value of a repeated key, and warns", () => {
+  test("keeps the first value of a duplicate key and warns", () => {
     const config = parse(`${two}node0port=1\n`);
     expect(config.nodes[0]?.port).toBe(29016);
     expect(config.warnings).toEqual(["nodes.conf:5: node0port is ignored: already set on line 2"]);
@@ -82,11 +82,11 @@ describe("a node list", () => {
     ["kv-1.example.com", "kv-1.example.com"],
     ["kv_1", "kv_1"],
     ["1.example", "1.example"],
-  ])("may name a node %s", (text, host) => {
+  ])("accepts the host %s", (text, host) => {
     expect(parse(`node0ip=${text}\nnode0port=65535`).nodes[0]).toMatchObject({ host, port: 65535 });
   });
 
-  test("reads back what formatConfigFile wrote", () => {
+  test("round-trips through formatConfigFile", () => {
     const port = fc.integer({ min: 1, max: 65_535 });
     const host = fc.oneof(fc.ipV4(), fc.ipV6(), fc.domain());
     const ports = fc.uniqueArray(fc.tuple(host, port), {
@@ -101,7 +101,7 @@ describe("a node list", () => {
     );
   });
 
-  test("any text is a list or causes a ConfigError", () => {
+  test("arbitrary input either parses or throws a ConfigError", () => {
     const line = fc.oneof(
       fc.string(),
       fc.constantFrom("node0ip=a", "node0port=1", "node1ip=::1", "node1port=70000", "x="),
@@ -120,7 +120,7 @@ describe("a node list", () => {
   });
 });
 
-describe("a faulty node list", () => {
+describe("an invalid config file", () => {
   test.each([
     ["", "nodes.conf: no nodes"],
     ["# nothing\nfoo=bar", "nodes.conf: no nodes"],
@@ -153,12 +153,12 @@ describe("a faulty node list", () => {
       "node0ip=Host\nnode0port=5\nnode1ip=hosT\nnode1port=05",
       "nodes.conf:4: node1 has the same address as node0, host:5",
     ],
-  ])("is refused with file and line: %j", (text, message) => {
+  ])("is rejected with file and line: %j", (text, message) => {
     expect(() => parse(text)).toThrow(ConfigError);
     expect(() => parse(text)).toThrow(message);
   });
 
-  test("is quoted short and without control characters", () => {
+  test("is quoted in errors truncated and without control characters", () => {
     const text = `node0port=1\nnode0ip=\u001b[31m${"x".repeat(500)}`;
     expect(() => parse(text)).toThrow(/^nodes\.conf:2: [ -~]{1,160}$/);
   });
@@ -173,7 +173,7 @@ describe("loadFile", () => {
     expect(MprpcConfig.loadFile(path).nodes.length).toBe(2);
   });
 
-  test("says what is wrong with a file that it can't read", () => {
+  test("reports why a file cannot be read", () => {
     const missing = join(folder, "missing.conf");
     expect(() => MprpcConfig.loadFile(missing)).toThrow(`${missing}: no such file`);
     expect(() => MprpcConfig.loadFile(folder)).toThrow(`${folder}: is a directory`);
@@ -182,7 +182,7 @@ describe("loadFile", () => {
     expect(() => MprpcConfig.loadFile(large)).toThrow(/larger than/);
   });
 
-  test("reads the list that comes with the package", () => {
+  test("reads the config file that ships with the package", () => {
     const path = join(import.meta.dirname, "../../config/nodes.conf");
     expect(MprpcConfig.loadFile(path).nodes).toMatchObject([
       { host: "127.0.0.1", port: 29016 },
@@ -192,13 +192,13 @@ describe("loadFile", () => {
   });
 });
 
-test("canonicalAddress has one text for each address", () => {
+test("canonicalAddress normalizes equivalent addresses", () => {
   expect(formatAddress("::1", 5)).toBe("[::1]:5");
   expect(canonicalAddress("2001:DB8:0::1", 5)).toBe("[2001:db8::1]:5");
   expect(canonicalAddress("Example.COM", 5)).toBe("example.com:5");
 });
 
-test("parseAddress reads what formatAddress writes, and nothing else", () => {
+test("parseAddress accepts exactly what formatAddress produces", () => {
   for (const [host, port] of [
     ["::1", 5],
     ["node-1.example.com", 65_535],

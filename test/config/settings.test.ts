@@ -12,11 +12,11 @@ function list(...options: string[]): MprpcConfig {
 }
 
 describe("settings", () => {
-  test("are none where none are given", () => {
+  test("are empty by default", () => {
     expect(readSettings(list())).toEqual({ rpc: {}, raft: {}, storage: {}, kv: {}, node: {} });
   });
 
-  test("are read from the node list into their groups", () => {
+  test("are read from the config file and grouped", () => {
     const config = list(
       "heartbeatMs=100",
       "minElectionTimeoutMs=1000",
@@ -36,13 +36,13 @@ describe("settings", () => {
     });
   });
 
-  test("may be true or false, or a text", () => {
+  test("may be booleans or strings", () => {
     const { kv, node } = readSettings(list("insecure=true", "v1User=old"));
     expect([kv.v1User, node.insecure]).toEqual(["old", true]);
     expect(readSettings(list("insecure=false")).node.insecure).toBe(false);
   });
 
-  test("an option beats the environment, which beats the node list", () => {
+  test("a flag overrides the environment, which overrides the config file", () => {
     const config = list("heartbeatMs=10");
     const environment = { KV_HEARTBEAT_MS: "20" };
     const flags = new Map([["heartbeatMs", "30"]]);
@@ -53,7 +53,7 @@ describe("settings", () => {
     expect(environmentName("minElectionTimeoutMs")).toBe("KV_MIN_ELECTION_TIMEOUT_MS");
   });
 
-  test("are about 20, accept their defaults, and are explained", () => {
+  test("number about 20, accept their defaults, and are documented", () => {
     const all = {
       ...rpcDefaults,
       ...raftDefaults,
@@ -91,7 +91,7 @@ describe("settings", () => {
     ["insecure=yes", 'nodes.conf:3: insecure is "yes"; it must be one of false, true'],
     ["colour=red", "nodes.conf:3: unknown setting colour: remove it or correct its name"],
     ["maxInflightAppends=9", "nodes.conf:3: unknown setting maxInflightAppends"],
-  ])("that are wrong are refused with file and line: %s", (option, message) => {
+  ])("that are invalid are rejected with file and line: %s", (option, message) => {
     expect(() => readSettings(list(option))).toThrow(ConfigError);
     expect(() => readSettings(list(option))).toThrow(message);
   });
@@ -99,12 +99,12 @@ describe("settings", () => {
   test.each([
     ["readMode=lease", "readMode must be readIndex with commandCodec=boost"],
     ["heartbeatMs=120", "heartbeatMs (120) must be at most 100 with commandCodec=boost"],
-  ])("that C++ nodes can't follow are refused with commandCodec=boost: %s", (option, message) => {
+  ])("that C++ nodes don't support are rejected with commandCodec=boost: %s", (option, message) => {
     expect(() => readSettings(list(option))).not.toThrow();
     expect(() => readSettings(list(option, "commandCodec=boost"))).toThrow(message);
   });
 
-  test("are refused with the name of the variable or the option", () => {
+  test("are rejected with the name of the environment variable or flag", () => {
     expect(() => readSettings(list(), { KV_HEARTBEAT_MS: "x" })).toThrow(
       /^KV_HEARTBEAT_MS: heartbeatMs is "x"; it must be/,
     );

@@ -8,7 +8,7 @@ const root = fileURLToPath(new URL("../..", import.meta.url));
 describe("docs/guides/testing.md", async () => {
   const page = await readFile(path.join(root, "docs/guides/testing.md"), "utf8");
   const [, code] = /^```ts\n(.*?)^```$/ms.exec(page)!;
-  // Inside the package, so that `mprpc-raft/testing` can be imported as in a project that depends on it.
+  // The directory is inside the package so that `mprpc-raft/testing` resolves as it would in a dependent project.
   const dir = await mkdtemp(path.join(root, "build", "guide-"));
   afterAll(() => rm(dir, { recursive: true }));
   const file = path.join(dir, "guide.ts");

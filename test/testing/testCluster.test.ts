@@ -9,7 +9,7 @@ import { Clerk } from "../../clerk/index.js";
 import { startTestCluster } from "../../testing/index.js";
 import { eventually } from "../support/eventually.js";
 
-it("keeps its data while all nodes restart", async () => {
+it("keeps its data across a full restart", async () => {
   await using cluster = await startTestCluster();
   const clerk = cluster.clerk();
   await clerk.put("x", "1");
@@ -21,7 +21,7 @@ it("keeps its data while all nodes restart", async () => {
   expect(await clerk.getString("x")).toBe("1111");
 });
 
-it("goes on without a leader that is cut off, which learns the changes later", async () => {
+it("stays available when the leader is partitioned, and the old leader catches up later", async () => {
   await using cluster = await startTestCluster();
   const clerk = cluster.clerk();
   await clerk.put("x", "before");
@@ -30,7 +30,7 @@ it("goes on without a leader that is cut off, which learns the changes later", a
   cluster.cutOff(old);
   await clerk.put("x", "after");
   expect(await cluster.leader()).not.toBe(old);
-  // The old leader can't confirm that it leads. It names the other members, and one of them leads.
+  // The old leader cannot confirm its leadership. It returns the member list, which includes the new leader.
   expect(await clerkOfOld.getString("x")).toBe("after");
 
   cluster.reconnect();
@@ -42,7 +42,7 @@ it("goes on without a leader that is cut off, which learns the changes later", a
   expect(applied).not.toContain(undefined);
 });
 
-it("a minority that is cut off together elects no leader", async () => {
+it("a partitioned minority elects no leader", async () => {
   await using cluster = await startTestCluster({ nodes: 5 });
   cluster.cutOff(0, 1);
   expect(await cluster.leader()).toBeGreaterThan(1);
@@ -50,7 +50,7 @@ it("a minority that is cut off together elects no leader", async () => {
   expect(await cluster.leader()).toBeGreaterThan(1);
 });
 
-it("takes settings for the nodes", async () => {
+it("accepts node settings", async () => {
   await using cluster = await startTestCluster({
     nodes: 1,
     settings: { maxRequestBytes: 100_000 },
@@ -59,13 +59,13 @@ it("takes settings for the nodes", async () => {
   await expect(put).rejects.toMatchObject({ code: "TOO_LARGE" });
 });
 
-it("can do all that its program knows as soon as it has started", async () => {
+it("supports all features immediately after startup", async () => {
   await using cluster = await startTestCluster();
   const transaction = cluster.clerk().transaction().put("a", "1").put("b", "1");
   expect(await transaction.commit()).toMatchObject({ ok: true });
 });
 
-it("has nothing in common with other clusters", async () => {
+it("is isolated from other clusters", async () => {
   await using first = await startTestCluster({ nodes: 1 });
   await using second = await startTestCluster({ nodes: 1 });
   await first.clerk().put("x", "1");
@@ -79,7 +79,7 @@ it("closes its Clerks", async () => {
   await expect(clerk.get("x")).rejects.toMatchObject({ code: "CLOSED" });
 });
 
-it("starts and stops a node in the order of the calls, though nobody awaits them", async () => {
+it("serializes start and stop calls that are not awaited", async () => {
   await using cluster = await startTestCluster({ nodes: 1 });
   await cluster.clerk().put("x", "1");
   void cluster.stop(0);
@@ -89,7 +89,7 @@ it("starts and stops a node in the order of the calls, though nobody awaits them
   expect(await cluster.clerk().getString("x")).toBe("1");
 });
 
-it("can be closed while nodes start and stop, as after a test that took too long", async () => {
+it("can be closed while nodes are starting or stopping, as after a test timeout", async () => {
   const cluster = await startTestCluster();
   await cluster.stop(0);
   const changes = [cluster.start(0), cluster.stop(1)];
@@ -99,7 +99,7 @@ it("can be closed while nodes start and stop, as after a test that took too long
   await expect(cluster.start(0)).rejects.toThrow("is closed");
 });
 
-it("leaves nothing behind", async () => {
+it("leaks no handles or files", async () => {
   const temporary = await mkdtemp(path.join(tmpdir(), "leaves-nothing-"));
   const module = new URL("../../dist/testing/index.js", import.meta.url).href;
   const code = `import { startTestCluster } from "${module}";
@@ -107,13 +107,13 @@ it("leaves nothing behind", async () => {
     await cluster.clerk().put("x", "1");
     await cluster.close();`;
   const env = { ...process.env, TMPDIR: temporary };
-  // Node.js ends by itself only when no timer and no socket is left.
+  // Node.js exits only if no timers or sockets remain.
   await promisify(execFile)(process.execPath, ["--input-type=module", "-e", code], { env });
   expect(await readdir(temporary)).toEqual([]);
   await rmdir(temporary);
 });
 
-it("refuses what can't be done", async () => {
+it("rejects invalid operations", async () => {
   const cluster = await startTestCluster({ nodes: 1 });
   await expect(cluster.start(0)).rejects.toThrow("node 0 is running");
   await expect(cluster.stop(1)).rejects.toThrow("there is no node 1");
@@ -126,6 +126,6 @@ it.each([
   [{ nodes: 0 }, "nodes is 0"],
   [{ settings: { heartbeatMs: -1 } }, "heartbeatMs is "],
   [{ settings: { heartbeat: 1 } }, "unknown setting heartbeat"],
-])("refuses %j", async (options, message) => {
+])("rejects %j", async (options, message) => {
   await expect(startTestCluster(options)).rejects.toThrow(message);
 });

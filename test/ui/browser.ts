@@ -5,7 +5,7 @@ import { reportMissing } from "../support/tools.js";
 
 const names = ["chromium", "chromium-browser", "google-chrome"];
 
-/** The Chromium that is installed here, or null. */
+/** Path of the installed Chromium, or null. */
 export const chromiumPath =
   (process.env.PATH ?? "")
     .split(path.delimiter)
@@ -28,7 +28,7 @@ export function startBrowser(): Promise<Browser> {
   return chromium.launch({ executablePath: chromiumPath!, args });
 }
 
-/** A new page, and what the browser complained about there: errors of scripts, and what the policy refused. */
+/** Opens a page and collects its script errors and Content Security Policy violations. */
 export async function openPage(
   browser: Browser,
   address: string,

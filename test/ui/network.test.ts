@@ -7,13 +7,13 @@ import { chromiumPath, openPage, startBrowser } from "./browser.js";
 import type { InProcessCluster } from "../support/inProcessCluster.js";
 import { addUser, changeAccess, startSecured } from "../support/access.js";
 
-describe.skipIf(chromiumPath === null)("to other machines, the page", () => {
+describe.skipIf(chromiumPath === null)("on a non-loopback address, the admin UI", () => {
   let cluster: InProcessCluster;
   let browser: Browser;
   let address: string;
 
   beforeAll(async () => {
-    // So the node takes 127.0.0.1 for an address that other machines can reach: see lib/loopback.ts.
+    // Makes the node treat 127.0.0.1 as a non-loopback address. See lib/loopback.ts.
     vi.spyOn(BlockList.prototype, "check").mockReturnValue(false);
     const [adminPort] = await freePorts(1);
     address = `https://127.0.0.1:${adminPort}/`;
@@ -33,7 +33,7 @@ describe.skipIf(chromiumPath === null)("to other machines, the page", () => {
   });
 
   async function keysFor(options: BrowserContextOptions): Promise<Page> {
-    // The browser does not know the authority of the cluster.
+    // The browser does not trust the cluster's CA.
     const context = { ignoreHTTPSErrors: true, ...options };
     const { page, complaints } = await openPage(browser, `${address}#keys`, context);
     await page.getByRole("link", { name: "shop/" }).waitFor();
@@ -47,7 +47,7 @@ describe.skipIf(chromiumPath === null)("to other machines, the page", () => {
     expect(answer.status()).toBe(401);
   });
 
-  test("shows the keys of the user who logs in", async () => {
+  test("shows the keys of the logged-in user", async () => {
     const httpCredentials = { username: "ada", password: "ada's password" };
     const page = await keysFor({ httpCredentials });
     expect(await page.getByRole("link", { name: "staff/" }).count()).toBe(0);
@@ -55,7 +55,7 @@ describe.skipIf(chromiumPath === null)("to other machines, the page", () => {
     await page.getByText("has no read permission for key").waitFor();
   });
 
-  test("shows the keys of the user whom a certificate names", async () => {
+  test("shows the keys of the user identified by a client certificate", async () => {
     const folder = cluster.certs("root");
     const files = { certPath: join(folder, "tls.crt"), keyPath: join(folder, "tls.key") };
     const clientCertificates = [{ origin: new URL(address).origin, ...files }];

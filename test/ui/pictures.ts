@@ -1,6 +1,6 @@
 /**
- * Takes the pictures of docs/guides/admin-ui.md from real clusters: `npm run pictures`, or with the names of some.
- * Look at them before you commit them.
+ * Captures the screenshots for docs/guides/admin-ui.md from real clusters. Pass names to capture only some of them.
+ * Review the images before committing.
  */
 import { mkdir } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -29,14 +29,14 @@ const pictures: readonly Picture[] = [
 
 const folder = "docs/pictures";
 const viewport = { width: 1080, height: 860 };
-/** How long the cluster works before the accident, and after. */
+/** How long the cluster runs before and after the fault is injected. */
 const [beforeMs, afterMs] = [60_000, 40_000];
 
 function base64(text: string): string {
   return Buffer.from(text).toString("base64url");
 }
 
-/** What there is to see in the views of keys and locks. */
+/** Creates sample data for the keys and locks views. */
 async function fill({ client: clerk }: ProcessCluster): Promise<void> {
   await clerk.put("config/currency", "EUR");
   for (const perMinute of [300, 450, 600])

@@ -1,4 +1,4 @@
-/** Clusters in the states that somebody may find them in at night, as the admin server of node 0 describes them. */
+/** Fixtures for typical incidents, as reported by the admin server of node 0. */
 import type {
   Finding,
   Forecast,
@@ -14,15 +14,15 @@ const minuteMs = 60_000;
 const dayMs = 24 * 60 * minuteMs;
 const gib = 1024 ** 3;
 
-/** What a state says differently from a healthy cluster of three nodes. */
+/** Describes how a state differs from a healthy three-node cluster. */
 interface Accident {
   overview?: Partial<Overview>;
-  /** Changes of single nodes, by their id. */
+  /** Per-node overrides, keyed by node id. */
   nodes?: Readonly<Record<number, Partial<NodeView>>>;
   size?: number;
-  /** How many times longer a stage of a put takes since `sinceMs`. */
+  /** Latency multiplier for each stage of a put, from `sinceMs` on. */
   slower?: Partial<Record<StageName, number>>;
-  /** How many times more writes there are since then. */
+  /** Write rate multiplier, from `sinceMs` on. */
   busier?: number;
   sinceMs?: number;
   events?: readonly TimelineEvent[];
@@ -265,7 +265,7 @@ function nodesOf(nowMs: number, { size = 3, nodes = {} }: Accident): NodeView[] 
   }));
 }
 
-/** The same numbers for the same time, so that two requests agree. */
+/** Deterministic in `atMs`, so that repeated requests return the same values. */
 function pointAt(atMs: number, { slower = {}, busier = 1, sinceMs = Infinity }: Accident): Point {
   const slot = Math.floor(atMs / 5000);
   const noise = (at: number): number =>

@@ -1,4 +1,4 @@
-/** Keys, locks and watchers of a recorded cluster. Some come from strangers who would like to run a script. */
+/** Fixture keys, locks and watchers. Some contain XSS payloads. */
 import type { KeyEntry, KeyPage, KeyView, Leases } from "../../kvserver/admin/api/types.js";
 
 const script = `<script>document.title="taken"</script><img src=x onerror='document.title="taken"'>`;

@@ -1,6 +1,6 @@
 /**
- * An admin server that answers from recorded states, each below a path of its own: `/healthy/`, `/fullDisk/` and so
- * on. `npm run ui` starts it, to work on the page.
+ * A fake admin server for UI development. It serves each recorded state under its own path, such as `/healthy/` or
+ * `/fullDisk/`.
  */
 import { readFile } from "node:fs/promises";
 import { createServer, type Server, type ServerResponse } from "node:http";

@@ -8,12 +8,12 @@ import { chromiumPath, openPage, startBrowser } from "./browser.js";
 import { recordedState, stateNames } from "./recordedStates.js";
 import { createStateServer } from "./stateServer.js";
 
-test("the page is small enough for a bad connection", () => {
+test("the admin UI bundle is small enough for a slow connection", () => {
   const sizes = readdirSync("dist/ui").map((name) => statSync(`dist/ui/${name}`).size);
   expect(sizes.reduce((sum, size) => sum + size, 0)).toBeLessThan(120 * 1024);
 });
 
-describe.skipIf(chromiumPath === null)("the page", () => {
+describe.skipIf(chromiumPath === null)("the admin UI", () => {
   let server: Server;
   let browser: Browser;
   let address: string;
@@ -35,7 +35,7 @@ describe.skipIf(chromiumPath === null)("the page", () => {
     server.close();
   });
 
-  test.each(stateNames)("says first what is the matter: %s", async (name) => {
+  test.each(stateNames)("shows the diagnosis first: %s", async (name) => {
     const { page, complaints } = await openPage(browser, `${address}/${name}/`);
     const { sentence, findings, verdict } = recordedState(name).overview;
     await page.getByRole("heading", { level: 1, name: sentence }).waitFor();
@@ -48,13 +48,13 @@ describe.skipIf(chromiumPath === null)("the page", () => {
     expect(complaints).toEqual([]);
   });
 
-  test("names the nodes that don't answer, also when nobody leads", async () => {
+  test("lists unreachable nodes, even without a leader", async () => {
     const { page } = await openPage(browser, `${address}/noLeader/`);
     await page.getByRole("heading", { name: "no leader" }).waitFor();
     expect(await page.getByRole("row", { name: "unreachable" }).count()).toBe(3);
   });
 
-  test("says when the node no longer answers, and where the others are", async () => {
+  test("reports that its node is unreachable, and links to the other nodes", async () => {
     const { page } = await openPage(browser, `${address}/healthy/`);
     await page.getByText("Healthy").waitFor();
     await page.context().setOffline(true);
@@ -65,7 +65,7 @@ describe.skipIf(chromiumPath === null)("the page", () => {
     await page.getByRole("heading", { name: "Healthy" }).waitFor();
   });
 
-  test("does not move while its numbers change", async () => {
+  test("has no layout shift when its numbers update", async () => {
     const { page } = await openPage(browser, `${address}/slowDisk/`);
     await page.getByText("Node 2 joined").waitFor();
     await page.getByText("Storage fills up").waitFor();
@@ -84,11 +84,11 @@ describe.skipIf(chromiumPath === null)("the page", () => {
     expect(await page.evaluate("moved")).toEqual([]);
   });
 
-  test("tells how it was at a time that the arrow keys choose", async () => {
+  test("shows the metrics at a time selected with the arrow keys", async () => {
     const { page } = await openPage(browser, `${address}/flood/`);
     const total = page.getByRole("row", { name: "total" }).getByRole("cell").nth(1);
     await page.getByRole("table", { name: "Latency and load" }).focus();
-    await eventually("before the flood", async () => {
+    await eventually("a time before the load spike", async () => {
       await page.keyboard.press("ArrowLeft");
       return /^\d\.\d ms$/.test((await total.textContent()) ?? "");
     });
@@ -99,7 +99,7 @@ describe.skipIf(chromiumPath === null)("the page", () => {
     expect(await total.textContent()).toMatch(/^\d{3} ms$/);
   });
 
-  test("finds a key with the keyboard alone", async () => {
+  test("finds a key using only the keyboard", async () => {
     const { page } = await openPage(browser, `${address}/healthy/`);
     await page.getByText("Healthy").waitFor();
     await page.keyboard.press("/");
@@ -115,12 +115,12 @@ describe.skipIf(chromiumPath === null)("the page", () => {
     expect(await page.locator("pre").first().textContent()).toBe("false");
     await page.goBack();
     await page.goBack();
-    await eventually("the prefix that was typed", async () => {
+    await eventually("the keys with the typed prefix", async () => {
       return (await page.getByRole("searchbox").inputValue()) === "config/f";
     });
   });
 
-  test("shows the keys and values of strangers as text", async () => {
+  test("renders untrusted keys and values as text", async () => {
     const { page, complaints } = await openPage(browser, `${address}/healthy/#keys`);
     await page.getByRole("link", { name: "guests/" }).click();
     await page.getByRole("link", { name: "<script>" }).click();
@@ -131,7 +131,7 @@ describe.skipIf(chromiumPath === null)("the page", () => {
     expect(complaints).toEqual([]);
   });
 
-  test("shows who holds a lock, and who watches", async () => {
+  test("shows lock holders and watchers", async () => {
     const { page } = await openPage(browser, `${address}/healthy/#locks`);
     const lock = page.getByRole("row", { name: "locks/import" });
     expect(await lock.getByRole("cell").nth(1).textContent()).toBe("3");

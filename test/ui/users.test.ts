@@ -9,7 +9,7 @@ import { runInTerminal } from "../support/terminal.js";
 import { chromiumPath, openPage, startBrowser } from "./browser.js";
 import { InProcessCluster } from "../support/inProcessCluster.js";
 
-describe.skipIf(chromiumPath === null)("in a cluster with users, the page", () => {
+describe.skipIf(chromiumPath === null)("with access control enabled, the admin UI", () => {
   let cluster: InProcessCluster;
   let browser: Browser;
   let address: string;
@@ -62,7 +62,7 @@ describe.skipIf(chromiumPath === null)("in a cluster with users, the page", () =
     expect(await page.getByText(/No (locks are held|watchers)/).count()).toBe(0);
   });
 
-  test("says why somebody sees no keys, and still shows how the cluster is", async () => {
+  test("explains why a user sees no keys, and still shows cluster health", async () => {
     const page = await keysOf("newcomer", "new password");
     await page.getByText(/no read permission for any key/).waitFor();
     await page.getByRole("link", { name: "Health" }).click();

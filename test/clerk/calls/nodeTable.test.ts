@@ -18,7 +18,7 @@ function memberAt(id: number, at: number): Member {
   };
 }
 
-/** What member 0 says when member 1 is at this port. */
+/** The member list reported by member 0, with member 1 on `port`. */
 function membersWith(port: number, index: number): Members {
   return {
     answeredBy: 0,
@@ -29,7 +29,7 @@ function membersWith(port: number, index: number): Members {
   };
 }
 
-test("a new address is kept when a node that has just started does not know it", () => {
+test("a new address is kept when a freshly started node reports the old one", () => {
   const given = [1, 2].map((port) => ({ host: "node", port }));
   const table = new NodeTable(given, () => new FakeNode(environment, "node:1"));
   const portsAfter = (port: number, index: number): number[] => {
@@ -40,6 +40,6 @@ test("a new address is kept when a node that has just started does not know it",
   expect(portsAfter(2, 0)).toContain(3);
   for (let port = 4; port < 100; port++) portsAfter(port, 0);
   expect(portsAfter(100, 0).length).toBeLessThan(20);
-  // These members are newer.
+  // This member list has a higher index.
   expect(portsAfter(5, 1)).not.toContain(99);
 });

@@ -30,7 +30,7 @@ describe("mayHaveHappened", () => {
     expect(nodes[0]!.requests.every(({ method }) => method === "Write")).toBe(true);
   });
 
-  it("is false when every node refused the write", async () => {
+  it("is false when every node rejected the write", async () => {
     const { clerk, nodes, clock } = await openedHarness(2);
     for (const node of nodes) node.onRequest = (request) => request.reply("ErrWrongLeader");
     const failure = failureOf(clerk.put("x", "1", { timeoutMs: 300 }));
@@ -39,7 +39,7 @@ describe("mayHaveHappened", () => {
     expect((await failure).message).toContain("not the leader");
   });
 
-  it("is true when an attempt is running at the deadline", async () => {
+  it("is true when an attempt is in flight at the deadline", async () => {
     const { clerk, nodes, clock } = await openedHarness(2);
     const failure = failureOf(clerk.put("x", "1", { timeoutMs: 300 }));
     await clock.advance(300);
@@ -48,7 +48,7 @@ describe("mayHaveHappened", () => {
     expect(nodes[0]!.requests[0]!.cancelled).toBe(true);
   });
 
-  it("is false when the attempt that is running at the deadline was not sent", async () => {
+  it("is false when the attempt that is pending at the deadline was not sent", async () => {
     const { clerk, nodes, clock } = await openedHarness(2);
     const failure = failureOf(clerk.put("x", "1", { timeoutMs: 300 }));
     nodes[0]!.only.sent = false;
@@ -58,9 +58,9 @@ describe("mayHaveHappened", () => {
 
   it.each([
     ["the connection broke", RpcStatus.UNAVAILABLE],
-    ["the node failed inside", RpcStatus.INTERNAL],
+    ["the node had an internal error", RpcStatus.INTERNAL],
     ["the attempt timed out", RpcStatus.DEADLINE_EXCEEDED],
-  ])("stays true when %s, even if all nodes refuse the write later", async (_case, code) => {
+  ])("stays true when %s, even if all nodes later reject the write", async (_case, code) => {
     const { clerk, nodes, clock } = await openedHarness(2);
     const failure = failureOf(clerk.put("x", "1", { timeoutMs: 300 }));
     nodes[0]!.only.fail(code, "gone", true);
@@ -79,7 +79,7 @@ describe("mayHaveHappened", () => {
     expect((await failure).message).toContain("returned the unknown outcome 99");
   });
 
-  it("does not matter when a repetition with the same id succeeds", async () => {
+  it("is irrelevant when a retry with the same id succeeds", async () => {
     const { clerk, nodes } = await openedHarness(2);
     const put = clerk.put("x", "1");
     const first = nodes[0]!.only;
@@ -105,7 +105,7 @@ describe("mayHaveHappened", () => {
     [RpcStatus.INVALID_ARGUMENT, "INVALID_ARGUMENT"],
     [RpcStatus.PERMISSION_DENIED, "PERMISSION_DENIED"],
     [RpcStatus.UNAUTHENTICATED, "UNAUTHENTICATED"],
-  ])("is false when a node refuses with status %i", async (status, code) => {
+  ])("is false when a node rejects the write with status %i", async (status, code) => {
     const { clerk, nodes } = await openedHarness(2);
     const failure = failureOf(clerk.put("x", "1"));
     nodes[0]!.only.fail(status, "the key is too long");
@@ -123,7 +123,7 @@ describe("mayHaveHappened", () => {
 });
 
 describe("RESOURCE_EXHAUSTED", () => {
-  it("of an overloaded leader: the Clerk waits, and asks no other node", async () => {
+  it("from an overloaded leader: the Clerk backs off and tries no other node", async () => {
     const { clerk, nodes, clock } = await openedHarness(2, { minBackoffMs: 10, maxBackoffMs: 20 });
     nodes[0]!.onRequest = (request) =>
       request.fail(RpcStatus.RESOURCE_EXHAUSTED, "too much to commit");
@@ -134,7 +134,7 @@ describe("RESOURCE_EXHAUSTED", () => {
     expect(nodes[1]!.requests).toHaveLength(0);
   });
 
-  it("of an overloaded leader: the write succeeds when the load is gone", async () => {
+  it("from an overloaded leader: the write succeeds once the load drops", async () => {
     const { clerk, nodes, clock } = await openedHarness(2);
     const put = clerk.put("x", "1");
     nodes[0]!.only.fail(RpcStatus.RESOURCE_EXHAUSTED, "too much to commit");
@@ -143,21 +143,21 @@ describe("RESOURCE_EXHAUSTED", () => {
     await expect(put).resolves.toEqual({ revision: 1 });
   });
 
-  it("of a frame that is over the node's limit: the write fails at once", async () => {
+  it("for a frame above the node's limit: the write fails immediately", async () => {
     const { clerk, nodes } = await openedHarness(2);
     const failure = failureOf(clerk.put("x", "1"));
     nodes[0]!.only.fail(RpcStatus.RESOURCE_EXHAUSTED, "request over maxRequestBytes (10)");
     expect(await failure).toMatchObject({ code: "TOO_LARGE", mayHaveHappened: false });
   });
 
-  it("of a reply that is over a limit: the write has happened", async () => {
+  it("for an oversized reply: the write was applied", async () => {
     const { clerk, nodes } = await openedHarness(2);
     const failure = failureOf(clerk.transaction().append("log", "1").read("large").commit());
     nodes[0]!.only.fail(RpcStatus.RESOURCE_EXHAUSTED, tooLarge("reply", 11, 10).message);
     expect(await failure).toMatchObject({ code: "TOO_LARGE", mayHaveHappened: true });
   });
 
-  it("of a cluster whose data is at its limit: the write fails at once", async () => {
+  it("from a cluster at its storage limit: the write fails immediately", async () => {
     const { clerk, nodes } = await openedHarness(2);
     const failure = failureOf(clerk.put("x", "1"));
     const text = "the cluster takes no more than 1.0 GiB (maxDataBytes): delete keys";

@@ -16,12 +16,12 @@ const planArbitrary = fc.record({
   wakeAt: fc.option(fc.nat(1_500)),
   awake: fc.boolean(),
   leaves: fc.boolean(),
-  /** The order in which the plans are carried out. */
+  /** Determines the order in which the plans are executed. */
   turn: fc.nat(),
 });
 
 describe("Schedule", () => {
-  it("reports each call when it is due, in order, and none that was removed", async () => {
+  it("fires each call in order when it is due, unless it was removed", async () => {
     await fc.assert(
       fc.asyncProperty(fc.array(planArbitrary, { maxLength: 80, size: "max" }), async (plans) => {
         const clock = new VirtualEnvironment();
@@ -43,7 +43,7 @@ describe("Schedule", () => {
         }
         await clock.advance(2_000);
         expect(reported.map(({ due }) => due)).toEqual(expected.sort((a, b) => a - b));
-        // Timers count whole milliseconds, and at least one.
+        // Timers have a resolution and a minimum delay of 1 ms.
         expect(reported.filter(({ due, at }) => at < due || at > Math.max(due, 1))).toEqual([]);
         expect(schedule.first).toBeUndefined();
       }),
@@ -51,7 +51,7 @@ describe("Schedule", () => {
     );
   });
 
-  it("reports many calls that are due together in several turns of the event loop", async () => {
+  it("spreads many simultaneously due calls over several event-loop iterations", async () => {
     const clock = new VirtualEnvironment();
     const perTurn = new Map<number, number>();
     const schedule: Schedule = new Schedule(clock, (call, now) => {
@@ -65,7 +65,7 @@ describe("Schedule", () => {
     expect(Math.max(...counts)).toBeLessThanOrEqual(1_000);
   });
 
-  it("has no timer for a call without a deadline, nor after it was stopped", () => {
+  it("sets no timer for a call without a deadline, or after it is stopped", () => {
     const clock = new VirtualEnvironment();
     const schedule = new Schedule(clock, () => {});
     schedule.add(callUntil(Infinity));
@@ -77,7 +77,7 @@ describe("Schedule", () => {
     expect(clock.timerCount).toBe(0);
   });
 
-  it("can wait longer than the longest timer of Node", async () => {
+  it("supports delays beyond the maximum of setTimeout", async () => {
     const clock = new VirtualEnvironment();
     const reported: number[] = [];
     const schedule: Schedule = new Schedule(clock, (call, now) => {

@@ -6,7 +6,7 @@ import { answerAsLeader } from "../../support/fakeNode.js";
 import { failureOf, harness, knownHarness, openedHarness } from "../harness.js";
 
 describe("opening a session", () => {
-  it("happens with the first write, with 16 random bytes, and once", async () => {
+  it("happens once, on the first write, with a random 16-byte id", async () => {
     const { clerk, nodes } = knownHarness(1);
     const read = clerk.get("x");
     nodes[0]!.only.reply("ErrNoKey");
@@ -23,7 +23,7 @@ describe("opening a session", () => {
     await Promise.all(puts);
   });
 
-  it("uses another id on each Clerk", () => {
+  it("uses a different id for each Clerk", () => {
     const ids = [1, 2].map(() => {
       const { clerk, nodes } = knownHarness(1);
       void clerk.put("a", "1").catch(() => {});
@@ -48,7 +48,7 @@ describe("opening a session", () => {
     await put;
   });
 
-  it("goes on when the user may not read the empty key", async () => {
+  it("proceeds when the user may not read the empty key", async () => {
     const { clerk, nodes } = harness(1);
     const put = clerk.put("a", "1");
     nodes[0]!.revision = 2;
@@ -59,7 +59,7 @@ describe("opening a session", () => {
     await put;
   });
 
-  it("first asks a node whose revision is unknown for the empty key", async () => {
+  it("first reads the empty key to detect a node's protocol version", async () => {
     const { clerk, nodes } = harness(2);
     const puts = [clerk.put("a", "1"), clerk.put("b", "1")];
     expect(nodes[0]!.only).toMatchObject({ method: "Get", key: "" });
@@ -73,7 +73,7 @@ describe("opening a session", () => {
     expect(nodes[1]!.requests).toHaveLength(4);
   });
 
-  it("sends no write of a session to a node whose revision is unknown", async () => {
+  it("sends no session write to a node whose protocol version is unknown", async () => {
     const { clerk, nodes } = await openedHarness(2);
     nodes[1]!.revision = 0;
     const put = clerk.put("a", "1");
@@ -84,7 +84,7 @@ describe("opening a session", () => {
     await put;
   });
 
-  it("explains the failure of a waiting write with that of the OpenSession", async () => {
+  it("reports the OpenSession error in the failure of a waiting write", async () => {
     const { clerk, nodes, clock } = knownHarness(1);
     nodes[0]!.onRequest = (request) =>
       request.fail(RpcStatus.UNAVAILABLE, "connection refused", false);
@@ -109,7 +109,7 @@ describe("opening a session", () => {
     await put;
   });
 
-  it("succeeds while writes take longer than an attempt may", async () => {
+  it("succeeds while write latency exceeds the attempt timeout", async () => {
     const { clerk, nodes, clock } = knownHarness(1);
     nodes[0]!.onRequest = (request) => {
       const replyMs = request.method === "OpenSession" ? 5_000 : 1;
@@ -120,7 +120,7 @@ describe("opening a session", () => {
     expect(await put).toEqual({ revision: 1 });
   });
 
-  it("fails the waiting writes when a node refuses to open a session", async () => {
+  it("fails the waiting writes when a node rejects OpenSession", async () => {
     const { clerk, nodes } = knownHarness(1);
     const failures = [failureOf(clerk.put("a", "1")), failureOf(clerk.put("b", "1"))];
     nodes[0]!.only.fail(RpcStatus.PERMISSION_DENIED, "not for you");
@@ -130,8 +130,8 @@ describe("opening a session", () => {
   });
 });
 
-describe("a session that expired", () => {
-  it("is replaced by a new one, and the write is sent again", async () => {
+describe("session expiry", () => {
+  it("opens a new session and retries the write", async () => {
     const { clerk, nodes } = await openedHarness(1);
     const put = clerk.put("a", "1");
     const old = nodes[0]!.only;
@@ -154,7 +154,7 @@ describe("a session that expired", () => {
     expect(await failure).toMatchObject({ code: "SESSION_EXPIRED", mayHaveHappened: true });
   });
 
-  it("is replaced before it expires, so that a write whose first attempt was lost can be repeated", async () => {
+  it("is preempted by opening a new session, so that a write whose first attempt was lost can be retried", async () => {
     const { clerk, nodes, clock } = await openedHarness(2);
     await clock.advance(3_600_000);
     const put = clerk.put("a", "1");
@@ -167,7 +167,7 @@ describe("a session that expired", () => {
     await put;
   });
 
-  it("is replaced once for many running writes, and each is sent again once", async () => {
+  it("opens one new session for many in-flight writes, and retries each once", async () => {
     const { clerk, nodes } = await openedHarness(1);
     const puts = Array.from({ length: 5 }, (_, n) => clerk.put("a", String(n)));
     for (const request of nodes[0]!.open) request.reply("ErrSessionExpired");
@@ -179,7 +179,7 @@ describe("a session that expired", () => {
     await Promise.all(puts);
   });
 
-  it("repeatedly makes the Clerk back off", async () => {
+  it("causes the Clerk to back off if it recurs", async () => {
     const { clerk, nodes, clock } = await openedHarness(1, { minBackoffMs: 10 });
     nodes[0]!.onRequest = (request) =>
       request.reply(request.method === "Write" ? "ErrSessionExpired" : "OK");
@@ -207,7 +207,7 @@ describe("FirstUnfinished", () => {
     await Promise.all(puts);
   });
 
-  it("passes a write that has failed", async () => {
+  it("advances past a failed write", async () => {
     const { clerk, nodes, clock } = await openedHarness(1);
     const failure = failureOf(clerk.put("a", "1", { timeoutMs: 100 }));
     await clock.advance(100);
@@ -219,7 +219,7 @@ describe("FirstUnfinished", () => {
     });
   });
 
-  it("is up to date in a repetition", async () => {
+  it("is refreshed on a retry", async () => {
     const { clerk, nodes } = await openedHarness(2);
     const puts = [clerk.put("a", "1"), clerk.put("b", "2")];
     const [two, three] = nodes[0]!.open;
@@ -230,7 +230,7 @@ describe("FirstUnfinished", () => {
     await Promise.all(puts);
   });
 
-  it("is never more than the window behind: further writes wait, reads do not", async () => {
+  it("never lags by more than the window: further writes wait, reads do not", async () => {
     const { clerk, nodes, clock } = await openedHarness(1, { maxCallsInFlight: 20_000 });
     const stuck = clerk.put("stuck", "1");
     const stuckRequest = nodes[0]!.only;
@@ -251,7 +251,7 @@ describe("FirstUnfinished", () => {
 describe("Session", () => {
   const clientId = new Uint8Array(16);
 
-  it("gives out ids from 1 while the window has room", () => {
+  it("allocates ids from 1 until the window is full", () => {
     const session = Session.opened(clientId, 4);
     expect([1, 2, 3, 4].map(() => session.begin())).toEqual([1, 2, 3, 4]);
     expect(session.hasCapacity).toBe(false);
@@ -263,7 +263,7 @@ describe("Session", () => {
     expect(session.hasCapacity).toBe(false);
   });
 
-  it("keeps firstUnfinished right in any order of finishing", () => {
+  it("tracks firstUnfinished for any completion order", () => {
     const session = Session.opened(clientId, 8);
     const open: number[] = [];
     const wrong: number[] = [];
@@ -275,7 +275,7 @@ describe("Session", () => {
     expect(wrong).toEqual([]);
   });
 
-  it("for revision 1 has no firstUnfinished, and allows one write at a time", () => {
+  it("for protocol v1 has no firstUnfinished, and allows one write at a time", () => {
     const session = Session.ofV1();
     expect(session.begin()).toBe(1);
     expect(session.firstUnfinished).toBe(0);
@@ -284,7 +284,7 @@ describe("Session", () => {
     expect(session.begin()).toBe(2);
   });
 
-  it("for revision 1 has a random client id of decimal digits", () => {
+  it("for protocol v1 has a random decimal client id", () => {
     const ids = Array.from({ length: 100 }, () => Buffer.from(v1ClientId()).toString());
     for (const id of ids) expect(id).toMatch(/^[1-9][0-9]{38}$/);
     expect(new Set(ids).size).toBe(100);

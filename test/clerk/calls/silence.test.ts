@@ -2,7 +2,7 @@ import { describe, expect, it } from "vitest";
 import type { FakeNode, FakeRequest } from "../../support/fakeNode.js";
 import { failureOf, harness, knownHarness, openedHarness } from "../harness.js";
 
-/** A frozen leader, whose connections stay open and which sends nothing. */
+/** These tests simulate a hung leader: its connections stay open, but it sends nothing. */
 
 const settings = { attemptTimeoutMs: 2_000, silenceMs: 100 };
 
@@ -19,8 +19,8 @@ function keysAsked(node: FakeNode): string[] {
   return node.requests.map(({ key }) => key);
 }
 
-describe("a leader that does not answer", () => {
-  it("is replaced as soon as another node leads, for waiting calls too", async () => {
+describe("an unresponsive leader", () => {
+  it("is replaced as soon as another node is leader, including for pending calls", async () => {
     const { clerk, nodes, clock } = knownHarness(3, settings);
     const [silent, first, second] = nodes as [FakeNode, FakeNode, FakeNode];
     for (const node of [first, second]) follow(node, 0);
@@ -31,11 +31,11 @@ describe("a leader that does not answer", () => {
     await clock.advance(100);
     expect(await values).toEqual(["1", "1"]);
     expect(silent.requests.map(({ cancelled }) => cancelled)).toEqual([true, true]);
-    // Later calls go to the new leader at once.
+    // Later calls go directly to the new leader.
     expect(await Promise.race([clerk.getString("x"), clock.advance(1)])).toBe("1");
   });
 
-  it("is kept while the others say that it leads", async () => {
+  it("is kept while the other nodes report it as leader", async () => {
     const { clerk, nodes, clock } = knownHarness(3, settings);
     for (const node of nodes.slice(1)) follow(node, 0);
     const value = clerk.getString("x");
@@ -44,7 +44,7 @@ describe("a leader that does not answer", () => {
     expect(await value).toBe("late");
   });
 
-  it("is replaced only by a node that answers a read; a hint is not enough", async () => {
+  it("is replaced only by a node that serves a read; a hint is not enough", async () => {
     const { clerk, nodes, clock } = knownHarness(3, settings);
     follow(nodes[1]!, 2);
     follow(nodes[2]!, 0);
@@ -56,7 +56,7 @@ describe("a leader that does not answer", () => {
     expect(await value).toBe("1");
   });
 
-  it("makes the Clerk ask the others less and less often", async () => {
+  it("makes the Clerk probe the other nodes with backoff", async () => {
     const { clerk, nodes, clock } = knownHarness(3, settings);
     for (const node of nodes.slice(1)) follow(node, 0);
     void clerk.get("x").catch(() => {});
@@ -66,7 +66,7 @@ describe("a leader that does not answer", () => {
     expect(asked).toBeLessThanOrEqual(10);
   });
 
-  it("has its writes repeated at another node with the same ids", async () => {
+  it("has its writes retried on another node with the same ids", async () => {
     const { clerk, nodes, clock } = await openedHarness(3, settings);
     for (const node of nodes.slice(1)) lead(node);
     const done = clerk.append("x", "1");
@@ -77,7 +77,7 @@ describe("a leader that does not answer", () => {
     expect(taken!.clientId).toBe(given!.clientId);
   });
 
-  it("may have applied a write that then fails at another node", async () => {
+  it("may have applied a write that then fails on another node", async () => {
     const { clerk, nodes, clock } = await openedHarness(2, settings);
     nodes[1]!.onRequest = (request) =>
       request.method === "Get" ? request.reply("ErrNoKey") : request.reply("ErrWrongLeader");
@@ -86,7 +86,7 @@ describe("a leader that does not answer", () => {
     expect((await failure).mayHaveHappened).toBe(true);
   });
 
-  it("is ignored when it answers after it was replaced", async () => {
+  it("is ignored if it responds after being replaced", async () => {
     const { clerk, nodes, clock } = knownHarness(2, settings);
     nodes[1]!.onRequest = (request) => {
       if (request.key === "") request.reply("ErrNoKey");
@@ -99,8 +99,8 @@ describe("a leader that does not answer", () => {
   });
 });
 
-describe("other nodes are not asked", () => {
-  it("while answers to any calls arrive", async () => {
+describe("other nodes are not probed", () => {
+  it("while responses to any calls are arriving", async () => {
     const { clerk, nodes, clock } = knownHarness(2, settings);
     void clerk.get("slow").catch(() => {});
     for (let i = 0; i < 10; i++) {
@@ -112,7 +112,7 @@ describe("other nodes are not asked", () => {
     expect(nodes[1]!.requests).toHaveLength(0);
   });
 
-  it("when no call is running", async () => {
+  it("when no call is in flight", async () => {
     const { clerk, nodes, clock } = knownHarness(2, settings);
     const value = clerk.get("x");
     nodes[0]!.only.reply("ErrNoKey");
@@ -122,7 +122,7 @@ describe("other nodes are not asked", () => {
     expect(clock.timerCount).toBe(0);
   });
 
-  it("when the leader or the other node speaks revision 1", async () => {
+  it("when the leader or the other node uses protocol v1", async () => {
     for (const v1Node of [0, 1]) {
       const { clerk, nodes, clock } = knownHarness(2, settings);
       nodes[v1Node]!.revision = 1;
@@ -133,7 +133,7 @@ describe("other nodes are not asked", () => {
   });
 });
 
-it("a node that is silent before it has shown its revision is replaced, too", async () => {
+it("a node that hangs before its protocol version is known is also replaced", async () => {
   const { clerk, nodes, clock } = harness(2, settings);
   lead(nodes[1]!);
   const done = clerk.put("x", "1");

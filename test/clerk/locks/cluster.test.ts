@@ -10,7 +10,7 @@ beforeEach(async () => {
 });
 afterEach(() => cluster.close());
 
-/** Adds 1 to "count" in two steps, which only the lock holds together, until the work is over. */
+/** Repeatedly increments "count" with a read and a write that only the lock makes atomic. */
 async function count(clerk: Clerk, work: { done: number; isOver: boolean }): Promise<void> {
   while (!work.isOver) {
     const lock = await clerk.lock("count");
@@ -24,8 +24,8 @@ async function count(clerk: Clerk, work: { done: number; isOver: boolean }): Pro
   }
 }
 
-describe("locks of a real cluster", () => {
-  it("exclude each other while leaders stop and are cut off", async () => {
+describe("locks on a real cluster", () => {
+  it("provide mutual exclusion while leaders are stopped and partitioned", async () => {
     const clerks = Array.from({ length: 6 }, () => cluster.clerk());
     const work = { done: 0, isOver: false };
     const counting = Promise.all(clerks.map((clerk) => count(clerk, work)));
@@ -49,7 +49,7 @@ describe("locks of a real cluster", () => {
     expect(await clerks[0]!.count({ prefix: "locks/" })).toBe(0);
   });
 
-  it("stay with their holder during an election, and wake who waits on any node", async () => {
+  it("stay held during an election, and wake waiters on any node", async () => {
     const [holder, waiting] = [cluster.clerk(), cluster.clerk()];
     const lock = await holder.lock("x");
     const next = waiting.lock("x");

@@ -4,7 +4,7 @@ import { failureOf } from "../harness.js";
 import { World, type Client } from "./world.js";
 
 describe("an election", () => {
-  it("is won by one candidate after the other, and everybody knows by whom", async () => {
+  it("is won by one candidate at a time, and the winner is visible to all", async () => {
     const world = new World();
     const [a, b, observer] = [world.client(), world.client(), world.client()];
     const election = observer.clerk.election("workers");
@@ -28,9 +28,9 @@ describe("an election", () => {
     expect((await failureOf(observed)).code).toBe("CLOSED");
   });
 
-  // The npm package etcd3 goes on with the old campaign, and the application starts a new one.
+  // The npm package etcd3 continues the old campaign while the application starts a new one.
   it.each([1_000, 8_000, 30_000, 200_000])(
-    "has never two winners when the cluster was away for %i ms (etcd3 issue 158)",
+    "never has two winners after a cluster outage of %i ms (etcd3 issue 158)",
     async (awayMs) => {
       const world = new World();
       const leaders = new Set<Leadership>();

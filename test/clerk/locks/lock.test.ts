@@ -3,7 +3,7 @@ import type { Lock } from "../../../clerk/index.js";
 import { failureOf } from "../harness.js";
 import { threeForOneLock, World, type Client } from "./world.js";
 
-/** Whether `promise` has settled by now. */
+/** Tracks whether `promise` has settled. */
 function tracked(promise: Promise<unknown>): { settled: boolean } {
   const state = { settled: false };
   const settle = (): void => void (state.settled = true);
@@ -11,13 +11,13 @@ function tracked(promise: Promise<unknown>): { settled: boolean } {
   return state;
 }
 
-/** The keys of all locks, waiting clients included. */
+/** Returns the keys of all lock holders and waiters. */
 function lockKeys({ model }: World): string[] {
   return Object.keys(model.data).filter((key) => key.startsWith("locks/"));
 }
 
 describe("a lock", () => {
-  it("has one holder at a time, in the order in which the clients asked", async () => {
+  it("has one holder at a time, in FIFO order", async () => {
     const world = new World();
     const order: number[] = [];
     let held = 0;
@@ -39,7 +39,7 @@ describe("a lock", () => {
     expect(lockKeys(world)).toEqual([]);
   });
 
-  it("has one holder after somebody has freed it by force, and all clients go on", async () => {
+  it("has one holder after a forced release, and all clients make progress", async () => {
     const { world, second, third } = await threeForOneLock();
     await world.wait(world.client().clerk.delete({ prefix: "locks/x/" }));
     const next = await world.wait(Promise.race([second, third]));
@@ -51,7 +51,7 @@ describe("a lock", () => {
     await world.wait(Promise.all([second, third]));
   });
 
-  it("is lost in a restore if its holder had to wait, because those before it may be back", async () => {
+  it("is lost on restore if its holder had to wait, since earlier holders may reappear", async () => {
     const world = new World();
     world.model.history = Uint8Array.of(1);
     const atOnce = await world.wait(world.client().clerk.lock("free"));
@@ -85,7 +85,7 @@ describe("a lock", () => {
     expect(requests().slice(2)).toEqual(before.slice(2));
   });
 
-  it("goes to a client that has waited behind others without a request of that client", async () => {
+  it("passes to the next waiter without another request from that waiter", async () => {
     const { world, clients, first, second, third } = await threeForOneLock();
     const [, , c] = clients;
     await world.wait(first.release());
@@ -96,7 +96,7 @@ describe("a lock", () => {
     expect(c.node.requests.length).toBe(before);
   });
 
-  it("takes one request to get and one to release when it is free", async () => {
+  it("needs one request to acquire and one to release when uncontended", async () => {
     const world = new World();
     const { clerk, node } = world.client();
     await world.wait(clerk.put("warm", "up"));
@@ -128,7 +128,7 @@ describe("a lock", () => {
     await world.wait(third);
   });
 
-  it.each([0, 10, 30])("is not left behind by a client that gives up after %i ms", async (ms) => {
+  it.each([0, 10, 30])("is not leaked by a client that aborts after %i ms", async (ms) => {
     const world = new World();
     const client = world.client();
     await world.wait(client.clerk.put("warm", "up"));
@@ -142,7 +142,7 @@ describe("a lock", () => {
     expect(lockKeys(world)).toEqual([]);
   });
 
-  it("is not left behind when the request arrives after the client has given up", async () => {
+  it("is not leaked when the request arrives after the client has aborted", async () => {
     const world = new World();
     const client = world.client();
     await world.wait(client.clerk.put("warm", "up"));
@@ -157,14 +157,14 @@ describe("a lock", () => {
     expect(lockKeys(world)).toEqual([]);
   });
 
-  it("is not asked for by a client that has given up before", async () => {
+  it("is not requested if the signal is already aborted", async () => {
     const { clerk, node } = new World().client();
     const failure = await failureOf(clerk.lock("x", { signal: AbortSignal.abort() }));
     expect(failure.code).toBe("CANCELLED");
     expect(node.requests).toEqual([]);
   });
 
-  it("goes to a client that could not reach the cluster for minutes while it waited", async () => {
+  it("passes to a waiter that was disconnected for minutes", async () => {
     const { world, clients, first, second, third } = await threeForOneLock();
     const [, b] = clients;
     b.cut();
@@ -176,7 +176,7 @@ describe("a lock", () => {
     expect((await world.wait(second)).signal.aborted).toBe(false);
   });
 
-  it("goes to the next client at once when the Clerk of the holder is closed", async () => {
+  it("passes to the next waiter immediately when the holder's Clerk is closed", async () => {
     const { world, clients, first, second, third } = await threeForOneLock();
     const [a, b] = clients;
     const closed = Promise.all([a.clerk.close(), b.clerk.close()]);
@@ -188,7 +188,7 @@ describe("a lock", () => {
     expect((await failureOf(a.clerk.get("x"))).code).toBe("CLOSED");
   });
 
-  it("does not keep `close` waiting when the cluster can't be reached", async () => {
+  it("does not block `close` when the cluster is unreachable", async () => {
     const world = new World();
     const client = world.client();
     await world.wait(client.clerk.lock("x"));
@@ -199,7 +199,7 @@ describe("a lock", () => {
     expect(client.node.closed).toBe(true);
   });
 
-  it("is free when the time to live of a dead holder has passed", async () => {
+  it("is released when the TTL of a crashed holder expires", async () => {
     const world = new World();
     const [a, b] = [world.client(), world.client()];
     await world.wait(a.clerk.lock("x", { ttlMs: 3_000 }));
@@ -209,7 +209,7 @@ describe("a lock", () => {
     expect(world.clock.now() - since).toBeLessThanOrEqual(3_000);
   });
 
-  it("has names that may contain slashes", async () => {
+  it("may have slashes in its name", async () => {
     const world = new World();
     const { clerk } = world.client();
     const names = ["a", "a/b", "a%2Fb", ""];
@@ -219,7 +219,7 @@ describe("a lock", () => {
   });
 
   it.each([{ ttlMs: 999 }, { ttlMs: 1_000.5 }, { permits: 0 }, { permits: 1.5 }])(
-    "refuses %o",
+    "rejects %o",
     async (options) => {
       const { clerk, node } = new World().client();
       expect((await failureOf(clerk.lock("x", options))).code).toBe("INVALID_ARGUMENT");
@@ -230,7 +230,7 @@ describe("a lock", () => {
 });
 
 describe("tryLock", () => {
-  it("gives undefined when somebody else holds the lock, and leaves nothing behind", async () => {
+  it("returns undefined and leaves no key behind if the lock is held", async () => {
     const world = new World();
     const [a, b] = [world.client(), world.client()];
     const lock = await world.wait(a.clerk.tryLock("x"));
@@ -261,7 +261,7 @@ describe("a semaphore", () => {
     expect(Math.max(...held)).toBe(permits);
   });
 
-  it("gives a permit to tryLock only if one is left", async () => {
+  it("grants a permit to tryLock only if one is available", async () => {
     const world = new World();
     const clients = Array.from({ length: 5 }, () => world.client());
     const attempts = clients.map(({ clerk }) => clerk.tryLock("x", { permits }));
@@ -271,7 +271,7 @@ describe("a semaphore", () => {
     expect(await world.wait(clients[0]!.clerk.tryLock("x", { permits }))).toBeDefined();
   });
 
-  it("may have more permits than a request can name keys", async () => {
+  it("may have more permits than the key limit of a request", async () => {
     const world = new World();
     const [a, b] = [world.client().clerk, world.client().clerk];
     const others = a.transaction();

@@ -3,7 +3,7 @@ import type { Lock } from "../../../clerk/index.js";
 import type { ClerkEnvironment } from "../../../lib/environment.js";
 import { threeForOneLock, World } from "./world.js";
 
-/** Notes when a lock was lost, and when its key was gone. */
+/** Records when the lock is reported lost and when its key is deleted. */
 function watchLoss(world: World, lock: Lock): { lostAt: number; goneAt: number } {
   const seen = { lostAt: Infinity, goneAt: Infinity };
   lock.signal.addEventListener("abort", () => (seen.lostAt = world.clock.now()));
@@ -15,9 +15,9 @@ function watchLoss(world: World, lock: Lock): { lostAt: number; goneAt: number }
   return seen;
 }
 
-describe("the signal of a lock", () => {
+describe("a lock's abort signal", () => {
   it.each([0, 300, 900])(
-    "is aborted before others can have the lock, when replies take %i ms",
+    "is aborted before another client can acquire the lock, with a reply latency of %i ms",
     async (latencyMs) => {
       for (let cutAfterMs = 0; cutAfterMs < 6_000; cutAfterMs += 977) {
         const world = new World();
@@ -35,8 +35,8 @@ describe("the signal of a lock", () => {
     },
   );
 
-  // The npm package redlock counts renewals from the time of the first one.
-  it("is not aborted while renewals succeed, however long that is (redlock issues 299 and 310)", async () => {
+  // The npm package redlock measures every renewal from the time of the first.
+  it("is never aborted while renewals succeed (redlock issues 299 and 310)", async () => {
     const world = new World();
     const client = world.client();
     client.latencyMs = 300;
@@ -46,7 +46,7 @@ describe("the signal of a lock", () => {
     expect(await world.wait(world.client().clerk.tryLock("x"))).toBeUndefined();
   });
 
-  it("is not aborted by a cluster that was away for a shorter time", async () => {
+  it("is not aborted by a short cluster outage", async () => {
     const world = new World();
     const client = world.client();
     const lock = await world.wait(client.clerk.lock("x"));
@@ -59,7 +59,7 @@ describe("the signal of a lock", () => {
     }
   });
 
-  it("is not aborted by a Clerk that has too much to do", async () => {
+  it("is not aborted when the Clerk is overloaded", async () => {
     const world = new World();
     const client = world.client({ maxCallsInFlight: 1, maxQueuedCalls: 10, timeoutMs: Infinity });
     const lock = await world.wait(client.clerk.lock("x"));
@@ -70,18 +70,21 @@ describe("the signal of a lock", () => {
     await world.wait(Promise.all(gets));
   });
 
-  it.each(["the lease", "only the key"])("is aborted when somebody ends %s", async (what) => {
-    const world = new World();
-    const { clerk } = world.client();
-    const lock = await world.wait(clerk.lock("x"));
-    if (what === "the lease") world.model.endLease(leaseOf(lock.key));
-    else await world.wait(world.client().clerk.delete(lock.key));
-    const put = clerk.transaction().holding(lock).put("data", "1");
-    expect(await world.wait(put.commit())).toMatchObject({ ok: false });
-    await world.clock.advance(2_500);
-    expect(lock.signal).toMatchObject({ aborted: true, reason: { code: "LEASE_EXPIRED" } });
-    expect(await world.wait(clerk.tryLock("x"))).toBeDefined();
-  });
+  it.each(["the lease", "only the key"])(
+    "is aborted when another client deletes %s",
+    async (what) => {
+      const world = new World();
+      const { clerk } = world.client();
+      const lock = await world.wait(clerk.lock("x"));
+      if (what === "the lease") world.model.endLease(leaseOf(lock.key));
+      else await world.wait(world.client().clerk.delete(lock.key));
+      const put = clerk.transaction().holding(lock).put("data", "1");
+      expect(await world.wait(put.commit())).toMatchObject({ ok: false });
+      await world.clock.advance(2_500);
+      expect(lock.signal).toMatchObject({ aborted: true, reason: { code: "LEASE_EXPIRED" } });
+      expect(await world.wait(clerk.tryLock("x"))).toBeDefined();
+    },
+  );
 
   it("is not aborted when the keys of all locks do not fit into one reply", async () => {
     const world = new World();
@@ -96,7 +99,7 @@ describe("the signal of a lock", () => {
     expect(locks.map(({ signal }) => signal.aborted)).toEqual([false, false, false, false, true]);
   });
 
-  it("is not disturbed by a renewal that was on its way during the release", async () => {
+  it("is not affected by a renewal that is in flight during the release", async () => {
     const world = new World();
     const client = world.client();
     const lock = await world.wait(client.clerk.lock("x"));
@@ -112,13 +115,13 @@ describe("the signal of a lock", () => {
   });
 });
 
-/** The key ends with the id of the lease, in hex. */
+/** Extracts the lease id, which is the hex suffix of the key. */
 function leaseOf(key: Uint8Array): Buffer {
   return Buffer.from(Buffer.from(key).toString().split("/").at(-1)!, "hex");
 }
 
-describe("a process that stood still", () => {
-  it("can't write any more, and learns at once that it has lost the lock", async () => {
+describe("a process that was paused", () => {
+  it("can no longer write, and immediately detects that it has lost the lock", async () => {
     const world = new World();
     const [a, b] = [world.client(), world.client()];
     const lost = await world.wait(a.clerk.lock("x"));
@@ -136,7 +139,7 @@ describe("a process that stood still", () => {
     expect(world.model.data).toMatchObject({ data: "b" });
   });
 
-  it("does not believe a renewal that was answered before the pause", async () => {
+  it("does not trust a renewal reply from before the pause", async () => {
     const world = new World();
     const client = world.client();
     client.latencyMs = 100;
@@ -148,7 +151,7 @@ describe("a process that stood still", () => {
     expect(lock.signal.aborted).toBe(true);
   });
 
-  it("goes to the end of the queue if it waited", async () => {
+  it("moves to the back of the queue if it was waiting", async () => {
     const { world, clients, first, second, third } = await threeForOneLock();
     const [, b] = clients;
     b.pause();
@@ -161,7 +164,7 @@ describe("a process that stood still", () => {
 });
 
 describe("a lease", () => {
-  it("deletes its keys when it ends", async () => {
+  it("deletes its keys when it is released", async () => {
     const world = new World();
     const { clerk } = world.client();
     const lease = await world.wait(clerk.lease({ ttlMs: 2_000 }));
@@ -173,7 +176,7 @@ describe("a lease", () => {
     expect(world.model.data).toEqual({});
   });
 
-  it("is renewed together with the others", async () => {
+  it("is renewed in a batch with other leases", async () => {
     const world = new World();
     const { clerk, node } = world.client();
     for (let i = 0; i < 50; i++) {
@@ -185,7 +188,7 @@ describe("a lease", () => {
     expect(node.requests.length - before).toBeLessThan(30 * 12);
   });
 
-  it("of a year needs no timer that is too long for Node, which would fire at once", async () => {
+  it("of one year does not overflow setTimeout, which would fire immediately", async () => {
     const world = new World();
     const { clock } = world;
     const timers: number[] = [];

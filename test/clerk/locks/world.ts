@@ -7,7 +7,7 @@ import { FakeNode, received, type FakeRequest } from "../../support/fakeNode.js"
 import { StoreModel } from "../storeModel.js";
 import { WatchModel } from "../watchModel.js";
 
-/** Processes in virtual time that share a cluster, which keeps leases only for as long as it must. */
+/** Client processes in virtual time that share a model cluster, which expires leases as early as allowed. */
 export class World {
   readonly clock = new VirtualEnvironment();
   readonly model = new StoreModel(this.clock);
@@ -25,15 +25,15 @@ export class World {
     return client;
   }
 
-  /** Lets time pass until `done` is true. */
+  /** Advances the clock until `done` returns true. */
   async until(done: () => boolean, maxMs = 100_000): Promise<void> {
     for (let left = maxMs; !done(); left--) {
-      if (left === 0) throw new Error(`nothing happened in ${maxMs} ms`);
+      if (left === 0) throw new Error(`condition not met within ${maxMs} ms`);
       await this.clock.advance(1);
     }
   }
 
-  /** Lets time pass until `promise` has settled. */
+  /** Advances the clock until `promise` settles. */
   async wait<Result>(promise: Promise<Result>): Promise<Result> {
     let settled = false;
     const done = (): void => void (settled = true);
@@ -43,7 +43,7 @@ export class World {
   }
 }
 
-/** The lock "x" with three clients: the first holds it, and the others wait for it in this order. */
+/** Creates three clients for the lock "x": the first holds it, and the others wait in order. */
 export async function threeForOneLock() {
   const world = new World();
   const clients = [world.client(), world.client(), world.client()] as const;
@@ -60,7 +60,7 @@ export async function threeForOneLock() {
 export class Client {
   readonly clerk: Clerk;
   readonly node: FakeNode;
-  /** How long a request travels to the cluster, and its reply back. */
+  /** One-way latency of requests and replies. */
   latencyMs = 0;
   readonly watches: WatchModel[] = [];
   readonly #clock: VirtualEnvironment;
@@ -86,7 +86,7 @@ export class Client {
     });
   }
 
-  /** From now on, requests and replies are lost. */
+  /** Drops all further requests and replies. */
   cut(): void {
     this.#isCut = true;
   }
@@ -96,19 +96,19 @@ export class Client {
     for (const watch of this.watches) watch.fail(RpcStatus.UNAVAILABLE);
   }
 
-  /** The process stands still, as on a machine that sleeps. */
+  /** Suspends the process, as when a machine sleeps. */
   pause(): void {
     this.#time.paused = [];
   }
 
-  /** What has arrived in the meantime is handled first, in its order. */
+  /** Resumes the process, first handling in order whatever arrived during the pause. */
   resume(): void {
     const tasks = this.#time.paused ?? [];
     this.#time.paused = null;
     for (const task of tasks) task();
   }
 
-  /** The store has changed. */
+  /** Called when the store changes. */
   changed(): void {
     if (this.#isCut) return;
     this.#time.run(() => {

@@ -136,7 +136,7 @@ export class Interpreter {
   }
 
   get #world(): ScriptCluster {
-    if (this.#cluster === null) throw new Error('`a script must start with "nodes N"`');
+    if (this.#cluster === null) throw new Error('a script must start with "nodes N"');
     return this.#cluster;
   }
 
