@@ -1,11 +1,11 @@
 /**
- * A backup file: the state of a store as of one entry of its log. It belongs to no node.
- * docs/reference/storage.md has every field.
+ * The backup file format: a store's state as of one log entry, independent of any node.
+ * docs/reference/storage.md documents every field.
  *
  *     header (64) | blocks: length (4), crc (4), payload | trailer (64)
  *
- * The payloads together are the state as in a snapshot, without its history. Each checksum continues the one
- * before it, so that a lost, doubled or moved block is noticed.
+ * The concatenated payloads are the state in snapshot encoding, without history. The CRCs are chained, which
+ * detects missing, duplicated and reordered blocks.
  */
 import type { SnapshotMeta } from "../../raft/core/types.js";
 import { getU32, getU64, putU32, putU64 } from "../../lib/bytes.js";
@@ -25,12 +25,12 @@ const REVISION_AT = 52;
 const HEADER_CRC_AT = 60;
 const throughLogFlag = 1;
 
-/** The file is no backup, or it is damaged. */
+/** The file is not a backup, or is corrupt. */
 export class BackupError extends Error {
   override readonly name = "BackupError";
   readonly code = "ERR_BACKUP";
   readonly file: string;
-  /** The position of the first wrong byte. */
+  /** File offset at which the corruption was detected. */
   readonly offset: number;
 
   constructor(explanation: string, file: string, offset: number, advice = damagedAdvice) {
@@ -43,11 +43,11 @@ export class BackupError extends Error {
 const damagedAdvice = "nothing was imported: use another copy of the backup";
 
 export interface BackupHeader {
-  /** The last entry of the log that the backup covers. */
+  /** The last log entry included in the backup. */
   readonly meta: SnapshotMeta;
-  /** The data directory that the backup was made from. */
+  /** Storage ID of the source data directory. */
   readonly storageId: Uint8Array;
-  /** The backup includes the end of a log, which may never have been committed. */
+  /** True if the backup includes the log's tail, which may contain uncommitted entries. */
   readonly throughLog: boolean;
   /** The store's revision. */
   readonly revision: number;
@@ -75,7 +75,7 @@ export function encodeBackupHeader(header: BackupHeader): Uint8Array {
   return bytes;
 }
 
-/** The checksum that the first block's checksum continues. */
+/** Returns the header's CRC, which seeds the CRC chain of the blocks. */
 export function headerCrc(header: Uint8Array): number {
   return getU32(header, HEADER_CRC_AT);
 }
@@ -83,25 +83,30 @@ export function headerCrc(header: Uint8Array): number {
 /** @throws BackupError. */
 export function decodeBackupHeader(bytes: Uint8Array, file: string): BackupHeader {
   if (Buffer.compare(bytes.subarray(0, MAGIC.length), MAGIC) !== 0) {
-    throw new BackupError("the file is no backup", file, 0, "name one that export has written");
+    throw new BackupError(
+      "not a backup file",
+      file,
+      0,
+      "create one with mprpc backup or mprpc data export",
+    );
   }
   const isWhole =
     bytes.length === backupHeaderBytes && headerCrc(bytes) === crc32c(bytes, 0, HEADER_CRC_AT);
-  if (!isWhole) throw new BackupError("the header has a wrong checksum", file, 0);
+  if (!isWhole) throw new BackupError("header checksum mismatch", file, 0);
   const format = getU32(bytes, 8);
   if (format !== fileFormat)
     throw new BackupError("unsupported backup format", file, 8, describeUnsupportedFormat(format));
   const meta = { index: getU64(bytes, 32), term: getU64(bytes, 40) };
   const revision = getU64(bytes, REVISION_AT);
   if (![meta.index, meta.term, revision].every((number) => Number.isSafeInteger(number))) {
-    throw new BackupError("an index, term or revision is above 2^53", file, 32);
+    throw new BackupError("an index, term or revision exceeds 2^53", file, 32);
   }
   const storageId = bytes.slice(16, 16 + storageIdBytes);
   const throughLog = (getU32(bytes, 48) & throughLogFlag) !== 0;
   return { meta, storageId, throughLog, revision };
 }
 
-/** Fills in the head of a block that has its payload. Returns the checksum. */
+/** Writes the length and CRC of a block whose payload is already in place. Returns the CRC. */
 export function sealBlock(block: Uint8Array, crcBefore: number): number {
   putU32(block, 0, block.length - blockHeadBytes);
   const crc = blockCrc(block, crcBefore);
@@ -135,7 +140,7 @@ export function decodeBackupTrailer(
     getU32(bytes, 0) === 0 &&
     Buffer.compare(bytes.subarray(8, 8 + END_MAGIC.length), END_MAGIC) === 0;
   if (!isTrailer) {
-    throw new BackupError("the backup does not end with its trailer: it is cut off", file, offset);
+    throw new BackupError("the backup is truncated: its trailer is missing", file, offset);
   }
   const trailer = {
     keys: getU64(bytes, 16),
@@ -143,12 +148,12 @@ export function decodeBackupTrailer(
     digest: bytes.slice(32, 32 + digestBytes),
   };
   if (!Number.isSafeInteger(trailer.keys) || !Number.isSafeInteger(trailer.payloadBytes)) {
-    throw new BackupError("a count in the trailer is above 2^53", file, offset + 16);
+    throw new BackupError("a count in the trailer exceeds 2^53", file, offset + 16);
   }
   return trailer;
 }
 
-/** @throws BackupError unless the trailer's checksum continues that of the last block. */
+/** @throws BackupError if the trailer's CRC, chained from the last block, does not match. */
 export function checkBackupTrailer(
   bytes: Uint8Array,
   crcBefore: number,
@@ -156,5 +161,5 @@ export function checkBackupTrailer(
   offset: number,
 ): void {
   if (getU32(bytes, 4) === blockCrc(bytes, crcBefore)) return;
-  throw new BackupError("the trailer has a wrong checksum", file, offset);
+  throw new BackupError("trailer checksum mismatch", file, offset);
 }

@@ -16,10 +16,10 @@ import {
   type BackupTrailer,
 } from "./backupFormat.js";
 
-/** Reads a backup, and verifies every byte. */
+/** Reads a backup file and verifies its checksums. */
 export class BackupReader {
   readonly header: BackupHeader;
-  /** Not verified before `payloads` has come to its end. */
+  /** Unverified until `payloads` has been fully consumed. */
   readonly trailer: BackupTrailer;
   readonly fileBytes: number;
   readonly #file: StorageFile;
@@ -33,7 +33,7 @@ export class BackupReader {
     this.trailer = decodeBackupTrailer(end, file.path, Math.max(0, this.#trailerAt));
   }
 
-  /** @throws BackupError for a file that is no backup or is cut off; StorageError without a file. */
+  /** @throws BackupError if the file is not a backup or is truncated; StorageError if it can't be opened. */
   static async open(fs: StorageFs, path: string): Promise<BackupReader> {
     const file = await fs.open(path, "read");
     try {
@@ -48,8 +48,8 @@ export class BackupReader {
   }
 
   /**
-   * The payloads, block by block. The backup is known to be undamaged only when all were read.
-   * @throws BackupError naming the damaged block.
+   * Yields each block's payload. The backup is fully verified only after the last block has been read.
+   * @throws BackupError with the offset of the corrupt block.
    */
   async *payloads(): AsyncGenerator<Uint8Array, void, undefined> {
     const hash = createHash("sha256").update(this.#rawHeader);
@@ -88,11 +88,11 @@ export class BackupReader {
     const length = head.length < blockHeadBytes ? 0 : getU32(head, 0);
     const fits = length > 0 && at + blockHeadBytes + length <= this.#trailerAt;
     if (!fits || length > maxBlockPayloadBytes) {
-      throw new BackupError("a block has an impossible length", this.#file.path, at);
+      throw new BackupError("invalid block length", this.#file.path, at);
     }
     const block = await readPart(this.#file, at, blockHeadBytes + length);
     if (block.length < blockHeadBytes + length || getU32(block, 4) !== blockCrc(block, crcBefore)) {
-      throw new BackupError("a block has a wrong checksum", this.#file.path, at);
+      throw new BackupError("block checksum mismatch", this.#file.path, at);
     }
     return block;
   }

@@ -13,11 +13,11 @@ import {
 export interface BackupSummary {
   readonly keys: number;
   readonly fileBytes: number;
-  /** `BackupTrailer.digest` in hexadecimal digits. */
+  /** `BackupTrailer.digest` in hex. */
   readonly digest: string;
 }
 
-/** Writes a backup: `begin` and `append` fill blocks in memory, `flush` writes the full ones. */
+/** Writes a backup file. `begin` and `append` buffer blocks in memory, and `flush` writes the complete ones. */
 export class BackupWriter {
   readonly #file: StorageFile;
   readonly #hash = createHash("sha256");
@@ -36,14 +36,14 @@ export class BackupWriter {
     return new BackupWriter(await fs.open(path, "create"));
   }
 
-  /** Must be called first, and once. */
+  /** Must be called exactly once, before `append`. */
   begin(header: BackupHeader): void {
     const bytes = encodeBackupHeader(header);
     this.#crc = headerCrc(bytes);
     this.#add(bytes);
   }
 
-  /** Adds the next bytes of the state. Copies them. */
+  /** Copies the next bytes of the state into the current block. */
   append(bytes: Uint8Array): void {
     this.#payloadBytes += bytes.length;
     for (let at = 0; at < bytes.length;) {
@@ -64,7 +64,7 @@ export class BackupWriter {
     }
   }
 
-  /** Writes the rest, and resolves when the content would survive a crash. `keys`: how many the state has. */
+  /** Writes the remaining blocks and the trailer, then fsyncs. @param keys the number of keys in the state. */
   async finish(keys: number): Promise<BackupSummary> {
     this.#endBlock();
     const digest = this.#hash.digest();

@@ -4,24 +4,24 @@ import {
   type StorageErrorCode,
 } from "../../raft/persister/disk/storageError.js";
 
-/** A damage as the commands report it. */
+/** A corruption, as reported by the `mprpc data` commands. */
 export interface Damage {
   readonly code: StorageErrorCode;
   readonly what: string;
   readonly file: string | null;
   readonly offset: number | null;
-  /** What the operator can do. */
+  /** Suggested remedy for the operator. */
   readonly advice: string;
 }
 
 const advices: { readonly [Code in StorageErrorCode]?: string } = {
-  FOREIGN: "files of two directories were mixed: put each back where it came from",
+  FOREIGN: "files from two data directories are mixed: move each back to its own directory",
   UNSUPPORTED_FORMAT: "use the binary that wrote this directory",
-  IO: "the disk can't read it: copy what can be read to another disk, and verify the copy",
-  UNUSABLE: "check the owner and the mode of the file",
+  IO: "the disk failed to read the file: copy the readable files to another disk and verify the copy",
+  UNUSABLE: "check the file's owner and permissions",
 };
 
-/** @param isHarmless whether a node can start in spite of the damage. */
+/** @param isHarmless true if the node can start despite the corruption. */
 export function describeDamage(error: StorageError, isHarmless: boolean): Damage {
   const { code, file, offset } = error;
   const what = error.explanation.replace(`; ${damageAdvice}`, "");
@@ -32,7 +32,7 @@ export function describeDamage(error: StorageError, isHarmless: boolean): Damage
 }
 
 export function formatDamage(damage: Damage): string {
-  return `damage  ${placeOf(damage)}: ${damage.what}\n        ${damage.advice}\n`;
+  return `corrupt ${placeOf(damage)}: ${damage.what}\n        ${damage.advice}\n`;
 }
 
 export function placeOf({ file, offset }: Damage): string {

@@ -1,4 +1,4 @@
-/** Reads a node's data directory, while no node can run on it, and changes nothing. */
+/** Read-only access to a stopped node's data directory, under the directory lock. */
 import { join } from "node:path";
 import { EntryType } from "../../raft/core/clusterVersions.js";
 import { decodeMembers, type Members } from "../../raft/core/members.js";
@@ -17,20 +17,19 @@ import { type StorageFs, withFile } from "../../raft/persister/disk/storageFs.js
 import { Progress } from "./progress.js";
 import type { DataWorld } from "./world.js";
 
-/** The size of the largest segment, so no record is larger. */
+/** The maximum segment size, which bounds the record size. */
 const maxRecordBytes = 2 ** 30;
 
 /**
- * Runs `work` while this process has locked the directory.
- * @throws StorageError LOCKED naming the process that has locked it; UNUSABLE when it is not a
- *   node's directory.
+ * Runs `work` while holding the directory lock.
+ * @throws StorageError LOCKED if another process holds the lock; UNUSABLE if it is not a data directory.
  */
 export async function whileLocked<T>(
   { fs }: DataWorld,
   directory: string,
   work: () => Promise<T>,
 ): Promise<T> {
-  // Before the lock, which creates a file in the directory.
+  // Check before locking, because locking creates a file in the directory.
   mustBeOfNode(directory, await namesIn(fs, directory));
   const unlock = await lock(fs, directory);
   try {
@@ -50,7 +49,7 @@ export async function inspect(
   return inspection;
 }
 
-/** As `inspect`, but reads every block of the snapshots, and shows the progress. */
+/** Like `inspect`, but also verifies every snapshot block and shows progress. */
 export async function inspectAll(
   world: DataWorld,
   directory: string,
@@ -64,14 +63,14 @@ export async function inspectAll(
   }
 }
 
-/** The newest undamaged snapshot, or null. */
+/** Returns the latest intact snapshot, or null. */
 export function newestSnapshot({ snapshots }: Inspection): SnapshotReport | null {
   const whole = snapshots.filter(({ isWhole }) => isWhole);
   whole.sort((a, b) => b.meta.index - a.meta.index || b.meta.term - a.meta.term);
   return whole[0] ?? null;
 }
 
-/** The newest record in the log, which counts even if it is not committed (Raft §6). */
+/** Returns the latest membership, which takes effect even if it is uncommitted (Raft §6). */
 export function membersAfter({ snapshot, entries }: StartingPoint): Members | undefined {
   const entry = entries.findLast(({ type }) => type === EntryType.members);
   return entry === undefined ? snapshot?.members : decodeMembers(entry.command);
@@ -104,8 +103,8 @@ async function lock(fs: StorageFs, directory: string): Promise<() => Promise<voi
     const file = error.file ?? directory;
     const advice =
       code === "LOCKED"
-        ? "stop the node first, since its files change while it runs"
-        : "this command must create a lock file there: use a copy that can be written to";
+        ? "stop the node first, because it modifies these files while running"
+        : "this command needs to create a lock file there: run it on a writable copy";
     throw new StorageError(code, `${explanation}; ${advice}`, { file, cause });
   }
 }
@@ -120,7 +119,7 @@ function mustBeOfNode(directory: string, names: readonly string[]): void {
 }
 
 function notOfNode(directory: string, hint: string): StorageError {
-  return new StorageError("UNUSABLE", `the directory has no data of a node${hint}`, {
+  return new StorageError("UNUSABLE", `not a node's data directory${hint}`, {
     file: directory,
   });
 }

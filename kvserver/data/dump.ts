@@ -1,4 +1,4 @@
-/** `mprpc data dump`: the entries of a log, or the pairs of a snapshot, one on each line. */
+/** `mprpc data dump`: prints log entries or a snapshot's key-value pairs, one per line. */
 import { exitCodes } from "../../lib/commandLine.js";
 import type { AccessRecord } from "../state/accessRecord.js";
 import type { VersionRecord } from "../state/snapshotRecords.js";
@@ -12,16 +12,16 @@ import { DataError, Interrupted, type DataWorld } from "./world.js";
 
 export interface DumpCommand {
   readonly directory: string;
-  /** Indexes, both included. */
+  /** Inclusive range of log indexes. */
   readonly from: number;
   readonly to: number;
-  /** Print only the length of values. */
+  /** Print each value's length instead of its content. */
   readonly keysOnly: boolean;
-  /** Print the pairs of the snapshot instead of the entries of the log. */
+  /** Print the snapshot's key-value pairs instead of the log. */
   readonly state: boolean;
 }
 
-/** Characters gathered before they are written. */
+/** Output flush threshold, in characters. */
 const outputChars = 64 * 1024;
 
 /** Resolves to the exit code. */
@@ -32,7 +32,7 @@ export function dump(command: DumpCommand, world: DataWorld): Promise<number> {
   );
 }
 
-/** Prints the entries before and after a damage, and then the damage. */
+/** Prints all readable entries, including those after a corrupt region, and then reports the corruption. */
 async function dumpLog(command: DumpCommand, world: DataWorld): Promise<number> {
   const inspection = await inspect(world.fs, command.directory, { readsSnapshots: false });
   const lines = new Lines(world);
@@ -55,13 +55,13 @@ async function dumpState(command: DumpCommand, world: DataWorld): Promise<number
   const { identity } = inspection;
   const newest = newestSnapshot(inspection);
   if (newest === null || identity === null) {
-    throw new DataError(`${directory} has no undamaged snapshot; leave out --state to see its log`);
+    throw new DataError(`${directory} has no intact snapshot; omit --state to dump its log`);
   }
   const lines = new Lines(world);
   const chunks = snapshotChunks(world.fs, newest, identity.storageId);
   const pair = ({ key, value }: VersionRecord): void =>
     lines.gather(`key=${escapeBytes(key)} ${valueField(value, keysOnly)}`);
-  // Nobody should find the users' secrets in a dump that was made to look for a key.
+  // Print only the revision, so that the dump does not leak password hashes.
   const access = ({ revision }: AccessRecord): void => lines.gather(`access revision=${revision}`);
   await readState(chunks, newest.file, { ...ignoreRecords, access, pair }, () => lines.flush());
   return 0;

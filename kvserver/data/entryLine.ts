@@ -1,4 +1,4 @@
-/** Log entries as `mprpc data dump` prints them, one on each line. */
+/** Formats log entries for `mprpc data dump`, one per line. */
 import { hexOf } from "../../lib/bytes.js";
 import { escapeBytes } from "../../lib/escape.js";
 import { OperationKind, type KvOperation, type WriteRequest } from "../../proto/keyValue.js";
@@ -33,7 +33,7 @@ type Content =
 
 const kindNames = Object.keys(OperationKind);
 
-/** What an entry says, or null when this program can't read it. */
+/** Decodes a log entry. Returns null if this version can't decode it. */
 export function readEntry(entry: LogEntry): Content | null {
   const { command } = entry;
   try {
@@ -46,7 +46,7 @@ export function readEntry(entry: LogEntry): Content | null {
     if (command[0] === writeKind) return { kind: "write", timeMs, request: requestOf(command) };
     if (command[0] === expireKind)
       return { kind: "expire", timeMs, leases: expiredLeases(command) };
-    // Without the document: it contains what passwords can be guessed from.
+    // Omit the document, which contains password hashes.
     if (command[0] === accessKind)
       return { kind: "access", timeMs, expected: accessOf(command).expected };
     if (command[0] === checkKind) return { kind: "check", timeMs, check: checkOf(command) };
@@ -56,7 +56,7 @@ export function readEntry(entry: LogEntry): Content | null {
   }
 }
 
-/** @param keysOnly print only the length of values. */
+/** @param keysOnly print each value's length instead of its content. */
 export function entryLine(entry: LogEntry, keysOnly: boolean): string {
   const content = readEntry(entry);
   const head = `index=${entry.index} term=${entry.term} kind=${content?.kind ?? "unreadable"}`;

@@ -1,4 +1,4 @@
-/** `mprpc data export`: a backup of what a directory holds. */
+/** `mprpc data export`: creates a backup from a data directory. */
 import { clusterVersionOf } from "../../raft/core/clusterVersions.js";
 import type { SnapshotMeta } from "../../raft/core/types.js";
 import type { Inspection, StartingPoint } from "../../raft/persister/inspection.js";
@@ -16,9 +16,9 @@ import { describeBackup, mustBeFree, writeBackup, type BackupSource } from "./wr
 export interface ExportCommand {
   readonly directory: string;
   readonly file: string;
-  /** Include the entries of the log after the snapshot. */
+  /** Also apply the log entries that follow the snapshot. */
   readonly throughLog: boolean;
-  /** Replace `file`. */
+  /** Overwrite `file` if it exists. */
   readonly force: boolean;
 }
 
@@ -37,13 +37,13 @@ export async function exportState(command: ExportCommand, world: DataWorld): Pro
   });
 }
 
-/** A snapshot holds only committed entries. */
+/** Exports the latest snapshot, which contains only committed entries. */
 function snapshotSource(inspection: Inspection, world: DataWorld): BackupSource {
   const { directory, identity } = inspection;
   const newest = newestSnapshot(inspection);
   if (newest === null || identity === null) {
-    const why = `${directory} has no undamaged snapshot: everything is in the log`;
-    throw new DataError(`${why}; export that with --through-log (see --help)`);
+    const why = `${directory} has no intact snapshot`;
+    throw new DataError(`${why}; use --through-log to export from the log (see --help)`);
   }
   const { storageId } = identity;
   return {
@@ -55,13 +55,13 @@ function snapshotSource(inspection: Inspection, world: DataWorld): BackupSource 
   };
 }
 
-/** The state that a node would have if its whole log were committed. Built in memory. */
+/** Exports the state after replaying the entire log, committed or not, in memory. */
 function logSource(inspection: Inspection, world: DataWorld): BackupSource {
   const { identity, start, damages, directory } = inspection;
   if (start === null || identity === null) {
     const [first] = damages;
     if (first !== undefined) throw first;
-    throw new DataError(`${directory} holds nothing: its log was never begun`);
+    throw new DataError(`${directory} has no data: its log was never initialized`);
   }
   return {
     meta: endOf(start),
@@ -73,7 +73,7 @@ function logSource(inspection: Inspection, world: DataWorld): BackupSource {
   };
 }
 
-/** The last entry that a node would have if it started with the directory. */
+/** Returns the last entry that a node would recover from the directory. */
 export function endOf({ snapshot, last, logIsObsolete }: StartingPoint): SnapshotMeta {
   return snapshot !== null && (logIsObsolete || snapshot.index >= last.index) ? snapshot : last;
 }
@@ -84,7 +84,7 @@ async function* stateAfter(
   yield* captureState(await machineAfter(...source));
 }
 
-/** The state after the last entry of the log, as if all of them were committed. */
+/** Replays the entire log, including uncommitted entries, on top of the snapshot. */
 export async function machineAfter(
   start: StartingPoint,
   inspection: Inspection,
@@ -109,7 +109,7 @@ function warn({ damages, logs, start }: Inspection, throughLog: boolean, world: 
   for (const error of damages) {
     const damage = describeDamage(error, start !== null);
     const text = `${damage.what} (${placeOf(damage)})`;
-    world.writeErr(`mprpc: the backup leaves out damaged data: ${text}\n`);
+    world.writeErr(`mprpc: the backup omits corrupt data: ${text}\n`);
   }
   if (throughLog) {
     world.writeErr(
@@ -118,7 +118,7 @@ function warn({ damages, logs, start }: Inspection, throughLog: boolean, world: 
   }
   if (logs.some(({ hardState }) => hardState.joining === true)) {
     const why = "this node is still joining, and may lack acknowledged data";
-    world.writeErr(`mprpc: ${why}; take another node's directory\n`);
+    world.writeErr(`mprpc: ${why}; export from another node's directory\n`);
   }
 }
 

@@ -1,6 +1,6 @@
 /**
- * `mprpc data import`: data directories for a new cluster that begins with what a backup holds.
- * docs/guides/backup.md explains why this is safe.
+ * `mprpc data import`: creates the data directories of a new cluster from a backup. docs/guides/backup.md explains why
+ * this is safe.
  */
 import { MprpcConfig } from "../../config/index.js";
 import { readSettings } from "../settings.js";
@@ -29,7 +29,7 @@ import { DataError, type DataWorld } from "./world.js";
 export interface ImportCommand {
   readonly file: string;
   readonly configPath: string;
-  /** Null: all nodes of the list. */
+  /** Null to import for every node in the config file. */
   readonly nodeId: number | null;
   readonly dataDir: string;
 }
@@ -45,7 +45,7 @@ export async function importState(command: ImportCommand, world: DataWorld): Pro
     const why = "C++ nodes can't load a snapshot";
     world.writeErr(`mprpc: ${why}, so none can join this cluster\n`);
   }
-  // Without an id: the first leader logs a random one, so that two restores of one backup differ.
+  // The history ID is left unset. The first leader picks a random one, so two restores of one backup differ.
   const mode =
     kv.commandCodec === "boost"
       ? {}
@@ -55,7 +55,7 @@ export async function importState(command: ImportCommand, world: DataWorld): Pro
   );
   for (const [at, { directory }] of targets.entries()) {
     const { index, term } = beginnings[at]!;
-    await world.writeOut(`${directory}: begins after entry ${index} of term ${term}\n`);
+    await world.writeOut(`${directory}: log starts after entry ${index} of term ${term}\n`);
   }
   return 0;
 }
@@ -67,8 +67,8 @@ function targetsOf({ dataDir, nodeId }: ImportCommand, nodeList: MprpcConfig): N
 }
 
 /**
- * The log of a restored node begins after that of a cluster that runs. So this node would be elected there, and replace
- * all data by that of the backup.
+ * A restored node's log is ahead of any running cluster's, so the node would win the election and overwrite the live
+ * data with the backup.
  */
 async function othersMustBeStopped(id: number, { nodes }: MprpcConfig): Promise<void> {
   const others = nodes.filter((node) => node.id !== id);
@@ -76,8 +76,8 @@ async function othersMustBeStopped(id: number, { nodes }: MprpcConfig): Promise<
   const running = others.find((_, at) => answers[at]);
   if (running === undefined) return;
   throw new DataError(
-    `node ${running.id} runs, and a restore begins a new cluster: stop all nodes first. ` +
-      `If only node ${id} has lost its data, start it with --rebuild: it gets all data from the others`,
+    `node ${running.id} is running, but a restore creates a new cluster: stop all nodes first. ` +
+      `If only node ${id} has lost its data, start it with --rebuild to copy the data from its peers`,
   );
 }
 
@@ -102,9 +102,9 @@ async function make(
 }
 
 /**
- * The state of the backup, at a revision after all that clients of the old cluster may have seen.
+ * Yields the backup's state, with its revision bumped past any that the old cluster's clients may have seen.
  *
- * The first entry of the new cluster's log gives the state its version, and the history a new id.
+ * The new cluster's first log entry sets the cluster version and a new history ID.
  */
 async function* stateOf(
   backup: BackupReader,

@@ -24,19 +24,20 @@ function asText(inspection: Inspection, damages: readonly Damage[]): string {
   const rows: [string, string][] = [["directory", directory]];
   if (identity !== null) {
     rows.push(["node", String(identity.nodeId)], ["storage id", hexOf(identity.storageId)]);
-    if (!identity.initialised) rows.push(["log", "not begun: nothing was ever acknowledged"]);
+    if (!identity.initialised)
+      rows.push(["log", "not initialized: no write was ever acknowledged"]);
   }
   for (const log of logs) rows.push(...logRows(log));
   for (const segment of segments) rows.push(["segment", segmentLine(segment)]);
   for (const { meta, file, size, isWhole } of snapshots) {
     const bytes = size === null ? "unreadable" : `${size} bytes of state`;
-    const whole = isWhole ? "" : ", damaged";
+    const whole = isWhole ? "" : ", corrupt";
     const place = `up to entry ${meta.index} (term ${meta.term})`;
     rows.push(["snapshot", `${path.basename(file)}  ${place}, ${bytes}${whole}`]);
   }
   if (torn !== null) {
     const place = `${path.basename(torn.file)} at byte ${torn.offset}`;
-    const what = "an unfinished last write, never acknowledged; the node removes it when it starts";
+    const what = "incomplete final write, never acknowledged; the node truncates it at startup";
     rows.push(["torn", `${place}, ${torn.bytes} bytes: ${what}`]);
   }
   const text = rows.map(([name, value]) => `${name.padEnd(11)} ${value}\n`).join("");
@@ -53,7 +54,7 @@ function logRows({ hardState, last, entries }: LogReport): [string, string][] {
       : `entries ${first.index} (term ${first.term}) to ${last.index} (term ${last.term})`;
   return [
     ["term", `${term}, voted for ${vote}`],
-    ["flags", joining === true ? "joining: it does not vote yet" : "none"],
+    ["flags", joining === true ? "joining: not voting yet" : "none"],
     ["log", range],
   ];
 }

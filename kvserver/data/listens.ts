@@ -2,7 +2,7 @@ import { connect } from "node:net";
 
 const maxResponseMs = 2_000;
 
-/** Whether a program accepts connections at this address. */
+/** Resolves to true if the address accepts TCP connections. */
 export function listens(host: string, port: number): Promise<boolean> {
   return new Promise((resolve) => {
     const socket = connect({ host, port, timeout: maxResponseMs });

@@ -1,5 +1,5 @@
 /**
- * Makes data directories for a new cluster that begins with data of an old one.
+ * Creates the data directories of a new cluster, seeded with data from an old one.
  *
  *     node0.new-<pid> -> written, synced, closed -> renamed to node0 -> directory synced
  */
@@ -12,28 +12,28 @@ import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
 import { WalPersister, type WalPersisterOptions } from "../../raft/persister/walPersister.js";
 import { DataError } from "./world.js";
 
-/** A node's data directory, and the name under which it is made. */
+/** A node's data directory, and the temporary path where it is built. */
 export interface NewDirectory {
   readonly id: number;
   readonly directory: string;
   readonly temporary: string;
 }
 
-/** Entries that the old log may have grown by since the data was copied; the new log begins after them. */
+/** Upper bound on the entries that the old cluster may have appended since the data was copied. */
 const indexStep = 1e12;
-/** Terms that the old cluster may have gone through since. */
+/** Upper bound on the terms that the old cluster may have started since the data was copied. */
 const termStep = 2 ** 24;
-/** Revisions that the old cluster may have reached since: at 10,000 writes a second, 115 days. */
+/** Upper bound on the revisions added since the data was copied: 115 days at 10,000 writes per second. */
 const revisionStep = 1e11;
 
 /**
- * The index and term where the log of the new cluster begins, if the data of the old one ends at `last`.
+ * Returns the index and term at which the new cluster's log starts, given the last entry of the copied data.
  *
- * - Both are larger than any that the old cluster can have reached since. So a node that is started with its
- *   old directory by mistake can't be elected, and gets the whole state from the leader.
- * - The term depends on the data. Nodes that were made from different data therefore disagree about their
- *   logs and never form a cluster, instead of running on different states.
- * @param digest of the data; the first three bytes are used.
+ * - Both exceed anything that the old cluster can have reached, so a node accidentally started with its old directory
+ *   can't be elected, and receives a snapshot from the leader.
+ * - The term is derived from the data. Nodes restored from different data therefore have conflicting logs and fail to
+ *   form a cluster, instead of silently diverging.
+ * @param digest a digest of the data; the first three bytes are used.
  */
 export function beginningOf({ index, term }: SnapshotMeta, digest: Uint8Array): SnapshotMeta {
   const partOfData = digest[0]! * 2 ** 16 + digest[1]! * 2 ** 8 + digest[2]!;
@@ -44,9 +44,9 @@ export function beginningOf({ index, term }: SnapshotMeta, digest: Uint8Array): 
 }
 
 /**
- * Clients may have seen later revisions of the old cluster than the data has, and the store's revision must
- * never go backwards for them. So the new store goes on after all that the old one can have reached. Its history
- * must begin there, too: otherwise a read or a watch at a lost revision would get other data without being told.
+ * Returns a revision above any that the old cluster can have reached, so that the revision never goes backwards for its
+ * clients. The history must also start there: otherwise a read or watch at a lost revision would silently return
+ * different data.
  */
 export function revisionAfter(revision: number): number {
   return (Math.floor(revision / revisionStep) + 1) * revisionStep;
@@ -57,7 +57,7 @@ export function newDirectory(dataDir: string, id: number): NewDirectory {
   return { id, directory, temporary: `${directory}.new-${process.pid}` };
 }
 
-/** Writes each directory with `write`, and gives them their names once all are complete. */
+/** Builds each directory with `write`, then renames them all into place once every one is complete. */
 export async function moveWhenWritten<T>(
   targets: readonly NewDirectory[],
   write: (target: NewDirectory) => Promise<T>,
@@ -80,7 +80,7 @@ export async function writeDirectory(
   state: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
   storage: Partial<WalPersisterOptions> = {},
 ): Promise<void> {
-  // A killed process with the same pid may have left this directory.
+  // Remove any leftovers from a killed process that had the same PID.
   await rm(temporary, { recursive: true, force: true });
   const persister = await WalPersister.open(temporary, { ...storage, nodeId: id });
   try {
@@ -104,7 +104,7 @@ export async function writeDirectory(
   }
 }
 
-/** Accepts a directory that does not exist yet. @throws DataError */
+/** @throws DataError if the directory exists and is not empty. */
 export async function mustBeEmpty(directory: string): Promise<void> {
   try {
     if ((await readdir(directory)).length === 0) return;
@@ -124,7 +124,5 @@ async function moveTo(temporary: string, directory: string): Promise<void> {
 }
 
 function notEmpty(directory: string): DataError {
-  return new DataError(
-    `${directory} is not empty, and nothing is ever replaced: move it away first`,
-  );
+  return new DataError(`${directory} is not empty and will not be overwritten: move it away first`);
 }

@@ -1,4 +1,4 @@
-/** Shows the progress of a long step: as a bar on a terminal, elsewhere as a line now and then. */
+/** Reports the progress of a long operation: a progress bar on a TTY, periodic lines otherwise. */
 import { formatBytes } from "../../lib/bytes.js";
 import type { StorageFs } from "../../raft/persister/disk/storageFs.js";
 import { Interrupted, type DataWorld } from "./world.js";
@@ -16,7 +16,7 @@ export class Progress {
   #bytes = 0;
   #isShown = false;
 
-  /** @param doing the name of the step: "verify", "export". */
+  /** @param label the name of the operation, such as "verify" or "export". */
   constructor(world: DataWorld, doing: string, totalBytes: number) {
     this.#world = world;
     this.#doing = doing;
@@ -25,7 +25,7 @@ export class Progress {
     this.#nextAt = this.#startedAt + this.#interval;
   }
 
-  /** `fs`, with every read counted. After Ctrl-C its reads throw `Interrupted`. */
+  /** Wraps `fs` to count the bytes read. After Ctrl-C, reads throw `Interrupted`. */
   watch(fs: StorageFs): StorageFs {
     return {
       ...fs,
@@ -42,7 +42,7 @@ export class Progress {
     };
   }
 
-  /** Counts so many bytes more. @throws Interrupted. */
+  /** Adds `bytes` to the progress. @throws Interrupted after Ctrl-C. */
   advance(bytes: number): void {
     if (this.#world.signal.aborted) throw new Interrupted();
     this.#bytes += bytes;

@@ -1,4 +1,4 @@
-/** Reads the key-value state in a snapshot file, with only a chunk of it in memory at a time. */
+/** Streams the key-value state from a snapshot file, holding one chunk in memory at a time. */
 import { damaged } from "../../raft/persister/disk/storageError.js";
 import type { StorageFs } from "../../raft/persister/disk/storageFs.js";
 import type { SnapshotReport } from "../../raft/persister/inspection.js";
@@ -17,7 +17,7 @@ import { StateParser, type StateVisitor } from "../state/stateParser.js";
 
 const readBytes = 256 * 1024;
 
-/** The bytes of the state, verified block by block. @throws StorageError CORRUPT. */
+/** Yields the encoded state, verifying each block. @throws StorageError CORRUPT. */
 export async function* snapshotChunks(
   fs: StorageFs,
   { file, meta }: SnapshotReport,
@@ -32,9 +32,8 @@ export async function* snapshotChunks(
 }
 
 /**
- * Calls `visitor` with each record of the state in `file`, and awaits `pause` after each chunk.
- * @throws StorageError CORRUPT also when the bytes are not a state, or `visitor` throws a
- *   SnapshotFormatError.
+ * Calls `visitor` for each record of the state in `file`, and awaits `pause` after each chunk.
+ * @throws StorageError CORRUPT if the state is malformed or `visitor` throws a SnapshotFormatError.
  */
 export async function readState(
   chunks: AsyncIterable<Uint8Array>,
@@ -58,9 +57,9 @@ export async function readState(
 }
 
 /**
- * A visitor that encodes the state again, and leaves out the changes of the history.
- * @param begin gets the header, and returns the one to write.
- * @param write gets each record, and may keep it.
+ * Creates a visitor that re-encodes the state without its history.
+ * @param begin maps the original header to the one to write.
+ * @param write receives each encoded record and may retain it.
  */
 export function withoutHistory(
   begin: (header: SnapshotHeader) => SnapshotHeader,
@@ -84,7 +83,7 @@ export function withoutHistory(
 export class KeyOrder {
   #previous: Uint8Array | null = null;
 
-  /** @throws SnapshotFormatError unless `key` comes after the key of the last call. */
+  /** @throws SnapshotFormatError unless `key` sorts after the previous key. */
   check(key: Uint8Array): void {
     if (this.#previous !== null && Buffer.compare(this.#previous, key) >= 0) {
       throw new SnapshotFormatError("the keys are not in order");

@@ -1,6 +1,6 @@
 /**
- * `mprpc data recover`: a new cluster of one node, with the data of a cluster that has lost its majority for
- * good. docs/guides/backup.md tells what an operator does before and after.
+ * `mprpc data recover`: creates a single-node cluster from the data of a cluster that has permanently lost quorum.
+ * docs/guides/backup.md describes the full procedure.
  */
 import { randomBytes } from "node:crypto";
 import path from "node:path";
@@ -28,15 +28,15 @@ import {
 import { DataError, type DataWorld } from "./world.js";
 
 export interface RecoverCommand {
-  /** What is left of the old cluster, each the data directory of one node. */
+  /** The data directories of the surviving nodes. */
   readonly directories: readonly string[];
-  /** A new folder for the data directory and the cluster key. */
+  /** A new directory that receives the node's data and the cluster key. */
   readonly dataDir: string;
-  /** Asks the operator. */
+  /** Prompts the operator for confirmation. */
   readonly confirm: (question: string) => Promise<boolean>;
 }
 
-/** A data directory that is complete, so that a node could start with it. */
+/** A data directory from which a node could start. */
 interface Source {
   readonly inspection: Inspection;
   readonly identity: Identity;
@@ -56,16 +56,16 @@ export async function recover(command: RecoverCommand, world: DataWorld): Promis
     const newest = newestOf(sources);
     await world.writeOut(tableOf(inspections, newest));
     if (newest === undefined)
-      throw new DataError("no node could start with any of these directories: see the damage");
+      throw new DataError("none of these directories is usable: see the errors above");
     await world.writeOut(`\n${judge(sources, newest)}\n`);
-    const question = `Make a new cluster from ${newest.inspection.directory}?`;
-    if (!(await confirm(question))) throw new DataError("nothing was made");
+    const question = `Create a new cluster from ${newest.inspection.directory}?`;
+    if (!(await confirm(question))) throw new DataError("cancelled: no cluster was created");
     const member = await make(newest, dataDir, world);
     const hasJoined = await keepPlace(newest, member, dataDir);
     await world.writeOut(nextSteps(member, hasJoined, dataDir));
     return 0;
   };
-  // Each directory stays locked while the next ones are locked, and until the end of the work.
+  // Nest the locks, so that all directories stay locked until the work is done.
   const locked = directories.reduce(
     (inner, directory) => () => whileLocked(world, directory, inner),
     work,
@@ -80,12 +80,12 @@ function sourceOf(inspection: Inspection): Source[] {
     : [{ inspection, identity, start, last: endOf(start) }];
 }
 
-/** As for a vote (Raft §5.4.1): the higher term wins, then the higher index. */
+/** Picks the most up-to-date log, as in an election (Raft §5.4.1): highest term, then highest index. */
 function newestOf(sources: readonly Source[]): Source | undefined {
   return sources.toSorted(({ last: a }, { last: b }) => b.term - a.term || b.index - a.index)[0];
 }
 
-// --- what the operator reads
+// --- output
 
 function tableOf(inspections: readonly Inspection[], newest: Source | undefined): string {
   const rows = inspections.map((inspection) => {
@@ -102,9 +102,9 @@ function tableOf(inspections: readonly Inspection[], newest: Source | undefined)
   return formatTable(["DIRECTORY", "NODE", "LAST ENTRY"], rows, notes);
 }
 
-/** What may be missing. */
+/** Describes which acknowledged writes may have been lost. */
 function judge(sources: readonly Source[], { start, last }: Source): string {
-  // A node that is still joining may have forgotten what it had acknowledged.
+  // A node that is still joining may have lost entries that it had acknowledged.
   const nodes = new Set(
     sources
       .filter((source) => source.start.hardState.joining !== true)
@@ -120,19 +120,19 @@ function judge(sources: readonly Source[], { start, last }: Source): string {
   const isMajority = (group: readonly number[]): boolean =>
     2 * group.filter((id) => nodes.has(id)).length > group.length;
   if (groups.every(isMajority))
-    return `No acknowledged write is missing: a majority of the voters ${voters.join(", ")} is here.`;
+    return `No acknowledged write is missing: these directories include a majority of the voters ${voters.join(", ")}.`;
   const absent = new Set(groups.flat().filter((id) => !nodes.has(id)));
-  return `Acknowledged writes may be missing: those after entry ${last.index} that only the nodes ${[...absent].join(", ")} had.`;
+  return `Acknowledged writes may be missing: any after entry ${last.index} that were stored only on nodes ${[...absent].join(", ")}.`;
 }
 
 function nextSteps({ id, addresses }: Member, hasJoined: boolean, dataDir: string): string {
   const key = path.join(dataDir, "cluster.key");
   const which = hasJoined ? `--join ${addresses[0]}` : `-f NODES -i ${id}`;
   return `
-Made a new cluster with node ${id} alone. The nodes of the old cluster can't join it with their data.
+Created a new cluster with node ${id} as its only member. The old cluster's nodes can't join it with their existing data.
 Start the node:
   mprpc server ${which} --data-dir ${dataDir}
-Then add a node on each other machine, after you have copied ${key} to it:
+Then copy ${key} to each other machine and add a node there:
   mprpc server --join ${addresses[0] ?? "HOST:PORT"} --data-dir DIR --cluster-key FILE
 Nodes with certificates also need --certs DIR.
 `;
@@ -140,11 +140,11 @@ Nodes with certificates also need --certs DIR.
 
 // --- the new cluster
 
-/** Returns the only member. */
+/** Writes the new cluster's data directory and key. Returns its only member. */
 async function make(source: Source, dataDir: string, world: DataWorld): Promise<Member> {
   const { inspection, identity, start, last } = source;
   const machine = await machineAfter(start, inspection, identity, world.fs);
-  // Watches of the old cluster must not go on in the new one. A cluster of version 1 gets its id later.
+  // A new history ID stops old watches from resuming. A C++-compatible cluster gets its ID when it migrates.
   const { version } = machine.clusterVersion;
   const clusterVersion: ClusterVersion = { version, id: randomBytes(clusterIdBytes) };
   if (version > 1) machine.raiseVersion(clusterVersion);
@@ -159,8 +159,8 @@ async function make(source: Source, dataDir: string, world: DataWorld): Promise<
 }
 
 /**
- * A node that had joined the old cluster may be in no node list, so it starts as one that has joined the new cluster.
- * Returns false for the first members.
+ * A node that joined the old cluster with `--join` may not be in any config file, so it gets a join record for the new
+ * cluster too. Returns false for an initial member.
  */
 async function keepPlace({ start }: Source, member: Member, dataDir: string): Promise<boolean> {
   const { id, addresses } = member;
@@ -183,7 +183,7 @@ function aloneIn(old: Members | undefined, id: number, index: number): Members {
   return { index, members: [alone], oldVoters: [], nextId: Math.max(old?.nextId ?? 0, id + 1) };
 }
 
-/** Gives a state without history a revision that no client of the old cluster can have seen. */
+/** Bumps the revision of a history-less state past any that the old cluster's clients can have seen. */
 function* withLaterRevision(state: Iterable<Uint8Array>): Generator<Uint8Array> {
   let isFirst = true;
   for (const chunk of state) {
@@ -193,7 +193,7 @@ function* withLaterRevision(state: Iterable<Uint8Array>): Generator<Uint8Array> 
   }
 }
 
-/** @param state begins with the header. */
+/** @param state the first chunk, which starts with the header. Modified in place. */
 function raiseRevision(state: Uint8Array): void {
   const header = decodeHeader(state.subarray(0, headerBytes));
   const revision = revisionAfter(header.revision);

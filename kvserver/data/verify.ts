@@ -1,4 +1,4 @@
-/** `mprpc data verify`: every checksum of every file, and whether they fit together. */
+/** `mprpc data verify`: checks every checksum, and that the files are consistent with each other. */
 import type { Inspection } from "../../raft/persister/inspection.js";
 import { StorageError } from "../../raft/persister/disk/storageError.js";
 import { exitCodes } from "../../lib/commandLine.js";
@@ -12,13 +12,13 @@ import type { DataWorld } from "./world.js";
 
 interface Verdict {
   readonly good: boolean;
-  /** Whether a node would start. */
+  /** True if a node could start from this directory. */
   readonly startable: boolean;
   readonly damages: readonly Damage[];
-  /** Undamaged entries, and how many of them have a command that can't be decoded. */
+  /** Number of intact entries, and how many of their commands can't be decoded. */
   readonly entries: number;
   readonly unreadableCommands: number;
-  /** Pairs in the newest snapshot; null when there is none. */
+  /** Number of keys in the latest snapshot, or null if there is none. */
   readonly keys: number | null;
   readonly tornBytes: number;
 }
@@ -48,7 +48,7 @@ async function judge(directory: string, world: DataWorld): Promise<Verdict> {
   };
 }
 
-/** The number of pairs in the newest snapshot, or why it is no state; null without a snapshot. */
+/** Returns the latest snapshot's key count, the error if it is corrupt, or null if there is no snapshot. */
 async function countKeys(
   { fs }: DataWorld,
   inspection: Inspection,
@@ -77,10 +77,10 @@ function asText(directory: string, verdict: Verdict): string {
   const snapshot = keys === null ? "no snapshot" : `a snapshot of ${keys} keys`;
   const notes = [`${entries} entries, ${snapshot}`];
   if (tornBytes > 0) {
-    notes.push(`an unfinished last write of ${tornBytes} bytes, which was never acknowledged`);
+    notes.push(`an incomplete final write of ${tornBytes} bytes, which was never acknowledged`);
   }
   if (unreadableCommands > 0) {
-    notes.push(`${unreadableCommands} commands that can't be decoded, and change nothing`);
+    notes.push(`${unreadableCommands} undecodable commands, which have no effect`);
   }
   const head = `${good ? "good" : "CORRUPT"}    ${directory}: ${notes.join("; ")}\n`;
   return head + damages.map(formatDamage).join("");

@@ -1,12 +1,12 @@
 import type { Terminal } from "../../lib/commandLine.js";
 import type { StorageFs } from "../../raft/persister/disk/storageFs.js";
 
-/** What the commands take from their process; tests replace it. */
+/** The process environment of the `mprpc data` commands, injectable for tests. */
 export interface DataWorld extends Pick<Terminal, "env" | "stderrIsTty" | "writeOut" | "writeErr"> {
   readonly fs: StorageFs;
-  /** Aborted by Ctrl-C: a command then removes its unfinished files, and ends. */
+  /** Aborted on Ctrl-C. The command then removes its partial files and exits. */
   readonly signal: AbortSignal;
-  /** Milliseconds of a clock that never goes back. */
+  /** Monotonic time in milliseconds. */
   readonly now: () => number;
 }
 
@@ -20,7 +20,7 @@ export class Interrupted extends Error {
   }
 }
 
-/** What the user asked for can't be done; the message says why, and what can be done. */
+/** A command failed for an expected reason. The message is meant for the user and suggests a remedy. */
 export class DataError extends Error {
   override readonly name = "DataError";
   readonly code = "ERR_DATA";

@@ -1,5 +1,5 @@
 /**
- * Writes a backup file from the state of a data directory or of a running node.
+ * Writes a backup file from a data directory or a running node.
  *
  *     FILE.<pid>.tmp -> synced -> read back -> renamed to FILE -> directory synced
  */
@@ -17,20 +17,20 @@ const noStorageId = new Uint8Array(storageIdBytes);
 
 /** The state to export. */
 export interface BackupSource {
-  /** The last entry that the state covers. */
+  /** The last log entry included in the state. */
   readonly meta: SnapshotMeta;
-  /** The data directory that the state comes from. Default: zeros, for the state of a running node. */
+  /** Storage ID of the source data directory. Defaults to zeros, for a backup from a running node. */
   readonly storageId?: Uint8Array;
-  /** The state includes the end of a log, which may never have been committed. */
+  /** True if the state includes the log's tail, which may contain uncommitted entries. */
   readonly throughLog?: boolean;
-  /** Errors in the state name this file. */
+  /** The file name to report if the state is malformed. */
   readonly file: string;
-  /** `chunks` counts about so many bytes in the progress that it gets. */
+  /** Estimated total size, for the progress bar. */
   readonly bytes: number;
   readonly chunks: (progress: Progress) => AsyncIterable<Uint8Array>;
 }
 
-/** Writes a backup, reads it back, and only then gives it the name `file`. */
+/** Writes a backup to a temporary file, verifies it, and then renames it to `file`. */
 export async function writeBackup(
   source: BackupSource,
   file: string,
@@ -77,7 +77,7 @@ async function write(
   }
 }
 
-/** Finds out now, and not when the backup is needed, whether the disk has stored it well. */
+/** Rereads the backup, so that a bad write is detected now instead of at restore time. */
 async function readBack(path: string, summary: BackupSummary, world: DataWorld): Promise<void> {
   const progress = new Progress(world, "read back", summary.fileBytes);
   const reader = await BackupReader.open(progress.watch(world.fs), path);
@@ -97,10 +97,10 @@ export async function mustBeFree(
 ): Promise<void> {
   const names = await fs.list(dirname(resolve(file)));
   if (!names.includes(basename(file)) || force) return;
-  throw new DataError(`${file} exists: name another file, or replace it with --force`);
+  throw new DataError(`${file} already exists: choose another name, or overwrite it with --force`);
 }
 
-/** A line for the user. */
+/** Formats a one-line summary of a backup. */
 export function describeBackup(
   file: string,
   { index, term }: SnapshotMeta,

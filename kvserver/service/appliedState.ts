@@ -24,7 +24,7 @@ export interface AppliedStateConfig {
 }
 
 export interface CapturedState {
-  /** The last log entry in the state. */
+  /** The last log entry included in the state. */
   readonly meta: SnapshotMeta;
   readonly capture: StateCapture;
 }
@@ -35,11 +35,11 @@ interface PendingRead {
 }
 
 const snapshotReadBytes = 256 * 1024;
-/** The state machine, how far the log has brought it, and its snapshots. */
+/** Owns the state machine: applies committed entries, tracks the applied index and manages snapshots. */
 export class AppliedState {
   /** Called after each command and each installed snapshot, with its index. */
   onApplied: (index: number, machine: KvStateMachine) => void = () => {};
-  /** Called for each Check, before it counts as applied. If this throws, the node stops. */
+  /** Called for each Check command before it is marked as applied. Throwing stops the node. */
   onCheck: (index: number, command: Uint8Array, machine: KvStateMachine) => void = () => {};
   readonly #raft: AppliedStateConfig["raft"];
   readonly #log: Logger;
@@ -82,14 +82,14 @@ export class AppliedState {
     else this.#reads.push({ index, serve });
   }
 
-  /** Applies commands at once. The messages after a snapshot wait until it is installed. */
+  /** Applies commands synchronously. Messages that follow a snapshot wait until it is installed. */
   apply(batch: readonly ApplyMsg[], from = 0): void | Promise<void> {
     for (let i = from; i < batch.length; i++) {
       const message = batch[i]!;
       if (message.commandValid) this.#applyCommand(message);
       else return this.#installSnapshot(message).then(() => this.apply(batch, i + 1));
     }
-    // Before the reads: what waits with them may depend on the log's time, such as the renewal of a lease.
+    // Advance the clock first: waiting callbacks, such as lease renewals, may depend on the log time.
     this.#clock.reached(this.#machine.logTimeMs);
     this.#serveReads();
   }
@@ -119,8 +119,8 @@ export class AppliedState {
     if (!this.#raft.condInstallSnapshot(snapshotTerm, snapshotIndex)) return;
     const reader = await message.open();
     try {
-      // Frees the old state first, so that memory never holds both. Reads wait while `#lastApplied` is 0.
-      // A failure stops the node.
+      // Release the old state first, so that both are never in memory together. Reads block while `#lastApplied` is 0,
+      // and a failure stops the node.
       this.#machine = new KvStateMachine();
       this.#lastApplied = 0;
       const restored = await restoreState(readAll(reader));
@@ -137,7 +137,7 @@ export class AppliedState {
 
   #logSkipped(machine: KvStateMachine): KvStateMachine {
     machine.onUndecodable = (index, err) =>
-      this.#log.error({ index, err }, "skipped a command that this version can't read");
+      this.#log.error({ index, err }, "skipped a command that this version cannot decode");
     return machine;
   }
 }

@@ -6,24 +6,24 @@ type BusyKey = mprpc.maintenance.v1.BusyKey.$Properties;
 interface Count {
   reads: number;
   writes: number;
-  /** `reads` and `writes`, without those for which other keys were forgotten. */
+  /** The Misra-Gries counter: `reads` plus `writes`, minus the decrements. */
   weight: number;
 }
 
 const periodMs = 1_000;
 const maxKeys = 1_000;
 const keysShown = 20;
-/** Longer keys are told apart by their beginning. */
+/** Longer keys are truncated to this prefix. */
 const maxKeyBytes = 256;
 
 /**
- * Finds the keys with the most requests. It counts for each key only while somebody waits for the answer.
+ * Finds hot keys. Per-key counting is active only while a `count` call is pending.
  *
- * The memory is bounded (Misra and Gries, "Finding repeated elements", 1982): when a new key finds no place, each
- * other key loses a request. So a key with more than a thousandth of all requests is never forgotten.
+ * Memory is bounded with the Misra-Gries algorithm ("Finding repeated elements", 1982): a new key in a full table
+ * decrements every counter. A key that receives more than 0.1% of all requests is never evicted.
  */
 export class BusyKeys {
-  /** All requests that have read keys, also those of etcd's clients. */
+  /** Total number of read requests, including those through the etcd API. */
   readCount = 0;
   readonly #environment: Pick<RaftEnvironment, "now" | "setTimer">;
   #counts: Map<string, Count> | null = null;
@@ -33,14 +33,14 @@ export class BusyKeys {
     this.#environment = environment;
   }
 
-  /** A request has read or written these keys. A range counts for its first key. */
+  /** Records a request's keys. A range is attributed to its start key. */
   add(what: "reads" | "writes", items: readonly { readonly key: Uint8Array }[]): void {
     if (what === "reads") this.readCount++;
     if (this.#counts === null) return;
     for (const { key } of items) this.#add(what, key, this.#counts);
   }
 
-  /** The busiest keys, counted from now on. Several callers share a period. */
+  /** Samples requests for one period and returns the busiest keys. Concurrent callers share the period. */
   count(): Promise<BusyKey[]> {
     this.#counting ??= this.#countNow();
     return this.#counting;
@@ -77,7 +77,7 @@ export class BusyKeys {
   }
 }
 
-/** Takes a request from each key. */
+/** Decrements every counter and evicts the keys that reach zero. */
 function forgetOne(counts: Map<string, Count>): void {
   for (const [name, count] of counts) {
     count.weight--;

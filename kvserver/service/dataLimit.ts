@@ -13,15 +13,14 @@ import type { KvStateMachine } from "../state/stateMachine.js";
 import type { AppliedState } from "./appliedState.js";
 import { LockReserve } from "./lockReserve.js";
 
-/** The part of the memory that data may fill. The rest is for history, the log, snapshots and connections. */
+/** Fraction of memory available for data. The rest is for history, the log, snapshots and connections. */
 const memoryShare = 1 / 2;
 
 /**
- * How much data the cluster takes. Each node has a limit, and tells it to every node that connects to it.
- * The smallest one applies. A leader connects to a node before it sends data there, so it knows the limits of
- * all nodes that have to hold the data.
+ * The cluster's storage quota. Each node announces its own limit when a peer connects, and the lowest one applies. A
+ * leader connects to a follower before replicating to it, so it knows the limits of all nodes that must store the data.
  *
- * Only the leader refuses writes, before they are in the log: all nodes must apply the same log.
+ * Only the leader enforces the quota, before it proposes a write, because applying the log must be deterministic.
  */
 export class DataLimit {
   /** This node's own limit. */
@@ -37,18 +36,18 @@ export class DataLimit {
     this.#maxBytes = this.maxOwnBytes;
   }
 
-  /** The smallest limit that this node knows. */
+  /** The effective quota: the lowest limit known to this node. */
   get maxBytes(): number {
     return this.#maxBytes;
   }
 
-  /** The node `member` has this limit from now on. */
+  /** Records the limit announced by another member. */
   memberHas(member: number, maxBytes: number): void {
     this.#ofOthers.set(member, maxBytes);
     this.#count();
   }
 
-  /** Nodes that are no members any more limit nothing. */
+  /** Discards the limits of nodes that are no longer members. */
   membersAre(ids: ReadonlySet<number>): void {
     for (const id of this.#ofOthers.keys()) if (!ids.has(id)) this.#ofOthers.delete(id);
     this.#count();
@@ -59,8 +58,9 @@ export class DataLimit {
   }
 
   /**
-   * Why the leader must refuse a write, or null. Writes that add no data are always possible, but for keys that
-   * the client may not read: it would learn how long their values are. Locks and leases have a reserve.
+   * Returns the error message if the leader must reject the write, or null. Writes that add no data are always allowed,
+   * except on keys that the client may not read, where success would leak the value's length. Locks and leases draw on
+   * a reserve.
    */
   refusalOf(state: AppliedState, write: Op | WriteRequest, readable: KeyRanges): string | null {
     const { data, dataBytes } = state.machine;
@@ -102,10 +102,10 @@ function addsData(
 function dataFullText(bytes: number, maxBytes: number): string {
   const [has, most] = [bytes, maxBytes].map(formatBytes);
   return (
-    `the cluster has ${has} of data, and takes no more than ${most} (maxDataBytes): delete keys, or ` +
+    `storage is full: the cluster holds ${has} and its limit is ${most} (maxDataBytes); delete keys, or ` +
     `raise the limit on all nodes`
   );
 }
 
 const memoryFullText =
-  "the leader holds nearly as much small data as it can (32 GiB): delete keys, or make values shorter";
+  "the leader is close to its 32 GiB limit for small keys and values: delete keys, or shorten values";

@@ -17,46 +17,45 @@ export interface LeaseExpiryConfig {
   };
 }
 
-/** The time between two looks for due leases, while there are any. */
+/** Interval between expiry checks while any lease exists. */
 const lookMs = 100;
-/** While there are leases, the log gets a new time at least this often. */
+/** While any lease exists, the log clock is advanced at least this often. */
 const tickMs = 1000;
 /**
- * When more keys are due than one entry may end, this many entries are on their way at the same time: followers
- * get the next entry while the leader applies the one before.
+ * Maximum number of Expire entries in flight when more keys are due than one entry can expire. Pipelining lets
+ * followers receive the next entry while the leader applies the previous one.
  */
 const maxEntriesAhead = 2;
 
 /**
- * The leader's side of leases: it decides when they end, and logs that.
+ * Lease expiry on the leader: decides when leases expire and proposes the Expire entries.
  *
- * Private leases end when their deadline in the replicated state has passed. Shared leases can be renewed,
- * and the leader alone knows the renewals. So a new leader gives each shared lease two thirds of its time
- * to live, and no less than its deadline in the replicated state. Two thirds is what clients are promised
- * at each renewal.
+ * Private leases expire at their deadline in the replicated state. Shared leases can be renewed, and renewals are not
+ * replicated. A new leader therefore gives each shared lease two thirds of its TTL, which is what each renewal
+ * guarantees to the client, or until its replicated deadline if that is later.
  *
- * Time during which this process stood still does not count for shared leases, because their owners could
- * not renew them.
+ * Time during which this process was paused does not count against shared leases, because their owners could not renew
+ * them.
  */
 export class LeaseExpiry implements SharedLeaseObserver {
   readonly #raft: LeaseExpiryConfig["raft"];
   readonly #environment: Environment;
   readonly #clock: LogClock;
   readonly #state: LeaseExpiryConfig["state"];
-  /** The entry that must be applied before this leader begins. Infinity: this node does not lead. */
+  /** Expiry starts once this index is applied. Infinity if this node is not the leader. */
   #beginsAt = Infinity;
-  /** Null before that. */
+  /** Null until expiry has started. */
   #leases: Leases | null = null;
-  /** The shared leases by the time at which they end, without those that a proposed entry names. */
+  /** Shared leases by deadline, excluding those whose expiry has already been proposed. */
   readonly #shared = new DeadlineHeap();
-  /** The proposed entries that are not applied yet, at most `maxEntriesAhead`. */
+  /** Indexes of the Expire entries in flight, at most `maxEntriesAhead`. */
   #proposed: number[] = [];
-  /** The time of the last look for due leases. */
+  /** Log time of the last expiry check. */
   #lookedMs = 0;
   #cancelLook: (() => void) | null = null;
-  /** How long this process stood still. */
+  /** Total time for which this process was paused. */
   #pausedMs = 0;
-  /** See `hold`. The earliest comes first. */
+  /** Start times of the active holds, earliest first (see `hold`). */
   readonly #holds: number[] = [];
 
   constructor({ raft, environment, clock, state }: LeaseExpiryConfig) {
@@ -66,10 +65,10 @@ export class LeaseExpiry implements SharedLeaseObserver {
     this.#state = state;
   }
 
-  /** This node begins to lead, perhaps once more, or leads no longer. */
+  /** Called when this node loses leadership or is elected, possibly for a consecutive term. */
   roleChanged(leads: boolean): void {
     this.stop();
-    // The log has all entries of earlier leaders, and the first one of this leader.
+    // At this point the log ends with this leader's first entry, after all entries from earlier terms.
     if (leads) this.#beginsAt = this.#raft.status().lastLogIndex;
   }
 
@@ -81,13 +80,13 @@ export class LeaseExpiry implements SharedLeaseObserver {
     this.#leases = null;
   }
 
-  /** Log entries were applied. */
+  /** Called after a batch of log entries has been applied. */
   applied(): void {
     const leases = this.#leasesOfLeader();
     if (leases === null) return;
     if (this.#proposed.length > 0 && this.#state.lastApplied >= this.#proposed[0]!) {
       this.#proposed = this.#proposed.filter((index) => index > this.#state.lastApplied);
-      // One entry may end only some of the leases that were due at the last look.
+      // One entry may not have covered all leases that were due at the last check.
       const arePrivateDue = leases.nextPrivateMs <= this.#lookedMs;
       const entries = arePrivateDue ? maxEntriesAhead : 1;
       for (let left = entries - this.#proposed.length; left > 0; left--) this.#expire(leases);
@@ -99,8 +98,8 @@ export class LeaseExpiry implements SharedLeaseObserver {
   }
 
   /**
-   * Renews shared leases, and returns for each how long it will live at least, also when another node
-   * takes over; 0 for one that has ended. Null if this node does not lead.
+   * Renews shared leases. Returns each one's guaranteed lifetime, which holds across a leader change, or 0 if it has
+   * expired. Returns null if this node is not the leader.
    */
   renew(ids: readonly Uint8Array[]): number[] | null {
     const leases = this.#leasesOfLeader();
@@ -115,7 +114,7 @@ export class LeaseExpiry implements SharedLeaseObserver {
     });
   }
 
-  /** As `renew`, but only says how long the leases will live without another renewal. */
+  /** Like `renew`, but only reports the remaining lifetimes. */
   look(ids: readonly Uint8Array[]): number[] | null {
     const leases = this.#leasesOfLeader();
     if (leases === null) return null;
@@ -125,15 +124,15 @@ export class LeaseExpiry implements SharedLeaseObserver {
     });
   }
 
-  /** How long a shared lease will live without another renewal; null if this node does not lead. */
+  /** Returns a shared lease's remaining lifetime, or null if this node is not the leader. */
   leftMs(lease: number): number | null {
     if (this.#leases === null || !this.#shared.has(lease)) return null;
     return this.#shared.deadlineMs(lease) - this.#awakeNowMs();
   }
 
   /**
-   * From now on only those shared leases end that are due already, because renewals have arrived that wait
-   * until it is certain that this node leads. Returns the function that ends the hold.
+   * Suspends the expiry of shared leases that are not yet due, while renewals wait for leadership to be confirmed.
+   * Returns a function that releases the hold.
    */
   hold(): () => void {
     const sinceMs = this.#awakeNowMs();
@@ -141,7 +140,7 @@ export class LeaseExpiry implements SharedLeaseObserver {
     return () => void this.#holds.splice(this.#holds.indexOf(sinceMs), 1);
   }
 
-  // --- called by `Leases`, about shared leases
+  // --- SharedLeaseObserver
 
   granted(lease: number): void {
     const leases = this.#leases!;
@@ -156,7 +155,7 @@ export class LeaseExpiry implements SharedLeaseObserver {
 
   // --- expiry
 
-  /** Null until this node leads, and has applied all entries of earlier leaders. */
+  /** Returns null unless this node is the leader and has applied all entries from earlier terms. */
   #leasesOfLeader(): Leases | null {
     if (this.#leases === null && this.#state.lastApplied >= this.#beginsAt) this.#begin();
     return this.#leases;
@@ -184,7 +183,7 @@ export class LeaseExpiry implements SharedLeaseObserver {
     this.applied();
   }
 
-  /** Proposes the end of leases that were due at the last look, or a tick. */
+  /** Proposes an Expire entry for the leases due at the last check, or an empty one to advance the log clock. */
   #expire(leases: Leases): void {
     const due = this.#takeDue(leases);
     const isTickDue = this.#lookedMs - this.#state.machine.logTimeMs >= tickMs;
@@ -192,11 +191,11 @@ export class LeaseExpiry implements SharedLeaseObserver {
     const ids = due.map((lease) => leases.idOf(lease));
     const { index } = this.#raft.start(encodeExpire(this.#clock.timeMs, ids));
     if (index > 0) this.#proposed.push(index);
-    // The node takes no writes for now. The next look tries again, and renewals are possible until then.
+    // The proposal was rejected. Requeue the leases for the next check; they can be renewed until then.
     else for (const lease of due) this.#shared.set(lease, this.#awakeMs(this.#lookedMs));
   }
 
-  /** Takes shared leases that were due at the last look, and have about as many keys as one entry may end. */
+  /** Dequeues the shared leases that were due at the last check, up to about `maxExpiredKeysPerEntry` keys. */
   #takeDue(leases: Leases): number[] {
     const untilMs = Math.min(this.#awakeMs(this.#lookedMs), this.#holds[0] ?? Infinity);
     const due: number[] = [];
@@ -210,7 +209,7 @@ export class LeaseExpiry implements SharedLeaseObserver {
     return due;
   }
 
-  /** After a pause, renewals may arrive before the look that was due meanwhile. */
+  /** Checks for a pause first: after one, renewals may arrive before the overdue timer fires. */
   #awakeNowMs(): number {
     this.#notePause();
     return this.#awakeMs(this.#clock.timeMs);
@@ -224,7 +223,7 @@ export class LeaseExpiry implements SharedLeaseObserver {
     this.#lookedMs += lateMs;
   }
 
-  /** The log's time without the time during which this process stood still. */
+  /** Converts log time to a time that excludes pauses of this process. */
   #awakeMs(timeMs: number): number {
     return timeMs - this.#pausedMs;
   }

@@ -13,15 +13,15 @@ export interface KeepAlivesConfig {
 
 type Done = (reply: KeepAliveReply) => void;
 
-/** The calls of one turn of the event loop: `done[i]` answers `requests[i]`. */
+/** The calls received in one event-loop iteration. `done[i]` responds to `requests[i]`. */
 interface Batch {
   readonly requests: KeepAliveRequest[];
   readonly done: Done[];
 }
 
 /**
- * The method KeepAlive. A renewal counts only if this node still led when the request had arrived: another
- * leader would not know of it. All calls of one turn are confirmed together.
+ * Implements KeepAlive. Renewals are not replicated, so one is valid only if this node was still the leader when the
+ * request arrived. Leadership is confirmed once for all calls of an event-loop iteration.
  */
 export class KeepAlives {
   readonly #config: KeepAlivesConfig;

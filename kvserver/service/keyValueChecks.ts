@@ -1,7 +1,6 @@
 /**
- * Checks of requests to the service `KeyValue`. Each looks at the request alone, and returns a text that
- * says what is wrong, or null. The log holds a Write as it was received, so this is the only place where
- * a Write can be refused without a trace in the log.
+ * Stateless validation of `KeyValue` requests. Each check returns an error message, or null if the request is valid.
+ * Writes are logged verbatim, so this is the last chance to keep an invalid one out of the log.
  */
 import {
   endOfKeys,
@@ -37,14 +36,14 @@ export function checkWrite(request: WriteRequest, maxKeyBytes: number): string |
 
 export function checkRead(request: ReadRequest, maxKeyBytes: number): string | null {
   const { reads, revision, maxAgeMs } = request;
-  if (revision < 0) return `the revision is ${revision}`;
-  if (maxAgeMs < 0) return `max_age_ms is ${maxAgeMs}`;
+  if (revision < 0) return `the revision must not be negative (got ${revision})`;
+  if (maxAgeMs < 0) return `max_age_ms must not be negative (got ${maxAgeMs})`;
   return firstWrong("reads", reads, checkRangeRead, maxKeyBytes);
 }
 
 export function checkWatch({ ranges, from }: WatchRequest, maxKeyBytes: number): string | null {
-  if (from < 0) return `the revision is ${from}`;
-  if (ranges.length === 0) return "there is no range to watch";
+  if (from < 0) return `the revision must not be negative (got ${from})`;
+  if (ranges.length === 0) return "a watch requires at least one range";
   return firstWrong("ranges", ranges, checkRange, maxKeyBytes);
 }
 
@@ -69,14 +68,14 @@ function firstWrong<T>(
 
 function checkRange(range: Range, maxKeyBytes: number): string | null {
   const { key, end } = range;
-  // A list goes on after its last key, from that key with one more byte.
+  // Paging continues from the last key plus one byte, so a bound may be one byte longer than a key.
   const maxBoundBytes = maxKeyBytes + 1;
   const wrong = checkKey(key, maxBoundBytes) ?? checkKey(end, maxBoundBytes);
   if (wrong !== null || end.length === 0 || isOpen(range)) return wrong;
-  return Buffer.compare(end, key) < 0 ? "the end of the range lies before its key" : null;
+  return Buffer.compare(end, key) < 0 ? "the range end is before its start key" : null;
 }
 
-/** Whether the range has no last key. */
+/** Returns true if the range has no upper bound. */
 function isOpen({ end }: Range): boolean {
   return equalBytes(end, endOfKeys);
 }
@@ -86,24 +85,24 @@ function isEmpty(range: Range): boolean {
 }
 
 function checkRangeRead(read: RangeRead, maxKeyBytes: number): string | null {
-  if (read.limit < 0) return `the limit is ${read.limit}`;
+  if (read.limit < 0) return `the limit must not be negative (got ${read.limit})`;
   return checkRange(read, maxKeyBytes);
 }
 
 function checkLeaseId(id: Uint8Array): string | null {
   if (id.length > 0 && id.length <= maxLeaseIdBytes) return null;
-  return `the id of a lease has ${id.length} bytes; it must have 1 to ${maxLeaseIdBytes}`;
+  return `the lease ID is ${id.length} bytes; it must be 1 to ${maxLeaseIdBytes}`;
 }
 
-// --- compares
+// --- comparisons
 
 const maxTarget = Math.max(...Object.values(Target));
 const maxRelation = Math.max(...Object.values(Relation));
 
 function checkCompare(compare: Compare, maxKeyBytes: number): string | null {
   const { target, relation, value } = compare;
-  if (!(target >= 0 && target <= maxTarget)) return `there is no target ${target}`;
-  if (!(relation >= 0 && relation <= maxRelation)) return `there is no relation ${relation}`;
+  if (!(target >= 0 && target <= maxTarget)) return `unknown target ${target}`;
+  if (!(relation >= 0 && relation <= maxRelation)) return `unknown relation ${relation}`;
   return checkRange(compare, maxKeyBytes) ?? checkValue(value);
 }
 
@@ -141,13 +140,13 @@ function checkOperations(
 
 function checkOperation(operation: KvOperation, maxKeyBytes: number): string | null {
   const kind = operationKinds[operation.kind] as (typeof operationKinds)[OperationKind] | undefined;
-  if (kind === undefined) return `there is no kind ${operation.kind} of operations`;
+  if (kind === undefined) return `unknown operation kind ${operation.kind}`;
   const { name, fields, needed = 0 } = kind;
   const given = fieldsOf(operation);
-  if ((given & ~fields) !== 0) return `${name} has no ${nameOf(given & ~fields)}`;
-  if ((needed & ~given) !== 0) return `${name} needs ${nameOf(needed & ~given)}`;
+  if ((given & ~fields) !== 0) return `${name} does not accept ${nameOf(given & ~fields)}`;
+  if ((needed & ~given) !== 0) return `${name} requires ${nameOf(needed & ~given)}`;
   const { lease, ttlMs, read, end } = operation;
-  if (ttlMs < 0) return `ttl_ms is ${ttlMs}`;
+  if (ttlMs < 0) return `ttl_ms must not be negative (got ${ttlMs})`;
   return (
     (lease.length > 0 ? checkLeaseId(lease) : null) ??
     (operation.kind === OperationKind.put ? checkLifetime(given) : null) ??
@@ -160,21 +159,21 @@ function nameOf(fields: number): string {
   return Object.entries(operationFields).find(([, bit]) => (fields & bit) !== 0)![0];
 }
 
-/** A key belongs to a lease, or has a time to live of its own, or keeps what it has. */
+/** `lease`, `ttl_ms` and `keep_lease` are mutually exclusive. */
 function checkLifetime(given: number): string | null {
   const lifetime =
     given & (operationFields.lease | operationFields.ttl_ms | operationFields.keep_lease);
   if ((lifetime & (lifetime - 1)) === 0) return null;
-  return "PUT takes only one of `lease`, `ttl_ms` and `keep_lease`";
+  return "PUT accepts only one of `lease`, `ttl_ms` and `keep_lease`";
 }
 
 function checkKeyValue({ key, value }: KvOperation, maxKeyBytes: number): string | null {
   return checkKey(key, maxKeyBytes) ?? checkValue(value);
 }
 
-// --- steps that would disturb each other
+// --- conflicting operations
 
-/** A step that writes, and its place in the request. */
+/** A write operation and its index in the request. */
 interface Step {
   readonly place: number;
   readonly operation: KvOperation;
@@ -186,8 +185,8 @@ function stepsOf(operations: readonly KvOperation[], ...wanted: readonly Operati
 }
 
 /**
- * After a restart, the history of a node may begin later than it did when the node applied an entry first. A COMPACT may
- * then be refused that was carried out before, and so would all steps beside it.
+ * After a restart, a node's history may start later than when it first applied an entry. A replayed COMPACT can then
+ * fail although it originally succeeded, which would also drop any other operations in its transaction.
  */
 function checkForget(name: string, operations: readonly KvOperation[]): string | null {
   const place = operations.findIndex(({ kind }) => kind === OperationKind.forget);

@@ -46,21 +46,21 @@ export interface KeyValueServiceConfig extends ServiceParts {
   readonly slicedReads: SlicedReads;
   readonly keepAlives: KeepAlives;
   readonly watches: WatchHub;
-  /** Logs a put or append as an `Op`, for the C++-compatible mode. */
+  /** Proposes a put or append as an `Op`, in C++-compatible mode. */
   readonly writeOp: (op: Op, write: PendingWrite) => void;
 }
 
-/** Bytes of all results in one reply. A first entry may be larger. */
+/** Maximum total size of the results in one reply. The first entry may exceed it. */
 const maxReplyBytes = 512 * 1024;
 const noResults: readonly Result[] = [];
 
 /**
- * The service `KeyValue` of one node: see proto/keyValue.proto.
+ * Implements the `KeyValue` service. See proto/keyValue.proto.
  *
- *     Write     -> checks -> log -> KvStateMachine -> results from the store -> reply
- *     Read      -> is this node up to date? -> the store at one revision -> reply
- *     KeepAlive -> the leases, as the leader knows them -> reply
- *     Watch     -> WatchHub -> many replies
+ *     Write     -> validate -> log -> KvStateMachine -> results from the store -> reply
+ *     Read      -> wait until up to date -> read at one revision -> reply
+ *     KeepAlive -> confirm leadership -> renew the leases -> reply
+ *     Watch     -> WatchHub -> stream of replies
  */
 export class KeyValueService implements RpcService {
   readonly descriptor = withMethods(KeyValueDescriptor, [
@@ -91,11 +91,11 @@ export class KeyValueService implements RpcService {
       case "KeepAlive":
         return this.#KeepAlive(request as KeepAliveRequest, controller, done);
       default:
-        return refuse(controller, done, RpcStatus.UNIMPLEMENTED, `no method ${method.name}`);
+        return refuse(controller, done, RpcStatus.UNIMPLEMENTED, `unknown method ${method.name}`);
     }
   }
 
-  /** The only stream is Watch. */
+  /** Watch is the only streaming method. */
   callStream(
     _method: MethodDescriptor,
     controller: MprpcController,
@@ -132,7 +132,7 @@ export class KeyValueService implements RpcService {
     proposals.propose(encodeWrite(clock.timeMs, request.encoded), write);
   }
 
-  /** Answers a write that was carried out. */
+  /** Returns the function that builds the reply once the write has been applied. */
   #answerTo(request: WriteRequest, controller: MprpcController): Answer {
     const hasResults = request.operations.some(hasResult);
     if (!hasResults && !request.otherwise.some(hasResult)) return answerWithoutResults;
@@ -142,17 +142,17 @@ export class KeyValueService implements RpcService {
       const reading = readResults(this.#config.state.machine, request, packed, this.#readOptions);
       const answer = (results: ByteWriter | null): void => {
         this.#config.access.replied(results?.length ?? 0, controller);
-        // The results of an old write may be gone. Its outcome is still worth an answer.
+        // For a late retry the results may have been compacted. Still report the outcome.
         done(replyOf(outcomeOf(packed), revisionOf(packed), results ?? noResults));
       };
-      // At once, because the next writes may push this revision out of the history.
+      // Start reading synchronously, before later writes can evict this revision from the history.
       const results = reading.next();
       if (results === undefined) this.#finish(reading, controller, done, answer);
       else answer(results);
     };
   }
 
-  /** A C++-compatible log has no transactions. */
+  /** Proposes the write as an `Op`, because the log has no transactions in C++-compatible mode. */
   #writeOp(request: WriteRequest, write: PendingWrite): void {
     const { clock, writeOp } = this.#config;
     const op = opOf(request, clock.timeMs);
@@ -169,16 +169,16 @@ export class KeyValueService implements RpcService {
     const isForAnyNode = request.anyNode || request.maxAgeMs > 0;
     const wrong = checkRead(request, options.maxKeyBytes);
     if (wrong !== null) return refuse(controller, done, RpcStatus.INVALID_ARGUMENT, wrong);
-    // The state is empty until the first entry, also while a snapshot is being installed.
+    // Wait for the first entry: the state is empty at startup and while a snapshot is being installed.
     if (request.stale) return state.whenApplied(1, () => this.#read(request, controller, done));
-    // What a node has applied of the past never changes, so this needs no other node.
+    // Past revisions are immutable, so reading one needs no quorum check.
     const { revision } = request;
     const { data } = state.machine;
     const isPast = revision > 0 && revision <= data.revision;
     if (isPast && (isForAnyNode || raft.getState().isLeader))
       return this.#read(request, controller, done);
     if (isForAnyNode) {
-      // Other nodes may have reached a revision that this one does not know yet.
+      // The requested revision may exist on other nodes, so catch up fully before reporting it as a future one.
       const maxAgeMs = revision > 0 ? 0 : request.maxAgeMs;
       return reads.whenRecent(maxAgeMs, (ageMs) => {
         if (ageMs < 0) this.#answerWrongLeader(done);
@@ -192,9 +192,9 @@ export class KeyValueService implements RpcService {
   }
 
   /**
-   * Reads one key for another service of this node, with less work than `Read` with `any_node`.
-   * @param answer gets a view that is valid until it returns; undefined: there is no such key; null: the
-   * controller has failed, or the node knows no leader.
+   * Reads one key for another service on this node. Cheaper than `Read` with `any_node`.
+   * @param respond receives a view that is valid only during the callback, undefined if the key does not exist, or null
+   *   if the call failed or there is no leader.
    */
   readKey(
     read: Range,
@@ -234,7 +234,7 @@ export class KeyValueService implements RpcService {
       const history = machine.isNative ? machine.clusterVersion.id : noBytes;
       done({ outcome: Outcome.ok, revision, results, history } satisfies KvReplyInit);
     };
-    // One key takes less time than measuring how long it takes.
+    // Skip time slicing for a single key: reading the clock would cost more than the read.
     const results = reads.length === 1 && reads[0]!.end.length === 0 ? reading.next() : undefined;
     if (results === undefined) this.#finish(reading, controller, done, answer);
     else answer(results);
@@ -244,7 +244,7 @@ export class KeyValueService implements RpcService {
     return { maxBytes: maxReplyBytes, timeMs: this.#config.clock.estimateMs };
   }
 
-  /** Reads in slices. `answer` gets null when the history no longer reaches back far enough. */
+  /** Completes a read in time slices. `respond` receives null if the revision is compacted in the meantime. */
   #finish(
     reading: Reading,
     controller: MprpcController,
@@ -284,7 +284,7 @@ export class KeyValueService implements RpcService {
 
 type Answer = (outcome: PackedOutcome, done: Done) => void;
 
-/** A call of Write. */
+/** A Write call that is waiting for its entry to be applied. */
 class PendingTransaction extends PendingWrite {
   readonly #answer: Answer;
 
@@ -318,7 +318,7 @@ function wrongLeaderReply(leader: number): KvReplyInit {
   return { outcome: Outcome.wrongLeader, leader, revision: 0, results: noResults };
 }
 
-/** The write as an `Op`, or null if that has no form for it. */
+/** Converts the write to an `Op`. Returns null unless it is a single plain put or append. */
 function opOf(request: WriteRequest, logTimeMs: number): Op | null {
   const { clientId, requestId, firstUnfinished, compares, operations, otherwise } = request;
   const [operation] = operations;

@@ -27,7 +27,7 @@ import { statusReply, wholeStatus } from "./statusReply.js";
 type OpenSessionArgs = raftKVRpcProctoc.OpenSessionArgs;
 
 /**
- * The service `kvServerRpc` of one node: PutAppend and Get of the original, sessions and the status. See
+ * Implements `kvServerRpc`: the C++ original's PutAppend and Get, plus sessions and status. See
  * proto/kvServerRPC.proto.
  */
 export class KvServerRpcService implements RpcService {
@@ -37,12 +37,12 @@ export class KvServerRpcService implements RpcService {
   readonly maxRequestBytesInFlight = maxRequestBytesInFlight;
   readonly #parts: ServiceParts;
   readonly #version: string;
-  /** Some nodes of the cluster are C++ nodes, and must reach the same state from the same log. */
+  /** True if the cluster may include C++ nodes, which must derive the same state from the log. */
   readonly #isMixed: boolean;
-  /** Null until the first revision-1 client calls. */
+  /** Created on the first call from a protocol v1 client. */
   #v1Clients: V1Clients | null = null;
 
-  /** @param version of the program, for Status. */
+  /** @param version the software version reported by Status. */
   constructor(parts: ServiceParts, version: string) {
     this.#parts = parts;
     this.#version = version;
@@ -67,16 +67,16 @@ export class KvServerRpcService implements RpcService {
       case "RaiseVersion":
         return this.#RaiseVersion(controller, done);
       default:
-        return refuse(controller, done, RpcStatus.UNIMPLEMENTED, `no method ${method.name}`);
+        return refuse(controller, done, RpcStatus.UNIMPLEMENTED, `unknown method ${method.name}`);
     }
   }
 
-  /** The whole status of this node, without regard to the rights of a client. */
+  /** This node's full status, without permission checks. */
   get status(): raftKVRpcProctoc.StatusReply.$Properties {
     return wholeStatus(this.#parts, this.#version);
   }
 
-  /** Log entries were applied. */
+  /** Called after a batch of log entries has been applied. */
   applied(): void {
     this.#v1Clients?.applied(this.#parts.state.lastApplied);
   }
@@ -115,7 +115,7 @@ export class KvServerRpcService implements RpcService {
     else this.#v1.write(op, controller, done);
   }
 
-  /** Answers the write when it has been carried out, now or before. */
+  /** Proposes the write and responds once it is applied. A duplicate gets its original outcome. */
   write(op: Op, write: PendingWrite): void {
     if (this.#isMixed && refusesWrite(op, write)) return;
     const { machine } = this.#parts.state;
@@ -158,7 +158,7 @@ export class KvServerRpcService implements RpcService {
       if (!isLeader) return this.#answerWrongLeader(answer);
       const refusal = access.refusalOfKey(args.Key, "Get", controller);
       if (refusal !== null) return refuse(controller, done, refusal.status, refusal.text);
-      // A view of the value is enough, because the reply is encoded before `answer` returns.
+      // No copy is needed, because the reply is encoded before `respond` returns.
       const value = state.machine.data.peek(args.Key);
       access.replied(value?.length ?? 0, controller);
       if (controller.revision === 1) this.#v1.readServed(controller.origin);
@@ -192,7 +192,7 @@ export class KvServerRpcService implements RpcService {
     try {
       this.#parts.proposals.propose(this.#encode(op), write);
     } catch (error) {
-      // The log's encoding has no form for the operation.
+      // The configured codec can't represent this operation.
       if (!(error instanceof OpCodecError)) throw error;
       write.refuse(RpcStatus.INVALID_ARGUMENT, error.message);
     }
@@ -217,14 +217,14 @@ export class KvServerRpcService implements RpcService {
       write: (op, controller, done) =>
         this.write(op, new PendingPutAppend(controller, done, this.#parts.redirects)),
       answerWrongLeader: (done) => this.#answerWrongLeader(done),
-      // When this node no longer leads, the session stays until it has been idle for too long.
+      // Best effort: if this node is no longer the leader, the session expires through its idle timeout.
       closeSession: (name) =>
         void this.#parts.raft.start(this.#encode(this.#sessionOp("CloseSession", name))),
     }));
   }
 }
 
-/** A PutAppend or OpenSession. */
+/** A PutAppend or OpenSession call that is waiting for its entry to be applied. */
 class PendingPutAppend extends PendingWrite {
   readonly #redirects: Redirects;
 
@@ -241,7 +241,7 @@ class PendingPutAppend extends PendingWrite {
     this.done(wrongLeaderReply(leader));
   }
 
-  /** A revision-1 client knows no status, and can only be told to ask another node. */
+  /** Protocol v1 has no status codes, so redirect the client instead. */
   override failForNow(status: RpcStatus, why: string): void {
     if (this.controller.revision === 1)
       this.#redirects.redirect((leader) => this.wrongLeader(leader));

@@ -1,12 +1,12 @@
 import type { Raft } from "../../raft/raft.js";
 import type { AppliedState } from "./appliedState.js";
 
-/** Makes sure that a read sees every write that was answered before the read arrived (thesis §6.4). */
+/** Ensures that a read sees every write acknowledged before the read arrived (Raft dissertation §6.4). */
 export class LinearizableReads {
   readonly #raft: Raft;
   readonly #state: Pick<AppliedState, "whenApplied" | "lastApplied">;
   readonly #now: () => number;
-  /** The applied state with this index was up to date at this time, for `whenRecent`. */
+  /** The last applied index that was confirmed to be current, and when. Used for bounded-staleness reads. */
   #upToDate = { index: 0, atMs: -Infinity };
 
   constructor(
@@ -19,34 +19,34 @@ export class LinearizableReads {
     this.#now = now;
   }
 
-  /** False after the node's start, until a call of `whenRecent` has shown that it has applied its log. */
+  /** False from startup until a `whenRecent` call has confirmed that the node has caught up. */
   get hasCaughtUp(): boolean {
     return this.#upToDate.index > 0;
   }
 
   /**
-   * Calls `serve(true)` when the applied state is up to date, or `serve(false)` when this node does not
-   * lead. `serve` must read at once, or find out at once which revision to read.
+   * Calls `serve(true)` once the applied state is up to date, or `serve(false)` if this node is not the leader. `serve`
+   * must read, or pick its revision, synchronously.
    */
   whenUpToDate(serve: (isLeader: boolean) => void): void {
     const lease = this.#raft.leaseRead();
     if (lease === null) return this.#askMajority(serve);
     this.#state.whenApplied(lease.index, () => {
-      // Time may have passed while the read waited.
+      // The leader lease may have expired during the wait.
       if (this.#raft.leaseHolds(lease)) serve(true);
       else this.#askMajority(serve);
     });
   }
 
   /**
-   * Works on every node. Calls `serve` when the applied state is at most `maxAgeMs` older than this call,
-   * with its age, or with -1 if no leader answers. `serve` must read at once.
+   * Works on any node. Calls `serve` with the state's staleness once that is at most `maxAgeMs`, or with -1 if no
+   * leader responds. `serve` must read synchronously.
    */
   whenRecent(maxAgeMs: number, serve: (ageMs: number) => void): void {
     const calledMs = this.#now();
     const { index, atMs } = this.#upToDate;
     const ageMs = calledMs - atMs;
-    // After the node has got a snapshot, nothing is applied until the snapshot is installed.
+    // Also check the index: `lastApplied` drops to 0 while a snapshot is being installed.
     if (maxAgeMs > 0 && ageMs <= maxAgeMs && index <= this.#state.lastApplied)
       return serve(Math.ceil(ageMs));
     const serveNow = (): void => {
@@ -70,7 +70,7 @@ export class LinearizableReads {
   }
 }
 
-/** Whether this node leads, or hears from the node that does. */
+/** Returns true if this node is the leader or is in contact with one. */
 export function hasLeader(raft: Pick<Raft, "status">): boolean {
   const { role, leader } = raft.status();
   return role === "leader" || (role === "follower" && leader !== -1);

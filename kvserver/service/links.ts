@@ -4,7 +4,7 @@ import type { Raft } from "../../raft/raft.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { callUnary } from "../../rpc/api/stub.js";
 
-/** Probes all other members now, over the connections that Raft uses. Takes up to `probeTimeoutMs`; never rejects. */
+/** Probes all peers over the Raft connections. Takes up to `probeTimeoutMs` and never rejects. */
 export async function probeLinks(raft: Raft): Promise<raftKVRpcProctoc.LinkStatus.$Properties[]> {
   const links = raft.members.members.map(async ({ id }) => {
     const problem = await raft.probe(id);
@@ -14,8 +14,8 @@ export async function probeLinks(raft: Raft): Promise<raftKVRpcProctoc.LinkStatu
 }
 
 /**
- * Asks another member for its status, with its links.
- * @param via the member that forwards the request. Default: none.
+ * Fetches another member's status, including its peer probe results.
+ * @param via a member to relay the request through. By default the request is sent directly.
  * @throws RpcError if there is no response.
  */
 export async function requestStatus(
@@ -28,7 +28,7 @@ export async function requestStatus(
     throw new RpcError(RpcStatus.UNAVAILABLE, `this node has no connection to node ${via}`);
   const isDirect = via === member;
   const request = { ProbePeers: true, ForwardTo: isDirect ? 0 : member + 1 };
-  // Each hop gets as much time as the probes.
+  // Allow one probe timeout for the probes and one for each hop.
   const timeoutMs = probeTimeoutMs * (isDirect ? 2 : 3);
   return callUnary(channel, kvServerRpcMethods.Status, request, { timeoutMs });
 }

@@ -2,36 +2,39 @@ import { equalBytes, latin1Of } from "../../lib/bytes.js";
 import { OperationKind, type KvOperation, type WriteRequest } from "../../proto/keyValue.js";
 import type { AppliedState } from "./appliedState.js";
 
-/** A lock takes two items, its lease and its key. */
+/** Capacity of the reserve. Each lock uses two items: its lease and its key. */
 const maxItems = 2_048;
 const maxItemsPerRequest = 2;
-/** Key and value together. The whole reserve is therefore about 4 MiB. */
+/** Maximum size of an item's key plus value, which bounds the reserve at about 4 MiB. */
 const maxItemBytes = 2_048;
 
 interface Item {
   readonly isLease: boolean;
   /** The lease id or the key. */
   readonly name: Uint8Array;
-  /** Until this log index is applied, the item counts although it doesn't exist yet. */
+  /** The item is in flight until this log index is applied, and counts even though it does not exist yet. */
   readonly index: number;
 }
 
 /**
- * Admits leases and lock keys to a full store, so that a job that frees space can take its lock first.
+ * Admits leases and lock keys when storage is full, so that a cleanup job can still acquire its lock.
  *
- * It counts what it has admitted and still exists. A margin above the data limit would not do: one large write, or a
- * lowered limit, can leave the store any distance beyond it. Each leader counts for itself.
+ * Tracks the admitted items that still exist. A fixed margin above the quota would not work, because one large write or
+ * a lowered quota can exceed it by any amount. The count is local to each leader.
  */
 export class LockReserve {
   readonly #lastLogIndex: () => number;
-  /** A map, so that a key that is locked again and again counts once. */
+  /** Keyed by name, so that a key that is locked repeatedly counts once. */
   readonly #items = new Map<string, Item>();
 
   constructor(lastLogIndex: () => number) {
     this.#lastLogIndex = lastLogIndex;
   }
 
-  /** Whether `request`, which the caller proposes next, fits. @param growing its operations that add data. */
+  /**
+   * Returns true if the reserve covers `request`, which must be proposed next. @param growing its operations that add
+   * data.
+   */
   admit(
     request: WriteRequest,
     growing: readonly KvOperation[],
@@ -58,7 +61,7 @@ export class LockReserve {
     return true;
   }
 
-  /** The store is below its limit again, with everything that was admitted. */
+  /** Called when the store, including all admitted items, is below its quota again. */
   reset(): void {
     if (this.#items.size > 0) this.#items.clear();
   }
@@ -69,8 +72,8 @@ function isGrant({ kind }: KvOperation): boolean {
 }
 
 /**
- * A small leased put that comes with the grant of its lease (the Clerk's locks) or with a compare on its key (those of
- * etcd's clients). Other leased puts are ordinary data, and must not use up the reserve.
+ * Recognizes a lock key: a small leased put accompanied by the grant of its lease (Clerk locks) or by a comparison on
+ * its key (etcd locks). Other leased puts are ordinary data and must not consume the reserve.
  */
 function isLockKey({ kind, key, value, lease }: KvOperation, request: WriteRequest): boolean {
   if (kind !== OperationKind.put || lease.length === 0) return false;

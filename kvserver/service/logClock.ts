@@ -1,14 +1,14 @@
 /**
- * The log's own clock: it counts the milliseconds during which the cluster had a leader. A leader starts
- * from the last time in its log and adds what its monotonic clock measures, so a change of the wall clock
- * never expires a session. Each entry holds its time, so all replicas expire the same sessions.
+ * The replicated clock, which counts the milliseconds during which the cluster has had a leader. A leader continues
+ * from the last timestamp in its log using its monotonic clock, so wall-clock changes never expire a session. Every
+ * entry carries its timestamp, so all replicas expire the same sessions.
  *
- * The clock stands still until `lead` is called. Raft may take a write a moment before, and this write must
- * not get a time from the clock of the machine.
+ * The clock is stopped until `lead` is called. Raft may accept a write just before that, and such a write must not be
+ * stamped with the machine's time.
  */
 export class LogClock {
   readonly #now: () => number;
-  /** The log's time when the clock of this process showed `#baseAt`. */
+  /** The log time at local monotonic time `#baseAt`. */
   #base = 0;
   #baseAt = 0;
   #leads = false;
@@ -17,28 +17,28 @@ export class LogClock {
     this.#now = now;
   }
 
-  /** This node begins to lead; `logTimeMs` is the last time in the log. */
+  /** Starts the clock when this node becomes the leader. `logTimeMs` is the last timestamp in the log. */
   lead(logTimeMs: number): void {
     this.#set(logTimeMs);
     this.#leads = true;
   }
 
-  /** This node does not lead any more. */
+  /** Stops the clock when this node loses leadership. */
   follow(): void {
     this.#leads = false;
   }
 
-  /** An entry with `logTimeMs` was applied. A new leader may apply entries of earlier leaders. */
+  /** Advances the clock to an applied entry's timestamp. A new leader may still apply entries from earlier terms. */
   reached(logTimeMs: number): void {
     if (logTimeMs > this.timeMs) this.#set(logTimeMs);
   }
 
-  /** The time for an entry that is appended now, in whole ms. */
+  /** The timestamp for a new entry, in integer milliseconds. */
   get timeMs(): number {
     return this.#leads ? this.estimateMs : this.#base;
   }
 
-  /** As `timeMs`, but goes on also while another node leads, whose clock is a little ahead. */
+  /** Like `timeMs`, but also advances on a follower, where it lags slightly behind the leader's clock. */
   get estimateMs(): number {
     return this.#base + Math.floor(this.#now() - this.#baseAt);
   }

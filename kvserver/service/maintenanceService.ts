@@ -10,23 +10,23 @@ import { snapshotBytes, type StateCapture } from "../state/stateSnapshot.js";
 import type { CapturedState } from "./appliedState.js";
 import type { BackupReport, ServiceParts } from "./serviceParts.js";
 
-/** The state of the store at one moment, for a backup. */
+/** A point-in-time capture of the store, for a backup. */
 export interface BackupState {
-  /** The last log entry in the state. */
+  /** The last log entry included in the state. */
   readonly meta: SnapshotMeta;
-  /** About as many bytes will come. */
+  /** Estimated total size of the chunks. */
   readonly bytes: number;
-  /** Each chunk is valid until the next one is asked for. */
+  /** Each chunk is valid until the next one is requested. */
   readonly chunks: AsyncIterable<Uint8Array>;
-  /** Frees the state. Safe to repeat. */
+  /** Releases the capture. Idempotent. */
   readonly close: () => void;
 }
 
-/** Between two looks whether the last snapshot or backup has been read. */
+/** Polling interval while waiting for a running snapshot or backup to finish. */
 const pollMs = 50;
-/** A backup waits for so long until it can begin. */
+/** Maximum time that a backup waits to start. */
 const maxBeginMs = 60_000;
-/** A backup gives way to the next one when its client has taken nothing for so long. */
+/** A backup whose client has not read for this long is aborted if another backup is waiting. */
 const maxIdleMs = 30_000;
 
 export interface MaintenanceServiceConfig extends Pick<
@@ -36,7 +36,7 @@ export interface MaintenanceServiceConfig extends Pick<
   readonly audit: Audit;
 }
 
-/** The service `Maintenance` of one node: see proto/maintenance.proto. */
+/** Implements the `Maintenance` service. See proto/maintenance.proto. */
 export class MaintenanceService extends Maintenance implements BackupReport {
   readonly #config: MaintenanceServiceConfig;
   lastBackupMs = 0;
@@ -61,7 +61,7 @@ export class MaintenanceService extends Maintenance implements BackupReport {
       goOn: () => !controller.isCanceled(),
     });
     try {
-      // This node may only now have learned that the user has lost its rights.
+      // Check again: catching up may have applied a revocation of the user's permissions.
       this.#admit("Backup", controller);
       const { name: user } = access.userOf(controller);
       audit.changed({ user, peer: controller.peer, method: "Backup" }, "sending a backup");
@@ -91,14 +91,14 @@ export class MaintenanceService extends Maintenance implements BackupReport {
     { origin: { principal } }: MprpcController,
   ): mprpc.maintenance.v1.StateHashReply.$Properties {
     if (!(principal instanceof NodeIdentity && principal.isMember))
-      throw new RpcError(RpcStatus.PERMISSION_DENIED, "only other nodes of the cluster may ask");
+      throw new RpcError(RpcStatus.PERMISSION_DENIED, "only cluster members may call StateHash");
     return { hash: this.#config.checks.hashAt(index) };
   }
 
   /**
-   * The state with every write that was acknowledged before this call.
-   * @param allowStale if no leader answers, take the state that this node has.
-   * @throws RpcError UNAVAILABLE when no leader answers, and when another backup is being made.
+   * Captures a state that includes every write acknowledged before this call.
+   * @param allowStale use this node's local state if no leader responds.
+   * @throws RpcError UNAVAILABLE if no leader responds, or a snapshot or another backup does not finish in time.
    */
   async stateForBackup({
     allowStale,
@@ -110,10 +110,10 @@ export class MaintenanceService extends Maintenance implements BackupReport {
     const { reads, environment, state } = this.#config;
     const ageMs = await new Promise<number>((resolve) => reads.whenRecent(0, resolve));
     if (ageMs < 0 && !allowStale)
-      throw unavailable("the cluster has no leader, so this node may lack the last writes");
+      throw unavailable("the cluster has no leader, so this node may be missing recent writes");
     const until = environment.now() + maxBeginMs;
     for (;;) {
-      // While a snapshot of another node is being installed, this node has no state.
+      // There is no state to capture while a snapshot is being installed.
       const captured = state.lastApplied > 0 ? state.captureForBackup() : null;
       if (captured !== null) return this.#begin(captured);
       if (environment.now() - this.#readMs > maxIdleMs) this.#capture?.close();
@@ -123,13 +123,13 @@ export class MaintenanceService extends Maintenance implements BackupReport {
     }
   }
 
-  /** @throws RpcError unless an administrator asks. */
+  /** @throws RpcError unless the caller is an admin. */
   #admit(method: string, controller: MprpcController): void {
     const refusal = this.#config.access.refusalOf("admin", method, controller);
     if (refusal !== null) throw new RpcError(refusal.status, refusal.text);
   }
 
-  /** A scheduled backup is complete. */
+  /** Records that a scheduled backup has completed. */
   backupEnded(): void {
     this.lastBackupMs = Date.now();
     this.backupProblem = "";
@@ -149,10 +149,11 @@ export class MaintenanceService extends Maintenance implements BackupReport {
     for (const chunk of capture) {
       yield chunk;
       this.#readMs = environment.now();
-      // Otherwise the memory would hold the old and the new state.
-      if (state.machine !== machine) throw unavailable("this node is getting a new state");
+      // Abort if a snapshot replaced the state, or both states would stay in memory.
+      if (state.machine !== machine)
+        throw unavailable("backup aborted: this node is installing a snapshot");
       if (!capture.isOpen)
-        throw unavailable("the backup took too long, and the node had to take a snapshot");
+        throw unavailable("backup aborted: it took too long, and the node had to take a snapshot");
     }
   }
 }

@@ -3,14 +3,14 @@ import type { Raft } from "../../raft/raft.js";
 import type { AppliedState } from "./appliedState.js";
 
 /**
- * A new leader has all committed entries in its log, but may not have applied the last change of users yet. So
- * the requests that it gets wait until then.
+ * Defers requests on a new leader until it has applied all entries from earlier terms, so that permissions are not
+ * checked against stale user data.
  */
 export class NewLeader {
   readonly #raft: Pick<Raft, "status" | "knownVersion">;
   readonly #state: Pick<AppliedState, "lastApplied">;
   #term = 0;
-  /** The last entry of the log when the first request of `#term` came. */
+  /** The last log index when the first request of `#term` arrived. */
   #index = 0;
   #waiting: (() => void)[] = [];
 
@@ -22,7 +22,7 @@ export class NewLeader {
     this.#state = state;
   }
 
-  /** To be asked before the rights for a request are checked. @param term in which this node leads. */
+  /** Must return true before a request's permissions are checked. @param term this leader's current term. */
   isReady(term: number): boolean {
     if (term !== this.#term) {
       this.#term = term;
@@ -32,7 +32,7 @@ export class NewLeader {
     return this.#state.lastApplied >= this.#index;
   }
 
-  /** Calls `serve` when the node is ready, or no longer leads. */
+  /** Calls `serve` once the node is ready or has lost leadership. */
   whenReady(serve: () => void): void {
     this.#waiting.push(serve);
   }
@@ -41,7 +41,7 @@ export class NewLeader {
     if (this.#waiting.length > 0 && this.#state.lastApplied >= this.#index) this.release();
   }
 
-  /** Serves the requests that wait. */
+  /** Resumes all deferred requests. */
   release(): void {
     for (const serve of this.#waiting.splice(0)) serve();
   }

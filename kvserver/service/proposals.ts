@@ -10,9 +10,9 @@ import type { WaitApplyCh, Waiter } from "./waitApplyCh.js";
 
 export type Done = (response: unknown) => void;
 
-/** A client's call that writes to the log. Exactly one of its methods is called, and answers it. */
+/** A client call that writes to the log. Exactly one of its methods is called, which sends the response. */
 export abstract class PendingWrite implements Waiter<PackedOutcome> {
-  /** The term of the log entry, once there is one. */
+  /** The term of the log entry, or 0 until it is proposed. */
   term = 0;
   readonly controller: MprpcController;
   protected readonly done: Done;
@@ -24,15 +24,15 @@ export abstract class PendingWrite implements Waiter<PackedOutcome> {
 
   abstract applied(outcome: PackedOutcome): void;
 
-  /** `leader`: the id of the node that leads plus 1, or 0. */
+  /** @param leader the leader's ID plus 1, or 0 if unknown. */
   abstract wrongLeader(leader: number): void;
 
   lost(): void {
-    const why = "leadership was lost before the answer: the request may still take effect";
+    const why = "leadership was lost while the request was in flight: it may still take effect";
     this.failForNow(RpcStatus.UNAVAILABLE, why);
   }
 
-  /** The same request may succeed later. */
+  /** Fails the call with a retryable error. */
   failForNow(status: RpcStatus, why: string): void {
     this.refuse(status, why);
   }
@@ -49,7 +49,7 @@ export interface ProposalsConfig {
   readonly waitApplyCh: WaitApplyCh<PackedOutcome>;
 }
 
-/** Brings the commands of clients into the log. */
+/** Proposes client commands to Raft. */
 export class Proposals {
   readonly #config: ProposalsConfig;
 
@@ -57,19 +57,19 @@ export class Proposals {
     this.#config = config;
   }
 
-  /** The write is answered when its entry has been applied, or can't be any more. */
+  /** Completes `write` when its entry is applied, or when it is rejected or lost. */
   propose(command: Uint8Array, write: PendingWrite): void {
     const { raft, persister, redirects, waitApplyCh } = this.#config;
     const { index, term, refusal } = raft.start(command);
     if (refusal === "tooLarge") {
-      const text = `the write takes ${command.length} bytes in the log; the limit is ${raft.maxCommandBytes}`;
+      const text = `the write's log entry is ${command.length} bytes; the limit is ${raft.maxCommandBytes}`;
       return write.refuse(RpcStatus.INVALID_ARGUMENT, text);
     }
     if (refusal === "handingOver") redirects.handingOver();
     else if (refusal !== null) {
       const why =
         refusal === "overloaded"
-          ? "too many bytes wait to be committed"
+          ? "the leader is overloaded: too much uncommitted data"
           : noSpaceText(raft.id, persister.space);
       return write.failForNow(RpcStatus.RESOURCE_EXHAUSTED, why);
     }

@@ -1,13 +1,13 @@
 import type { RaftEnvironment } from "../../lib/environment.js";
 import type { Raft } from "../../raft/raft.js";
 
-/** `leader`: the id of the node that leads plus 1, or 0. */
+/** @param leader the leader's ID plus 1, or 0 if unknown. */
 type Answer = (leader: number) => void;
 
 /**
- * The answers "wrong leader". While leadership is handed over, mostly for a few milliseconds, they wait
- * until they can name the next leader. Otherwise the clients would have to ask node after node. The
- * provider's limit on calls bounds the number of answers that wait.
+ * Sends "wrong leader" replies. During a leadership transfer, which usually takes a few milliseconds, they are held
+ * until the new leader is known, so that clients need not try every node. The provider's limit on concurrent calls
+ * bounds the number of held replies.
  */
 export class Redirects {
   readonly #raft: Pick<Raft, "id" | "leaderHint" | "options">;
@@ -20,13 +20,13 @@ export class Redirects {
     this.#environment = environment;
   }
 
-  /** Calls `answer` now, or when the hand-over has ended. */
+  /** Calls `respond` immediately, or after the leadership transfer in progress. */
   redirect(answer: Answer): void {
     if (this.#cancelTimer !== null && this.#nextLeader === 0) this.#held.push(answer);
     else answer(this.#raft.leaderHint);
   }
 
-  /** A hand-over has begun. It has failed when no other node leads after the longest election timeout. */
+  /** Called when a leadership transfer starts. It times out after the maximum election timeout. */
   handingOver(): void {
     this.#cancelTimer ??= this.#environment.setTimer(this.#raft.options.maxElectionTimeoutMs, () =>
       this.release(),
@@ -37,14 +37,14 @@ export class Redirects {
     if (isLeader || this.#nextLeader !== 0) this.release();
   }
 
-  /** Sends the answers that wait. */
+  /** Sends all held replies. */
   release(): void {
     this.#cancelTimer?.();
     this.#cancelTimer = null;
     for (const answer of this.#held.splice(0)) answer(this.#raft.leaderHint);
   }
 
-  /** 0 unless another node is known to lead. */
+  /** The leader hint if it points to another node, otherwise 0. */
   get #nextLeader(): number {
     const { id, leaderHint } = this.#raft;
     return leaderHint === id + 1 ? 0 : leaderHint;

@@ -1,7 +1,4 @@
-/**
- * Texts that say why a request is refused. Each check looks at the request alone, never at the state of
- * the node, and returns null for a good request.
- */
+/** Stateless request validation. Each check returns an error message, or null if the request is valid. */
 import type { PutAppendArgs } from "../../proto/kvCodecs.js";
 import { replicated } from "../../proto/limits.js";
 import { writeNamed, writes } from "../../proto/operations.js";
@@ -9,17 +6,17 @@ import type { DiskSpace } from "../../raft/persister/persister.js";
 
 export function checkKey(key: Uint8Array, maxKeyBytes: number): string | null {
   if (key.length <= maxKeyBytes) return null;
-  return `the key has ${key.length} bytes; maxKeyBytes is ${maxKeyBytes}`;
+  return `the key is ${key.length} bytes; maxKeyBytes is ${maxKeyBytes}`;
 }
 
 export function checkClientId(clientId: Uint8Array): string | null {
   if (clientId.length <= replicated.maxClientIdBytes) return null;
-  return `the ClientId has ${clientId.length} bytes; the limit is ${replicated.maxClientIdBytes}`;
+  return `the ClientId is ${clientId.length} bytes; the limit is ${replicated.maxClientIdBytes}`;
 }
 
 export function checkValue(value: Uint8Array): string | null {
   if (value.length <= replicated.maxValueBytes) return null;
-  return `the value has ${value.length} bytes; the limit is ${replicated.maxValueBytes}`;
+  return `the value is ${value.length} bytes; the limit is ${replicated.maxValueBytes}`;
 }
 
 export function checkRequestId(id: number, firstUnfinished: number): string | null {
@@ -45,7 +42,7 @@ export function noSpaceText(node: number, space: DiskSpace): string {
   const { directory, freeBytes, resumeBytes } = space;
   const [free, wanted] = [freeBytes, resumeBytes].map((bytes) => Math.ceil(bytes / MiB));
   return (
-    `the disk of node ${node} is nearly full: ${directory} has ${free} MiB free, and takes writes ` +
-    `again from ${wanted} MiB on (diskReserveBytes)`
+    `the disk of node ${node} is nearly full: ${directory} has ${free} MiB free; writes resume ` +
+    `at ${wanted} MiB (diskReserveBytes)`
   );
 }

@@ -19,18 +19,18 @@ export type LoadReport = raftKVRpcProctoc.NodeLoad.$Properties;
 export interface PortSecurity {
   readonly certificateExpiresAtMs: number;
   readonly caExpiresAtMs: number;
-  /** The port also takes connections without TLS. */
+  /** True if the port also accepts plaintext connections. */
   readonly insecure: boolean;
 }
 
 export interface BackupReport {
-  /** When a backup was last complete, in ms since 1970; 0: not since the node started. */
+  /** When the last backup completed, in Unix ms; 0 if none since the node started. */
   readonly lastBackupMs: number;
-  /** Why the last scheduled backup has failed; empty if it has not. */
+  /** The error from the last scheduled backup; empty if it did not fail. */
   readonly backupProblem: string;
 }
 
-/** What the services of a node have in common. */
+/** Dependencies shared by a node's services. */
 export interface ServiceParts {
   readonly raft: Raft;
   readonly persister: Persister;
@@ -48,12 +48,12 @@ export interface ServiceParts {
   readonly security: () => PortSecurity;
   readonly busyKeys: BusyKeys;
   readonly backups: () => BackupReport;
-  /** What the node has done in the last seconds; null when nobody measures it. */
+  /** Returns recent load metrics, or null if load is not being measured. */
   readonly load: () => LoadReport | null;
 }
 
 /**
- * The most bytes of unanswered requests on one connection. All clients share the log, where a small
- * write waits for the large ones before it. A disk and a network take 8 MiB in some 50 ms.
+ * Limit on in-flight request bytes per connection. It bounds head-of-line blocking in the shared log, where a small
+ * write waits behind large ones: writing and replicating 8 MiB takes about 50 ms.
  */
 export const maxRequestBytesInFlight = 8 * 1024 * 1024;

@@ -1,33 +1,33 @@
 import type { Environment } from "../../lib/environment.js";
 
-/** Does a part of the work, and ends it early if `isTimeUp` says so. True: all of the work is done. */
+/** Runs one slice of a read, yielding early if `isTimeUp` returns true. Returns true when the read is complete. */
 type Slice = (isTimeUp: () => boolean) => boolean;
 
-/** Reads take no more time than this before heartbeats and other calls get a turn of the event loop. */
+/** Time budget for reads per event-loop iteration, so that heartbeats and other calls are not starved. */
 const maxTickMs = 4;
 /**
- * A long read is interrupted when it has taken as long as all other work took before it, but not sooner than this.
- * So single gets wait little on a quiet node. On a busy node long reads get half of the time, and end before the
- * history has lost their revision.
+ * Minimum slice length. A long read runs for as long as the other work since its last slice took. On an idle node this
+ * keeps single gets fast. On a busy node long reads get half of the time, so they finish before their revision is
+ * compacted.
  */
 const minSliceMs = 0.2;
 /**
- * A read that was interrupted goes on before the others until it has had this much time. Otherwise all reads
- * would hold a half-made reply in memory.
+ * An interrupted read stays at the front of the queue until it has run this long. Strict round-robin would keep a
+ * partial reply in memory for every read.
  */
 const maxShareMs = 2;
 
-/** Runs reads, and long ones in slices. When they have taken enough time, the others wait for the next turn. */
+/** Schedules reads in time slices. Once the budget is used up, the remaining reads wait for the next tick. */
 export class SlicedReads {
   readonly #environment: Pick<Environment, "now" | "setTimer">;
-  /** Reads that go on in the next turn, in this order. */
+  /** Reads to resume on the next tick, in order. */
   readonly #waiting: Slice[] = [];
-  /** The time that reads have taken since the last turn that began with `#goOn`. */
+  /** Time spent on reads since the budget was last reset. */
   #spentMs = 0;
   #sliceMs = minSliceMs;
-  /** When the running slice must end. */
+  /** Deadline of the running slice. */
   #untilMs = 0;
-  /** The time that the first of `#waiting` has had in a row. */
+  /** Consecutive run time of the read at the front of `#waiting`. */
   #shareMs = 0;
   #isTurnSet = false;
   readonly #isTimeUp = (): boolean => this.#environment.now() >= this.#untilMs;
@@ -41,7 +41,7 @@ export class SlicedReads {
     this.#setTurn();
   }
 
-  /** Runs a slice, and measures its time. */
+  /** Runs and times one slice. Returns true if the read is complete. */
   #finishes(slice: Slice): boolean {
     const startMs = this.#environment.now();
     this.#untilMs = startMs + Math.min(this.#sliceMs, maxTickMs - this.#spentMs);
@@ -66,7 +66,7 @@ export class SlicedReads {
     this.#setTurn();
   }
 
-  /** Runs a slice of the first read that waits, and says how the slice has ended. */
+  /** Runs one slice of the first waiting read, and reports whether it ran out of time. */
   #runFirst(): "interrupted" | "ended" {
     const slice = this.#waiting.shift()!;
     const spentBeforeMs = this.#spentMs;

@@ -8,27 +8,27 @@ import type { KvOptions } from "../options.js";
 import type { KvStateMachine } from "../state/stateMachine.js";
 import { captureState, snapshotBytes, type StateCapture } from "../state/stateSnapshot.js";
 
-/** What was applied since the last snapshot. */
+/** Log growth since the last snapshot. */
 export interface LogSinceSnapshot {
   readonly bytes: number;
   readonly entries: number;
 }
 
-/** The part of `snapshotLogBytes` that may stay in the log after a snapshot. */
+/** Fraction of `snapshotLogBytes` that may be retained in the log after a snapshot. */
 const trailingShare = 1 / 2;
-/** From this average size on, replaying the log is as fast as reading a snapshot of as many bytes. */
+/** At this average entry size or above, replaying the log is as fast as loading a snapshot of equal size. */
 const largeEntryBytes = 32_768;
-/** A snapshot holds the history if it has at most this part of `maxHistoryBytes`. */
+/** A snapshot includes the history only if that is at most this fraction of `maxHistoryBytes`. */
 const writtenHistoryShare = 1 / 4;
-/** How long a snapshot without history may wait, in bytes of the log as a multiple of `maxHistoryBytes`. */
+/** Log growth after which a pending history-less snapshot is abandoned, as a multiple of `maxHistoryBytes`. */
 const waitingHistories = 2;
 
 /**
- * Whether to take a snapshot: when the log since the last one has `snapshotLogBytes`, and half as many
- * bytes as the state. Otherwise a state of 4 GB would be written for every 16 MiB of log.
+ * A snapshot is due when the log has grown by `snapshotLogBytes` and by half the state size. The second condition
+ * limits write amplification: without it, a 4 GB state would be rewritten for every 16 MiB of log.
  *
- * Large entries keep the disk busy. With them a snapshot waits until the log has twice as many bytes as
- * the state, or `maxSnapshotLogBytes`, because the log is also held in memory.
+ * Large entries already keep the disk busy, so with them the snapshot is deferred until the log reaches twice the state
+ * size. That is capped at `maxSnapshotLogBytes`, because the log is also held in memory.
  */
 export function snapshotIsDue(
   log: LogSinceSnapshot,
@@ -42,10 +42,10 @@ export function snapshotIsDue(
   return log.bytes >= Math.min(stateBytes * 2, maxSnapshotLogBytes);
 }
 
-/** A backup may hold up the next snapshot until the log has so many times the bytes of the state. */
+/** A backup may delay the next snapshot until the log reaches this multiple of the state size. */
 const backupStates = 2;
 
-/** A snapshot that was written without the history. */
+/** A snapshot written without history, which has not yet replaced the previous one. */
 interface WaitingSnapshot {
   readonly revision: number;
   readonly settle: (replaces: boolean) => void;
@@ -59,15 +59,15 @@ export interface SnapshotTakerConfig {
 }
 
 /**
- * Takes the snapshots of a state machine.
+ * Decides when to snapshot the state machine, and takes the snapshots.
  *
- * The log has the changes of the history, too, so a snapshot need not repeat them. A snapshot without them
- * waits, and the last one and the log after it stay, until the history no longer reaches back to it:
+ * The history can be rebuilt from the log, so a snapshot may omit it. Such a snapshot stays pending, and the
+ * previous snapshot and its log are retained, until the history floor has passed it:
  *
- *     last snapshot ......... this snapshot ......... floor of the history ...... newest revision
+ *     previous snapshot ..... pending snapshot ...... history floor ...... latest revision
  *
- * From then on, a node that loads it and replays the log has the whole history again. With a history of
- * 24 MiB and few keys, this saves nine of ten bytes.
+ * From then on, loading it and replaying the log restores the full history. With 24 MiB of history and few keys,
+ * this reduces snapshot writes by 90%.
  */
 export class SnapshotTaker {
   readonly #config: SnapshotTakerConfig;
@@ -75,9 +75,9 @@ export class SnapshotTaker {
   #isTaking = false;
   #isPutOff = false;
   #waiting: WaitingSnapshot | null = null;
-  /** The state that is being read for a snapshot or a backup, or was read last. */
+  /** The current or most recent capture for a snapshot or backup. */
   #capture: StateCapture | null = null;
-  /** The last snapshot has waited in vain, because the log grew and the data hardly changed. */
+  /** True if the last history-less snapshot was abandoned, because the log grew but the history floor hardly moved. */
   #hasWaitedInVain = false;
 
   constructor(config: SnapshotTakerConfig) {
@@ -102,15 +102,15 @@ export class SnapshotTaker {
   }
 
   /**
-   * The state without its history, for a backup. Null while a snapshot or another backup is being read. The
-   * caller must close it. If that takes too long, the next snapshot closes it, and the backup has failed.
+   * Captures the state without history, for a backup. Returns null while another capture is open. The caller must close
+   * it; if it stays open too long, the next snapshot closes it and the backup fails.
    */
   captureForBackup(machine: KvStateMachine): StateCapture | null {
     if (this.#capture?.isOpen === true) return null;
     return (this.#capture = captureState(machine, false));
   }
 
-  /** Call this when another state has replaced that of the last `applied`. */
+  /** Call this after the state machine has been replaced by an installed snapshot. */
   restart(): void {
     this.#since = { bytes: 0, entries: 0 };
     this.#waiting?.settle(false);
@@ -124,7 +124,7 @@ export class SnapshotTaker {
     }
   }
 
-  /** Captures the state as it is now, and writes it to disk while commands go on being applied. */
+  /** Captures the current state and writes it to disk in the background. */
   #take(index: number, machine: KvStateMachine, hasHistory: boolean): void {
     const { raft, log, options } = this.#config;
     const replaces = hasHistory ? undefined : this.#forgottenUpTo(machine.data.revision);
@@ -139,14 +139,14 @@ export class SnapshotTaker {
     this.#capture = capture;
     raft
       .snapshot(index, capture, trailing, replaces)
-      .catch((error: unknown) => log.error({ err: error }, "taking a snapshot failed"))
+      .catch((error: unknown) => log.error({ err: error }, "failed to take a snapshot"))
       .finally(() => {
         capture.close();
         this.#isTaking = false;
       });
   }
 
-  /** Resolves with true when the history begins at `revision` or later. */
+  /** Resolves to true once the history is compacted up to `revision`, or to false if the snapshot is abandoned. */
   #forgottenUpTo(revision: number): Promise<boolean> {
     return new Promise((resolve) => {
       const settle = (replaces: boolean): void => {
@@ -162,12 +162,12 @@ export class SnapshotTaker {
     return this.#since.bytes > Math.max(maxSnapshotLogBytes, stateBytes * backupStates);
   }
 
-  /** A snapshot that fills the disk would stop the node, so the log grows until there is room. */
+  /** A snapshot that fills the disk would stop the node, so it is postponed until there is enough free space. */
   #hasCapacity(bytes: number): boolean {
     const space = this.#config.space();
     const fits = snapshotFits(bytes, space);
     if (!fits && !this.#isPutOff)
-      this.#config.log.warn({ ...space, bytes }, "no room for a snapshot");
+      this.#config.log.warn({ ...space, bytes }, "not enough disk space for a snapshot");
     this.#isPutOff = !fits;
     return fits;
   }

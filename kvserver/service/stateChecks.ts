@@ -14,12 +14,12 @@ import type { LogClock } from "./logClock.js";
 
 type VoterHash = mprpc.maintenance.v1.VoterHash.$Properties;
 
-/** The data of this node differs from that of a majority, so the node must not go on with it. */
+/** This node's data has diverged from the majority, so the node must stop serving it. */
 export class StateDiffersError extends Error {
   override readonly name = "StateDiffersError";
 
   constructor(index: number) {
-    super(`the data of this node differs from that of the majority at entry ${index} of the log`);
+    super(`this node's data has diverged from the majority at log entry ${index}`);
   }
 }
 
@@ -32,7 +32,7 @@ export interface StateChecksConfig {
   readonly everyMs: number;
 }
 
-/** Hashes that a node keeps. A follower that is further behind is compared when it applies the results. */
+/** Number of recent hashes retained. A follower that lags further is checked when it applies the logged results. */
 const hashesKept = 64;
 
 /** The last Check that this node has applied. */
@@ -44,29 +44,29 @@ interface LastCheck {
 }
 
 /**
- * Finds replicas that differ, because of a bug, or of memory that has lost a bit.
+ * Detects replica divergence, caused for example by a bug or a memory bit flip.
  *
- *     leader: Check at index I, from key K      -> each node hashes the keys from K on as they are at I
- *     leader asks the voters for their hashes
- *     leader: next Check, with all the hashes   -> each node compares its own with that of the majority
+ *     leader: Check at index I, from key K      -> each node hashes the keys from K on, as of I
+ *     leader collects the voters' hashes
+ *     leader: next Check, with all the hashes   -> each node compares its hash with the majority's
  *
- * A part of the state has about a thousand keys, so no node pauses. The checks end when all parts were compared, and
- * begin again when something was written. All nodes see the same hashes in the log:
- * - A node whose hash is not that of a majority throws a `StateDiffersError`. So does one that applies the entries
- *   later, after a restart for instance.
- * - If no majority has the same hash, nobody knows which data is right. Nothing is changed, and all nodes say so.
+ * Each Check covers about 1,000 keys, to avoid pauses. Checks stop after a full pass and resume after the next
+ * write. The hashes are logged, so all nodes see the same ones:
+ * - A node whose hash differs from the majority's throws `StateDivergedError`, even if it applies the entries
+ *   later, such as after a restart.
+ * - Without a majority hash, the correct data is unknown. All nodes log an error and take no other action.
  */
 export class StateChecks {
-  /** See `DifferingNodes` in proto/kvServerRPC.proto. */
+  /** Diverged voters. See `DifferingNodes` in proto/kvServerRPC.proto. */
   differing: readonly number[] = [];
   readonly #config: StateChecksConfig;
   readonly #hashes = new Map<number, number>();
   #last: LastCheck | null = null;
-  /** What `changesOf` was when the first part was hashed. An empty store needs no check. */
+  /** The change counter when the current pass started. Initially that of an empty store, which needs no check. */
   #begunAt = 1;
-  /** All voters have agreed at this Check. */
+  /** Index of the last Check on which all voters agreed. */
   #agreedIndex = 0;
-  /** The Check that was proposed and not applied yet. */
+  /** Index of the last proposed Check. */
   #proposed = 0;
   #cancel: (() => void) | null = null;
 
@@ -85,12 +85,12 @@ export class StateChecks {
     this.#proposed = 0;
   }
 
-  /** The hash of this node at the Check `index`; 0 if it is not known. */
+  /** Returns this node's hash for the Check at `index`, or 0 if unknown. */
   hashAt(index: number): number {
     return this.#hashes.get(index) ?? 0;
   }
 
-  /** A Check is being applied. @throws StateDiffersError */
+  /** Applies a Check command. @throws StateDivergedError */
   applied(index: number, command: Uint8Array, machine: KvStateMachine): void {
     const { from, compared_index, hashes } = checkOf(command);
     this.#compare(compared_index, hashes);
@@ -120,16 +120,17 @@ export class StateChecks {
   #report(index: number, nodes: readonly number[], hasMajority: boolean): void {
     if (nodes.join() === this.differing.join()) return;
     const { log } = this.#config;
-    if (nodes.length === 0) log.info({ index }, "all nodes that were compared have the same data");
+    if (nodes.length === 0) log.info({ index }, "all compared nodes have the same data");
     else if (hasMajority)
       log.error(
         { index, nodes },
-        "these nodes have other data than the majority, and must rebuild",
+        "these nodes have diverged from the majority and must be rebuilt",
       );
-    else log.error({ index, nodes }, "the data of these nodes differs, and no majority agrees");
+    else
+      log.error({ index, nodes }, "these nodes have diverged, and no majority agrees on the data");
   }
 
-  // --- the leader
+  // --- leader only
 
   #lookLater(): void {
     const { environment, everyMs } = this.#config;
@@ -147,20 +148,20 @@ export class StateChecks {
     else this.#ask(this.#last, voters);
   }
 
-  /** Whether something was not hashed yet, or was written since. */
+  /** Returns true if the current pass is incomplete, or the data has changed since it started. */
   #hasMore(): boolean {
     const isWithin = this.#last !== null && this.#last.next.length > 0;
     return isWithin || changesOf(this.#config.state.machine) !== this.#begunAt;
   }
 
-  /** Asks all voters for their hashes, and goes on when each has answered, or did not in time. */
+  /** Collects all voters' hashes, and continues once each has responded or timed out. */
   #ask(last: LastCheck, voters: readonly number[]): void {
     const { raft, everyMs } = this.#config;
     const cancel = this.#cancel;
     const answers = new Map<number, number>();
     const add = (node: number, hash: number): void => {
       answers.set(node, hash);
-      // Otherwise this node leads no longer, or has looked again since.
+      // Ignore the results if leadership was lost or a newer round has started.
       if (answers.size === voters.length && this.#cancel === cancel)
         this.#collected(
           last,
@@ -183,11 +184,11 @@ export class StateChecks {
   #collected(last: LastCheck, hashes: readonly VoterHash[]): void {
     const known = hashes.filter(({ hash }) => hash !== 0);
     const isEqual = areEqual(known);
-    // A node that is too busy to answer must not make a difference look gone. So the leader asks again.
+    // Too few responses to rule out a divergence, so retry in the next round.
     if (isEqual && known.length * 2 <= hashes.length) return;
     if (isEqual && known.length === hashes.length) this.#agreedIndex = last.index;
     const isNews = !isEqual || this.differing.length > 0;
-    // After a difference the same part is compared again, until all nodes have the same data.
+    // After a mismatch, the same part is rechecked until all nodes agree.
     if (isNews || this.#hasMore())
       this.#propose(isEqual ? last.next : last.from, last.index, hashes);
   }
@@ -203,7 +204,7 @@ function areEqual(hashes: readonly VoterHash[]): boolean {
   return hashes.every(({ hash }) => hash === hashes[0]!.hash);
 }
 
-/** Another number after each change of the data, or of the users. */
+/** Returns a counter that increases with every change to the data or the users. */
 function changesOf({ data, access }: KvStateMachine): number {
   return data.revision + access.revision;
 }

@@ -12,8 +12,8 @@ import type { ServiceParts } from "./serviceParts.js";
 type Reply = raftKVRpcProctoc.StatusReply.$Properties;
 
 /**
- * What a node says about itself: the reply to `Status`. Every client learns which node it is, and whether it leads.
- * Sizes and counts tell something of all keys, so only clients that may read all keys get them, and other nodes.
+ * Builds the `Status` reply. Any client may see the node's ID and role. Sizes and counts leak information about all
+ * keys, so they are limited to other nodes and to clients with read permission on the whole keyspace.
  */
 export async function statusReply(
   parts: ServiceParts,
@@ -65,7 +65,7 @@ export function wholeStatus(parts: ServiceParts, version: string): Reply {
     UptimeMs: Math.ceil(performance.now()),
     LogBytes: persister.logBytes,
     LogSyncs: persister.logSyncs,
-    // Infinite when the free space can't be found out.
+    // `freeBytes` is Infinity if the free space is unknown.
     DiskFreeBytes: Number.isFinite(freeBytes) ? freeBytes : 0,
     DiskIsLow: isLow,
     Keys: machine.keyCount,

@@ -1,23 +1,20 @@
-/** A request that waits until its log entry is applied. */
+/** A request that is waiting for its log entry to be applied. */
 export interface Waiter<Result> {
-  /** The term of the entry. No two entries have the same index and term. */
+  /** The entry's term. Index and term together identify an entry. */
   readonly term: number;
   applied(result: Result): void;
-  /** No result will come: leadership was lost, or another entry or a snapshot took the index. */
+  /** Called instead of `applied` if leadership was lost, or the entry was superseded by another entry or a snapshot. */
   lost(): void;
 }
 
 const minCapacity = 1024;
 
-/**
- * The waiting requests by log index. The indexes ascend and lie close together, so a ring buffer does
- * the work of a Map at a fraction of the cost.
- */
+/** Pending requests by log index. The indexes are ascending and dense, so a ring buffer is much cheaper than a Map. */
 export class WaitApplyCh<Result> {
   #slots: (Waiter<Result> | undefined)[] = emptySlots(minCapacity);
-  /** No waiter has a lower index. */
+  /** Inclusive lower bound of the pending indexes. */
   #first = 0;
-  /** All waiters have a lower index. */
+  /** Exclusive upper bound of the pending indexes. */
   #end = 0;
 
   add(index: number, waiter: Waiter<Result>): void {
@@ -30,9 +27,9 @@ export class WaitApplyCh<Result> {
     this.#end = index + 1;
   }
 
-  /** The entry `index` of `term` was applied. */
+  /** Completes the waiter for an applied entry. */
   applied(index: number, term: number, result: Result): void {
-    // Entries are applied in order. Only a snapshot skips some.
+    // Entries are applied in order, so any earlier waiters were skipped by a snapshot.
     while (this.#first < index && this.#first < this.#end) this.#takeFirst()?.lost();
     if (index !== this.#first || index >= this.#end) return;
     const waiter = this.#takeFirst();
@@ -40,7 +37,7 @@ export class WaitApplyCh<Result> {
     else waiter?.lost();
   }
 
-  /** Leadership was lost. */
+  /** Fails all waiters after a loss of leadership. */
   loseAll(): void {
     while (this.#first < this.#end) this.#takeFirst()?.lost();
   }

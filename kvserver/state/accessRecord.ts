@@ -1,10 +1,10 @@
 import { noBytes } from "../../lib/bytes.js";
 
-/** All users and roles, as the log has left them. A change puts a new record in place of the old one. */
+/** The replicated users and roles. Immutable: every change replaces the whole record. */
 export interface AccessRecord {
-  /** Counts the changes. 0: there never were users. */
+  /** Incremented on every change. 0 if users have never been configured. */
   readonly revision: number;
-  /** An encoded `Document` of proto/access.proto. The state machine does not look into it. */
+  /** An encoded `Document` (proto/access.proto), opaque to the state machine. */
   readonly document: Uint8Array;
 }
 

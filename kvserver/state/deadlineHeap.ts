@@ -3,25 +3,24 @@ import { enlarged } from "../../lib/bytes.js";
 const minCapacity = 16;
 
 /**
- * Items with a deadline each, the earliest first. Items are small whole numbers from 1 on. Each may have a
- * number that decides among those with the same deadline.
+ * An indexed min-heap of items by deadline. Items are small positive integers, with an optional tiebreaker.
  *
- * A heap in typed arrays, which the garbage collector need not trace. Each entry has four children, so
- * that a change touches half as many cache lines as in a binary heap.
+ * It is stored in typed arrays, which the garbage collector need not trace. The heap is 4-ary, so an update touches
+ * half as many cache lines as in a binary heap.
  */
 export class DeadlineHeap {
   #size = 0;
   #items = new Int32Array(minCapacity);
   #deadlines = new Float64Array(minCapacity);
   #orders = new Float64Array(minCapacity);
-  /** By item: its place in the heap plus 1, or 0. */
+  /** Maps an item to its heap position plus 1, or 0 if absent. */
   #places = new Int32Array(minCapacity);
 
   get size(): number {
     return this.#size;
   }
 
-  /** The item that is due first, or 0. Which of several comes first is not defined. */
+  /** The item with the earliest deadline, or 0 if the heap is empty. Exact ties are broken arbitrarily. */
   get first(): number {
     return this.#size === 0 ? 0 : this.#items[0]!;
   }
@@ -40,7 +39,7 @@ export class DeadlineHeap {
     return item < this.#places.length && this.#places[item] !== 0;
   }
 
-  /** The deadline of an item that is in the heap. */
+  /** Returns an item's deadline. The item must be in the heap. */
   deadlineMs(item: number): number {
     return this.#deadlines[this.#places[item]! - 1]!;
   }
@@ -51,7 +50,7 @@ export class DeadlineHeap {
     this.#move(this.#places[item]! - 1, item, deadlineMs, order);
   }
 
-  /** Has no effect when the item is not there. */
+  /** A no-op if the item is not in the heap. */
   remove(item: number): void {
     if (!this.has(item)) return;
     const place = this.#places[item]! - 1;
@@ -66,7 +65,7 @@ export class DeadlineHeap {
     this.#places.fill(0);
   }
 
-  /** A copy of the deadlines, which later changes of the heap don't reach. */
+  /** Returns a lookup function over a copy of the current deadlines. */
   captureDeadlines(): (item: number) => number {
     const deadlines = this.#deadlines.slice(0, this.#size);
     const places = this.#places.slice();
@@ -86,14 +85,14 @@ export class DeadlineHeap {
     this.#rise(this.#size++, item, deadlineMs, order);
   }
 
-  /** Puts the item in the place of another one, and then where it belongs. */
+  /** Overwrites a heap position with the item, then restores the heap order. */
   #move(place: number, item: number, deadlineMs: number, order: number): void {
     if (precedes(deadlineMs, order, this.#deadlines[place]!, this.#orders[place]!))
       this.#rise(place, item, deadlineMs, order);
     else this.#sink(place, item, deadlineMs, order);
   }
 
-  /** Puts the item at `place`, or nearer to the top. */
+  /** Sifts the item up from the given position. */
   #rise(place: number, item: number, deadlineMs: number, order: number): void {
     let at = place;
     while (at > 0) {
@@ -107,7 +106,7 @@ export class DeadlineHeap {
     this.#store(at, item, deadlineMs, order);
   }
 
-  /** Puts the item at `place`, or farther from the top. */
+  /** Sifts the item down from the given position. */
   #sink(place: number, item: number, deadlineMs: number, order: number): void {
     let at = place;
     for (;;) {
@@ -121,7 +120,7 @@ export class DeadlineHeap {
     this.#store(at, item, deadlineMs, order);
   }
 
-  /** 0 when there are no children. */
+  /** Returns 0 for a leaf. */
   #earliestChild(at: number): number {
     const first = 4 * at + 1;
     if (first >= this.#size) return 0;
@@ -143,7 +142,7 @@ export class DeadlineHeap {
   }
 }
 
-/** Whether the first deadline and order come before the second ones. */
+/** Compares by deadline, then by order. */
 function precedes(deadline: number, order: number, otherDeadline: number, otherOrder: number) {
   return deadline < otherDeadline || (deadline === otherDeadline && order < otherOrder);
 }

@@ -7,23 +7,23 @@ import { SharedLeases, type SharedLease } from "./sharedLeases.js";
 
 export type { SharedLease };
 
-/** What the end of a lease needs of the store. */
+/** The store methods needed to delete a lease's keys. */
 export type LeasedKeys = Pick<VersionedStore, "keyOfNode" | "delete">;
 
-/** Is told of shared leases. The leader uses it: see `LeaseExpiry`. */
+/** Notified when shared leases are granted or removed. Implemented by `LeaseExpiry` on the leader. */
 export interface SharedLeaseObserver {
   granted(lease: number): void;
   ended(lease: number): void;
 }
 
-/** The leases at one moment, for a snapshot. They may change while the capture is read. */
+/** A point-in-time copy of the leases for a snapshot, unaffected by later changes. */
 export interface LeasesCapture {
   readonly sharedCount: number;
-  /** In the order in which they were granted. */
+  /** In grant order. */
   readonly shared: Iterable<SharedLease>;
   /**
-   * What the record of a key with this lease holds: the deadline of a private lease, or minus the place
-   * of a shared lease in `shared`, from 1 on. 0 for no lease.
+   * Encodes a lease for a key's snapshot record: the deadline of a private lease, the negated 1-based position of a
+   * shared lease in `shared`, or 0 for no lease.
    */
   referenceTo(lease: number): number;
 }
@@ -31,24 +31,24 @@ export interface LeasesCapture {
 const minCapacity = 16;
 
 /**
- * The leases of the replicated state. A key has one lease or none, and is deleted when its lease ends.
+ * The replicated leases. A key has at most one lease, and is deleted when that lease expires or is revoked.
  *
- * - A **private lease** is made by a Put with a time to live, and belongs to this one key. It disappears
- *   when the key is deleted or gets another lease.
- * - A **shared lease** was granted by a client, under an id that the client chose.
+ * - A **private lease** is created by a Put with a TTL and belongs to that key only. It is removed when the key is
+ *   deleted or attached to another lease.
+ * - A **shared lease** is granted explicitly, with a client-chosen ID.
  *
- * The store keeps the number of each key's lease, which is even for a private lease. The numbers differ
- * between replicas, and nothing that clients see depends on them.
+ * The store records each key's lease as a handle, which is even for private leases. Handles differ between replicas and
+ * are never visible to clients.
  *
- * All times are those of the log. Renewals are not known here: only the leader knows them.
+ * All times are log times. Renewals are not replicated; only the leader tracks them.
  */
 export class Leases implements LeaseListener {
   observer: SharedLeaseObserver | null = null;
   readonly #maxExpiredKeysPerEntry: number;
   readonly #shared = new SharedLeases();
-  /** Deadlines of the private leases, which are rows of `#nodes`. */
+  /** Deadlines of the private leases, keyed by their row in `#nodes`. */
   readonly #deadlines = new DeadlineHeap();
-  /** By private lease: the store's node of its key. */
+  /** Maps a private lease's row to its key's skip list node. */
   #nodes = new Int32Array(minCapacity);
   #rows = 1;
   readonly #rowsFree: number[] = [];
@@ -70,20 +70,20 @@ export class Leases implements LeaseListener {
     return this.#deadlines.firstMs;
   }
 
-  /** The number of the shared lease `id`, or 0. */
+  /** Returns the handle of the shared lease `id`, or 0. */
   find(id: Uint8Array): number {
     const row = this.#shared.find(id);
     return row === 0 ? 0 : numberOfShared(row);
   }
 
-  /** The id of a shared lease; empty for a private one. A view that is valid until the next change. */
+  /** Returns a shared lease's ID as a view that is valid until the next change. Empty for a private lease. */
   idOf(lease: number): Uint8Array {
     return isSharedLease(lease) ? this.#shared.id(lease >> 1) : noBytes;
   }
 
   /**
-   * As `idOf`, for the lease of any version of a key. Empty also when the lease has ended so long ago that
-   * nobody knows it any more.
+   * Like `getId`, but for the lease of any version of a key. Also empty if the lease expired so long ago that its row
+   * has been reused.
    */
   idIn({ lease, modRevision }: Pick<Version, "lease" | "modRevision">): Uint8Array {
     return isSharedLease(lease) && this.#shared.was(lease >> 1, modRevision)
@@ -91,24 +91,24 @@ export class Leases implements LeaseListener {
       : noBytes;
   }
 
-  /** When a private lease ends, and from when on a shared lease may end. */
+  /** Returns a private lease's expiry time, or a shared lease's earliest possible expiry time. */
   deadlineMs(lease: number): number {
     return isSharedLease(lease)
       ? this.#shared.deadlineMs(lease >> 1)
       : this.#deadlines.deadlineMs(lease >> 1);
   }
 
-  /** The time to live of a shared lease. */
+  /** Returns a shared lease's TTL. */
   ttlMs(lease: number): number {
     return this.#shared.ttlMs(lease >> 1);
   }
 
-  /** How many keys a shared lease has. */
+  /** Returns the number of keys attached to a shared lease. */
   keyCount(lease: number): number {
     return this.#shared.keyCount(lease >> 1);
   }
 
-  /** The keys of a shared lease, in no order. Views that are valid until the next change. */
+  /** Yields a shared lease's keys, unordered, as views that are valid until the next change. */
   *keysOf(
     lease: number,
     store: Pick<VersionedStore, "keyOfNode">,
@@ -116,26 +116,26 @@ export class Leases implements LeaseListener {
     for (const node of this.#shared.keys(lease >> 1)) yield store.keyOfNode(node);
   }
 
-  /** All shared leases, in the order in which they were granted. */
+  /** Yields all shared leases in grant order. */
   *allShared(): Generator<number, void, undefined> {
     for (const row of this.#shared.inOrder()) yield numberOfShared(row);
   }
 
   /**
-   * Creates the shared lease `id`, which must not exist yet, and returns its number.
-   * @param timeMs the log's time after the current entry: `KvStateMachine.logTimeMs`.
-   * @param revision the store's.
+   * Creates the shared lease `id`, which must not exist yet, and returns its handle.
+   * @param timeMs the current log time (`KvStateMachine.logTimeMs`).
+   * @param revision the store's current revision.
    */
   grant(id: Uint8Array, ttlMs: number, timeMs: number, revision = 0): number {
     return this.#addShared({ id, ttlMs, deadlineMs: deadlineAfter(timeMs, ttlMs) }, revision);
   }
 
-  /** Creates a private lease. The next call must be the store's `put` that gets the returned number. */
+  /** Creates a private lease. The returned handle must be passed to the store's `put` immediately. */
   createPrivate(ttlMs: number, timeMs: number): number {
     return this.#addPrivate(deadlineAfter(timeMs, ttlMs));
   }
 
-  /** Ends a shared lease, and deletes its keys. */
+  /** Removes a shared lease and deletes its keys. */
   end(lease: number, store: LeasedKeys): void {
     deleteInOrder(this.#shared.keys(lease >> 1), store);
     this.#shared.remove(lease >> 1);
@@ -143,10 +143,9 @@ export class Leases implements LeaseListener {
   }
 
   /**
-   * Carries out an Expire entry: ends the named shared leases whose deadline has passed, then the private
-   * leases whose deadline has passed, the earliest first, and those of the oldest keys first. There may be too
-   * many of these for one entry. The next one ends the others.
-   * @param ids of shared leases. One that does not exist is ignored.
+   * Applies an Expire entry. Removes the listed shared leases that are past their deadline, then the overdue private
+   * leases by deadline and create revision. Private leases beyond the per-entry limit are left for the next entry.
+   * @param ids shared lease IDs. Unknown ones are ignored.
    */
   expire(ids: Iterable<Uint8Array>, timeMs: number, store: LeasedKeys): void {
     for (const id of ids) {
@@ -166,7 +165,7 @@ export class Leases implements LeaseListener {
   attached(lease: number, node: number, createRevision: number): void {
     if (isSharedLease(lease)) return this.#shared.attach(lease >> 1, node);
     this.#nodes[lease >> 1] = node;
-    // The same order on all replicas.
+    // Break ties by create revision, which is the same on all replicas.
     this.#deadlines.set(lease >> 1, this.deadlineMs(lease), createRevision);
   }
 
@@ -192,7 +191,7 @@ export class Leases implements LeaseListener {
     };
   }
 
-  /** Adds the next shared lease of a snapshot. All come before the first key. False: it exists already. */
+  /** Restores a shared lease from a snapshot, before any keys. Returns false for a duplicate. */
   restoreShared(record: SharedLease): boolean {
     if (this.#shared.find(record.id) !== 0) return false;
     this.#addShared(record, 0);
@@ -200,13 +199,13 @@ export class Leases implements LeaseListener {
   }
 
   /**
-   * The lease for the next key of a snapshot, by what `referenceTo` gave for it. -1 when the snapshot has
-   * no such lease. The next call must be the store's `put` that gets the returned number.
+   * Resolves a `referenceTo` value from a snapshot to a lease handle, or -1 if there is no such lease. The handle must
+   * be passed to the store's `put` immediately.
    */
   restoreReference(reference: number): number {
     if (reference === 0) return 0;
     if (reference > 0) return this.#addPrivate(reference);
-    // The shared leases of a snapshot get the rows from 1 on.
+    // Restored shared leases occupy consecutive rows, starting at 1.
     return -reference <= this.#shared.size ? numberOfShared(-reference) : -1;
   }
 
@@ -225,8 +224,8 @@ export class Leases implements LeaseListener {
   }
 
   /**
-   * Takes the private leases that end next, and returns the nodes of their keys: several if one write has
-   * created these keys, and they are due in the same millisecond.
+   * Dequeues the next private leases to expire and returns their keys' nodes. There are several if one write created
+   * multiple keys with the same deadline.
    */
   #takeFirst(): number[] {
     const { firstMs: deadlineMs, firstOrder: order } = this.#deadlines;
@@ -240,19 +239,19 @@ export class Leases implements LeaseListener {
   }
 }
 
-/** In the order of the keys, so that the changes of a revision have the same order on all replicas. */
+/** Deletes in key order, so that a revision's changes have the same order on all replicas. */
 function deleteInOrder(nodes: readonly number[], store: LeasedKeys): void {
   if (nodes.length === 1) return void store.delete(copyBytes(store.keyOfNode(nodes[0]!)));
   const keys = nodes.map((node) => copyBytes(store.keyOfNode(node)));
   for (const key of keys.sort(compareBytes)) store.delete(key);
 }
 
-/** Stays a safe integer with any time to live. */
+/** Clamps the deadline to the safe integer range. */
 function deadlineAfter(timeMs: number, ttlMs: number): number {
   return Math.min(timeMs + ttlMs, Number.MAX_SAFE_INTEGER);
 }
 
-/** Otherwise it is a private one. */
+/** Shared leases have odd handles, private leases even ones. */
 export function isSharedLease(lease: number): boolean {
   return (lease & 1) === 1;
 }

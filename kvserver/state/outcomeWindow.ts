@@ -3,16 +3,16 @@ import type { PackedOutcome } from "./packedOutcome.js";
 const minCapacity = 16;
 
 /**
- * The outcomes of requests whose ids lie close together: a ring with a place for each id from `floor` on.
- * The ring has twice to eight times the places that it needs.
+ * A ring buffer of request outcomes, with one slot per request ID from `floor` on. Its capacity is kept at two to eight
+ * times the span in use.
  */
 export class OutcomeWindow {
-  /** The epoch of the `Sessions` when this window was made. */
+  /** The `Sessions` epoch in which this window was created, for copy-on-write. */
   readonly epoch: number;
   #floor: number;
-  /** No id from here on has an outcome. */
+  /** Exclusive upper bound of the IDs that have an outcome. */
   #end: number;
-  /** The outcome of each id, at the lowest bits of the id; 0 for none. */
+  /** Outcomes indexed by ID modulo capacity; 0 for none. */
   #ring: Float64Array;
 
   constructor(floor: number, epoch: number) {
@@ -29,17 +29,17 @@ export class OutcomeWindow {
     return copy;
   }
 
-  /** From the first id up to the last one with an outcome: what limits the memory of all sessions. */
+  /** Number of slots in use, which counts toward `maxSessionOutcomes`. */
   get span(): number {
     return this.#end - this.#floor;
   }
 
-  /** 0 when the request was not carried out. */
+  /** Returns 0 if the request has not been applied. */
   get(id: number): PackedOutcome {
     return id >= this.#floor && id < this.#end ? this.#ring[id & (this.#ring.length - 1)]! : 0;
   }
 
-  /** @param id is not below the floor. */
+  /** @param id must not be below the floor. */
   set(id: number, outcome: PackedOutcome): void {
     const end = Math.max(this.#end, id + 1);
     if (end - this.#floor > this.#ring.length) this.#resize(end);
@@ -47,7 +47,7 @@ export class OutcomeWindow {
     this.#ring[id & (this.#ring.length - 1)] = outcome;
   }
 
-  /** Forgets the outcomes of ids below `floor`. */
+  /** Discards the outcomes of IDs below `floor`. */
   raise(floor: number): void {
     const end = Math.min(floor, this.#end);
     for (let id = this.#floor; id < end; id++) this.#ring[id & (this.#ring.length - 1)] = 0;
@@ -56,7 +56,7 @@ export class OutcomeWindow {
     if (this.#ring.length > Math.max(minCapacity, 8 * this.span)) this.#resize(this.#end);
   }
 
-  /** Makes a ring with room for ids up to twice the distance to `end`. */
+  /** Reallocates the ring with at least twice the capacity needed for the IDs up to `end`. */
   #resize(end: number): void {
     let capacity = minCapacity;
     while (capacity < 2 * (end - this.#floor)) capacity *= 2;

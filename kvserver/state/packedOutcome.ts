@@ -1,16 +1,16 @@
 /**
- * The outcome of a write and the store's revision after it in one number: revision * 16 + code. Sessions
- * remember such a number for each request that its client has not finished.
+ * A write's outcome and resulting revision, packed into one number: revision * 16 + code. Sessions store one per
+ * unfinished request, for deduplication.
  *
- * The code is the outcome. Two more codes belong to writes that were carried out and changed nothing, such
- * as a deletion of a missing key: the revision before them is then the same.
+ * The code is normally the `Outcome`. Two extra codes mark writes that were applied but changed nothing, such as
+ * deleting a missing key, and so did not increment the revision.
  */
 import { Outcome } from "../../proto/keyValue.js";
 
 export type PackedOutcome = number;
 
 const codes = 16;
-/** Plus the outcome, which is `ok` or `comparedFalse`. */
+/** Added to `ok` or `comparedFalse` if the write changed nothing. */
 const unchangedCode = 14;
 
 export function packOutcome(outcome: Outcome, revision: number, changed = true): PackedOutcome {
@@ -27,7 +27,7 @@ export function outcomeOf(packed: PackedOutcome): Outcome {
   return (code < unchangedCode ? code : code - unchangedCode) as Outcome;
 }
 
-/** The newest revision that does not have the write's changes. */
+/** Returns the store's revision just before the write. */
 export function revisionBefore(packed: PackedOutcome): number {
   return revisionOf(packed) - (codeOf(packed) < unchangedCode ? 1 : 0);
 }

@@ -4,21 +4,21 @@ import { copyBytes } from "../store/freshBytes.js";
 import type { KvStateMachine } from "./stateMachine.js";
 
 export interface PartHash {
-  /** Not 0. */
+  /** Never 0, which means "unknown". */
   readonly hash: number;
   /** The first key after the part; empty if there is none. */
   readonly next: Uint8Array;
 }
 
-/** A part ends after so many keys, or so many bytes. So it takes about a millisecond. */
+/** Limits on the size of one part, so that hashing it takes about a millisecond. */
 const maxPartKeys = 1_000;
 const maxPartBytes = 256 * 1024;
 
 /**
- * A hash of the keys from `from` on, up to the end of the part, and of all numbers that the whole state has. It is
- * the same on all replicas that have applied the same entries.
+ * Hashes one part of the keyspace, starting at `from`, together with the state's global counters. The result is the
+ * same on all replicas that have applied the same entries.
  *
- * The history is left out: a node that has loaded a snapshot may lack the oldest versions for a while.
+ * The history is excluded, because a node that has loaded a snapshot may temporarily lack the oldest versions.
  */
 export function hashPart(machine: KvStateMachine, from: Uint8Array): PartHash {
   const { data, leases, access } = machine;
@@ -59,13 +59,13 @@ class Hash {
     return this.#state >>> 0 || 1;
   }
 
-  /** A safe integer. */
+  /** Mixes in a safe integer. */
   number(value: number): void {
     this.#mix(value | 0);
     this.#mix(Math.floor(value / 2 ** 32));
   }
 
-  /** Only the length and the beginning of a large value go into the hash. */
+  /** For a large value, only the length and a prefix are hashed. */
   bytes(bytes: Uint8Array): void {
     this.#mix(bytes.length);
     this.#mix(crc32c(bytes, 0, Math.min(bytes.length, maxPartBytes)));
@@ -73,7 +73,7 @@ class Hash {
 
   #mix(word: number): void {
     const mixed = Math.imul(this.#state ^ word, 0x01000193);
-    // The upper bits must influence the lower bits, too.
+    // Fold the high bits into the low bits.
     this.#state = mixed ^ (mixed >>> 15);
   }
 }

@@ -1,6 +1,6 @@
 /**
- * Reads ranges of the store for replies: for the service's Read, and for the results of a write. The state
- * machine keeps no results. They are read from the store after the write, and in the same way for a retry.
+ * Reads ranges from the store, for Read replies and for the results of writes. The state machine does not cache
+ * results: they are read from the store after the write, and again for a retry.
  */
 import { noBytes } from "../../lib/bytes.js";
 import {
@@ -17,7 +17,7 @@ import type { Cursor, Version, VersionedStore } from "../store/versionedStore.js
 import { isSharedLease, type Leases } from "./leases.js";
 import { outcomeOf, revisionBefore, revisionOf, type PackedOutcome } from "./packedOutcome.js";
 
-/** What reading needs of `KvStateMachine`. */
+/** The subset of `KvStateMachine` needed for reads. */
 export interface ReadableState {
   readonly data: Pick<
     VersionedStore,
@@ -27,9 +27,9 @@ export interface ReadableState {
 }
 
 export interface ReadOptions {
-  /** The size limit for all results together. The first entry may exceed it, or nobody could ever read that entry. */
+  /** Total size limit for the results. The first entry may exceed it, so that any entry can be read. */
   readonly maxBytes: number;
-  /** The log's time, for `Entry.ttlMs`. */
+  /** The current log time, used to compute `Entry.ttlMs`. */
   readonly timeMs: number;
 }
 
@@ -37,28 +37,28 @@ export interface ReadOptions {
 interface PlannedRead {
   readonly read: RangeRead;
   readonly revision: number;
-  /** `Result.count` is the number of keys, also without `countOnly`. */
+  /** Fill in `Result.count` even without `countOnly`. */
   readonly counts: boolean;
-  /** Is read in one turn, however long that takes. */
+  /** Complete the read in one tick, without time slicing. */
   readonly atOnce: boolean;
 }
 
-/** Keys that are read in one turn: a few milliseconds. */
+/** Keys read per tick, which takes a few milliseconds. */
 const maxKeysPerTick = 4096;
-/** Reading the clock takes as long as reading a key. */
+/** The clock is checked only this often, because reading it costs as much as reading a key. */
 const keysPerLookAtClock = 64;
-/** So many keys are counted in the time in which one is read. */
+/** Counting keys is this many times as fast as reading them. */
 const keysCountedPerRead = 16;
 const maxCountedKeys = maxKeysPerTick * keysCountedPerRead;
-/** What an entry takes in a reply, beside its key and value. */
+/** Estimated encoding overhead of an entry in a reply, excluding its key and value. */
 const entryOverheadBytes = 32;
-/** A guess for a range, see `ByteWriter.fork`. */
+/** Size hint for a range result (see `ByteWriter.fork`). */
 const rangeBytesExpected = 16_384;
 
-/** Is used again and again, because most reads end in the turn in which they begin. */
+/** A reusable writer. One is enough, because most reads complete synchronously. */
 let spare: ResultWriter | null = null;
 
-/** The ranges of a ReadRequest, all at `revision`, which the history must hold. */
+/** Starts reading the ranges of a ReadRequest at `revision`, which must not be compacted. */
 export function readRanges(
   state: ReadableState,
   reads: readonly RangeRead[],
@@ -72,7 +72,7 @@ export function readRanges(
   );
 }
 
-/** The results of a write that was carried out with this outcome, now or long ago. */
+/** Starts reading the results of an applied write. Also works for the retry of an earlier write. */
 export function readResults(
   state: ReadableState,
   request: WriteRequest,
@@ -87,7 +87,7 @@ export function readResults(
   return new Reading(state, reads.some((read) => read !== null) ? reads : [], options);
 }
 
-/** Whether an operation has a result, so that `readResults` reads something. */
+/** Returns true if the operation produces a result for `readResults` to read. */
 export function hasResult({ kind, previous }: KvOperation): boolean {
   return kind === OperationKind.read || kind === OperationKind.delete || previous;
 }
@@ -108,11 +108,11 @@ function plan(
   const isDelete = kind === OperationKind.delete;
   const range = { key, end: isDelete ? end : noBytes };
   const all = { limit: 0, reverse: false, keysOnly: false, countOnly: !previous };
-  // The next write may push all that was deleted out of the history. A write deletes only some thousand keys.
+  // Read synchronously: the next write may evict the deleted keys from the history, and their number is bounded.
   return { read: { ...range, ...all }, revision: before, counts: isDelete, atOnce: isNewest };
 }
 
-/** Reads in slices, so that a long range does not hold up the node. */
+/** An incremental read, which runs in slices so that a large range does not block the event loop. */
 export class Reading {
   readonly #state: ReadableState;
   readonly #reads: readonly (PlannedRead | null)[];
@@ -120,7 +120,7 @@ export class Reading {
   readonly #results: ResultWriter;
   #done = 0;
   #cursor: Cursor<Version> | null = null;
-  /** The number of entries in the result that is being read. */
+  /** Number of entries in the current result. */
   #entries = 0;
   #count = 0;
   #more = false;
@@ -137,10 +137,10 @@ export class Reading {
   }
 
   /**
-   * The results, one for each read or operation, for a `KvReplyInit`. They must be used before the next
-   * `Reading` begins. Undefined: call again in another turn. Null: the history no longer reaches back far
-   * enough.
-   * @param isTimeUp is asked now and then whether to end this slice early.
+   * Runs one slice. Returns the encoded results, one per read or operation, which must be consumed before the next
+   * `Reading` starts. Returns undefined if the read is incomplete and must be resumed on a later tick, or null if its
+   * revision has been compacted.
+   * @param isTimeUp polled periodically to end the slice early.
    */
   next(isTimeUp?: () => boolean): ByteWriter | null | undefined {
     let keysLeft = maxKeysPerTick;
@@ -157,7 +157,7 @@ export class Reading {
         if (keysLeft <= 0 && !planned.atOnce) return undefined;
         this.#results.begin(planned.read.end.length > 0 ? rangeBytesExpected : 0);
         this.#cursor = this.#open(planned);
-        // A cursor for an older revision first looks through the changes since. Counting is faster than reading.
+        // Charge the cost of opening: a historical cursor scans the newer changes, and keys may have been counted.
         const age = this.#state.data.revision - planned.revision;
         keysLeft -= age + this.#count / keysCountedPerRead;
       }
@@ -171,7 +171,7 @@ export class Reading {
       this.#finish();
     }
     const { writer } = this.#results;
-    // A lent value would stay in memory for as long as nobody reads.
+    // Don't reuse a writer that references borrowed values, or it would pin them until the next read.
     if (!writer.hasLent) spare = this.#results;
     return writer;
   }
@@ -180,7 +180,7 @@ export class Reading {
     const { data } = this.#state;
     const { key, end, reverse, countOnly } = read;
     const age = data.revision - revision;
-    // At an older revision, a key that does not exist now may have to be searched among all changes since.
+    // Point lookup. At older revisions, a deleted key may require scanning the history, so use a cursor.
     if (end.length === 0 && age < 2)
       return cursorOf((age === 0 ? data.newest(key) : data.at(key, revision)) ?? null);
     const count =
@@ -190,7 +190,7 @@ export class Reading {
     return cursorOf(null);
   }
 
-  /** False when nothing after this version matters. */
+  /** Adds a version to the result. Returns false if the scan can stop. */
   #take({ read, counts }: PlannedRead, version: Version): boolean {
     if (counts) this.#count++;
     if (read.countOnly) return true;
@@ -224,9 +224,8 @@ export class Reading {
   }
 
   /**
-   * The time that is left of a key's own time to live. Returns 0 for a shared lease, which the leader may have
-   * renewed without this node knowing. Also returns 0 for an outdated version, whose lease number may belong to
-   * another key by now.
+   * Returns the remaining TTL of a key with a private lease. Returns 0 for a shared lease, whose renewals only the
+   * leader knows, and for an old version, whose lease handle may have been reused.
    */
   #ttlMs({ key, modRevision, lease }: Version): number {
     const { data, leases } = this.#state;

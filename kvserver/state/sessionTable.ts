@@ -4,26 +4,24 @@ import type { PackedOutcome } from "./packedOutcome.js";
 
 const minSlots = 16;
 
-/** One session, as a snapshot holds it. */
+/** A session as stored in a snapshot. */
 export interface SessionRecord {
   readonly clientId: Uint8Array;
   /** Whether the client has called OpenSession. */
   readonly opened: boolean;
   /** The client has finished all requests with lower ids. */
   readonly floor: number;
-  /** By the log's clock. */
+  /** In log time. */
   readonly lastActiveMs: number;
   /**
-   * The outcomes of the requests from `floor` on, with 0 for a request that was not carried out. The list never ends
-   * with 0.
+   * Outcomes of the requests from `floor` on, with 0 for one that has not been applied. There are no trailing zeros.
    */
   readonly outcomes: readonly PackedOutcome[];
 }
 
 /**
- * The sessions' fields in columns, and a linked list in their order of activity. Touching a session
- * allocates nothing, and copying all of them takes a few array copies. Slot 0 holds no session: it is
- * both ends of the list.
+ * Column-oriented session storage with an LRU list. Touching a session allocates nothing, and copying the table takes
+ * only a few array copies. Slot 0 is the list's sentinel.
  */
 export class SessionTable {
   #openedOf = new Uint8Array(minSlots);
@@ -46,7 +44,7 @@ export class SessionTable {
     return this.#newer[0]!;
   }
 
-  /** A new slot. The caller sets its numbers, and adds it to the list with `touch`. */
+  /** Allocates a slot. The caller must initialize its fields and link it with `touch`. */
   create(clientId: Uint8Array, opened: boolean): number {
     const slot = this.#slotsFree.pop() ?? this.#clientIds.length;
     if (slot === this.#openedOf.length) this.#grow();
@@ -93,12 +91,12 @@ export class SessionTable {
     return this.#lastActiveMsOf[slot]!;
   }
 
-  /** The requests below were finished, so their outcomes are forgotten. */
+  /** The client has finished all requests below this ID, so their outcomes have been discarded. */
   floor(slot: number): number {
     return this.#floorOf[slot]!;
   }
 
-  /** The slots of all sessions with this floor. Takes about 0.1 ms for 100,000 sessions. */
+  /** Returns the slots of all sessions with this floor. Takes about 0.1 ms for 100,000 sessions. */
   findByFloor(id: number): number[] {
     const floors = this.#floorOf.subarray(0, this.#clientIds.length);
     const slots = [];
@@ -111,7 +109,7 @@ export class SessionTable {
     this.#floorOf[slot] = id;
   }
 
-  /** The outcome of the request `floor`; 0 when it was not carried out. */
+  /** The outcome of request `floor`, or 0 if it has not been applied. */
   floorOutcome(slot: number): PackedOutcome {
     return this.#floorOutcomeOf[slot]!;
   }
@@ -121,8 +119,8 @@ export class SessionTable {
   }
 
   /**
-   * The outcomes of the requests after `floor`. Null for most sessions, whose clients have one request at
-   * a time: so an idle session needs no memory of its own.
+   * Outcomes of the requests after `floor`. Null for a client with one request in flight, so most sessions need no
+   * allocation of their own.
    */
   laterOutcomes(slot: number): OutcomeWindow | null {
     return this.#laterOutcomesOf[slot]!;
@@ -132,7 +130,7 @@ export class SessionTable {
     this.#laterOutcomesOf[slot] = window;
   }
 
-  /** A copy to be read only: it shares the windows with the original. */
+  /** Returns a read-only copy that shares the outcome windows with the original. */
   copy(): SessionTable {
     const copy = new SessionTable();
     const slots = this.#clientIds.length;
@@ -147,7 +145,7 @@ export class SessionTable {
     return copy;
   }
 
-  /** Least recently active first. */
+  /** Yields the sessions, least recently active first. */
   *records(): Generator<SessionRecord, void, undefined> {
     for (let slot = this.oldest; slot !== 0; slot = this.#newer[slot]!) {
       yield {
@@ -170,7 +168,7 @@ export class SessionTable {
     return outcomes;
   }
 
-  /** Has no effect on a new slot, which is linked to itself. */
+  /** A no-op for a new slot, which is linked to itself. */
   #unlink(slot: number): void {
     const older = this.#older[slot]!;
     const newer = this.#newer[slot]!;

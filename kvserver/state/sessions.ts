@@ -8,7 +8,7 @@ import { OutcomeWindow } from "./outcomeWindow.js";
 import { packOutcome, type PackedOutcome } from "./packedOutcome.js";
 import { SessionTable, type SessionRecord } from "./sessionTable.js";
 
-/** The limits of `replicated` that sessions obey. */
+/** The session limits from `replicated`. */
 export interface SessionLimits {
   readonly maxSessions: number;
   readonly maxSessionIdleMs: number;
@@ -19,22 +19,22 @@ export interface SessionLimits {
   readonly maxSessionNameBytes: number;
 }
 
-/** The answer to requests that the client has finished already: nobody waits for it. */
+/** Placeholder outcome for a request that the client has already finished, and whose reply it will ignore. */
 const finished: PackedOutcome = packOutcome(Outcome.ok, 0);
 const sessionExpired: PackedOutcome = packOutcome(Outcome.sessionExpired, 0);
 
 /**
- * Which requests of which clients were carried out, and with what outcome (thesis §6.3). The sessions
- * depend on the log alone, so all replicas hold the same ones, in the same order of activity.
+ * Client sessions, which record request outcomes for deduplication (Raft dissertation §6.3). They are derived
+ * only from the log, so all replicas have the same sessions in the same LRU order.
  *
- * An opened session may have many requests in flight. With each request the client says which ids it
- * has finished: their outcomes are forgotten.
+ * An opened session may have many requests in flight. Each request reports which IDs the client has finished,
+ * and their outcomes are discarded.
  *
  *     id    1 2 3 4 | 5* 6* 7 8 9* 10 ...           | floor + maxSessionWindow
- *           finished| floor      (* carried out)     \ refused from here
+ *           finished| floor      (* applied)         \ rejected from here
  *
- * A client that opens no session, such as a C++ clerk, has one request at a time. Its `floor` is its last
- * request. Requests without a client id have no session.
+ * A client that opens no session, such as a C++ clerk, gets an implicit one. It has one request in flight, and
+ * its `floor` is its last request ID. Requests without a client ID are not deduplicated.
  */
 export class Sessions {
   readonly #limits: SessionLimits;
@@ -42,11 +42,11 @@ export class Sessions {
   readonly #index = new HashIndex();
   readonly #hasher = new ByteHash();
   #clockMs = 0;
-  /** Captures taken so far. They may still read the windows of older epochs, so a change copies these. */
+  /** Incremented by each capture. Windows from older epochs may be shared with a capture, so they are copy-on-write. */
   #epoch = 0;
-  /** The spans of all windows of outcomes. */
+  /** Sum of the spans of all outcome windows. */
   #outcomes = 0;
-  /** The session and the id of the last request that `admit` let pass. */
+  /** Session slot and request ID of the last admitted request. */
   #admittedSlot = 0;
   #admittedId = 0;
 
@@ -58,12 +58,12 @@ export class Sessions {
     return this.#table.size;
   }
 
-  /** The log's clock: the latest time in any entry. */
+  /** The log clock: the latest timestamp of any applied entry. */
   get logTimeMs(): number {
     return this.#clockMs;
   }
 
-  /** Call this before an entry is applied. Drops sessions that have been idle for too long. */
+  /** Call this before applying an entry. Expires idle sessions. */
   advanceClock(logTimeMs: number): void {
     if (logTimeMs <= this.#clockMs) return;
     this.#clockMs = logTimeMs;
@@ -75,7 +75,7 @@ export class Sessions {
     }
   }
 
-  /** Opens a session, or keeps the one that the client has opened before. */
+  /** Opens a session. Idempotent. */
   open(clientId: Uint8Array): Outcome {
     if (clientId.length === 0 || clientId.length > this.#limits.maxClientIdBytes) {
       return Outcome.sessionExpired;
@@ -96,7 +96,7 @@ export class Sessions {
     return Outcome.ok;
   }
 
-  /** Ids of the clients without an opened session whose last request is `id`. Scans all sessions. */
+  /** Returns the IDs of the clients with an implicit session whose last request is `id`. Scans all sessions. */
   findByLastRequest(id: number): Uint8Array[] {
     const table = this.#table;
     const slots = table.findByFloor(id).filter((slot) => !table.isOpened(slot));
@@ -104,8 +104,8 @@ export class Sessions {
   }
 
   /**
-   * Null when the request must be carried out now, and its outcome given to `record`. Otherwise its
-   * outcome, and nothing is to be done.
+   * Deduplicates a request. Returns null if it is new, in which case the caller must apply it and call `record`.
+   * Otherwise returns the outcome to reply with.
    */
   admit(clientId: Uint8Array, requestId: number, firstUnfinished: number): PackedOutcome | null {
     this.#admittedSlot = 0;
@@ -119,7 +119,7 @@ export class Sessions {
     return this.#admitUnopened(slot, clientId, requestId);
   }
 
-  /** The outcome of the request that `admit` let pass; a retry gets the same. */
+  /** Stores the outcome of the last admitted request, to be returned for retries. */
   record(outcome: PackedOutcome): void {
     const slot = this.#admittedSlot;
     if (slot === 0) return;
@@ -136,7 +136,7 @@ export class Sessions {
     if (later?.span === 0) table.setLaterOutcomes(slot, null);
   }
 
-  /** Call this after `record`. */
+  /** Evicts the oldest sessions while too many outcomes are cached. Call this after `record`. */
   dropExcess(): void {
     const { maxSessionOutcomes, maxSessionDropsPerCommand } = this.#limits;
     for (let drops = 0; drops < maxSessionDropsPerCommand; drops++) {
@@ -145,7 +145,7 @@ export class Sessions {
     }
   }
 
-  /** The outcome of a request, or null when it was not carried out as far as this node knows. */
+  /** Returns a request's recorded outcome, or null if this node has not applied it. */
   lookup(clientId: Uint8Array, requestId: number, firstUnfinished: number): PackedOutcome | null {
     const slot = this.#find(clientId);
     if (slot === 0 || (firstUnfinished > 0 && !this.#table.isOpened(slot))) return null;
@@ -153,15 +153,15 @@ export class Sessions {
   }
 
   /**
-   * All sessions as they are now, least recently active first. The call takes a millisecond for a
-   * hundred thousand sessions. They may change while the records are being read.
+   * Returns a point-in-time copy of all sessions, least recently active first, which later changes don't affect. Takes
+   * about 1 ms for 100,000 sessions.
    */
   capture(): Iterable<SessionRecord> {
     this.#epoch++;
     return this.#table.copy().records();
   }
 
-  /** Adds a session of a snapshot as the most recently active one; false when the client has one. */
+  /** Restores a session from a snapshot as the most recently active one. Returns false for a duplicate. */
   restore(record: SessionRecord): boolean {
     if (this.#find(record.clientId) !== 0) return false;
     const slot = this.#create(record.clientId, record.opened, record.floor);

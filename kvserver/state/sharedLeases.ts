@@ -2,28 +2,28 @@ import { enlarged } from "../../lib/bytes.js";
 import { ByteHash } from "../store/byteHash.js";
 import { HashIndex } from "../store/hashIndex.js";
 
-/** Bytes of a lease's id, which the client chooses. */
+/** Maximum length of a client-chosen lease ID. */
 export const maxLeaseIdBytes = 16;
 
 export interface SharedLease {
   readonly id: Uint8Array;
   readonly ttlMs: number;
-  /** By the log: the time of the grant, plus `ttlMs`. */
+  /** Log time of the grant plus `ttlMs`. */
   readonly deadlineMs: number;
 }
 
 const minCapacity = 16;
-/** So many of the last leases that have ended are still known, for older versions of their keys. */
+/** Number of removed leases whose rows are retained, so that old versions of their keys can still report the ID. */
 const maxEnded = 4096;
 
 /**
- * The leases that clients have granted, each with its keys. A lease is a row of columns in typed arrays,
- * and its number is that of the row; row 0 is the head of a ring that keeps the order of the grants.
+ * Column-oriented storage for client-granted leases and their keys. A lease is identified by its row in the typed
+ * arrays. Row 0 is the sentinel of a circular list in grant order.
  */
 export class SharedLeases {
   #size = 0;
   #rows = 1;
-  /** The rows of leases that have ended, the oldest first: each names the next one in `#newer`. */
+  /** FIFO free list of the rows of removed leases, linked through `#newer`. */
   readonly #ended = { first: 0, last: 0, count: 0 };
   readonly #index = new HashIndex();
   readonly #hasher = new ByteHash();
@@ -35,7 +35,7 @@ export class SharedLeases {
   #deadlines = new Float64Array(minCapacity);
   #older = new Int32Array(minCapacity);
   #newer = new Int32Array(minCapacity);
-  /** The store's node of the only key. 0: there is none, or there are several, in `#keySets`. */
+  /** The skip list node of a lease's only key. 0 if it has no keys, or several (see `#keySets`). */
   #onlyKeys = new Int32Array(minCapacity);
   readonly #keySets = new Map<number, Set<number>>();
 
@@ -43,14 +43,14 @@ export class SharedLeases {
     return this.#size;
   }
 
-  /** 0 when there is no such lease. */
+  /** Returns the lease's row, or 0 if it does not exist. */
   find(id: Uint8Array): number {
     let lease = this.#index.first(this.#hasher.hash(id));
     while (lease !== 0 && !this.#hasId(lease, id)) lease = this.#index.next();
     return lease;
   }
 
-  /** Adds a lease, whose id must be new. @param since the store's revision. */
+  /** Adds a lease, whose ID must be unused. @param since the store's current revision. */
   add({ id, ttlMs, deadlineMs }: SharedLease, since: number): number {
     const lease = this.#ended.count > maxEnded ? this.#takeEnded() : this.#rows++;
     if (lease === this.#ttls.length) this.#grow();
@@ -80,13 +80,13 @@ export class SharedLeases {
     this.#size--;
   }
 
-  /** A view that is valid until the next change. */
+  /** Returns the lease ID as a view that is valid until the next change. */
   id(lease: number): Uint8Array {
     const start = lease * maxLeaseIdBytes;
     return this.#ids.subarray(start, start + this.#idLengths[lease]!);
   }
 
-  /** Whether the row belonged to this lease at the revision `revision`, and not to an earlier one. */
+  /** Returns true if the row already held its current lease at `revision`, as opposed to an earlier one. */
   was(lease: number, revision: number): boolean {
     return revision > this.#since[lease]!;
   }
@@ -120,13 +120,13 @@ export class SharedLeases {
     return this.#keySets.get(lease)?.size ?? (this.#onlyKeys[lease] === 0 ? 0 : 1);
   }
 
-  /** The store's nodes of the lease's keys. */
+  /** Returns the skip list nodes of the lease's keys. */
   keys(lease: number): number[] {
     const only = this.#onlyKeys[lease]!;
     return only === 0 ? [...(this.#keySets.get(lease) ?? [])] : [only];
   }
 
-  /** The leases in the order in which they were granted. */
+  /** Yields the leases in grant order. */
   *inOrder(): Generator<number, void, undefined> {
     for (let lease = this.#newer[0]!; lease !== 0; lease = this.#newer[lease]!) yield lease;
   }
@@ -136,7 +136,7 @@ export class SharedLeases {
       yield { id: this.id(lease), ttlMs: this.ttlMs(lease), deadlineMs: this.deadlineMs(lease) };
   }
 
-  /** By lease: its place among `inOrder`, from 1 on. */
+  /** Maps each lease to its 1-based position in grant order. */
   places(): Int32Array {
     const places = new Int32Array(this.#rows);
     let place = 0;
@@ -144,7 +144,7 @@ export class SharedLeases {
     return places;
   }
 
-  /** A copy to be read only, without the keys. */
+  /** Returns a read-only copy, without the keys. */
   copy(): SharedLeases {
     const copy = new SharedLeases();
     const rows = this.#rows;

@@ -1,4 +1,4 @@
-/** The records of a snapshot. `stateSnapshot.ts` describes the format. */
+/** Encodes and decodes snapshot records. The format is described in `stateSnapshot.ts`. */
 import { getU32, joinHalves, putU32 } from "../../lib/bytes.js";
 import { replicated } from "../../proto/limits.js";
 import { clusterIdBytes } from "../../raft/core/clusterVersions.js";
@@ -10,7 +10,7 @@ import type { AccessRecord } from "./accessRecord.js";
 import type { SessionRecord } from "./sessionTable.js";
 import { maxLeaseIdBytes, type SharedLease } from "./sharedLeases.js";
 
-/** The bytes are no snapshot, are cut off, or hold values that no state can have. */
+/** The data is not a snapshot, is truncated, or contains invalid values. */
 export class SnapshotFormatError extends Error {
   override readonly name = "SnapshotFormatError";
   readonly code = "ERR_SNAPSHOT_FORMAT";
@@ -29,11 +29,11 @@ export interface SnapshotHeader {
   readonly changeCount: number;
 }
 
-/** A pair, or the version that a change has replaced. */
+/** A current key-value pair, or the previous version stored with a history change. */
 export interface VersionRecord extends Omit<Version, "lease"> {
   /**
-   * For a pair, this is its lease, as `LeasesCapture.referenceTo` gives it. For a change, it is the revision, which
-   * is negative if the change deleted the key. The `version` of a change is 0 if it created the key.
+   * For a pair: its lease, encoded by `LeasesCapture.referenceTo`. For a change: its revision, negated for a deletion.
+   * A change that created the key has `version` 0.
    */
   readonly reference: number;
 }
@@ -67,7 +67,7 @@ export function encodeHeader(header: SnapshotHeader): Uint8Array {
 /** @throws SnapshotFormatError */
 export function decodeHeader(bytes: Uint8Array): SnapshotHeader {
   if (Buffer.compare(bytes.subarray(0, magic.length), magic) !== 0)
-    throw new SnapshotFormatError("this is not a snapshot of a key-value state");
+    throw new SnapshotFormatError("not a key-value snapshot");
   const format = getU32(bytes, 8);
   if (format !== fileFormat) throw new SnapshotFormatError(describeUnsupportedFormat(format));
   const id = Uint8Array.from(bytes.subarray(40, 40 + clusterIdBytes));
@@ -83,10 +83,10 @@ export function decodeHeader(bytes: Uint8Array): SnapshotHeader {
     changeCount: getInt64(bytes, 88),
   };
   const { sessionCount, floor } = header;
-  check(sessionCount >= 0 && sessionCount <= replicated.maxSessions, "its count of sessions");
-  check(header.keyCount >= 0, "its count of keys");
-  check(header.clusterVersion.version > 0, "the cluster's version");
-  check(floor > 0 && header.revision >= floor, "its revision");
+  check(sessionCount >= 0 && sessionCount <= replicated.maxSessions, "the session count");
+  check(header.keyCount >= 0, "the key count");
+  check(header.clusterVersion.version > 0, "the cluster version");
+  check(floor > 0 && header.revision >= floor, "the revision");
   check(header.leaseCount >= 0 && header.changeCount >= 0, "a count");
   return header;
 }
@@ -102,17 +102,17 @@ export function encodeAccessRecord({ revision, document }: AccessRecord): Uint8A
   return record;
 }
 
-/** How many bytes follow the head of the record. */
+/** Returns the size of the body that follows an access record's fixed head. */
 export function accessBodyBytes(bytes: Uint8Array, at: number): number {
   const length = getU32(bytes, at + 8);
-  check(length <= replicated.maxAccessBytes, "the size of all users");
+  check(length <= replicated.maxAccessBytes, "the access document size");
   return length;
 }
 
-/** The document is a view. */
+/** The returned document is a view of `record`. */
 export function decodeAccessRecord(record: Uint8Array): AccessRecord {
   const revision = getInt64(record, 0);
-  check(revision > 0, "the revision of the users");
+  check(revision > 0, "the access revision");
   return { revision, document: record.subarray(accessHeadBytes) };
 }
 
@@ -129,7 +129,7 @@ export function encodeLease({ id, ttlMs, deadlineMs }: SharedLease): Uint8Array 
 
 export function decodeLease(record: Uint8Array): SharedLease {
   const length = getU32(record, 0);
-  check(length > 0 && length <= maxLeaseIdBytes, "the length of a lease's id");
+  check(length > 0 && length <= maxLeaseIdBytes, "a lease ID's length");
   const id = record.subarray(8, 8 + length);
   return { id, ttlMs: getInt64(record, 24), deadlineMs: getInt64(record, 32) };
 }
@@ -153,12 +153,12 @@ export function encodeSession(session: SessionRecord): Uint8Array {
   return record;
 }
 
-/** How many bytes follow the head of a session. */
+/** Returns the size of the body that follows a session record's fixed head. */
 export function sessionBodyBytes(bytes: Uint8Array, at: number): number {
   const idBytes = getU32(bytes, at);
   const outcomes = getU32(bytes, at + 4);
   check(idBytes > 0 && idBytes <= replicated.maxSessionNameBytes, "a client id's length");
-  check(outcomes <= replicated.maxSessionWindow, "a session's count of requests");
+  check(outcomes <= replicated.maxSessionWindow, "a session's outcome count");
   return idBytes + 8 * outcomes;
 }
 
@@ -186,7 +186,7 @@ export function writeVersionHead(into: Uint8Array, at: number, record: VersionRe
   setInt64(into, at + 32, record.reference);
 }
 
-/** A whole record, in memory of its own. */
+/** Encodes a complete record into a new buffer. */
 export function encodeVersion(record: VersionRecord): Uint8Array {
   const { key, value } = record;
   const bytes = freshBytes(versionHeadBytes + key.length + value.length);
@@ -196,7 +196,7 @@ export function encodeVersion(record: VersionRecord): Uint8Array {
   return bytes;
 }
 
-/** How many bytes follow the head of a version. */
+/** Returns the size of the body that follows a version record's fixed head. */
 export function versionBodyBytes(bytes: Uint8Array, at: number): number {
   const keyBytes = getU32(bytes, at);
   const valueBytes = getU32(bytes, at + 4);
@@ -205,7 +205,7 @@ export function versionBodyBytes(bytes: Uint8Array, at: number): number {
   return keyBytes + valueBytes;
 }
 
-/** Reads the version that begins at `at`. Its key and value are views. */
+/** Decodes the version record at offset `at`. Its key and value are views of `bytes`. */
 export function readVersion(bytes: Uint8Array, at: number): VersionRecord {
   const { buffer, byteOffset } = bytes;
   const keyAt = byteOffset + at + versionHeadBytes;
@@ -223,7 +223,7 @@ export function readVersion(bytes: Uint8Array, at: number): VersionRecord {
 // --- numbers
 
 export function check(holds: boolean, what: string): void {
-  if (!holds) throw new SnapshotFormatError(`the snapshot is damaged: ${what} is out of range`);
+  if (!holds) throw new SnapshotFormatError(`the snapshot is corrupt: ${what} is out of range`);
 }
 
 function setInt64(bytes: Uint8Array, at: number, value: number): void {

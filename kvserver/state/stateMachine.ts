@@ -26,22 +26,21 @@ import { packOutcome, type PackedOutcome } from "./packedOutcome.js";
 import { Sessions } from "./sessions.js";
 import { Transactions } from "./transaction.js";
 
-/** Memory that a key or a shared lease takes beside its bytes. */
+/** Memory overhead per key or shared lease. */
 const itemOverheadBytes = 128;
 
 /**
- * The replicated state: the data, the leases, and the sessions that make each request count once.
+ * The replicated state: data, leases, and the sessions that provide exactly-once semantics.
  *
- * `apply` depends on the state and the command alone: it uses no clock, no random number and no setting
- * of one node. Replicas that applied the same log are equal (Raft §5.3, State Machine Safety).
- * Reads change nothing.
+ * `apply` is deterministic: it uses no clock, randomness or per-node settings, so replicas that have applied the same
+ * log are identical (Raft §5.3, State Machine Safety). Reads never modify the state.
  */
 export class KvStateMachine {
   readonly leases = new Leases();
   readonly data = new SkipList(this.leases);
   readonly sessions = new Sessions();
   readonly cppLeaderOps = new CppLeaderOps(this.sessions, (op) => this.#write("Put", op));
-  /** Called for the first `Op` that can't be read. Every replica skips such a command. */
+  /** Called for the first `Op` that can't be decoded. All replicas skip such commands. */
   onUndecodable: (index: number, error: OpCodecError) => void = () => {};
   readonly #transactions = new Transactions(this);
   #access = noAccessRecord;
@@ -60,12 +59,12 @@ export class KvStateMachine {
     return this.sessions.size;
   }
 
-  /** What `maxDataBytes` limits: about the memory that the data takes, without the history. */
+  /** Approximate memory used by the data, excluding history. This is what `maxDataBytes` limits. */
   get dataBytes(): number {
     return this.data.bytes + itemOverheadBytes * (this.data.size + this.leases.sharedCount);
   }
 
-  /** Users and roles. Each change makes a new object. */
+  /** Users and roles. Each change creates a new object. */
   get access(): AccessRecord {
     return this.#access;
   }
@@ -74,30 +73,30 @@ export class KvStateMachine {
     this.#access = { revision, document: copyBytes(document) };
   }
 
-  /** The log's own clock: the latest time in any command, in ms. */
+  /** The log clock: the latest timestamp of any applied command, in ms. */
   get logTimeMs(): number {
     return this.sessions.logTimeMs;
   }
 
-  /** The version that the log has reached. Its id tells this history of the data from others. */
+  /** The applied cluster version. Its `id` is the history ID. */
   get clusterVersion(): ClusterVersion {
     return this.#clusterVersion;
   }
 
-  /** False in C++-compatible mode, in which the history has no id. */
+  /** False in C++-compatible mode, which has no history ID. */
   get isNative(): boolean {
     return this.#clusterVersion.version >= nativeVersion;
   }
 
-  /** Applies an entry that raises the version. */
+  /** Applies a cluster version upgrade. */
   raiseVersion(clusterVersion: ClusterVersion): void {
     this.#clusterVersion = clusterVersion;
   }
 
   /**
-   * Applies the committed command at `index`, and keeps no reference to its bytes. An empty command
-   * does nothing: each new leader logs one when its term begins.
-   * @throws UnknownCommandError when this program is too old for the log.
+   * Applies the committed command at `index` without retaining its bytes. An empty command is the no-op that each new
+   * leader appends.
+   * @throws UnknownCommandError if the command was written by a newer version.
    */
   apply(command: Uint8Array, index: number): PackedOutcome {
     if (command.length === 0) return this.#done(Outcome.ok);
@@ -116,7 +115,7 @@ export class KvStateMachine {
     return this.#execute(op);
   }
 
-  /** A copy of the value, or undefined. */
+  /** Returns a copy of the value, or undefined. */
   get(key: Uint8Array): Uint8Array | undefined {
     return this.data.get(key);
   }
@@ -145,7 +144,7 @@ export class KvStateMachine {
     return this.#done(Outcome.ok);
   }
 
-  /** `StateChecks` does what the command asks for, because it changes no state but the clock. */
+  /** A Check only advances the clock here. The hashing is done by `StateChecks`. */
   #check(command: Uint8Array): PackedOutcome {
     this.sessions.advanceClock(logTimeOf(command));
     return this.#done(Outcome.ok);
@@ -173,7 +172,7 @@ export class KvStateMachine {
     return this.#carriedOut(fits ? Outcome.ok : Outcome.valueTooLarge);
   }
 
-  /** Ends a write whose session has admitted it. */
+  /** Commits an admitted write and records its outcome in the session. */
   #carriedOut(outcome: Outcome): PackedOutcome {
     const before = this.data.revision;
     const revision = this.data.commit();

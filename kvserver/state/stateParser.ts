@@ -1,4 +1,4 @@
-/** Reads the records of a snapshot (see `stateSnapshot.ts`) while its bytes arrive. */
+/** Streaming parser for snapshot records (see `stateSnapshot.ts`). */
 import { allocateBytes } from "../store/freshBytes.js";
 import type { AccessRecord } from "./accessRecord.js";
 import type { SharedLease } from "./sharedLeases.js";
@@ -22,10 +22,10 @@ import {
   type VersionRecord,
 } from "./snapshotRecords.js";
 
-/** Gets the records in their order. Byte arrays are views, valid until the call returns. */
+/** Receives the records in order. Byte arrays are views that are valid only during the call. */
 export interface StateVisitor {
   header(header: SnapshotHeader): void;
-  /** Called only if there are users, or were some once. */
+  /** Called only if users have ever been configured. */
   access(record: AccessRecord): void;
   lease(lease: SharedLease): void;
   session(session: SessionRecord): void;
@@ -42,21 +42,21 @@ export const ignoreRecords: StateVisitor = {
   pair: () => {},
 };
 
-/** Records of one kind, one after the other. Each has a head of fixed size, and a body. */
+/** A run of records of one type. Each record has a fixed-size head and a variable-size body. */
 interface Section {
-  /** Records that are still to come. */
+  /** Number of records remaining. */
   left: number;
   readonly headBytes: number;
-  /** The size of the body, by the head that begins at `at`. */
+  /** Returns the body size of the record whose head starts at `at`. */
   readonly bodyBytes: (bytes: Uint8Array, at: number) => number;
   readonly take: (bytes: Uint8Array, at: number, end: number) => void;
 }
 
 export class StateParser {
   readonly #visitor: StateVisitor;
-  /** The sections that are still to come, the next one last. */
+  /** Stack of the remaining sections, with the current one last. */
   #sections: Section[];
-  /** The beginning of a record that arrives in pieces. */
+  /** Buffer for a record that spans chunks. */
   #partial: Uint8Array | null = null;
   #partialBytes = 0;
 
@@ -72,7 +72,7 @@ export class StateParser {
     ];
   }
 
-  /** @throws SnapshotFormatError; the parser can't be used after that. */
+  /** @throws SnapshotFormatError, after which the parser is unusable. */
   push(chunk: Uint8Array): void {
     let at = 0;
     for (let section = this.#section(); section !== undefined; section = this.#section()) {
@@ -82,21 +82,21 @@ export class StateParser {
       at = this.#gather(section, chunk, at);
     }
     if (at < chunk.length)
-      throw new SnapshotFormatError("there are more bytes after the end of the snapshot");
+      throw new SnapshotFormatError("unexpected data after the end of the snapshot");
   }
 
-  /** @throws SnapshotFormatError when something is missing. */
+  /** @throws SnapshotFormatError if the snapshot is truncated. */
   finish(): void {
-    if (this.#section() !== undefined) throw new SnapshotFormatError("the snapshot is cut off");
+    if (this.#section() !== undefined) throw new SnapshotFormatError("the snapshot is truncated");
   }
 
-  /** The section of the next record; undefined at the end. */
+  /** Returns the current section, or undefined at the end. */
   #section(): Section | undefined {
     while (this.#sections.at(-1)?.left === 0) this.#sections.pop();
     return this.#sections.at(-1);
   }
 
-  /** Adds what has arrived of a record, and takes the record when it is whole. Returns the place after it. */
+  /** Buffers part of a record that spans chunks, and emits it once complete. Returns the new offset in `chunk`. */
   #gather(section: Section, chunk: Uint8Array, at: number): number {
     const { headBytes } = section;
     let record = (this.#partial ??= allocateBytes(headBytes));
@@ -166,7 +166,7 @@ export class StateParser {
   }
 }
 
-/** Takes the records that lie in the chunk as a whole, from `from` on. Returns the place after them. */
+/** Emits the records that are entirely within `chunk`, starting at `from`. Returns the offset after them. */
 function takeWhole(section: Section, chunk: Uint8Array, from: number): number {
   let at = from;
   while (section.left > 0 && at + section.headBytes <= chunk.length) {

@@ -10,12 +10,12 @@ import {
 import { KvStateMachine } from "./stateMachine.js";
 import { StateParser } from "./stateParser.js";
 
-/** Bytes that are read before other tasks get a turn. */
+/** Bytes parsed before yielding to the event loop. */
 const sliceBytes = 65_536;
 
 /**
- * Builds a state machine from the bytes of a snapshot (see `stateSnapshot.ts`), in chunks of any size.
- * @throws SnapshotFormatError, and anything that `chunks` throws.
+ * Builds a state machine from an encoded snapshot (see `stateSnapshot.ts`), supplied in chunks of any size.
+ * @throws SnapshotFormatError, or any error thrown by `chunks`.
  */
 export async function restoreState(
   chunks: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
@@ -30,7 +30,7 @@ export async function restoreState(
     change: (change) => data.restoreChange(changeOf(change)),
     pair(pair) {
       const lease = leases.restoreReference(pair.reference);
-      check(lease >= 0, "the lease of a key");
+      check(lease >= 0, "a key's lease");
       refuseDuplicate(data.restorePair({ ...pair, lease }), "key");
     },
   });
@@ -45,7 +45,7 @@ export async function restoreState(
 }
 
 function begin(machine: KvStateMachine, header: SnapshotHeader): void {
-  // Before there are sessions: this call drops idle ones, which other replicas may still have.
+  // Set the clock before restoring sessions, or it would expire idle ones that other replicas still have.
   machine.sessions.advanceClock(header.logTimeMs);
   machine.data.restoreHistory(header.floor, header.revision);
   machine.raiseVersion(header.clusterVersion);
@@ -64,5 +64,5 @@ function changeOf({ reference, ...before }: VersionRecord): Change {
 }
 
 function refuseDuplicate(isNew: boolean, what: string): void {
-  if (!isNew) throw new SnapshotFormatError(`the snapshot is damaged: it holds a ${what} twice`);
+  if (!isNew) throw new SnapshotFormatError(`the snapshot is corrupt: duplicate ${what}`);
 }

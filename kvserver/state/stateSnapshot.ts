@@ -1,25 +1,25 @@
 /**
- * The state as bytes: the content of a snapshot file, and what a leader streams to a follower. The
- * persister adds a checksum.
+ * The serialized state, as stored in a snapshot file and streamed to followers. The persister adds
+ * checksums.
  *
  * All numbers are little-endian; an i64 is always a safe integer.
  *
  *     header    magic "KVSTATE\n" | u32 format | u32 1 with an access record, else 0 | i64 log time in ms
- *               | i64 sessions | i64 keys | 16 bytes id of the history | i64 cluster version | i64 revision
+ *               | i64 sessions | i64 keys | 16 bytes history id | i64 cluster version | i64 revision
  *               | i64 floor | i64 leases | i64 changes
- *     access    i64 revision | u32 bytes of the document | u32 0 | document
- *     lease     u32 bytes of the id | u32 0 | 16 bytes id | i64 time to live in ms | i64 deadline in ms
- *     session   u32 bytes of the client id | u32 count of outcomes | u32 1 if opened, else 0
+ *     access    i64 revision | u32 document length | u32 0 | document
+ *     lease     u32 id length | u32 0 | 16 bytes id | i64 time to live in ms | i64 deadline in ms
+ *     session   u32 client id length | u32 outcome count | u32 1 if opened, else 0
  *               | i64 floor | i64 last active in ms | client id | i64 each: outcome (see packedOutcome.ts)
- *     change    u32 bytes of the key | u32 bytes of the value | i64 create revision | i64 mod revision
+ *     change    u32 key length | u32 value length | i64 create revision | i64 mod revision
  *               | i64 version | i64 revision of the change | key | value
- *     pair      as a change, with a lease instead of the revision of the change
+ *     pair      like a change, with a lease instead of the revision of the change
  *
- * A change holds the version that it replaced; its version is 0 when there was none, and the revision of a
- * deletion is negative. `VersionRecord.reference` explains the lease.
+ * A change stores the version that it replaced (version 0 if there was none). The revision of a deletion is
+ * negated. See `VersionRecord.reference` for the lease encoding.
  *
- * Leases come in the order in which they were granted, sessions least recently active first, changes in
- * their order and pairs in the order of the keys, so equal states give equal bytes.
+ * Leases are in grant order, sessions in LRU order, changes in revision order and pairs in key order, so
+ * the encoding is deterministic.
  */
 import { noBytes } from "../../lib/bytes.js";
 import { maxSlabContentBytes } from "../store/byteArena.js";
@@ -41,31 +41,31 @@ import {
 } from "./snapshotRecords.js";
 import type { KvStateMachine } from "./stateMachine.js";
 
-/** The most bytes of a chunk: what one slice of the work produces. */
+/** Maximum chunk size, which bounds the work per slice. */
 export const chunkBytes = 65_536;
 
 /**
- * The state as it is now, to be written in slices while commands go on being applied.
+ * Captures the current state, so that it can be serialized incrementally while commands are being applied.
  *
  *     for (const chunk of captureState(machine)) await writer.write(chunk);
  *
- * Each step to the next chunk takes a few milliseconds at most. A loop that ends early closes the
- * capture; a capture that is never iterated must be closed.
- * @param withHistory whether to include the changes of the history. Without them, the oldest revision that
- *   a restored state can show is the present one.
- * @throws Error when another capture of the same state is open.
+ * Producing a chunk takes at most a few milliseconds. Leaving the loop early closes the capture; a capture
+ * that is never iterated must be closed explicitly.
+ * @param withHistory whether to include the history. Without it, a restored state can serve only the current
+ *   revision and later ones.
+ * @throws Error if another capture of the same state is open.
  */
 export function captureState(machine: KvStateMachine, withHistory = true): StateCapture {
   return new StateCapture(machine, withHistory);
 }
 
-/** What most sessions take: the client has an id of 16 bytes, and waits for one answer. */
+/** Typical size of a session record: a 16-byte client ID and one outcome. */
 const sessionBytesUsual = sessionHeadBytes + 16 + 8;
 
-/** About how many bytes `captureState` gives. */
+/** Estimates the size of `captureState`'s output. */
 export function snapshotBytes(machine: KvStateMachine, withHistory = true): number {
   const { data, leases, access, sessionCount } = machine;
-  // `historyBytes` counts more for each change than a record has beside key and value.
+  // An overestimate: `historyBytes` includes more overhead per change than a record head.
   const history = withHistory ? data.historyBytes : 0;
   const heads =
     data.size * versionHeadBytes +
@@ -105,8 +105,8 @@ export class StateCapture implements Iterable<Uint8Array> {
   }
 
   /**
-   * A chunk is valid until the next one is requested: all chunks share two buffers, because garbage
-   * collection of large arrays causes long pauses. A chunk may be empty.
+   * A chunk is valid until the next one is requested: two buffers are reused, because collecting large arrays causes
+   * long GC pauses. A chunk may be empty.
    */
   *[Symbol.iterator](): Generator<Uint8Array, void, undefined> {
     try {
@@ -123,12 +123,12 @@ export class StateCapture implements Iterable<Uint8Array> {
     }
   }
 
-  /** Whether the state is still to be read. Until then there can be no other capture of it. */
+  /** True until the capture is fully read or closed. Only one capture of a state may be open at a time. */
   get isOpen(): boolean {
     return this.#isOpen;
   }
 
-  /** Frees the captured state. Safe to repeat. */
+  /** Releases the captured state. Idempotent. */
   close(): void {
     this.#isOpen = false;
     this.#data.close();
@@ -152,7 +152,7 @@ function recordOfChange({ now, before }: Change): VersionRecord {
       version: 0,
       reference,
     };
-  // Not by spreading `before`, which would take more time than all the rest of the record.
+  // Avoid spreading `before`, which would dominate the cost of encoding the record.
   const { key, value, createRevision, modRevision, version } = before;
   return { key, value, createRevision, modRevision, version, reference };
 }
@@ -181,19 +181,18 @@ function* versions<Item>(
     }
     const record = recordOf(item);
     if (record.key.length + record.value.length > maxSlabContentBytes) {
-      // The bytes of a version of this size never change.
+      // Large versions are stored outside the slabs and never modified, so they can be streamed without a copy.
       yield* unchangingBytes([chunk.headOf(record), record.key, record.value], chunk);
       continue;
     }
-    // The views are valid until the next command is applied, which may happen while the reader has the
-    // full chunk. So the record is copied first.
+    // Copy the record before yielding: a command applied in the meantime would invalidate its views.
     const full = chunk.hasRoomFor(record) ? null : chunk.take();
     chunk.writeVersion(record);
     if (full !== null) yield full;
   }
 }
 
-/** Writes bytes that fill several chunks. */
+/** Writes immutable data that may span several chunks. */
 function* unchangingBytes(
   parts: readonly Uint8Array[],
   chunk: ChunkBuffer,
@@ -208,10 +207,10 @@ function* unchangingBytes(
   }
 }
 
-/** Gathers records into chunks of `chunkBytes`. */
+/** Packs records into chunks of `chunkBytes`. */
 class ChunkBuffer {
   #bytes = allocateBytes(chunkBytes);
-  /** The last chunk, which is still being read while the next one is filled. */
+  /** Double buffering: holds the previous chunk, which may still be in use while the next one is filled. */
   #spare = allocateBytes(chunkBytes);
   #used = 0;
 
@@ -241,7 +240,7 @@ class ChunkBuffer {
     return head;
   }
 
-  /** The gathered bytes; a new chunk begins. */
+  /** Returns the buffered bytes and starts a new chunk. */
   take(): Uint8Array {
     const full = this.#bytes;
     const chunk = full.subarray(0, this.#used);

@@ -1,7 +1,4 @@
-/**
- * Carries out a Write of the service `KeyValue`. Everything is checked before the first change, so a
- * transaction is carried out as a whole or not at all.
- */
+/** Applies a `KeyValue` Write. All checks run before the first modification, so a transaction is atomic. */
 import { equalBytes, latin1Of, noBytes } from "../../lib/bytes.js";
 import {
   OperationKind,
@@ -18,7 +15,7 @@ import { copyBytes } from "../store/freshBytes.js";
 import type { Version, VersionedStore } from "../store/versionedStore.js";
 import type { Leases } from "./leases.js";
 
-/** What a transaction needs of `KvStateMachine`. */
+/** The subset of `KvStateMachine` needed by transactions. */
 export interface WritableState {
   readonly data: VersionedStore;
   readonly leases: Leases;
@@ -27,25 +24,25 @@ export interface WritableState {
 
 const noLeases: readonly number[] = [];
 const decimalInteger = /^(0|-?[1-9][0-9]{0,15})$/;
-/** The most characters that a safe integer has, with its sign. */
+/** Maximum length of a safe integer in decimal, including the sign. */
 const maxDigits = 17;
 
 export class Transactions {
   readonly #state: WritableState;
-  /** How many more keys the ranges and leases of this transaction may have. */
+  /** Remaining budget of keys that this transaction may touch through ranges and leases. */
   #keysLeft = 0;
-  /** For each range that this transaction deletes, its keys. */
+  /** The keys of each range that this transaction deletes. */
   #deleted: Uint8Array[][] = [];
   /** The leases that this transaction grants. */
   #granted: Uint8Array[] = [];
-  /** The numbers of the leases that this transaction ends. */
+  /** Handles of the leases that this transaction revokes. */
   #ended: readonly number[] = noLeases;
 
   constructor(state: WritableState) {
     this.#state = state;
   }
 
-  /** Any outcome but `ok` and `comparedFalse` means that nothing has changed. */
+  /** Any outcome other than `ok` or `comparedFalse` means that the state is unchanged. */
   carryOut({ compares, operations, otherwise }: WriteRequest): Outcome {
     this.#keysLeft = replicated.maxKeysPerWrite;
     const holds = this.#allHold(compares);
@@ -53,12 +50,12 @@ export class Transactions {
     const refusal = this.#check(chosen);
     if (refusal !== Outcome.ok) return refusal;
     for (const operation of chosen) this.#perform(operation);
-    // A lease ends after all writes, so that a key that one of them has taken from it stays.
+    // Revoke last, so that a key that this transaction detaches from the lease survives.
     for (const lease of this.#ended) this.#state.leases.end(lease, this.#state.data);
     return holds ? Outcome.ok : Outcome.comparedFalse;
   }
 
-  // --- comparing
+  // --- comparisons
 
   #allHold(compares: readonly Compare[]): boolean {
     for (const compare of compares) if (!this.#holds(compare)) return false;
@@ -80,7 +77,7 @@ export class Transactions {
     return compareHolds(compare, version, () => this.#state.leases.idOf(version?.lease ?? 0));
   }
 
-  // --- checking
+  // --- validation
 
   #check(operations: readonly KvOperation[]): Outcome {
     if (this.#granted.length > 0) this.#granted = [];
@@ -118,7 +115,7 @@ export class Transactions {
       case OperationKind.add:
         return this.#canAdd(numberIn(data.peek(key)), number) ? Outcome.ok : Outcome.notANumber;
       case OperationKind.delete:
-        // After the first change, the store would search all changes of this transaction for each range.
+        // Collect the keys now. After the first modification, each range scan would also search the pending changes.
         if (end.length > 0) this.#deleted.push(this.#keysIn(operation));
         return Outcome.ok;
       case OperationKind.grant:
@@ -132,7 +129,7 @@ export class Transactions {
       }
       case OperationKind.forget:
         if (number > data.revision) return Outcome.revisionAhead;
-        // The floor is above the oldest changes if it was forgotten up to there before.
+        // A floor above `changesFloor` means that an earlier COMPACT already used this revision.
         if (number < data.floor || (number === data.floor && number > data.changesFloor))
           return Outcome.revisionGone;
         return Outcome.ok;
@@ -147,7 +144,7 @@ export class Transactions {
     return Number.isSafeInteger(stored + amount) && Number.isSafeInteger(stored);
   }
 
-  /** The number of the lease that the key will belong to after the operation, unless that is a new one. */
+  /** Returns the handle of the key's lease after the operation, or 0 if it has none or the lease is new. */
   #leaseAfter({ kind, key, lease, keepLease }: KvOperation): number {
     const { data, leases } = this.#state;
     const { put, append, add } = OperationKind;
@@ -156,7 +153,7 @@ export class Transactions {
     return kind === put ? leases.find(lease) : 0;
   }
 
-  /** Whether the key can belong to the lease. */
+  /** Checks that the lease exists and can accept the key. */
   #refusalOfLease({ key, lease }: KvOperation): Outcome {
     const { data, leases } = this.#state;
     const found = leases.find(lease);
@@ -164,12 +161,12 @@ export class Transactions {
       const hasCapacity = leases.keyCount(found) < replicated.maxKeysPerLease;
       return hasCapacity || data.newest(key)?.lease === found ? Outcome.ok : Outcome.tooManyKeys;
     }
-    // Mostly the last one: a grant stands before the puts of its keys.
+    // Search backwards: a grant usually comes directly before the puts that use it.
     const granted = this.#granted.findLast((id) => equalBytes(id, lease));
     return granted === undefined ? Outcome.leaseNotFound : Outcome.ok;
   }
 
-  /** The newest versions in a range. Ends early when the transaction has too many keys. */
+  /** Yields the latest versions in a range. Stops early if the transaction exceeds its key budget. */
   *#versionsIn(range: Range): Generator<Version, void, undefined> {
     const { data } = this.#state;
     const cursor = data.range(range, data.revision);
@@ -184,7 +181,7 @@ export class Transactions {
     return Array.from(this.#versionsIn(range), ({ key }) => copyBytes(key));
   }
 
-  // --- writing
+  // --- execution
 
   #perform(operation: KvOperation): void {
     const { data, leases, logTimeMs } = this.#state;
@@ -215,11 +212,11 @@ export class Transactions {
     const { key, keepValue } = operation;
     if (!keepValue) return data.put(key, operation.value, this.#leaseFor(operation));
     const value = data.peek(key);
-    // The store must not read the value from memory that it is about to move.
+    // Copy the value, because `put` may move the memory that it points into.
     if (value !== undefined) data.put(key, copyBytes(value), this.#leaseFor(operation));
   }
 
-  /** The number of the lease that the key gets. */
+  /** Returns the lease handle for a put, creating a private lease if it has a TTL. */
   #leaseFor({ key, lease, ttlMs, keepLease }: KvOperation): number {
     const { data, leases, logTimeMs } = this.#state;
     if (keepLease) return data.newest(key)?.lease ?? 0;
@@ -245,10 +242,10 @@ function isRevoke({ kind }: KvOperation): boolean {
   return kind === OperationKind.revoke;
 }
 
-/** The part of a key's entry that can be compared. */
+/** The entry fields that a comparison can test. */
 type Compared = Pick<Version, "value" | "version" | "createRevision" | "modRevision">;
 
-/** Whether a compare holds for one key. @param entry undefined for a key that does not exist. */
+/** Evaluates a comparison for one key. @param entry undefined if the key does not exist. */
 export function compareHolds(
   compare: Compare,
   entry: Compared | undefined,
@@ -270,7 +267,7 @@ export function compareHolds(
   }
 }
 
-/** Below 0 when what the key has is less than what the client has sent. */
+/** Three-way comparison: negative if the stored value is less than the operand. */
 function orderOf(
   { target, number, value }: Compare,
   entry: Compared | undefined,
@@ -292,7 +289,7 @@ function orderOf(
   }
 }
 
-/** The decimal integer in a value; a missing value counts as 0, and any other text gives NaN. */
+/** Parses a value as a decimal integer. Returns 0 for a missing value and NaN for invalid input. */
 function numberIn(value: Uint8Array | undefined): number {
   if (value === undefined) return 0;
   const text = value.length > maxDigits ? "" : latin1Of(value);

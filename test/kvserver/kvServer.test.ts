@@ -70,7 +70,7 @@ describe("KvServer", () => {
     const { controller } = await server.putAppend({ Key, Value: Buffer.alloc(1_000) }, origin);
     expect(controller.status).toBe(RpcStatus.INVALID_ARGUMENT);
     expect(controller.errorText()).toMatch(
-      /^the write takes 10\d\d bytes in the log; the limit is 9\d\d$/,
+      /^the write's log entry is 10\d\d bytes; the limit is 9\d\d$/,
     );
     expect(await errOf(server.putAppend({ Key, Value: Buffer.alloc(900) }, origin))).toBe("OK");
   });

@@ -132,7 +132,7 @@ describe("export", () => {
     disk.edit(segment, (contents) => flip(contents, 300));
     const snapshot = await run(disk, ["export", directory, file]);
     expect(snapshot.code).toBe(0);
-    expect(snapshot.err).toContain("leaves out damaged data: ");
+    expect(snapshot.err).toContain("omits corrupt data: ");
     expect(readAsDocumented(disk.contents(file)).pairs).toHaveLength(2);
     const log = await run(disk, ["export", directory, `${file}2`, "--through-log"]);
     expect(log.code).toBe(65);
@@ -161,7 +161,7 @@ describe("export", () => {
       return null;
     };
     const { err } = await run(disk, ["export", directory, file]);
-    expect(err).toContain("wrong checksum");
+    expect(err).toContain("checksum mismatch");
     expect(disk.paths()).toEqual(before);
   });
 
@@ -282,7 +282,7 @@ describe("import", () => {
     const disk = await backupOf([[bytes("a"), bytes("1")]]);
     const { code, out } = await importBackup(disk);
     expect(code).toBe(0);
-    expect(out.match(/begins after entry 1000000000000 of term \d+/g)).toHaveLength(3);
+    expect(out.match(/log starts after entry 1000000000000 of term \d+/g)).toHaveLength(3);
     expect(await made()).toEqual(["node0", "node1", "node2"]);
     const found = [];
     for (const id of [0, 1, 2]) {
@@ -387,7 +387,7 @@ describe("import", () => {
       disk.replace(file, changed);
       const { code, err } = await importBackup(disk);
       expect(code).toBe(65);
-      expect(err).toMatch(/another copy of the backup|is no backup/);
+      expect(err).toMatch(/another copy of the backup|not a backup file/);
       expect(err).toMatch(/\/b at byte \d+\)/);
       expect(await made()).toEqual([]);
     }

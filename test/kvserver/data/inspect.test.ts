@@ -188,7 +188,7 @@ describe("dump", () => {
     await store.close();
     const { code, err } = await run(store.disk, ["dump", directory, "--state"]);
     expect(code).toBe(1);
-    expect(err).toContain("no undamaged snapshot");
+    expect(err).toContain("no intact snapshot");
   });
 });
 
@@ -246,7 +246,7 @@ describe("verify", () => {
     disk.replace(segmentPath(2), third);
     const renamed = await run(disk, ["verify", directory]);
     expect(renamed.out).toContain(`${segmentPath(2)} at byte 32: `);
-    expect(renamed.out).toContain("put each back");
+    expect(renamed.out).toContain("move each back");
   });
 
   test("notices a snapshot that is no state, though its checksums are right", async () => {
@@ -337,6 +337,6 @@ describe("a data directory", () => {
     const { code, out } = await run(disk, ["verify", directory]);
     expect(code).toBe(65);
     expect(out).toContain(segmentPath(1));
-    expect(out).toContain("copy what can be read");
+    expect(out).toContain("copy the readable files");
   });
 });

@@ -116,21 +116,25 @@ describe("what may be missing", () => {
     [
       [0, 1],
       0,
-      "Acknowledged writes may be missing: those after entry 3 that only the nodes 1, 2 had.",
+      "Acknowledged writes may be missing: any after entry 3 that were stored only on nodes 1, 2.",
     ],
     [
       [0, 3],
       3,
-      "Acknowledged writes may be missing: those after entry 5 that only the nodes 1, 2 had.",
+      "Acknowledged writes may be missing: any after entry 5 that were stored only on nodes 1, 2.",
     ],
-    [[0, 3, 2], 3, "No acknowledged write is missing: a majority of the voters 0, 1, 2 is here."],
+    [
+      [0, 3, 2],
+      3,
+      "No acknowledged write is missing: these directories include a majority of the voters 0, 1, 2.",
+    ],
   ])("with the directories of %j, node %i has the newest log", async (ids, newest, verdict) => {
     const to = path.join(folder, "new");
     const directories = ids.map((id) => path.join(folder, `node${id}`));
     const { code, out, err } = await recover([...directories, "--to", to], ["no"]);
     expect({ code, err }).toMatchObject({
       code: 1,
-      err: expect.stringContaining("nothing was made") as string,
+      err: expect.stringContaining("no cluster was created") as string,
     });
     expect(out).toContain(verdict);
     expect(out).toMatch(new RegExp(`node${newest} +${newest} .* the newest log\n`));
@@ -140,7 +144,7 @@ describe("what may be missing", () => {
   test("nothing is made from damaged directories, or in a folder that is in use", async () => {
     const damaged = await recover([path.join(folder, "node1"), "--to", path.join(folder, "new")]);
     expect(damaged).toMatchObject({ code: 1 });
-    expect(damaged.err).toContain("no node could start");
+    expect(damaged.err).toContain("none of these directories is usable");
     expect(damaged.out).toMatch(/node1 +\? +- +.*identity/);
     const used = await recover([path.join(folder, "node0"), "--to", folder, "--yes"]);
     expect(used.err).toContain("is not empty");

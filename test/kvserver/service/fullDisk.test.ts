@@ -63,8 +63,8 @@ it("refuses writes while the disk is nearly full, serves reads, and then resumes
   const { controller } = await put("x", "2");
   expect(controller.status).toBe(RpcStatus.RESOURCE_EXHAUSTED);
   expect(controller.errorText()).toBe(
-    `the disk of node 0 is nearly full: ${dir} has 4 MiB free, and takes writes again from 5 MiB ` +
-      `on (diskReserveBytes)`,
+    `the disk of node 0 is nearly full: ${dir} has 4 MiB free; writes resume at 5 MiB ` +
+      `(diskReserveBytes)`,
   );
   expect(await server.read("x")).toBe("1");
   expect(await server.status()).toMatchObject({ DiskIsLow: true, DiskFreeBytes: reserve - 1 });
@@ -100,7 +100,7 @@ it("takes a snapshot only when there is room for it", async () => {
 
   const large = Buffer.alloc(500_000, "v");
   for (let i = 0; i < 20; i++) await put(`large ${i}`, large);
-  expect(warned).toEqual(["no room for a snapshot"]);
+  expect(warned).toEqual(["not enough disk space for a snapshot"]);
   const before = (await server.status()).SnapshotIndex;
   for (let i = 0; i < 5; i++) await put("key", value);
   expect((await server.status()).SnapshotIndex).toBe(before);

@@ -15,7 +15,7 @@ test("a node without a leader gives only a backup that may lack the last writes"
   const args = [file, "-f", `${host}:${port}`, "--node", `${alone}`];
   const refused = await runInTerminal(backup, args);
   expect(refused).toMatchObject({ code: 1, out: "" });
-  expect(refused.err).toContain("no leader, so this node may lack the last writes");
+  expect(refused.err).toContain("no leader, so this node may be missing recent writes");
   const { code, out } = await runInTerminal(backup, [...args, "--stale"]);
   expect([code, out]).toEqual([0, expect.stringContaining(" 1 keys, ")]);
 });

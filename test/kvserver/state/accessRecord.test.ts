@@ -44,5 +44,5 @@ test("a record that is damaged or cut off is refused", async () => {
     await expect(restoreState([valid.subarray(0, length)])).rejects.toThrow(SnapshotFormatError);
   const tooLong = Buffer.from(valid);
   tooLong.writeUInt32LE(replicated.maxAccessBytes + 1, headerBytes + 8);
-  await expect(restoreState([tooLong])).rejects.toThrow(/the size of all users/);
+  await expect(restoreState([tooLong])).rejects.toThrow(/the access document size/);
 });

@@ -233,11 +233,11 @@ describe("a damaged snapshot", () => {
 
   const pairAt = valid.length - (versionHeadBytes + "k1v1".length);
   test.each([
-    ["another magic", 0, [0x58], /not a snapshot/],
+    ["another magic", 0, [0x58], /not a key-value snapshot/],
     ["a later format", 8, [6], /format 6 .* newer release/],
     ["an earlier format", 8, [2], /format 2 .* pre-release build/],
-    ["more sessions than there may be", 24, [0xff, 0xff, 0xff], /count of sessions/],
-    ["a negative count of keys", 39, [0x80], /number|count of keys/],
+    ["more sessions than there may be", 24, [0xff, 0xff, 0xff], /session count/],
+    ["a negative count of keys", 39, [0x80], /number|key count/],
     ["a client id of no bytes", headerBytes, [0, 0], /client id/],
     ["a key beyond the limit", pairAt, [0xff, 0xff, 0xff, 0x7f], /key's length/],
     ["a value beyond the limit", pairAt + 4, [0xff, 0xff, 0xff, 0xff], /value's length/],
@@ -252,7 +252,7 @@ describe("a damaged snapshot", () => {
     const pair = valid.subarray(pairAt);
     const twoKeys = Buffer.concat([valid, pair]);
     twoKeys.writeUInt32LE(2, 32);
-    await expect(restoreState([twoKeys])).rejects.toThrow(/holds a key twice/);
+    await expect(restoreState([twoKeys])).rejects.toThrow(/duplicate key/);
     const session = valid.subarray(headerBytes, headerBytes + sessionHeadBytes + "abc".length);
     const twoSessions = Buffer.concat([
       valid.subarray(0, headerBytes),
@@ -260,7 +260,7 @@ describe("a damaged snapshot", () => {
       valid.subarray(headerBytes),
     ]);
     twoSessions.writeUInt32LE(3, 24);
-    await expect(restoreState([twoSessions])).rejects.toThrow(/holds a session twice/);
+    await expect(restoreState([twoSessions])).rejects.toThrow(/duplicate session/);
   });
 
   test("never throws anything but the typed error", async () => {
