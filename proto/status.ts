@@ -32,7 +32,7 @@ export type ServerStatus = Omit<
 };
 
 export interface NodeStatus {
-  /** The member ID, or the index in the configured node list until the member list has been fetched. */
+  /** The member ID, or the index among the configured addresses until the member list has been fetched. */
   readonly id: number;
   /** `host:port`. */
   readonly address: string;

@@ -6,7 +6,7 @@ import type { Sessions } from "../state/sessions.js";
 import { isBoostOp } from "./boostOp.js";
 import { stampedId } from "./incarnations.js";
 
-/** In a cluster with C++ nodes, the store's revision is always 1. */
+/** The outcome recorded for a Get. Its revision is a placeholder. */
 const executed = packOutcome(Outcome.ok, 1);
 
 /** Also true for `mixedNoop`, which is harmless because it has no effect. */

@@ -120,7 +120,7 @@ describe("export", () => {
     disk.replace(file, bytes("precious"));
     const refused = await run(disk, ["export", directory, file]);
     expect(refused).toMatchObject({ code: 1, out: "" });
-    expect(refused.err).toContain(`${file} exists`);
+    expect(refused.err).toContain(`${file} already exists`);
     expect(disk.contents(file)).toEqual(new Uint8Array(bytes("precious")));
     expect(await run(disk, ["export", directory, file, "--force"])).toMatchObject({ code: 0 });
     expect(readAsDocumented(disk.contents(file)).pairs).toHaveLength(2);

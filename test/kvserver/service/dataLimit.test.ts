@@ -39,7 +39,7 @@ test("every leader keeps to the smallest limit of all nodes, and deletes and lea
       await expect(write(operation)).rejects.toMatchObject({
         code: "RESOURCE_EXHAUSTED",
         message: expect.stringMatching(
-          /98.9 KiB .* 97.7 KiB \(maxDataBytes\): delete keys, or raise/,
+          /98.9 KiB .* 97.7 KiB \(maxDataBytes\); delete keys, or raise/,
         ),
       });
     const lease = bytes("lease");
