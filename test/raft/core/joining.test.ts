@@ -4,7 +4,10 @@ import { lostEntries } from "../../../raft/core/joining.js";
 import type { AppendEntries, RequestVote } from "../../../raft/core/index.js";
 import { CppPolicy } from "../../../raft/cpp/cppPolicy.js";
 import { heartbeatMs, TestNode, voteRequestsOf, type OutgoingAppend } from "./harness.js";
-import { ForgetfulCluster } from "./forgetfulCluster.js";
+import { startCores } from "../../sim/core/cores.js";
+import { steadyTuning } from "../../sim/core/coreTuning.js";
+import { lateNetwork } from "../../sim/network.js";
+import { Prng } from "../../support/prng.js";
 import { sampleOf } from "../../support/thorough.js";
 
 const blank = { term: 0, votedFor: -1, joining: true };
@@ -277,23 +280,48 @@ describe("a leader", () => {
   });
 });
 
-describe("clusters whose nodes lose their disks one at a time", () => {
+/**
+ * Wipes one node after the other under load, while messages are lost, late and reordered. A node is
+ * wiped once the previous one votes again. Returns how many nodes were wiped and readmitted.
+ */
+function wipeNodes(seed: number, votesAtOnce = false): number {
+  const prng = new Prng(seed);
+  const cluster = startCores(prng.pick([3, 3, 5]), seed, {
+    node: { ...steadyTuning.node, maxAppendEntries: prng.pick([1, 4]), maxInflightAppends: 4 },
+    network: { ...lateNetwork, maxDelayMs: 5, lossChance: 0.03, slowChance: 0.15, maxSlowMs: 300 },
+    rpc: { timeoutMs: 100, refusalChance: 0, repeatsReplies: true },
+    workload: { ...steadyTuning.workload, maxIntervalMs: 100 },
+  });
+  const { invariants } = cluster;
+  cluster.kind.startLoad();
+  expect(cluster.runFor(30_000, () => invariants.commitIndex >= 3)).toBe(true);
+  let readmitted = 0;
+  for (; cluster.clock.now < 3_000; readmitted++) {
+    cluster.runFor(prng.between(0, 300));
+    // Often the leader, because no other node knows yet of everything that it has committed.
+    const node = (prng.chance(0.5) ? cluster.leader : undefined) ?? prng.pick(cluster.nodes);
+    const { index, term } = invariants.committedEntry(invariants.commitIndex)!;
+    node.wipe();
+    if (votesAtOnce) node.durable.hardState = { term: 0, votedFor: -1 };
+    node.start();
+    const isReadmitted = cluster.runFor(60_000, () => !node.isJoining);
+    expect(isReadmitted, `seed ${seed}`).toBe(true);
+    if (!votesAtOnce) expect(node.durable.holds(index, term), `seed ${seed}`).toBe(true);
+  }
+  invariants.checkAll();
+  return readmitted;
+}
+
+describe("clusters whose nodes lose their disks, one after the other", () => {
   test("elect one leader in each term and keep committed entries", () => {
-    let forgotten = 0;
-    let admitted = 0;
-    for (let seed = 1; seed <= sampleOf(200); seed++) {
-      const cluster = new ForgetfulCluster(seed, true);
-      expect(cluster.run(), `seed ${seed}`).toBeNull();
-      forgotten += cluster.forgotten;
-      admitted += cluster.admitted;
-    }
-    expect(forgotten).toBeGreaterThan(sampleOf(50));
-    expect(admitted).toBeGreaterThan(sampleOf(25));
+    let readmitted = 0;
+    for (let seed = 1; seed <= sampleOf(200); seed++) readmitted += wipeNodes(seed);
+    expect(readmitted).toBeGreaterThan(sampleOf(200));
   });
 
-  test("lose committed entries if wiped nodes vote immediately", () => {
-    // A subset of the seeds above. Three of them trigger the violation.
-    const broken = Array.from({ length: 60 }, (_, i) => new ForgetfulCluster(91 + i, false).run());
-    expect(broken.filter((what) => what !== null).length).toBeGreaterThan(0);
+  test("lose committed entries if these nodes vote at once", () => {
+    expect(() => {
+      for (let seed = 1; seed <= 60; seed++) wipeNodes(seed, true);
+    }).toThrow(/is committed, but only on the disks of/);
   });
 });
