@@ -101,7 +101,8 @@ export function agreeOnAll(
         pending.delete(proposal);
       } else if (isLost || now - sentAt >= agreementMs) {
         if (mode === "once") throw new Error(`no agreement on ${index} at the first attempt`);
-        proposal.index = 0;
+        // A retry of a committed command would only move the target for nodes that are catching up.
+        if (!isCommitted) proposal.index = 0;
       }
     }
     return pending.size === 0;
