@@ -11,6 +11,7 @@ import { RpcProvider } from "../../rpc/rpcProvider.js";
 import { eventually } from "../support/eventually.js";
 import { MemoryDisk } from "../support/memoryDisk.js";
 import { open } from "./persister/support.js";
+import { success } from "./core/harness.js";
 
 const raft = { minElectionTimeoutMs: 50, maxElectionTimeoutMs: 100 };
 const closing: (() => Promise<void>)[] = [];
@@ -54,12 +55,7 @@ test("command size is limited by the peer request size, including overhead", asy
         return done({ Term: PreVote ? term - 1 : term, VoteGranted: true, VoteState: 3 });
       const { entries, term: leaderTerm } = request as AppendEntries;
       for (const { command } of entries) largest = Math.max(largest, command.length);
-      return done({
-        type: "AppendEntriesReply",
-        term: leaderTerm,
-        success: true,
-        updateNextIndex: 0,
-      });
+      return done(success(leaderTerm));
     },
   });
   const { port } = await provider.run("127.0.0.1", 0);

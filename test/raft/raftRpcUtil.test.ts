@@ -1,10 +1,11 @@
 import { expect, test } from "vitest";
-import type { AppendEntries, InstallSnapshot, RequestVote } from "../../raft/core/types.js";
+import type { InstallSnapshot } from "../../raft/core/types.js";
 import { CppRpcUtil } from "../../raft/cpp/cppRpcUtil.js";
 import { raftDefaults } from "../../raft/options.js";
 import { RaftRpcUtil, type PeerChannel } from "../../raft/raftRpcUtil.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { slowestLinkBytesPerSecond } from "../../rpc/options.js";
+import { appendEntries, requestVote } from "./core/harness.js";
 
 interface Call {
   readonly channel: number;
@@ -36,25 +37,9 @@ function peerWith(Util: typeof RaftRpcUtil): {
 }
 
 const nobody = (): void => {};
-const heartbeat: AppendEntries = {
-  type: "AppendEntries",
-  term: 1,
-  from: 0,
-  prevLogIndex: 0,
-  prevLogTerm: 0,
-  entries: [],
-  leaderCommit: 0,
-};
+const heartbeat = appendEntries({ term: 1, from: 0 });
 const entries = { ...heartbeat, entries: [{ index: 1, term: 1, command: new Uint8Array(1) }] };
-const vote: RequestVote = {
-  type: "RequestVote",
-  term: 1,
-  from: 0,
-  lastLogIndex: 0,
-  lastLogTerm: 0,
-  preVote: false,
-  leadershipTransfer: false,
-};
+const vote = requestVote(1, 0);
 const chunk: InstallSnapshot = {
   type: "InstallSnapshot",
   term: 1,

@@ -1,6 +1,5 @@
 import { beforeEach, describe, expect, test } from "vitest";
 import type {
-  AppendEntries,
   LogEntry,
   HardState,
   Reply,
@@ -19,6 +18,7 @@ import {
 import { LoggedValue } from "../../raft/core/loggedValue.js";
 import { DurableState } from "./durableState.js";
 import { Invariants, InvariantViolation, type CoreView, type NodeView } from "./invariants.js";
+import { appendEntries, requestVote, success } from "../raft/core/harness.js";
 
 /* An invariant that can't fail proves nothing: here each of them is broken, by its name. */
 
@@ -326,25 +326,9 @@ describe("terms and votes never go back", () => {
 });
 
 describe("nothing leaves a node that is not on its disk", () => {
-  const request = {
-    type: "RequestVote",
-    term: 2,
-    from: 0,
-    lastLogIndex: 0,
-    lastLogTerm: 0,
-    preVote: false,
-    leadershipTransfer: false,
-  } as const;
+  const request = requestVote(2, 0);
   const granted = { type: "RequestVoteReply", term: 2, voteGranted: true, voteState: 3 } as const;
-  const append = {
-    type: "AppendEntries",
-    term: 1,
-    from: 0,
-    prevLogIndex: 0,
-    prevLogTerm: 0,
-    entries: [entry(1, 1)],
-    leaderCommit: 0,
-  } as const;
+  const append = appendEntries({ term: 1, from: 0, terms: [1] });
 
   test("a candidate's term", () => {
     expect(violation(() => invariants.requestLeaves(a, request))).toMatch(
@@ -392,25 +376,9 @@ describe("nothing leaves a node that is not on its disk", () => {
 });
 
 describe("a leader's lease (thesis §6.4.1)", () => {
-  const beat: AppendEntries = {
-    type: "AppendEntries",
-    term: 1,
-    from: 2,
-    prevLogIndex: 0,
-    prevLogTerm: 0,
-    entries: [],
-    leaderCommit: 0,
-  };
-  const heard: Reply = { type: "AppendEntriesReply", term: 1, success: true, updateNextIndex: 0 };
-  const candidate: RequestVote = {
-    type: "RequestVote",
-    term: 2,
-    from: 0,
-    lastLogIndex: 0,
-    lastLogTerm: 0,
-    preVote: false,
-    leadershipTransfer: false,
-  };
+  const beat = appendEntries({ term: 1, from: 2 });
+  const heard = success(1);
+  const candidate = requestVote(2, 0);
   const granted: Reply = { type: "RequestVoteReply", term: 2, voteGranted: true, voteState: 3 };
 
   test("a node that answered the leader votes for another within an election timeout", () => {
@@ -556,15 +524,7 @@ describe("a node that lost its disk", () => {
     );
   });
 
-  const request: RequestVote = {
-    type: "RequestVote",
-    term: 1,
-    from: 0,
-    lastLogIndex: 0,
-    lastLogTerm: 0,
-    preVote: false,
-    leadershipTransfer: false,
-  };
+  const request = requestVote(1, 0);
   const granted: Reply = { type: "RequestVoteReply", term: 1, voteGranted: true, voteState: 0 };
 });
 

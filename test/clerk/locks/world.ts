@@ -6,6 +6,7 @@ import { VirtualEnvironment } from "../../support/virtualClock.js";
 import { FakeNode, received, type FakeRequest } from "../../support/fakeNode.js";
 import { StoreModel } from "../storeModel.js";
 import { WatchModel } from "../watchModel.js";
+import { whileTimePasses } from "../harness.js";
 
 /** Client processes in virtual time that share a model cluster, which expires leases as early as allowed. */
 export class World {
@@ -34,12 +35,8 @@ export class World {
   }
 
   /** Advances the clock until `promise` settles. */
-  async wait<Result>(promise: Promise<Result>): Promise<Result> {
-    let settled = false;
-    const done = (): void => void (settled = true);
-    promise.then(done, done);
-    await this.until(() => settled);
-    return promise;
+  wait<Result>(promise: Promise<Result>): Promise<Result> {
+    return whileTimePasses(this.clock, () => promise);
   }
 }
 

@@ -20,6 +20,21 @@ export const heartbeatMs = 25;
 export const minElectionTimeoutMs = 300;
 export const maxElectionTimeoutMs = 500;
 
+export const coreOptions: CoreOptions = {
+  heartbeatMs,
+  minElectionTimeoutMs,
+  maxElectionTimeoutMs,
+  maxAppendEntries: 1000,
+  maxAppendBytes: 1_000_000,
+  maxInflightAppends: 64,
+  maxInflightBytes: 1_000_000,
+  maxUncommittedBytes: 1_000_000,
+  readMode: "readIndex",
+  maxLeaseClockDriftPpm: 0,
+  noop: new Uint8Array(0),
+  random: () => 0,
+};
+
 export interface Setup extends Partial<CoreOptions>, Partial<CoreStart> {
   readonly id?: number;
   /** Defaults to 3 nodes with ids 0 to 2. Ignored if `configuration` is set. */
@@ -51,21 +66,7 @@ export class TestNode {
     } = setup;
     this.core = new RaftCore(
       id,
-      {
-        heartbeatMs,
-        minElectionTimeoutMs,
-        maxElectionTimeoutMs,
-        maxAppendEntries: 1000,
-        maxAppendBytes: 1_000_000,
-        maxInflightAppends: 64,
-        maxInflightBytes: 1_000_000,
-        maxUncommittedBytes: 1_000_000,
-        readMode: "readIndex",
-        maxLeaseClockDriftPpm: 0,
-        noop: new Uint8Array(0),
-        random: () => 0,
-        ...options,
-      },
+      { ...coreOptions, ...options },
       {
         configuration: configuration ?? clusterOf(clusterSize),
         hardState: hardState ?? { term: entries?.at(-1)?.term ?? 0, votedFor: -1 },
@@ -238,6 +239,28 @@ export function clusterOf(size: number): Configuration {
 }
 
 // --- messages
+
+/** Passes a request to the core, which will put `token` on its reply. */
+export function deliverRequest(
+  core: RaftCore,
+  request: OutgoingRequest["request"],
+  token: number,
+): void {
+  if (request.type === "AppendEntries") core.appendEntries(request, token);
+  else if (request.type === "RequestVote") core.requestVote(request, token);
+  else core.timeoutNow(request, token);
+}
+
+/** Tells the core the outcome of its request; `reply` is null if the call failed. */
+export function deliverReply(core: RaftCore, out: OutgoingRequest, reply: Reply | null): void {
+  if ("context" in out) {
+    if (reply === null) core.appendEntriesFailed(out.to, out.context);
+    else if (reply.type === "AppendEntriesReply")
+      core.appendEntriesReplied(out.to, out.context, reply);
+  } else if (out.request.type === "RequestVote" && reply?.type === "RequestVoteReply") {
+    core.requestVoteReplied(out.to, out.request, reply);
+  }
+}
 
 export function bytes(text: string): Uint8Array {
   return new TextEncoder().encode(text);

@@ -1,9 +1,17 @@
 /** The hard state of a node that has lost its votes and acknowledgements. See `Joining`. */
 import { beforeEach, describe, expect, test } from "vitest";
 import { lostEntries } from "../../../raft/core/joining.js";
-import type { AppendEntries, RequestVote } from "../../../raft/core/index.js";
+import type { AppendEntries } from "../../../raft/core/index.js";
 import { CppPolicy } from "../../../raft/cpp/cppPolicy.js";
-import { heartbeatMs, TestNode, voteRequestsOf, type OutgoingAppend } from "./harness.js";
+import {
+  appendEntries,
+  heartbeatMs,
+  mismatch,
+  requestVote,
+  TestNode,
+  voteRequestsOf,
+  type OutgoingAppend,
+} from "./harness.js";
 import { startCores } from "../../sim/core/cores.js";
 import { steadyTuning } from "../../sim/core/coreTuning.js";
 import { lateNetwork } from "../../sim/network.js";
@@ -14,32 +22,12 @@ const blank = { term: 0, votedFor: -1, joining: true };
 const entry = (index: number, term: number) => ({ index, term, command: new Uint8Array(1) });
 
 function append(term: number, admits?: number, count = 0, prevLogIndex = 0): AppendEntries {
-  const entries = Array.from({ length: count }, (_, i) => entry(prevLogIndex + 1 + i, term));
-  const prevLogTerm = prevLogIndex === 0 ? 0 : term;
-  const leaderCommit = 0;
-  return {
-    type: "AppendEntries",
-    term,
-    from: 1,
-    prevLogIndex,
-    prevLogTerm,
-    entries,
-    leaderCommit,
-    admits,
-  };
+  const after = [prevLogIndex, prevLogIndex === 0 ? 0 : term] as const;
+  const terms = Array.from({ length: count }, () => term);
+  return { ...appendEntries({ term, after, terms }), admits };
 }
 
-function candidate(term: number, from = 2): RequestVote {
-  const last = { lastLogIndex: 100, lastLogTerm: term };
-  return {
-    type: "RequestVote",
-    term,
-    from,
-    ...last,
-    preVote: false,
-    leadershipTransfer: true,
-  };
-}
+const candidate = (term: number) => requestVote(term, 2, [100, term], { leadershipTransfer: true });
 
 /** Replies to the node's term queries. `terms` is keyed by peer id. */
 function tell(node: TestNode, terms: Readonly<Record<number, number>>): void {
@@ -169,11 +157,7 @@ describe("a leader", () => {
       node.elapse(heartbeatMs);
       const sent = node.appends();
       toOther.push(...sent.filter(({ to }) => to === 2));
-      const reply = {
-        type: "AppendEntriesReply",
-        term: node.core.term,
-        updateNextIndex: 1,
-      } as const;
+      const reply = mismatch(node.core.term, 1);
       const toFirst = sent.filter(({ to }) => to === 1);
       for (const { context } of toFirst)
         node.core.appendEntriesReplied(1, context, { ...reply, success, joining });
@@ -223,12 +207,10 @@ describe("a leader", () => {
     const node = leading();
     node.elapse(25);
     for (const { to, context } of node.appends()) {
-      const reply = {
-        type: "AppendEntriesReply" as const,
-        term: node.core.term,
+      node.core.appendEntriesReplied(to, context, {
+        ...mismatch(node.core.term, 1),
         success: to !== 1,
-      };
-      node.core.appendEntriesReplied(to, context, { ...reply, updateNextIndex: 1 });
+      });
     }
     expect(node.core.followers()[0]).toMatchObject({ joining: true, matchIndex: 0 });
     node.elapse(25);

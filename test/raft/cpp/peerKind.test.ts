@@ -13,6 +13,7 @@ import { RpcProvider } from "../../../rpc/rpcProvider.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
 import { eventually } from "../../support/eventually.js";
 import { newClusterKey } from "../../support/testKey.js";
+import { appendEntries, success } from "../core/harness.js";
 
 /** Tests the detection of C++ and TypeScript peers over real sockets. */
 
@@ -43,15 +44,7 @@ function peerAt(port: number, startMs: number): MaybeCppPeer {
   return peer;
 }
 
-const heartbeat = {
-  type: "AppendEntries",
-  term: 7,
-  from: 0,
-  prevLogIndex: 0,
-  prevLogTerm: 0,
-  entries: [],
-  leaderCommit: 0,
-} as const;
+const heartbeat = appendEntries({ term: 7, from: 0 });
 
 /** Sends a heartbeat and resolves to true if it gets a reply. */
 function beat(peer: MaybeCppPeer): Promise<boolean> {
@@ -93,7 +86,7 @@ class CppNode {
       const method = /AppendEntries|RequestVote|Hello/.exec(frame.toString("latin1"))![0];
       this.requests.push(method);
       if (method !== "AppendEntries" || this.isMute) return;
-      const reply = { type: "AppendEntriesReply", term: 7, success: true, updateNextIndex: 0 };
+      const reply = success(7);
       const writer = new ByteWriter();
       appendEntriesReplyCodec.encode(reply as never, writer);
       socket.write(writer.finish());

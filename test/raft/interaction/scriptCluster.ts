@@ -1,12 +1,17 @@
-import {
-  Configuration,
-  type CoreOptions,
-  type OutgoingReply,
-  type OutgoingRequest,
-  type Reply,
-  type SnapshotMeta,
+import type {
+  CoreOptions,
+  OutgoingReply,
+  OutgoingRequest,
+  Reply,
+  SnapshotMeta,
 } from "../../../raft/core/index.js";
-import { maxElectionTimeoutMs, minElectionTimeoutMs, heartbeatMs } from "../core/harness.js";
+import {
+  clusterOf,
+  coreOptions,
+  deliverReply,
+  deliverRequest,
+  minElectionTimeoutMs,
+} from "../core/harness.js";
 import { ScriptNode, type Outlet, type StartingLog } from "./scriptNode.js";
 import { replyText, requestText, snapshotText } from "./wording.js";
 
@@ -42,10 +47,10 @@ export class ScriptCluster implements Outlet {
 
   /** @param size the number of initial members. */
   constructor(options: Partial<CoreOptions>, starts: readonly StartingLog[], size: number) {
-    const configuration = Configuration.of(Array.from({ length: size }).keys());
+    const configuration = clusterOf(size);
     this.nodes = starts.map((start, id) => {
       const own = nodeOptions(id, size, options);
-      const members = id < size ? configuration : Configuration.of([]);
+      const members = id < size ? configuration : clusterOf(0);
       return new ScriptNode(id, members, own, start, this);
     });
     const { knownVersion } = options;
@@ -77,7 +82,7 @@ export class ScriptCluster implements Outlet {
 
   #callFailed(asker: number, life: number, out: OutgoingRequest): void {
     const { core, life: now } = this.node(asker);
-    if ("context" in out && now === life) core.appendEntriesFailed(out.to, out.context);
+    if (now === life) deliverReply(core, out, null);
   }
 
   #deliverRequest(asker: number, life: number, out: OutgoingRequest): void {
@@ -87,18 +92,10 @@ export class ScriptCluster implements Outlet {
     this.#origins.set(token, {
       asker,
       life,
-      take: (reply) => {
-        if ("context" in out && reply.type === "AppendEntriesReply")
-          sender.core.appendEntriesReplied(out.to, out.context, reply);
-        else if (out.request.type === "RequestVote" && reply.type === "RequestVoteReply")
-          sender.core.requestVoteReplied(out.to, out.request, reply);
-      },
+      take: (reply) => deliverReply(sender.core, out, reply),
       fail: () => this.#callFailed(asker, life, out),
     });
-    const { request } = out;
-    if (request.type === "AppendEntries") core.appendEntries(request, token);
-    else if (request.type === "RequestVote") core.requestVote(request, token);
-    else core.timeoutNow(request, token);
+    deliverRequest(core, out.request, token);
   }
 
   reply(from: number, { replyTo, reply }: OutgoingReply): string {
@@ -253,19 +250,5 @@ function leads({ core }: ScriptNode): boolean {
 
 /** Gives each node a distinct, fixed election timeout so that script output is deterministic. */
 function nodeOptions(id: number, clusterSize: number, options: Partial<CoreOptions>): CoreOptions {
-  return {
-    heartbeatMs,
-    minElectionTimeoutMs,
-    maxElectionTimeoutMs,
-    maxAppendEntries: 1000,
-    maxAppendBytes: 1_000_000,
-    maxInflightAppends: 64,
-    maxInflightBytes: 1_000_000,
-    maxUncommittedBytes: 1_000_000,
-    readMode: "readIndex",
-    maxLeaseClockDriftPpm: 0,
-    noop: new Uint8Array(0),
-    random: () => ((id + 1) / (clusterSize + 1)) % 1,
-    ...options,
-  };
+  return { ...coreOptions, random: () => ((id + 1) / (clusterSize + 1)) % 1, ...options };
 }

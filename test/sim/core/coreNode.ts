@@ -20,6 +20,7 @@ import { NodeClock } from "../nodeClock.js";
 import type { Prng } from "../../support/prng.js";
 import { SimDisk } from "./simDisk.js";
 import type { Served, SimRpc } from "./simRpc.js";
+import { deliverReply, deliverRequest } from "../../raft/core/harness.js";
 
 /** The newest version of the cluster that any program knows. */
 export const newestProgram = 4;
@@ -405,7 +406,7 @@ export class CoreNode implements SimNode {
         if (this.core !== core) return;
         // The real nodes tell it in the handshake of a connection.
         if (reply !== null) core!.memberKnows(to, knownVersion);
-        this.input(reply?.type ?? "failed", () => told(core!, out, reply));
+        this.input(reply?.type ?? "failed", () => deliverReply(core!, out, reply));
       },
       refused: this.inThisLife(() => this.input("down", (now) => now.peerDown(to))),
     });
@@ -415,9 +416,7 @@ export class CoreNode implements SimNode {
     const take = (core: RaftCore): void => {
       const token = this.awaitReply(request, respond);
       const before = request.term < core.term ? describe(core) : null;
-      if (request.type === "AppendEntries") core.appendEntries(request, token);
-      else if (request.type === "RequestVote") core.requestVote(request, token);
-      else core.timeoutNow(request, token);
+      deliverRequest(core, request, token);
       if (before !== null)
         this.#cluster.invariants.staleRequestServed(this, before, describe(core));
     };
@@ -494,15 +493,4 @@ function extentOf(request: CoreRequest): number[] {
 /** Everything that a request could change. */
 function describe({ role, term, currentLeader, nextDeadline, log }: RaftCore): string {
   return [role, term, currentLeader, nextDeadline, log.lastIndex, log.commitIndex].join(" ");
-}
-
-/** Tells the core how a request ended; `reply` is null if none came. */
-function told(core: RaftCore, out: OutgoingRequest, reply: Reply | null): void {
-  if ("context" in out) {
-    if (reply === null) core.appendEntriesFailed(out.to, out.context);
-    else if (reply.type === "AppendEntriesReply")
-      core.appendEntriesReplied(out.to, out.context, reply);
-  } else if (out.request.type === "RequestVote" && reply?.type === "RequestVoteReply") {
-    core.requestVoteReplied(out.to, out.request, reply);
-  }
 }

@@ -28,30 +28,26 @@ const randomKeyCount = 10;
 /** The log may be so many times as long as `snapshotLogBytes`, as in the course. */
 export const logBytesFactor = 8;
 
-/** Clients write, and read what they wrote, while servers fail. Each client completes at least `minWrites` operations a round. */
+/** Clients write, and read what they wrote, while servers fail. */
 export async function checkAppends(options: AppendsOptions): Promise<void> {
-  const { seed, clients, servers = 5, unreliable = false, snapshotLogBytes } = options;
-  await runScenario(
-    seed,
-    { nodes: servers, clients, unreliable, snapshotLogBytes },
-    async (cluster) => {
-      for (let round = 0; round < rounds; round++) {
-        let isOver = false;
-        const work = cluster.kind.clients.map((_, client) =>
-          write(cluster, client, round, () => isOver, options),
-        );
-        if (options.partitions === true) await partition(cluster);
-        else await cluster.sleep(roundMs);
-        cluster.network.heal();
-        if (options.crashes === true) await restart(cluster);
-        isOver = true;
-        await Promise.all(work);
-        if (snapshotLogBytes !== undefined) await checkLogs(cluster, snapshotLogBytes);
-      }
-      cluster.network.tuning = calmNetwork;
-      await waitForApplied(cluster);
-    },
-  );
+  const { seed, clients, servers: nodes = 5, unreliable = false, snapshotLogBytes } = options;
+  await runScenario(seed, { nodes, clients, unreliable, snapshotLogBytes }, async (cluster) => {
+    for (let round = 0; round < rounds; round++) {
+      let isOver = false;
+      const work = cluster.kind.clients.map((_, client) =>
+        write(cluster, client, round, () => isOver, options),
+      );
+      if (options.partitions === true) await partition(cluster);
+      else await cluster.sleep(roundMs);
+      cluster.network.heal();
+      if (options.crashes === true) await restart(cluster);
+      isOver = true;
+      await Promise.all(work);
+      if (snapshotLogBytes !== undefined) await checkLogs(cluster, snapshotLogBytes);
+    }
+    cluster.network.tuning = calmNetwork;
+    await waitForApplied(cluster);
+  });
 }
 
 /** Splits the servers again and again for a round. The first split deposes the leader; the others are random. */
