@@ -7,10 +7,10 @@ import type { WatchRequest } from "../../proto/keyValue.js";
 import { watchRequestCodec, type Init } from "../../proto/keyValueCodecs.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { ChangingCluster } from "../support/changingCluster.js";
-import { received } from "../support/fakeNode.js";
 import { failureOf, harness, whileTimePasses, type Harness } from "./harness.js";
 import { StoreModel } from "./storeModel.js";
 import { WatchModel } from "./watchModel.js";
+import { roundTrip } from "../support/encoding.js";
 
 interface Watched extends Harness {
   readonly model: StoreModel;
@@ -35,7 +35,7 @@ async function withWatches(
     for (const node of made.nodes) {
       node.onRequest = (request) => model.answer(request);
       node.onWatch = (request) => {
-        const stream = new WatchModel(model, received(watchRequestCodec, request));
+        const stream = new WatchModel(model, roundTrip(watchRequestCodec, request));
         streams.push(stream);
         return stream;
       };
@@ -245,7 +245,7 @@ describe("a watch", () => {
     for (const port of [1, 2]) {
       cluster.node(port).onRequest = (request) => model.answer(request);
       cluster.node(port).onWatch = (request) => {
-        const stream = new WatchModel(model, received(watchRequestCodec, request));
+        const stream = new WatchModel(model, roundTrip(watchRequestCodec, request));
         // Node 0 serves a single stream, and is then removed.
         if (streams.has(port)) stream.fail(RpcStatus.UNAVAILABLE);
         streams.set(port, stream);

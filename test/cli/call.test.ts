@@ -15,10 +15,11 @@ import {
   type ServiceDescriptor,
 } from "../../rpc/index.js";
 import { ReflectionService } from "../../rpc/services/index.js";
-import { codecOf, encode, Protos, type AnyMessage } from "../rpc/gen/support.js";
+import { codecOf, Protos, type AnyMessage } from "../rpc/gen/support.js";
 import { hasOpenssl, TestPki } from "../support/certificates.js";
 import { mprpcScript } from "../support/processCluster.js";
 import { runInTerminal, type Ran } from "../support/terminal.js";
+import { encode } from "../support/encoding.js";
 
 /** Tests `mprpc call` against a service for which it has no generated code. */
 

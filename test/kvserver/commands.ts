@@ -8,6 +8,7 @@ import { captureState } from "../../kvserver/state/stateSnapshot.js";
 import type { Result, WriteRequest } from "../../proto/keyValue.js";
 import { readReplyCodec, writeRequestCodec, type Init } from "../../proto/keyValueCodecs.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import { encode } from "../support/encoding.js";
 
 export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 
@@ -24,16 +25,12 @@ export function commandOf(fields: Partial<Op>, codec: "compact" | "boost" = "com
 
 /** The log entry of a request to the service `KeyValue`. */
 export function writeOf(request: Init<WriteRequest>, logTimeMs = 0): Uint8Array {
-  const writer = new ByteWriter();
-  writeRequestCodec.encode(request, writer);
-  return encodeWrite(logTimeMs, writer.finish());
+  return encodeWrite(logTimeMs, encode(writeRequestCodec, request));
 }
 
 /** The results of a `Reading`. */
 export function decodedResults(results: ByteWriter): readonly Result[] {
-  const writer = new ByteWriter();
-  readReplyCodec.encode({ results }, writer);
-  return readReplyCodec.decode(writer.finish()).results;
+  return readReplyCodec.decode(encode(readReplyCodec, { results })).results;
 }
 
 /** Equal for replicas that applied the same log. */

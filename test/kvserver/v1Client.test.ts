@@ -8,20 +8,13 @@ import {
   PutAppendArgsCodec,
   PutAppendReplyCodec,
 } from "../../proto/index.js";
-import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
-import type { Codec } from "../../rpc/api/service.js";
 import { startTestCluster, type TestCluster } from "../../testing/index.js";
 import { patienceMs } from "../support/eventually.js";
+import { encode } from "../support/encoding.js";
 
 /** A client that knows only revision 1 of docs/reference/wire.md, against real nodes. */
-
-function encode<T, Init>(codec: Codec<T, Init>, message: Init): Buffer {
-  const writer = new ByteWriter();
-  codec.encode(message, writer);
-  return writer.finish();
-}
 
 function varint(value: number): number[] {
   return value < 0x80 ? [value] : [(value & 0x7f) | 0x80, ...varint(value >>> 7)];

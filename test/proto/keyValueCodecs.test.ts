@@ -12,10 +12,10 @@ import {
   writeRequestCodec,
 } from "../../proto/keyValueCodecs.js";
 import { replicated } from "../../proto/limits.js";
-import { RpcError, RpcStatus, type Codec } from "../../rpc/index.js";
+import type { Codec } from "../../rpc/index.js";
 import { decodePart } from "../../rpc/api/service.js";
 import { rpcLimits } from "../../rpc/options.js";
-import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import { encode, getDecodeError } from "../support/encoding.js";
 
 type AnyCodec = Codec<unknown, never>;
 
@@ -147,24 +147,6 @@ function plain(message: unknown, text = true): unknown {
   return Object.fromEntries(fields);
 }
 
-function encode(codec: AnyCodec, message: unknown, borrows = false): Buffer {
-  const writer = new ByteWriter(1, borrows);
-  codec.encode(message as never, writer);
-  return writer.finish();
-}
-
-/** Returns the codec's error for `garbage`, or null if it decodes. */
-function refusal(codec: AnyCodec, garbage: Uint8Array): string | null {
-  try {
-    codec.decode(garbage);
-    return null;
-  } catch (error) {
-    if (error instanceof RpcError && error.status === RpcStatus.INVALID_ARGUMENT)
-      return error.message;
-    throw error;
-  }
-}
-
 const unknownField = Buffer.from("f80707", "hex");
 
 describe.each(Object.entries({ ...requests, ...replies }))("%s", (name, codecs) => {
@@ -190,9 +172,10 @@ describe.each(Object.entries({ ...requests, ...replies }))("%s", (name, codecs) 
       fc.property(anyMessage, fc.nat(), fc.nat(255), (message, place, byte) => {
         const garbage = encode(ours, message);
         if (garbage.length > 0) garbage[place % garbage.length] = byte;
-        const refused = refusal(ours, garbage);
+        const refused = getDecodeError(ours, garbage);
         expect(refused === null || refused.startsWith(`${name}: `)).toBe(true);
-        const alone = name in replies && refused !== null && refusal(theirs, garbage) === null;
+        const alone =
+          name in replies && refused !== null && getDecodeError(theirs, garbage) === null;
         expect(alone).toBe(false);
       }),
     );
@@ -200,7 +183,7 @@ describe.each(Object.entries({ ...requests, ...replies }))("%s", (name, codecs) 
 
   test("may have unknown fields only if it is a reply", () => {
     const text = `${name}: the request has the unknown field 127, wire type 0`;
-    expect(refusal(ours, unknownField)).toBe(name in replies ? null : text);
+    expect(getDecodeError(ours, unknownField)).toBe(name in replies ? null : text);
   });
 });
 
@@ -221,7 +204,7 @@ test.each([
   ["leases", keepAliveRequestCodec, "0a00"],
 ])("rejects a request with too many %s", (items, codec, item) => {
   const most = Buffer.from(item.repeat(replicated.maxRequestItems), "hex");
-  expect(refusal(codec, most)).toBeNull();
+  expect(getDecodeError(codec, most)).toBeNull();
   const tooMany = Buffer.concat([most, Buffer.from(item, "hex")]);
-  expect(refusal(codec, tooMany)).toContain(`there are more than 1024 ${items}`);
+  expect(getDecodeError(codec, tooMany)).toContain(`there are more than 1024 ${items}`);
 });

@@ -13,10 +13,10 @@ import {
   putAppendReplyCodec,
 } from "../../proto/kvCodecs.js";
 import { writes } from "../../proto/operations.js";
-import { RpcError, RpcStatus, type Codec } from "../../rpc/index.js";
+import type { Codec } from "../../rpc/index.js";
 import { rpcLimits } from "../../rpc/options.js";
-import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { decodePart } from "../../rpc/api/service.js";
+import { encode, getDecodeError } from "../support/encoding.js";
 
 const word = fc.constantFrom("", "OK", "O", "OKAY", "ErrNoKey", "Put", "Append", "Pus");
 const bytes = fc.oneof(
@@ -65,24 +65,6 @@ function plain(message: object, fields: readonly string[]): unknown[] {
   });
 }
 
-function encode(codec: Codec<object>, message: object, borrows = false): Buffer {
-  const writer = new ByteWriter(1, borrows);
-  codec.encode(message, writer);
-  return writer.finish();
-}
-
-/** Returns the codec's error for `garbage`, or null if it decodes. */
-function refusal(codec: Codec<object>, garbage: Uint8Array): string | null {
-  try {
-    codec.decode(garbage);
-    return null;
-  } catch (error) {
-    if (error instanceof RpcError && error.status === RpcStatus.INVALID_ARGUMENT)
-      return error.message;
-    throw error;
-  }
-}
-
 describe.each(Object.entries(messages))("%s", (name, { fields, ...codecs }) => {
   const ours: Codec<object> = codecs.ours;
   const generated: Codec<object> = codecs.generated;
@@ -122,10 +104,10 @@ describe.each(Object.entries(messages))("%s", (name, { fields, ...codecs }) => {
       fc.property(anyMessage, fc.nat(), fc.nat(255), (message, place, byte) => {
         const garbage = encode(ours, message);
         if (garbage.length > 0) garbage[place % garbage.length] = byte;
-        const refused = refusal(ours, garbage);
+        const refused = getDecodeError(ours, garbage);
         expect(refused === null || refused.startsWith(`${name}: `)).toBe(true);
         // The generated codec is stricter: it also rejects fields with the wrong wire type.
-        expect(refused !== null && refusal(generated, garbage) === null).toBe(false);
+        expect(refused !== null && getDecodeError(generated, garbage) === null).toBe(false);
       }),
     );
   });
@@ -142,7 +124,7 @@ test("decoded Op values are interned", () => {
 });
 
 test("rejects a value that is not a byte array, and names the message type", () => {
-  expect(() => encode(putAppendArgsCodec, { Key: "text" })).toThrow(
+  expect(() => encode(putAppendArgsCodec, { Key: "text" } as never)).toThrow(
     "PutAppendArgs: not a Uint8Array",
   );
 });

@@ -22,6 +22,7 @@ import {
   until,
 } from "./support.js";
 import { frame, getFrame, kvFrame, readReplies, type ReplyFrame } from "./wireFrames.js";
+import { encode } from "../support/encoding.js";
 
 afterEach(async () => {
   vi.useRealTimers();
@@ -422,9 +423,12 @@ describe("channel limits", () => {
     const server = await rawServer(({ socket }) => {
       // Reply to the first call as a protocol v2 server, then stop reading.
       socket.once("data", () => {
-        const reply = new ByteWriter();
-        RpcReplyHeaderCodec.encode({ call_id: 1024, status: 5 }, reply);
-        socket.write(new ByteWriter().byte(0).bytes(reply.finish()).finish());
+        socket.write(
+          new ByteWriter()
+            .byte(0)
+            .bytes(encode(RpcReplyHeaderCodec, { call_id: 1024, status: 5 }))
+            .finish(),
+        );
         socket.pause();
       });
     });

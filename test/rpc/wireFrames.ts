@@ -10,12 +10,14 @@ import {
 } from "../../proto/index.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { bytes, rawServer, type RawServer, type RawSocket } from "./support.js";
+import { encode } from "../support/encoding.js";
 
 /** Encodes a request with an arbitrary header. */
 export function frame(header: RpcHeader.$Properties, args: Uint8Array = new Uint8Array(0)): Buffer {
-  const encoded = new ByteWriter();
-  RpcHeaderCodec.encode({ ...header, args_size: header.args_size ?? args.length }, encoded);
-  return new ByteWriter().bytes(encoded.finish()).raw(args).finish();
+  return new ByteWriter()
+    .bytes(encode(RpcHeaderCodec, { ...header, args_size: header.args_size ?? args.length }))
+    .raw(args)
+    .finish();
 }
 
 /** Encodes a request to the key-value service. With `call_id` 0 it is a protocol v1 request. */
@@ -30,9 +32,7 @@ export function kvFrame(
 }
 
 export function getFrame(call_id: number, request: GetArgs.$Properties): Buffer {
-  const args = new ByteWriter();
-  GetArgsCodec.encode(request, args);
-  return kvFrame("Get", call_id, args.finish());
+  return kvFrame("Get", call_id, encode(GetArgsCodec, request));
 }
 
 /** Encodes a request to the `Feed` service of `streamSupport.ts`. */
@@ -99,15 +99,15 @@ export function replyFrame(
   header: RpcReplyHeader.$Properties,
   body: Uint8Array = new Uint8Array(0),
 ): Buffer {
-  const head = new ByteWriter();
-  RpcReplyHeaderCodec.encode({ ...header, reply_size: body.length }, head);
-  return new ByteWriter().byte(0).bytes(head.finish()).raw(body).finish();
+  return new ByteWriter()
+    .byte(0)
+    .bytes(encode(RpcReplyHeaderCodec, { ...header, reply_size: body.length }))
+    .raw(body)
+    .finish();
 }
 
 export function encodeReply(value: Uint8Array): Uint8Array {
-  const writer = new ByteWriter();
-  GetReplyCodec.encode({ Value: value }, writer);
-  return writer.finish();
+  return encode(GetReplyCodec, { Value: value });
 }
 
 /** Encodes a server's message on the stream `call_id`. */

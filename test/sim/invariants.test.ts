@@ -1,12 +1,5 @@
 import { beforeEach, describe, expect, test } from "vitest";
-import type {
-  LogEntry,
-  HardState,
-  Reply,
-  RequestVote,
-  RaftRole,
-  SnapshotMeta,
-} from "../../raft/core/index.js";
+import type { LogEntry, HardState, Reply, RaftRole, SnapshotMeta } from "../../raft/core/index.js";
 import { ClusterVersions, EntryType, versionEntry } from "../../raft/core/clusterVersions.js";
 import {
   Configuration,

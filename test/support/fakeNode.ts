@@ -23,10 +23,9 @@ import {
 } from "../../proto/keyValue.js";
 import { readRequestCodec, writeRequestCodec, type Init } from "../../proto/keyValueCodecs.js";
 import { writes } from "../../proto/operations.js";
-import type { Codec } from "../../rpc/api/service.js";
 import { RpcStatus } from "../../rpc/api/status.js";
-import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import type { VirtualEnvironment } from "./virtualClock.js";
+import { roundTrip } from "./encoding.js";
 
 type FakeMethod = "Write" | "Read" | "KeepAlive" | "PutAppend" | "Get" | "OpenSession" | "Status";
 
@@ -154,13 +153,6 @@ function getOf(reading: ReadRequest | null): GetRequest | null {
   return Key === undefined ? null : { Key, ClientId: noBytes, RequestId: 0 };
 }
 
-/** The request as a node would receive it: with all fields, and none that the codec can't carry. */
-export function received<Request, Given>(codec: Codec<Request, Given>, request: Given): Request {
-  const writer = new ByteWriter();
-  codec.encode(request, writer);
-  return codec.decode(Uint8Array.from(writer.view()));
-}
-
 /** A node whose requests the test answers, one by one or with `onRequest`. */
 export class FakeNode implements ServerNode {
   readonly address: string;
@@ -197,12 +189,12 @@ export class FakeNode implements ServerNode {
   }
 
   write(request: Init<WriteRequest>, timeoutMs: number, done: AttemptDone<KvReply>): Attempt {
-    const write: WriteRequest = received(writeRequestCodec, request);
+    const write: WriteRequest = roundTrip(writeRequestCodec, request);
     return this.#add(new FakeRequest(this, "Write", { write }, timeoutMs, done));
   }
 
   read(request: Init<ReadRequest>, timeoutMs: number, done: AttemptDone<KvReply>): Attempt {
-    const reading: ReadRequest = received(readRequestCodec, request);
+    const reading: ReadRequest = roundTrip(readRequestCodec, request);
     return this.#add(new FakeRequest(this, "Read", { reading }, timeoutMs, done));
   }
 

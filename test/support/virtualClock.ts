@@ -82,34 +82,59 @@ function isBefore(a: Event, b: Event): boolean {
   return a.at < b.at || (a.at === b.at && a.order < b.order);
 }
 
-/** The environment of a Clerk under test: its timers fire only during `advance`. */
+/** The environment of a process under test: its timers fire only while virtual time passes. */
 export class VirtualEnvironment implements ClerkEnvironment {
-  readonly #clock = new VirtualClock();
+  readonly virtualClock: VirtualClock;
   readonly random: () => number;
   /** Not seeded: two Clerks must never get the same bytes. */
   readonly randomBytes = randomBytes;
+  /** The tasks that are waiting for `resume`; null while the process runs. */
+  #backlog: (() => void)[] | null = null;
 
-  constructor(seed = 1) {
+  /** @param clock may be shared with other processes. */
+  constructor(seed = 1, clock = new VirtualClock()) {
+    this.virtualClock = clock;
     this.random = new Prng(seed).float;
   }
 
   now(): number {
-    return this.#clock.now;
+    return this.virtualClock.now;
   }
 
   setTimer(ms: number, task: () => void): () => void {
-    return this.#clock.after(ms, task);
+    let isCanceled = false;
+    const cancel = this.virtualClock.after(ms, () => this.run(() => isCanceled || task()));
+    return () => {
+      isCanceled = true;
+      cancel();
+    };
+  }
+
+  /** Runs `task` now, or on `resume` if the process is paused. */
+  run(task: () => void): void {
+    if (this.#backlog === null) task();
+    else this.#backlog.push(task);
+  }
+
+  pause(): void {
+    this.#backlog ??= [];
+  }
+
+  resume(): void {
+    const backlog = this.#backlog ?? [];
+    this.#backlog = null;
+    for (const task of backlog) task();
   }
 
   get timerCount(): number {
-    return this.#clock.pending;
+    return this.virtualClock.pending;
   }
 
   /** Lets `ms` pass; all promise reactions run before the next timer fires. */
   async advance(ms: number): Promise<void> {
-    const end = this.#clock.now + ms;
+    const end = this.virtualClock.now + ms;
     await settled();
-    while (this.#clock.step(end)) await settled();
+    while (this.virtualClock.step(end)) await settled();
   }
 }
 

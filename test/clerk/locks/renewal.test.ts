@@ -128,12 +128,12 @@ describe("a process that was paused", () => {
     const write = (value: string, lock: Lock, { clerk }: typeof a) =>
       clerk.transaction().holding(lock).put("data", value).commit();
     expect(await world.wait(write("a", lost, a))).toMatchObject({ ok: true });
-    a.pause();
+    a.process.pause();
     const lock = await world.wait(b.clerk.lock("x"));
     expect(lock.token).toBeGreaterThan(lost.token);
     expect(await world.wait(write("b", lock, b))).toMatchObject({ ok: true });
     const late = write("late", lost, a);
-    a.resume();
+    a.process.resume();
     expect(lost.signal.aborted).toBe(true);
     expect(await world.wait(late)).toMatchObject({ ok: false });
     expect(world.model.data).toMatchObject({ data: "b" });
@@ -145,18 +145,18 @@ describe("a process that was paused", () => {
     client.latencyMs = 100;
     const lock = await world.wait(client.clerk.lock("x"));
     await world.until(() => client.node.open.some(({ method }) => method === "KeepAlive"));
-    client.pause();
+    client.process.pause();
     await world.clock.advance(30_000);
-    client.resume();
+    client.process.resume();
     expect(lock.signal.aborted).toBe(true);
   });
 
   it("moves to the back of the queue if it was waiting", async () => {
     const { world, clients, first, second, third } = await threeForOneLock();
     const [, b] = clients;
-    b.pause();
+    b.process.pause();
     await world.clock.advance(20_000);
-    b.resume();
+    b.process.resume();
     await world.wait(first.release());
     await world.wait((await world.wait(third)).release());
     expect((await world.wait(second)).signal.aborted).toBe(false);

@@ -1,12 +1,12 @@
 import { Clerk, type ClerkSettings } from "../../../clerk/index.js";
-import type { Timer } from "../../../lib/environment.js";
 import { watchRequestCodec } from "../../../proto/keyValueCodecs.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
 import { VirtualEnvironment } from "../../support/virtualClock.js";
-import { FakeNode, received, type FakeRequest } from "../../support/fakeNode.js";
+import { FakeNode, type FakeRequest } from "../../support/fakeNode.js";
 import { StoreModel } from "../storeModel.js";
 import { WatchModel } from "../watchModel.js";
 import { whileTimePasses } from "../harness.js";
+import { roundTrip } from "../../support/encoding.js";
 
 /** Client processes in virtual time that share a model cluster, which expires leases as early as allowed. */
 export class World {
@@ -57,28 +57,28 @@ export async function threeForOneLock() {
 export class Client {
   readonly clerk: Clerk;
   readonly node: FakeNode;
+  readonly process: VirtualEnvironment;
   /** One-way latency of requests and replies. */
   latencyMs = 0;
   readonly watches: WatchModel[] = [];
   readonly #clock: VirtualEnvironment;
   readonly #model: StoreModel;
-  readonly #time: ClientTime;
   #isCut = false;
 
   constructor(clock: VirtualEnvironment, model: StoreModel, settings: ClerkSettings = {}) {
     this.#clock = clock;
     this.#model = model;
-    this.#time = new ClientTime(clock);
-    this.node = new FakeNode(this.#time, "node:1");
+    this.process = new VirtualEnvironment(1, clock.virtualClock);
+    this.node = new FakeNode(this.process, "node:1");
     this.node.onRequest = (request) => this.#deliver(request);
     this.node.onWatch = (request) => {
-      const watch = new WatchModel(model, received(watchRequestCodec, request));
+      const watch = new WatchModel(model, roundTrip(watchRequestCodec, request));
       this.watches.push(watch);
       return watch;
     };
     this.clerk = new Clerk([{ host: "node", port: 1 }], {
       connect: () => this.node,
-      environment: this.#time,
+      environment: this.process,
       ...settings,
     });
   }
@@ -93,22 +93,10 @@ export class Client {
     for (const watch of this.watches) watch.fail(RpcStatus.UNAVAILABLE);
   }
 
-  /** Suspends the process, as when a machine sleeps. */
-  pause(): void {
-    this.#time.paused = [];
-  }
-
-  /** Resumes the process, first handling in order whatever arrived during the pause. */
-  resume(): void {
-    const tasks = this.#time.paused ?? [];
-    this.#time.paused = null;
-    for (const task of tasks) task();
-  }
-
   /** Called when the store changes. */
   changed(): void {
     if (this.#isCut) return;
-    this.#time.run(() => {
+    this.process.run(() => {
       for (const watch of this.watches) watch.changed();
     });
   }
@@ -119,37 +107,8 @@ export class Client {
       const reply = this.#model.execute(request);
       this.#clock.setTimer(this.latencyMs, () => {
         if (this.#isCut) return;
-        this.#time.run(() => this.#model.reply(request, reply));
+        this.process.run(() => this.#model.reply(request, reply));
       });
     });
-  }
-}
-
-/** The clock of one process, whose timers don't fire while it is paused. */
-class ClientTime extends VirtualEnvironment {
-  paused: (() => void)[] | null = null;
-  readonly #clock: VirtualEnvironment;
-
-  constructor(clock: VirtualEnvironment) {
-    super();
-    this.#clock = clock;
-  }
-
-  override now(): number {
-    return this.#clock.now();
-  }
-
-  override setTimer(ms: number, task: () => void): Timer {
-    let isCanceled = false;
-    const cancel = this.#clock.setTimer(ms, () => this.run(() => isCanceled || task()));
-    return () => {
-      isCanceled = true;
-      cancel();
-    };
-  }
-
-  run(task: () => void): void {
-    if (this.paused === null) task();
-    else this.paused.push(task);
   }
 }

@@ -14,15 +14,15 @@ import type {
 } from "../../../proto/keyValue.js";
 import { readMethod, writeMethod, type Init } from "../../../proto/keyValueCodecs.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
-import type { Codec, MethodDescriptor, RpcService } from "../../../rpc/api/service.js";
+import type { MethodDescriptor, RpcService } from "../../../rpc/api/service.js";
 import { statusName } from "../../../rpc/api/status.js";
 import { MprpcController, type CallOrigin } from "../../../rpc/mprpcController.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import { eventually } from "../../support/eventually.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { bytes } from "../commands.js";
 import { TestServer } from "../testServer.js";
 import { WatchClient } from "../watch/watchedNode.js";
+import { roundTrip } from "../../support/encoding.js";
 
 export type Change = mprpc.access.v1.ChangeRequest.$Properties;
 
@@ -97,11 +97,11 @@ export class SecuredServer {
     const controller = new MprpcController();
     controller.origin = origin;
     return new Promise((resolve) =>
-      service.callMethod(offered, controller, recoded(method.request, request), (response) => {
+      service.callMethod(offered, controller, roundTrip(method.request, request), (response) => {
         const status = statusName(controller.status);
         const text = controller.errorText();
         if (controller.failed()) resolve({ status, text, reply: null });
-        else resolve({ status, text, reply: recoded(offered.response, response) as Res });
+        else resolve({ status, text, reply: roundTrip(offered.response, response) as Res });
       }),
     );
   }
@@ -165,10 +165,4 @@ export class SecuredServer {
 /** A token that everybody can tell from the name of its user. */
 export function tokenOf(user: string): string {
   return `${user} `.padEnd(40, "x");
-}
-
-function recoded(codec: Codec<unknown>, message: unknown): unknown {
-  const writer = new ByteWriter();
-  codec.encode(message, writer);
-  return codec.decode(writer.finish());
 }

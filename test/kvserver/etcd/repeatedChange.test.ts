@@ -8,8 +8,8 @@ import type { Store } from "../../../kvserver/etcd/store.js";
 import type { Tokens } from "../../../kvserver/etcd/tokens.js";
 import { noBytes } from "../../../lib/bytes.js";
 import type { MethodDescriptor } from "../../../rpc/api/service.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
+import { encode } from "../../support/encoding.js";
 
 /** Each change is carried out by a leader that fails at once, and is then sent to the next leader. */
 class FailingLeaders {
@@ -27,9 +27,7 @@ class FailingLeaders {
   async upToDate(): Promise<void> {}
 
   async callLeader({ request: codec }: MethodDescriptor, sent: unknown): Promise<object> {
-    const writer = new ByteWriter();
-    codec.encode(sent, writer);
-    const request = codec.decode(writer.finish()) as ChangeRequest;
+    const request = codec.decode(encode(codec, sent)) as ChangeRequest;
     const { machine } = this.kvServer;
     const { revision, document } = machine.access;
     if (request.if_revision !== revision) throw new Error("the test sends no outdated change");

@@ -6,7 +6,7 @@ import { Leases } from "../../../kvserver/state/leases.js";
 import type { KeepAliveReply } from "../../../proto/keyValue.js";
 import type { StartResult } from "../../../raft/raftConfig.js";
 import { ModelStore } from "../../support/modelStore.js";
-import { VirtualClock } from "../../support/virtualClock.js";
+import { VirtualClock, VirtualEnvironment } from "../../support/virtualClock.js";
 
 export const bytes = (text: string): Buffer => Buffer.from(text);
 
@@ -32,10 +32,7 @@ export class LeaseCluster {
   #leader = -1;
 
   constructor(size = 1, maxExpiredKeysPerEntry?: number) {
-    this.nodes = Array.from(
-      { length: size },
-      (_, id) => new LeaseNode(this, id, maxExpiredKeysPerEntry),
-    );
+    this.nodes = Array.from({ length: size }, () => new LeaseNode(this, maxExpiredKeysPerEntry));
     this.elect(0);
   }
 
@@ -103,6 +100,7 @@ export class LeaseNode {
   readonly leases: Leases;
   readonly data: ModelStore;
   readonly logClock: LogClock;
+  readonly process: VirtualEnvironment;
   isIsolated = false;
   /** Whether it refuses all writes, as when its disk is full. */
   isFull = false;
@@ -110,27 +108,20 @@ export class LeaseNode {
   lastApplied = 0;
   logTimeMs = 0;
   readonly #cluster: LeaseCluster;
-  readonly #id: number;
   readonly #expiry: LeaseExpiry;
   readonly #keepAlives: KeepAlives;
   #waiting: { index: number; serve: () => void }[] = [];
-  /** What a process that stands still has to do when it goes on; null while it runs. */
-  #backlog: (() => void)[] | null = null;
   #term = 0;
   #leads = false;
 
-  constructor(cluster: LeaseCluster, id: number, maxExpiredKeysPerEntry?: number) {
+  constructor(cluster: LeaseCluster, maxExpiredKeysPerEntry?: number) {
     this.#cluster = cluster;
-    this.#id = id;
     this.leases = new Leases(maxExpiredKeysPerEntry);
     this.data = new ModelStore(this.leases);
     this.data.countRevisions();
     this.logClock = new LogClock(() => cluster.clock.now);
-    const setTimer = (ms: number, task: () => void) => {
-      let isCancelled = false;
-      cluster.clock.after(ms, () => this.run(() => void (isCancelled || task())));
-      return () => void (isCancelled = true);
-    };
+    this.process = new VirtualEnvironment(1, cluster.clock);
+    const setTimer = (ms: number, task: () => void) => this.process.setTimer(ms, task);
     const environment = {
       now: () => cluster.clock.now,
       random: () => 0,
@@ -158,7 +149,7 @@ export class LeaseNode {
   }
 
   leads(leads: boolean): void {
-    this.run(() => {
+    this.process.run(() => {
       this.#leads = leads;
       this.#term = this.#cluster.term;
       if (!leads) return this.#expiry.roleChanged(false);
@@ -170,7 +161,7 @@ export class LeaseNode {
 
   /** The reply arrives later, or never. */
   keepAlive(id: string, done: (reply: KeepAliveReply) => void): void {
-    this.run(() => this.#keepAlives.call({ leases: [bytes(id)], look: false }, done));
+    this.process.run(() => this.#keepAlives.call({ leases: [bytes(id)], look: false }, done));
   }
 
   /** As `keepAlive` on a node that knows already that it leads. Returns how long the lease will live. */
@@ -191,23 +182,8 @@ export class LeaseNode {
     return texts;
   }
 
-  pause(): void {
-    this.#backlog ??= [];
-  }
-
-  resume(): void {
-    const backlog = this.#backlog ?? [];
-    this.#backlog = null;
-    for (const task of backlog) task();
-  }
-
-  run(task: () => void): void {
-    if (this.#backlog === null) task();
-    else this.#backlog.push(task);
-  }
-
   committed(): void {
-    if (!this.isIsolated) this.run(() => this.#apply());
+    if (!this.isIsolated) this.process.run(() => this.#apply());
   }
 
   #apply(): void {
@@ -251,7 +227,7 @@ export class LeaseNode {
   #readIndex(done: (index: number) => void): void {
     if (!this.#leads) return done(-1);
     this.#cluster.clock.after(this.#cluster.roundMs, () =>
-      this.run(() => {
+      this.process.run(() => {
         if (this.#cluster.leader !== this) {
           // An isolated leader gets no answers.
           if (!this.isIsolated) done(-1);
@@ -261,9 +237,5 @@ export class LeaseNode {
         done(Math.max(firstOfTerm, this.#cluster.committed));
       }),
     );
-  }
-
-  toString(): string {
-    return `node ${this.#id}`;
   }
 }

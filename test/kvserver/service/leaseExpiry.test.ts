@@ -56,11 +56,11 @@ test("a pause does not make a lease longer that is renewed right after it", () =
   const { leader } = cluster;
   cluster.grant("L", 5000, "a");
   cluster.advance(210);
-  leader.pause();
+  leader.process.pause();
   // The node reads this renewal after the pause, but before it looks for leases that are due.
-  leader.run(() => expect(leader.renewNow("L")).toBeGreaterThan(0));
+  leader.process.run(() => expect(leader.renewNow("L")).toBeGreaterThan(0));
   cluster.advance(60_000);
-  leader.resume();
+  leader.process.resume();
   expect(cluster.timeUntil(ended(cluster, "a"))).toBeLessThan(7000);
 });
 
@@ -208,17 +208,17 @@ const faults: Readonly<Record<string, (cluster: LeaseCluster, random: Prng) => v
   "an election": (cluster, random) => cluster.elect(random.int(0, 2)),
   "a leader that stands still": (cluster, random) => {
     const { leader } = cluster;
-    leader.pause();
+    leader.process.pause();
     cluster.advance(random.int(0, 20_000));
-    leader.resume();
+    leader.process.resume();
   },
   "a leader that is replaced while it stands still": (cluster, random) => {
     const { leader } = cluster;
-    leader.pause();
+    leader.process.pause();
     cluster.advance(random.int(0, 500));
     cluster.elect((cluster.nodes.indexOf(leader) + 1) % 3);
     cluster.advance(random.int(0, 5000));
-    leader.resume();
+    leader.process.resume();
   },
   "a slow disk": (cluster, random) => {
     cluster.commitMs = random.int(0, 1000);

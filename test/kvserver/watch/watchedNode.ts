@@ -9,11 +9,11 @@ import {
   type WatchReply,
   type WatchRequest,
 } from "../../../proto/keyValue.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import type { StreamOutput, StreamSource } from "../../../rpc/api/service.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import type { RaftRole } from "../../../raft/core/index.js";
 import { VirtualClock } from "../../support/virtualClock.js";
+import { encode } from "../../support/encoding.js";
 
 export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const text = (value: Uint8Array): string => new TextDecoder().decode(value);
@@ -170,9 +170,11 @@ export class WatchClient implements StreamOutput {
 
   send(message: unknown): void {
     if (!this.#open) throw new Error("the client takes no message");
-    const writer = new ByteWriter();
-    encodedWatchMethod.response.encode(message, writer);
-    this.replies.push(encodedWatchMethod.response.decode(writer.finish()) as WatchReply);
+    this.replies.push(
+      encodedWatchMethod.response.decode(
+        encode(encodedWatchMethod.response, message),
+      ) as WatchReply,
+    );
   }
 
   end(): void {

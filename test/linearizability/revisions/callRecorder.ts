@@ -9,10 +9,9 @@ import {
 } from "../../../proto/keyValue.js";
 import { readRequestCodec, writeRequestCodec, type Init } from "../../../proto/keyValueCodecs.js";
 import { writeNamed } from "../../../proto/operations.js";
-import type { Codec } from "../../../rpc/api/service.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import { machineMicros, OrderedClock } from "../recorder.js";
 import type { Answer, ReadCall, StoreCall, WriteCall } from "./storeCall.js";
+import { roundTrip } from "../../support/encoding.js";
 
 /** The definitive outcomes of a transaction. All others come from nodes that did not evaluate it. */
 const final: ReadonlySet<Outcome> = new Set([
@@ -70,7 +69,7 @@ export class CallRecorder {
   }
 
   #writing(client: string, sent: Init<WriteRequest>, done: AttemptDone<KvReply>): typeof done {
-    const request = asReceived(writeRequestCodec, sent);
+    const request = roundTrip(writeRequestCodec, sent);
     const id = `${latin1Of(request.clientId)} ${request.requestId}`;
     const isRetry = this.#writes.has(id);
     if (!isRetry) {
@@ -92,7 +91,7 @@ export class CallRecorder {
   }
 
   #reading(client: string, sent: Init<ReadRequest>, done: AttemptDone<KvReply>): typeof done {
-    const request = asReceived(readRequestCodec, sent);
+    const request = roundTrip(readRequestCodec, sent);
     const beginTime = this.#clock.time();
     return (reply, failure) => {
       if (reply?.outcome === Outcome.ok) {
@@ -111,11 +110,4 @@ function asTransaction(request: PutAppendRequest): Init<WriteRequest> {
   const { Op, Key: key, Value: value, ClientId: clientId, RequestId: requestId } = request;
   const kind = writeNamed(Op) === "Append" ? OperationKind.append : OperationKind.put;
   return { clientId, requestId, operations: [{ kind, key, value }] };
-}
-
-/** Returns a deep copy of the request with all fields populated. */
-function asReceived<Request, Given>(codec: Codec<Request, Given>, request: Given): Request {
-  const writer = new ByteWriter();
-  codec.encode(request, writer);
-  return codec.decode(Uint8Array.from(writer.view()));
 }

@@ -7,13 +7,13 @@ import { CppRpcUtil } from "../../../raft/cpp/cppRpcUtil.js";
 import { MaybeCppPeer } from "../../../raft/cpp/maybeCppPeer.js";
 import { NodeHandshake } from "../../../raft/transport/nodeHandshake.js";
 import { PeerKind } from "../../../raft/cpp/peerKind.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import { refuse } from "../../../rpc/server/refuse.js";
 import { RpcProvider } from "../../../rpc/rpcProvider.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
 import { eventually } from "../../support/eventually.js";
 import { newClusterKey } from "../../support/testKey.js";
 import { appendEntries, success } from "../core/harness.js";
+import { encode } from "../../support/encoding.js";
 
 /** Tests the detection of C++ and TypeScript peers over real sockets. */
 
@@ -87,9 +87,7 @@ class CppNode {
       this.requests.push(method);
       if (method !== "AppendEntries" || this.isMute) return;
       const reply = success(7);
-      const writer = new ByteWriter();
-      appendEntriesReplyCodec.encode(reply as never, writer);
-      socket.write(writer.finish());
+      socket.write(encode(appendEntriesReplyCodec, reply as never));
     });
   }
 }

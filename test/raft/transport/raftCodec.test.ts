@@ -11,15 +11,9 @@ import {
   appendOverheadBytes,
 } from "../../../raft/transport/raftCodec.js";
 import type { AppendEntries, AppendEntriesReply } from "../../../raft/core/index.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
-import { decodePart, type Codec } from "../../../rpc/api/service.js";
+import { decodePart } from "../../../rpc/api/service.js";
 import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
-
-function encode<T, Init>(codec: Codec<T, Init>, message: Init): Buffer {
-  const writer = new ByteWriter();
-  codec.encode(message, writer);
-  return writer.finish();
-}
+import { encode } from "../../support/encoding.js";
 
 const number = fc.oneof(fc.nat(300), fc.maxSafeNat());
 const entry = fc.record(

@@ -4,7 +4,7 @@ import protobuf from "protobufjs";
 import { describe, expect, test } from "vitest";
 import * as proto from "../../../proto/index.js";
 import { RpcError, RpcStatus, type Codec } from "../../../rpc/index.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
+import { encode } from "../../support/encoding.js";
 
 const codecs = new Map<string, Codec<unknown>>(
   Object.entries(proto).flatMap(([name, value]) =>
@@ -22,12 +22,6 @@ const types = ["RPC", "raftRpcProctoc", "raftKVRpcProctoc"].flatMap((space) =>
     (nested) => nested instanceof protobuf.Type,
   ),
 );
-
-function encode(codec: Codec<unknown>, message: unknown): Buffer {
-  const writer = new ByteWriter();
-  codec.encode(message, writer);
-  return writer.finish();
-}
 
 function statusOf(action: () => unknown): [RpcStatus, string] {
   try {

@@ -14,6 +14,7 @@ import {
   type RawSocket,
 } from "../support.js";
 import { replyFrame, scriptedServer } from "../wireFrames.js";
+import { encode } from "../../support/encoding.js";
 
 /** Whatever a faulty server does, calls fail with the right status and the client's memory stays bounded. */
 
@@ -27,15 +28,14 @@ const beyond = (maxReplyBytes: number) => ({
 
 /** Returns a frame header without its body. */
 function announced(callId: number, replySize: number): Buffer {
-  const header = new ByteWriter();
-  RpcReplyHeaderCodec.encode({ call_id: callId, reply_size: replySize }, header);
-  return new ByteWriter().byte(0).bytes(header.finish()).finish();
+  return new ByteWriter()
+    .byte(0)
+    .bytes(encode(RpcReplyHeaderCodec, { call_id: callId, reply_size: replySize }))
+    .finish();
 }
 
 function v1Reply(size: number): Buffer {
-  const writer = new ByteWriter();
-  GetReplyCodec.encode({ Value: new Uint8Array(size) }, writer);
-  return writer.finish();
+  return encode(GetReplyCodec, { Value: new Uint8Array(size) });
 }
 
 /** Starts a protocol v1 server that replies to the n-th request with `answer(n)`. */

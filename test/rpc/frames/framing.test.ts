@@ -21,6 +21,7 @@ import {
 import { V1ReplyReader } from "../../../rpc/v1/v1Replies.js";
 import { bytes, hex } from "../support.js";
 import { frame } from "../wireFrames.js";
+import { encode } from "../../support/encoding.js";
 
 const limits = { maxHeaderBytes: 16_384, maxBodyBytes: 1 << 20 };
 
@@ -137,9 +138,11 @@ function* pieces(stream: Buffer, places: readonly number[]): Generator<Buffer> {
 }
 
 function replyFrame(header: RpcReplyHeader.$Properties, reply: Uint8Array) {
-  const encoded = new ByteWriter();
-  RpcReplyHeaderCodec.encode({ ...header, reply_size: reply.length }, encoded);
-  return new ByteWriter().byte(0).bytes(encoded.finish()).raw(reply).finish();
+  return new ByteWriter()
+    .byte(0)
+    .bytes(encode(RpcReplyHeaderCodec, { ...header, reply_size: reply.length }))
+    .raw(reply)
+    .finish();
 }
 
 describe("requests", () => {

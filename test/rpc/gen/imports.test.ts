@@ -4,7 +4,8 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import protobuf from "protobufjs";
 import descriptor from "protobufjs/ext/descriptor.js";
 import type { ServiceDescriptor } from "../../../rpc/index.js";
-import { codecOf, encode, Protos } from "./support.js";
+import { codecOf, Protos } from "./support.js";
+import { encode } from "../../support/encoding.js";
 
 const protos = new Protos("gen-imports");
 

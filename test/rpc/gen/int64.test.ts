@@ -3,7 +3,8 @@ import fc from "fast-check";
 import protobuf from "protobufjs";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { RpcError } from "../../../rpc/index.js";
-import { codecOf, encode, Protos } from "./support.js";
+import { codecOf, Protos } from "./support.js";
+import { encode } from "../../support/encoding.js";
 
 /** Generates code for one .proto file with both values of --int64, and loads both in one process. */
 

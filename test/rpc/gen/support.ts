@@ -1,7 +1,6 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import type { Codec } from "../../../rpc/index.js";
-import { ByteWriter } from "../../../rpc/runtime.js";
 import { command } from "../../../cli/gen.js";
 import { runInTerminal, type Ran } from "../../support/terminal.js";
 
@@ -41,10 +40,4 @@ export type AnyMessage = Record<string, unknown>;
 
 export function codecOf(services: Record<string, unknown>, name: string): Codec<AnyMessage> {
   return services[`${name}Codec`] as Codec<AnyMessage>;
-}
-
-export function encode(codec: Codec<AnyMessage>, message: AnyMessage): Buffer {
-  const writer = new ByteWriter();
-  codec.encode(message, writer);
-  return writer.finish();
 }

@@ -18,9 +18,9 @@ import {
   type RpcProviderOptions,
   type RpcService,
 } from "../../../rpc/index.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import type { GetReply } from "../../../proto/index.js";
 import { closeLater, TestService, text, until } from "../support.js";
+import { encode } from "../../support/encoding.js";
 
 export interface RunningGrpc<Service> {
   readonly provider: RpcProvider;
@@ -62,9 +62,7 @@ export function framed(message: Buffer): Buffer {
 export const encoded =
   <T, Init>(codec: Codec<T, Init>) =>
   (message: Init): Buffer => {
-    const writer = new ByteWriter();
-    codec.encode(message, writer);
-    return writer.finish();
+    return encode(codec, message);
   };
 
 interface GrpcReply<Res> {

@@ -7,7 +7,6 @@ import {
   type RpcHeader,
 } from "../../../proto/index.js";
 import { MprpcController, RpcStatus } from "../../../rpc/index.js";
-import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import {
   bytes,
   openChannel,
@@ -18,11 +17,10 @@ import {
   type RawServer,
   type RawSocket,
 } from "../support.js";
+import { encode } from "../../support/encoding.js";
 
 function reply(value: string): Buffer {
-  const writer = new ByteWriter();
-  GetReplyCodec.encode({ Err: bytes("OK"), Value: bytes(value) }, writer);
-  return writer.finish();
+  return encode(GetReplyCodec, { Err: bytes("OK"), Value: bytes(value) });
 }
 
 /** Starts a server that treats each chunk as one complete request, as the C++ original does. */

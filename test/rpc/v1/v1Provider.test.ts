@@ -24,6 +24,7 @@ import {
   until,
 } from "../support.js";
 import { getFrame, frame, kvFrame } from "../wireFrames.js";
+import { encode } from "../../support/encoding.js";
 
 afterEach(async () => {
   vi.restoreAllMocks();
@@ -33,9 +34,7 @@ afterEach(async () => {
 const get = (request: GetArgs.$Properties): Buffer => getFrame(0, request);
 
 function replyOf(value: Uint8Array): Buffer {
-  const writer = new ByteWriter();
-  GetReplyCodec.encode({ Err: bytes("OK"), Value: value }, writer);
-  return writer.finish();
+  return encode(GetReplyCodec, { Err: bytes("OK"), Value: value });
 }
 
 /** Records the writes of this process to the client at `peerPort`. */

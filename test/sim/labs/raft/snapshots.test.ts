@@ -41,25 +41,17 @@ function checkCatchingUp(seed: number, loss: Loss, unreliable: boolean): void {
 }
 
 describe.each(seedsOf(2))("seed %s", (seed) => {
-  test("TestSnapshotBasic3D: the log stays short", () => {
-    checkCatchingUp(seed, "none", false);
-  });
-
-  test("TestSnapshotInstall3D: a server that was cut off gets the snapshot", () => {
-    checkCatchingUp(seed, "disconnect", false);
-  });
-
-  test("TestSnapshotInstallUnreliable3D: the same, though a tenth of all is lost", () => {
-    checkCatchingUp(seed, "disconnect", true);
-  });
-
-  test("TestSnapshotInstallCrash3D: a server that crashed gets the snapshot", () => {
-    checkCatchingUp(seed, "crash", false);
-  });
-
-  test("TestSnapshotInstallUnCrash3D: the same, though a tenth of all is lost", () => {
-    checkCatchingUp(seed, "crash", true);
-  });
+  test.each<[string, Loss, boolean]>([
+    ["TestSnapshotBasic3D: the log stays short", "none", false],
+    ["TestSnapshotInstall3D: a server that was cut off gets the snapshot", "disconnect", false],
+    [
+      "TestSnapshotInstallUnreliable3D: the same, though a tenth of all is lost",
+      "disconnect",
+      true,
+    ],
+    ["TestSnapshotInstallCrash3D: a server that crashed gets the snapshot", "crash", false],
+    ["TestSnapshotInstallUnCrash3D: the same, though a tenth of all is lost", "crash", true],
+  ])("%s", (_name, loss, unreliable) => checkCatchingUp(seed, loss, unreliable));
 
   test("TestSnapshotAllCrash3D: all servers start from their snapshots", () => {
     const cluster = startLab(3, seed, { snapshotEntries });

@@ -1,0 +1,29 @@
+import { RpcError, RpcStatus, type Codec } from "../../rpc/index.js";
+import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+
+/** @param borrows whether the writer may reference large fields instead of copying them. */
+export function encode<T, Init>(codec: Codec<T, Init>, message: Init, borrows = false): Buffer {
+  const writer = new ByteWriter(1, borrows);
+  codec.encode(message, writer);
+  return writer.finish();
+}
+
+/** The message as its receiver sees it. */
+export function roundTrip<T, Init>(codec: Codec<T, Init>, message: Init): T {
+  return codec.decode(Uint8Array.from(encode(codec, message)));
+}
+
+/** The message of the INVALID_ARGUMENT error with which `codec` rejects `bytes`, or null. */
+export function getDecodeError(
+  codec: Pick<Codec<unknown>, "decode">,
+  bytes: Uint8Array,
+): string | null {
+  try {
+    codec.decode(bytes);
+    return null;
+  } catch (error) {
+    if (error instanceof RpcError && error.status === RpcStatus.INVALID_ARGUMENT)
+      return error.message;
+    throw error;
+  }
+}
