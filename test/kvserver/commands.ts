@@ -7,7 +7,7 @@ import type { KvStateMachine } from "../../kvserver/state/stateMachine.js";
 import { captureState } from "../../kvserver/state/stateSnapshot.js";
 import type { Result, WriteRequest } from "../../proto/keyValue.js";
 import { readReplyCodec, writeRequestCodec, type Init } from "../../proto/keyValueCodecs.js";
-import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
+import type { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { encode } from "../support/encoding.js";
 
 export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);

@@ -288,7 +288,7 @@ function wipeNodes(seed: number, votesAtOnce = false): number {
     node.start();
     const isReadmitted = cluster.runFor(60_000, () => !node.isJoining);
     expect(isReadmitted, `seed ${seed}`).toBe(true);
-    if (!votesAtOnce) expect(node.durable.holds(index, term), `seed ${seed}`).toBe(true);
+    expect(votesAtOnce || node.durable.holds(index, term), `seed ${seed}`).toBe(true);
   }
   invariants.checkAll();
   return readmitted;
