@@ -68,7 +68,9 @@ describe("a node that joins", () => {
       "node 1 already has the address n1:1: replace it",
     );
     const { next } = addMember(three, joining("a"));
-    expect(() => addMember(next, joining("b", { addresses: ["a:1"] }))).toThrow("node 3 has the");
+    expect(() => addMember(next, joining("b", { addresses: ["a:1"] }))).toThrow(
+      "node 3 already has the address",
+    );
     expect(() => addMember(three, joining("a", { addresses: [] }))).toThrow("at least one address");
   });
 
