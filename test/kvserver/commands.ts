@@ -12,7 +12,7 @@ import { encode } from "../support/encoding.js";
 
 export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 
-/** A Put without a session, with `fields` in place of the defaults. */
+/** Creates a Put without a session, with `fields` overriding the defaults. */
 export function opOf(fields: Partial<Op>): Op {
   const numbers = { requestId: 0, firstUnfinished: 0, logTimeMs: 0 };
   const defaults = { key: noBytes, value: noBytes, clientId: noBytes, ...numbers };
@@ -23,17 +23,17 @@ export function commandOf(fields: Partial<Op>, codec: "compact" | "boost" = "com
   return encodeOp(opOf(fields), codec);
 }
 
-/** The log entry of a request to the service `KeyValue`. */
+/** Encodes a `KeyValue` write request as a log command. */
 export function writeOf(request: Init<WriteRequest>, logTimeMs = 0): Uint8Array {
   return encodeWrite(logTimeMs, encode(writeRequestCodec, request));
 }
 
-/** The results of a `Reading`. */
+/** Decodes the results of a `Reading`. */
 export function decodedResults(results: ByteWriter): readonly Result[] {
   return readReplyCodec.decode(encode(readReplyCodec, { results })).results;
 }
 
-/** Equal for replicas that applied the same log. */
+/** Returns a digest that is equal on replicas that applied the same log. */
 export function stateDigest(machine: KvStateMachine): string {
   const hash = createHash("sha256");
   for (const chunk of captureState(machine)) hash.update(chunk);

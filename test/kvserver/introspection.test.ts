@@ -4,7 +4,7 @@ import { startNodes } from "../support/fixtures.js";
 
 /** The health and reflection services of a node, for load balancers and `mprpc call`. */
 
-it("a node reports its health until it stops, and its services with their schema", async () => {
+it("a node reports its health until it stops, and exposes its schema through reflection", async () => {
   const cluster = await startNodes(1);
   const channel = cluster.channel(0);
   const health = new Health_Stub(channel);

@@ -16,15 +16,15 @@ import { eventually } from "../support/eventually.js";
 import { errOf, v1, v2, TestServer, textOf, type Outcome, type Write } from "./testServer.js";
 import { tempDir } from "../support/tempDir.js";
 
-/** One KvServer on a real data directory, called without a network. */
+/** Tests a single KvServer on a real data directory, called in-process. */
 
 const raftOptions: Partial<RaftOptions> = {
   heartbeatMs: 20,
   minElectionTimeoutMs: 100,
-  // A leader steps down when its disk does nothing for so long, and a busy disk is slow.
+  // A leader steps down if its disk stalls for this long, which can happen on a busy machine.
   maxElectionTimeoutMs: 2_000,
 };
-/** Elections begin after the shortest timeout. */
+/** Always picks the minimum election timeout. */
 const environment = { ...realEnvironment, random: () => 0 };
 
 let dir: string;
@@ -64,16 +64,19 @@ function putLetters(letter: string): Promise<Outcome> {
 }
 
 describe("KvServer", () => {
-  it.each([v1, v2])("refuses what the log can't store, revision $revision", async (origin) => {
-    await lead({}, [null], { maxRecordBytes: 1_000 });
-    const Key = "x";
-    const { controller } = await server.putAppend({ Key, Value: Buffer.alloc(1_000) }, origin);
-    expect(controller.status).toBe(RpcStatus.INVALID_ARGUMENT);
-    expect(controller.errorText()).toMatch(
-      /^the write's log entry is 10\d\d bytes; the limit is 9\d\d$/,
-    );
-    expect(await errOf(server.putAppend({ Key, Value: Buffer.alloc(900) }, origin))).toBe("OK");
-  });
+  it.each([v1, v2])(
+    "rejects a command that is too large for the log, protocol v$revision",
+    async (origin) => {
+      await lead({}, [null], { maxRecordBytes: 1_000 });
+      const Key = "x";
+      const { controller } = await server.putAppend({ Key, Value: Buffer.alloc(1_000) }, origin);
+      expect(controller.status).toBe(RpcStatus.INVALID_ARGUMENT);
+      expect(controller.errorText()).toMatch(
+        /^the write's log entry is 10\d\d bytes; the limit is 9\d\d$/,
+      );
+      expect(await errOf(server.putAppend({ Key, Value: Buffer.alloc(900) }, origin))).toBe("OK");
+    },
+  );
 
   it("puts, appends and gets", async () => {
     await lead();
@@ -87,7 +90,7 @@ describe("KvServer", () => {
     expect(await server.read("x")).toBe("12");
   });
 
-  it("answers with the value as it was read, even when an interceptor delays the reply", async () => {
+  it("returns the value as of the read, even when an interceptor delays the reply", async () => {
     await lead();
     await putLetters("a");
     const slowed = interceptService(server.plain, [
@@ -100,7 +103,7 @@ describe("KvServer", () => {
     expect(textOf((await server.get("x", v2, slowed)).response["Value"])).toBe("a".repeat(64));
   });
 
-  it("tells an empty value from a missing key", async () => {
+  it("distinguishes an empty value from a missing key", async () => {
     await lead();
     await server.putAppend({ Key: "e", ClientId: alice, RequestId: 1 });
     expect(await errOf(server.get("e"))).toBe("OK");
@@ -109,8 +112,8 @@ describe("KvServer", () => {
 
   it.each([
     ["a Clerk's", { FirstUnfinished: 1 }],
-    ["a client's that opens no session", {}],
-  ])("applies a repeated request once, also after a restart: %s", async (_, session) => {
+    ["a client that opens no session", {}],
+  ])("applies a retried request once, even after a restart: %s", async (_, session) => {
     await lead();
     if ("FirstUnfinished" in session) await server.openSession(alice);
     const append = { Key: "k", Value: "v", Op: "Append" };
@@ -123,7 +126,7 @@ describe("KvServer", () => {
     expect(await server.read("k")).toBe("v");
   });
 
-  it("applies both of two equal requests without a ClientId", async () => {
+  it("applies two identical requests without a ClientId separately", async () => {
     await lead();
     const request = { Key: "k", Value: "v", Op: "Append" };
     await server.putAppend(request);
@@ -131,7 +134,7 @@ describe("KvServer", () => {
     expect(await server.read("k")).toBe("vv");
   });
 
-  it("refuses a write of a session that was never opened", async () => {
+  it("rejects a write in a session that was never opened", async () => {
     await lead();
     const request = { Key: "k", ClientId: alice, RequestId: 1, FirstUnfinished: 1 };
     expect(await errOf(server.putAppend(request))).toBe("ErrSessionExpired");
@@ -139,7 +142,7 @@ describe("KvServer", () => {
     expect(await errOf(server.putAppend(request))).toBe("OK");
   });
 
-  it("says what is wrong with a request", async () => {
+  it("explains why a request is invalid", async () => {
     await lead();
     const wrong: [Write, string][] = [
       [{ Op: "NoSuchOperation" }, "Op"],
@@ -155,7 +158,7 @@ describe("KvServer", () => {
     }
   });
 
-  it("answers ErrWrongLeader on a node without a leader", async () => {
+  it("returns ErrWrongLeader on a node without a leader", async () => {
     await start({}, [null, silentPeer(), silentPeer()]);
     expect(await errOf(server.putAppend({ Key: "k" }))).toBe("ErrWrongLeader");
     expect(await errOf(server.get("k"))).toBe("ErrWrongLeader");
@@ -169,7 +172,7 @@ describe("KvServer", () => {
     const put = (): Promise<unknown> =>
       server.putAppend({ Key: `k${++id % 7}`, Value: value, ClientId: alice, RequestId: id });
     for (let entries = 0; entries < 100; entries++) await put();
-    // No snapshot begins while another is being written, so more entries may be needed.
+    // A snapshot cannot start while another is being written, so more entries may be needed.
     await eventually("a snapshot", async () => {
       await put();
       return server.raft.status().snapshotIndex > 50;
@@ -196,7 +199,7 @@ describe("KvServer", () => {
     expect(await server.read("k")).toBe("v");
   });
 
-  it("keeps the whole log in a cluster with C++ nodes, which load no snapshot", () => {
+  it("keeps the whole log in a cluster with C++ nodes, which cannot load snapshots", () => {
     expect(resolveKvOptions({ commandCodec: "boost" }).snapshotLogBytes).toBe(-1);
     expect(resolveKvOptions({ commandCodec: "boost", snapshotLogBytes: 5 }).snapshotLogBytes).toBe(
       5,
@@ -204,13 +207,13 @@ describe("KvServer", () => {
     expect(resolveKvOptions({}).snapshotLogBytes).toBe(kvDefaults.snapshotLogBytes);
   });
 
-  it("refuses a RequestId that commands for C++ nodes can't hold", async () => {
+  it("rejects a RequestId that does not fit the C++ command format", async () => {
     await lead({ commandCodec: "boost" });
     const { controller } = await server.putAppend({ ClientId: alice, RequestId: 2 ** 31 });
     expect(controller.error()).toMatchObject({ code: "INVALID_ARGUMENT" });
   });
 
-  it("refuses sessions, and writes that C++ nodes would skip, in a cluster with C++ nodes", async () => {
+  it("rejects sessions, and writes that C++ nodes would skip, in a cluster with C++ nodes", async () => {
     await lead({ commandCodec: "boost" });
     const opened = await server.openSession(alice);
     expect(opened.controller.error()).toMatchObject({ code: "UNIMPLEMENTED" });
@@ -231,22 +234,22 @@ describe("KvServer", () => {
   });
 });
 
-describe("a revision-1 client whose put finds no majority", () => {
-  it("gets ErrWrongLeader after consensusTimeoutMs", async () => {
+describe("a put without a quorum", () => {
+  it("returns ErrWrongLeader to a protocol v1 client after consensusTimeoutMs", async () => {
     const peers = [null, votingPeer(), silentPeer()];
     await lead({ consensusTimeoutMs: 50 }, peers);
     expect(await errOf(server.putAppend({ Key: "k" }, v1))).toBe("ErrWrongLeader");
   });
 
-  it("while a revision-2 client gets UNAVAILABLE, because the write may still happen", async () => {
+  it("returns UNAVAILABLE to a protocol v2 client, because the write may still be applied", async () => {
     await lead({}, [null, votingPeer(), silentPeer()]);
     const { controller } = await server.putAppend({ Key: "k", ClientId: alice, RequestId: 1 });
     expect(controller.error()).toMatchObject({ code: "UNAVAILABLE" });
   });
 });
 
-describe("a revision-1 client that reads a long value", () => {
-  // The client takes what does not fit into its receive buffer for the reply to its next call.
+describe("a protocol v1 client that reads a large value", () => {
+  // The client would misread the bytes that overflow its receive buffer as the reply to its next call.
   it.each([
     [1_017, "OK"],
     [1_018, "ErrValueTooLarge"],
@@ -265,8 +268,8 @@ describe("a revision-1 client that reads a long value", () => {
   });
 });
 
-describe("a leader that hands over", () => {
-  it("answers writes only when it can name the next leader", async () => {
+describe("a leader that is transferring leadership", () => {
+  it("holds write responses until it can name the next leader", async () => {
     await handingOver();
     const answers: unknown[] = [];
     const calls = [putLetters("b"), server.putAppend({ Key: "x" }, v1)];
@@ -280,7 +283,7 @@ describe("a leader that hands over", () => {
     expect((await putLetters("c")).response["LeaderHint"]).toBe(2);
   });
 
-  it("sees that the next leader is settled when that has committed an entry", async () => {
+  it("considers the next leader established once it has committed an entry", async () => {
     await handingOver();
     expect(server.raft.followsSettledLeader).toBe(false);
     await heartbeatOf(1);
@@ -295,20 +298,23 @@ describe("a leader that hands over", () => {
     expect(server.raft.followsSettledLeader).toBe(true);
   });
 
-  it("does not show itself as leader before it knows all committed members", async () => {
+  it("does not report itself as leader before it knows the committed membership", async () => {
     await lead({}, [null, votingPeer(), silentPeer()]);
     expect(server.kvServer.services[3].ListMembers().leader).toBe(0);
     await server.stop();
     await lead({}, [null, followingPeer(), silentPeer()]);
-    await eventually("it leads", async () => server.kvServer.services[3].ListMembers().leader);
+    await eventually(
+      "the node to become leader",
+      async () => server.kvServer.services[3].ListMembers().leader,
+    );
   });
 
-  it("answers ErrWrongLeader when no other node becomes leader", async () => {
+  it("returns ErrWrongLeader when no other node becomes leader", async () => {
     await handingOver();
     expect(await errOf(putLetters("b"))).toBe("ErrWrongLeader");
   });
 
-  it("answers ErrWrongLeader when it stops", async () => {
+  it("returns ErrWrongLeader when it stops", async () => {
     await handingOver();
     const put = putLetters("b");
     await server.stop();
@@ -316,7 +322,7 @@ describe("a leader that hands over", () => {
   });
 });
 
-it("serves strangers after a restart when the users in its log were never committed", async () => {
+it("serves unauthenticated clients after a restart if the users in its log were never committed", async () => {
   const peers = [null, silentPeer(), silentPeer()];
   const empty = { term: 1, command: new Uint8Array(0) };
   const fromStart = { type: "AppendEntries", prevLogIndex: 0, prevLogTerm: 0 } as const;
@@ -326,7 +332,7 @@ it("serves strangers after a restart when the users in its log were never commit
   await appended({ ...fromStart, term: 1, from: 1, entries, leaderCommit: 0 });
   await server.stop();
   await start({}, peers);
-  // The next leader has not got them, and nobody can write a third entry before being served.
+  // The next leader lacks these entries, and no client can write a third entry without being served first.
   const other = [{ ...empty, index: 1, term: 2 }];
   await appended({ ...fromStart, term: 2, from: 2, entries: other, leaderCommit: 1 });
   const read = { stale: true, reads: [{ key: Buffer.from("x"), end: new Uint8Array(0) }] };
@@ -334,7 +340,7 @@ it("serves strangers after a restart when the users in its log were never commit
   expect(controller.errorText()).toBe("");
 });
 
-/** This node leads, its follower has every entry, and the hand-over has begun. */
+/** Makes this node the leader, syncs its follower, and starts a leadership transfer. */
 async function handingOver(): Promise<void> {
   await lead({}, [null, followingPeer(), silentPeer()]);
   await putLetters("a");
@@ -355,7 +361,7 @@ function none(_: unknown, done: (reply: null) => void): void {
   setTimeout(done, 20, null);
 }
 
-/** A node that is there but never answers. */
+/** A peer that never replies. */
 function silentPeer(): RaftPeer {
   return {
     onDown: () => {},
@@ -367,7 +373,7 @@ function silentPeer(): RaftPeer {
   };
 }
 
-/** A node that grants every vote, and takes no entries. */
+/** A peer that grants every vote but accepts no entries. */
 function votingPeer(): RaftPeer {
   return {
     ...silentPeer(),
@@ -381,7 +387,7 @@ function votingPeer(): RaftPeer {
   };
 }
 
-/** A node that votes and takes entries, but ignores the request to campaign. */
+/** A peer that votes and accepts entries, but ignores TimeoutNow. */
 function followingPeer(): RaftPeer {
   return {
     ...votingPeer(),
@@ -395,7 +401,7 @@ function followingPeer(): RaftPeer {
   };
 }
 
-/** As if the limit were two slabs of 256 KiB instead of 32 GiB. */
+/** Lowers the memory limit from 32 GiB to two slabs of 256 KiB. */
 function limitMemory(): void {
   const fullness = Object.getOwnPropertyDescriptor(ByteArena.prototype, "fullness")!;
   vi.spyOn(ByteArena.prototype, "fullness", "get").mockImplementation(function (this: ByteArena) {
@@ -410,7 +416,7 @@ function write(Op: string, n: number, bytes: number): Promise<Outcome> {
 describe("a leader whose memory for small values is nearly full", () => {
   const refusal = { status: RpcStatus.RESOURCE_EXHAUSTED };
 
-  it("refuses writes that need more memory before they are in the log, and serves the rest", async () => {
+  it("rejects writes that need more memory before logging them, and serves other requests", async () => {
     limitMemory();
     await lead();
     let n = 0;

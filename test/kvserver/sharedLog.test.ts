@@ -14,10 +14,10 @@ function put(client: kvServerRpc_Stub, key: string, bytes: number): Promise<unkn
   return client.PutAppend(args).catch(() => null);
 }
 
-test("one client's large puts leave room in the log for another's small one", async () => {
+test("one client's large puts don't starve another client's small put", async () => {
   const dir = tempDir();
   const persister = await WalPersister.open(dir, { nodeId: 0, newNodeVotes: true });
-  // The node is elected at once, and does not step down when this test stops its disk.
+  // The node is elected immediately and does not step down when the test stalls its disk.
   const server = new TestServer(persister, {
     raftOptions: { maxElectionTimeoutMs: 600_000 },
     environment: { ...realEnvironment, random: () => 0 },
@@ -30,14 +30,14 @@ test("one client's large puts leave room in the log for another's small one", as
   try {
     await server.leads();
     await put(small!, "first", 1);
-    // The disk takes no more, so that everything that is accepted stays in the queue.
+    // Stall the disk, so that every accepted write stays queued.
     persister.save = () => {};
     const { lastLogIndex } = server.raft.status();
     const queued = (): number => server.raft.status().lastLogIndex - lastLogIndex;
     for (let i = 0; i < 40; i++) void put(bulk!, `large ${i}`, MiB);
-    await eventually("the log fills", async () => queued() >= 7);
+    await eventually("the queue to fill", async () => queued() >= 7);
     void put(small!, "small", 1);
-    await eventually("the small put is in the log", async () => {
+    await eventually("the small put to be logged", async () => {
       const { log } = server.raft.consensus;
       return log.entry(log.lastIndex).command.length < 1_000;
     });

@@ -10,7 +10,7 @@ const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const hex = (value: Uint8Array): string => Buffer.from(value).toString("hex");
 const hexOrNone = (value?: Uint8Array): string | undefined => value && hex(value);
 
-/** Among them empty keys, and long ones that differ only in their last byte or a zero at the end. */
+/** Includes empty keys, and long keys that differ only in the last byte or a trailing zero. */
 const keyBytes = fc.oneof(
   fc.uint8Array({ maxLength: 3 }),
   fc
@@ -20,12 +20,12 @@ const keyBytes = fc.oneof(
     )
     .map(([start, end]) => bytes(start + end)),
 );
-/** Sizes around the limits at which values are stored in another way. */
+/** Sizes around the thresholds at which the storage strategy changes. */
 const valueBytes = fc
   .tuple(fc.constantFrom(0, 1, 8, 15, 16, 17, 100, 130, 200, 300, 16_384, 17_000), fc.nat(255))
   .map(([length, fill]) => new Uint8Array(length).fill(fill));
 
-/** A list whose heights and hashes are the same when a failed test is run again. */
+/** Creates a list with deterministic heights and hashes, so that failures are reproducible. */
 function seededList(seed: number): SkipList {
   const key = Buffer.alloc(8);
   key.writeInt32LE(seed);
@@ -46,18 +46,18 @@ function writes(keys: fc.Arbitrary<Uint8Array>): fc.Arbitrary<Write> {
 }
 
 const step = writes(keyBytes);
-/** With few keys, so that each is written, deleted and written again during a snapshot. */
+/** Few keys, so that each is written, deleted and rewritten during a snapshot. */
 const write = writes(fc.nat(11).map((n) => bytes(`key${n}`)));
 const writeOrRead: fc.Arbitrary<Write | Read> = fc.oneof(
   { weight: 3, arbitrary: write },
   { weight: 1, arbitrary: fc.record({ kind: fc.constant("read" as const), count: fc.nat(3) }) },
 );
 
-/** A simple map with the same behaviour. */
+/** Reference implementation based on a plain map. */
 class Model {
   readonly #pairs = new Map<string, Uint8Array>();
 
-  /** Does the step on both; returns the list's result and the expected one. */
+  /** Applies the step to the list and the model, and returns the actual and expected results. */
   apply(list: SkipList, action: Write): [unknown, unknown] {
     if (action.kind === "put") {
       const isNew = !this.#pairs.has(hex(action.key));
@@ -176,7 +176,7 @@ describe("SkipList", () => {
     expect(read && Buffer.from(read).equals(Buffer.alloc(2 * length, 1))).toBe(true);
   });
 
-  test("refuses an append beyond the limit and changes nothing", () => {
+  test("rejects an append beyond the limit without side effects", () => {
     const list = new SkipList();
     expect(list.append(bytes("k"), bytes("12345"), 4)).toBe(false);
     expect(list.size).toBe(0);
@@ -210,7 +210,7 @@ describe("SkipList", () => {
     expect(list.memoryBytes).toBeLessThan(once * 1.3);
   });
 
-  test("a few keys of one size don't keep all memory for that size", () => {
+  test("a few remaining keys don't pin all memory of their size class", () => {
     const list = new SkipList();
     const fill = (size: number, except: (i: number) => boolean): void => {
       for (let i = 0; i < 5_000; i++) {
@@ -245,7 +245,7 @@ describe("SkipList", () => {
   });
 });
 
-/** How many keys each search compares, which depends on the heights of the nodes. */
+/** Counts the key comparisons of each search, which depend on the node heights. */
 function searchSteps(keys: readonly Uint8Array[]): number[] {
   const list = new SkipList();
   for (const key of keys) list.put(key, key);
@@ -261,7 +261,7 @@ function searchSteps(keys: readonly Uint8Array[]): number[] {
   }
 }
 
-describe("the heights of a SkipList", () => {
+describe("SkipList node heights", () => {
   test("are random, so that no client can choose keys that make searches slow", () => {
     const keys = Array.from({ length: 500 }, (_, i) => bytes(`key${i}`));
     expect(searchSteps(keys)).not.toEqual(searchSteps(keys));
@@ -275,12 +275,12 @@ describe("the heights of a SkipList", () => {
 });
 
 describe("SkipList.snapshotIterator", () => {
-  test("reads the list as it was, while the list changes", () => {
+  test("reads a point-in-time view while the list changes", () => {
     fc.assert(
       fc.property(fc.array(write), fc.array(writeOrRead), fc.integer(), (before, during, seed) => {
         const list = seededList(seed);
         const model = new Model();
-        // Twice, because an earlier snapshot leaves marks in the list.
+        // Two rounds, because the first snapshot leaves marks in the list.
         for (let round = 0; round < 2; round++) {
           for (const action of before) model.apply(list, action);
           const expected = model.sorted();

@@ -16,7 +16,7 @@ export interface TestServerConfig extends Omit<KvServerConfig, "raft" | "persist
   readonly knownVersion?: number;
 }
 
-/** PutAppendArgs; what is left out is empty, and Op is "Put". */
+/** PutAppendArgs. Omitted fields are empty, and Op defaults to "Put". */
 export interface Write {
   readonly Key?: string | Uint8Array;
   readonly Value?: string | Uint8Array;
@@ -34,7 +34,7 @@ export interface Outcome {
 export const v1: CallOrigin = { revision: 1, peer: "test" };
 export const v2: CallOrigin = { revision: 2, peer: "test" };
 
-/** Node 0 with its Raft and KvServer, called without a network. */
+/** Node 0 with its Raft and KvServer, called in-process. */
 export class TestServer {
   readonly raft: Raft;
   readonly kvServer: KvServer;
@@ -112,7 +112,7 @@ export function textOf(bytes: unknown): string {
   return Buffer.from(bytes as Uint8Array).toString();
 }
 
-/** What the reply says in its `Err`. */
+/** Returns the reply's `Err` field. */
 export async function errOf(outcome: Promise<Outcome>): Promise<string> {
   return textOf((await outcome).response["Err"]);
 }

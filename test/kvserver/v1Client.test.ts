@@ -14,7 +14,7 @@ import { startTestCluster, type TestCluster } from "../../testing/index.js";
 import { patienceMs } from "../support/eventually.js";
 import { encode } from "../support/encoding.js";
 
-/** A client that knows only revision 1 of docs/reference/wire.md, against real nodes. */
+/** Tests real nodes with an independent client that implements only protocol v1 (docs/reference/wire.md). */
 
 function varint(value: number): number[] {
   return value < 0x80 ? [value] : [(value & 0x7f) | 0x80, ...varint(value >>> 7)];
@@ -57,7 +57,7 @@ class V1Client {
     this.#socket.write(bytes);
   }
 
-  /** The next reply. Revision 1 does not send its length, so the test has to know it. */
+  /** Reads the next reply. Protocol v1 replies have no length prefix, so the caller supplies the length. */
   async take(length: number): Promise<Buffer> {
     while (this.#received.length < length)
       await new Promise<void>((resolve) => {
@@ -86,7 +86,7 @@ beforeAll(async () => {
     settings: {
       // This client can read longer replies than the C++ client.
       maxV1ReplyBytes: 2_097_152,
-      // It does not look for another leader when a busy machine holds this one up.
+      // This client does not fail over, so avoid elections when a busy machine stalls the leader.
       minElectionTimeoutMs: 5_000,
       maxElectionTimeoutMs: 10_000,
     },
@@ -125,8 +125,8 @@ function getReply(value: Buffer): Buffer {
 }
 
 /**
- * The answer of the leader, which begins with OK. On a busy machine another node may lead by the time a large value has
- * been stored. Then the request is repeated there, as the C++ client does.
+ * Returns the leader's OK reply. Like the C++ client, retries on the new leader if leadership changes, which can happen
+ * on a busy machine while a large value is stored.
  */
 async function ask(request: Buffer, length: number): Promise<Buffer> {
   for (;;) {
@@ -142,7 +142,7 @@ async function ask(request: Buffer, length: number): Promise<Buffer> {
 
 const allBytes = Buffer.from(Array.from({ length: 256 }, (_, i) => i));
 
-describe("a revision-1 client", () => {
+describe("a protocol v1 client", () => {
   it.each([
     ["no bytes", Buffer.alloc(0)],
     ["every byte value", allBytes],
@@ -166,7 +166,7 @@ describe("a revision-1 client", () => {
     client.close();
   });
 
-  it("gets both answers, in order, to two requests in one write", async () => {
+  it("gets both replies, in order, to two requests in one write", async () => {
     const client = await V1Client.open(portOf(leader));
     client.write(Buffer.concat([putAppend("Put", "two", Buffer.from("v")), getFrame("slow")]));
     expect(await client.take(okReply.length)).toEqual(okReply);
@@ -189,7 +189,7 @@ describe("a revision-1 client", () => {
 });
 
 describe("a request over the limit", () => {
-  it("is refused with a status, and other calls on the connection succeed", async () => {
+  it("is rejected with a status, and other calls on the connection succeed", async () => {
     const channel = new MprpcChannel({
       host: "127.0.0.1",
       port: portOf(leader),
@@ -216,7 +216,7 @@ describe("a request over the limit", () => {
     channel.close();
   });
 
-  it("is refused by the Clerk before it is sent", async () => {
+  it("is rejected by the Clerk before it is sent", async () => {
     await expect(clerk.put("big", Buffer.alloc(5 << 20))).rejects.toMatchObject({
       code: "TOO_LARGE",
       mayHaveHappened: false,

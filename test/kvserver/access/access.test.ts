@@ -46,27 +46,27 @@ async function statusOf<Req>(
   return (await store.call(method, request, origin)).status;
 }
 
-/** The status of a put over TLS, from a client whose certificate names the user "app". */
+/** Returns the status of a put over TLS from a client with a certificate for the user "app". */
 async function putWith(certificate: Partial<PeerIdentity>): Promise<string> {
   const trusted = { authorized: true, subject: "O=x\nCN=app", subjectAltNames: [] };
   const identity = { ...trusted, ...certificate } as unknown as PeerIdentity;
   return (await store.put("a/1", connection({ encrypted: true, identity }))).status;
 }
 
-describe("before there is an administrator", () => {
-  test("everybody may do everything, also a client that logs in already", async () => {
+describe("before an administrator exists", () => {
+  test("all requests are allowed, including from a client that already logs in", async () => {
     await store.user("app");
     const future = await store.login("later", "some password");
     for (const origin of [connection(), future])
       expect(await store.put("a", origin)).toMatchObject({ status: "OK" });
   });
 
-  test("over TLS, only clients with a certificate may do anything", async () => {
+  test("over TLS, only clients with a certificate are allowed", async () => {
     const { status } = await store.put("a", connection({ encrypted: true }));
     expect(status).toBe("UNAUTHENTICATED");
   });
 
-  test("a user's wrong password is refused", async () => {
+  test("a wrong password is rejected", async () => {
     await store.user("app");
     await expect(store.login("app", "wrong")).rejects.toThrow("wrong user or password");
   });
@@ -88,7 +88,7 @@ describe("with users", () => {
     await store.put("see/1", root);
   });
 
-  test("a client that has not logged in may do nothing", async () => {
+  test("an unauthenticated client is denied everything", async () => {
     const stranger = identityOf(1, { isMember: false });
     for (const origin of [connection(), connection({ principal: stranger })]) {
       expect(await store.put("a/1", origin)).toMatchObject({ status: "UNAUTHENTICATED" });
@@ -98,7 +98,7 @@ describe("with users", () => {
     }
   });
 
-  test("another member of the cluster may do everything, because it has checked its clients' rights", async () => {
+  test("a cluster peer is allowed everything, because it has already authorized its clients", async () => {
     const origin = connection({ principal: identityOf(1) });
     expect(await store.put("a/1", origin)).toMatchObject({ status: "OK" });
   });
@@ -112,18 +112,18 @@ describe("with users", () => {
   const writeSee = 'write permission for key "see/1"';
 
   test.each<[string, Init<WriteRequest>, string]>([
-    ["a put into a prefix to write", step(inLog), ""],
-    ["a put that shows the old value", step({ ...inLog, previous: true }), readLog],
+    ["a put to a writable prefix", step(inLog), ""],
+    ["a put that returns the previous value", step({ ...inLog, previous: true }), readLog],
     ["a put that keeps the old value", step({ ...inLog, keepValue: true }), readLog],
     ["a put that keeps the old lease", step({ ...inLog, keepLease: true }), readLog],
     ["a put with a lease", step({ ...inLog, lease: bytes("none") }), readLog],
-    ["a put into a prefix to read", step(inSee), writeSee],
+    ["a put to a read-only prefix", step(inSee), writeSee],
     ["an append", step({ ...inA, kind: append }), ""],
-    ["an append without the right to read", step({ ...inLog, kind: append }), readLog],
+    ["an append without read permission", step({ ...inLog, kind: append }), readLog],
     ["an addition", step({ ...inA, kind: add, number: 1 }), ""],
-    ["an addition without the right to read", step({ ...inLog, kind: add }), readLog],
+    ["an addition without read permission", step({ ...inLog, kind: add }), readLog],
     ["a deletion", step({ ...inA, kind: remove }), ""],
-    ["a deletion without the right to read", step({ ...inLog, kind: remove }), readLog],
+    ["a deletion without read permission", step({ ...inLog, kind: remove }), readLog],
     [
       "a deletion of all keys",
       step({ key: bytes(""), end: endOfKeys, kind: remove }),
@@ -131,22 +131,22 @@ describe("with users", () => {
     ],
     ["a read", step({ kind: read, read: allOfSee }), ""],
     [
-      "a read of more than the prefix",
+      "a read that extends beyond the prefix",
       step({ kind: read, read: { ...allOfSee, end: bytes("see1") } }),
       'read permission for all keys from "see/" to "see1"',
     ],
-    ["a read without the right", step({ kind: read, read: inLog }), readLog],
+    ["a read without read permission", step({ kind: read, read: inLog }), readLog],
     ["a new lease", step({ kind: lease, lease: bytes("new"), ttlMs: 1000 }), ""],
-    ["the end of a lease without keys", step({ kind: revoke, lease: bytes("none") }), ""],
+    ["revoking a lease without keys", step({ kind: revoke, lease: bytes("none") }), ""],
     ["a compare", { compares: [{ ...inSee, target: Target.version }] }, ""],
-    ["a compare without the right to read", { compares: [inSee, inLog] }, readLog],
+    ["a compare without read permission", { compares: [inSee, inLog] }, readLog],
     ["the branch that is not taken", { operations: [inA], otherwise: [inA, inSee] }, writeSee],
   ])("%s", async (_name, request, denied) => {
     const { text } = await store.write(request, app);
     expect(text).toBe(denied === "" ? "" : `user "app" has no ${denied}`);
   });
 
-  test("a user can not use a lease that has a key of others", async () => {
+  test("a user cannot use a lease that is attached to a key they cannot write", async () => {
     const id = bytes("lease");
     const grantIt = { kind: lease, lease: id, ttlMs: 60_000 };
     await store.write({ operations: [grantIt, { key: bytes("b/2"), lease: id }] }, root);
@@ -160,7 +160,7 @@ describe("with users", () => {
     });
   });
 
-  test("a user may fill a lease with keys, and renew it then", async () => {
+  test("a user can attach many keys to a lease and then renew it", async () => {
     const id = bytes("lease");
     await store.write(step({ kind: lease, lease: id, ttlMs: 60_000 }), app);
     const putMany = (from: string): ReturnType<typeof store.write> => {
@@ -171,14 +171,14 @@ describe("with users", () => {
       expect(await putMany(`${part}`)).toMatchObject({ status: "OK" });
     const compares = countCompares();
     expect((await putMany("last")).reply).toMatchObject({ outcome: Outcome.ok });
-    // Each key of the lease is looked at once, and not for each new key.
+    // Each key of the lease is checked once, not once per new key.
     expect(compares()).toBeLessThan(200_000);
     expect(await store.call(keepAliveMethod, { leases: [id] }, app)).toMatchObject({
       status: "OK",
     });
   });
 
-  test("only who may read all keys of a lease may end it, because the revision tells if they were there", async () => {
+  test("revoking a lease requires read permission on its keys, because the revision reveals whether they existed", async () => {
     const held = { lease: bytes("lease") };
     const grantIt = { ...held, kind: lease, ttlMs: 60_000 };
     await store.write({ operations: [grantIt, { ...inLog, ...held }] }, root);
@@ -190,7 +190,7 @@ describe("with users", () => {
     });
   });
 
-  test("the calls of the original need the same rights", async () => {
+  test("the original RPC methods require the same permissions", async () => {
     const [key, nothing] = [bytes("log/1"), bytes("")];
     const write = { Key: key, Value: nothing, ClientId: nothing, RequestId: 0, FirstUnfinished: 0 };
     const { PutAppend, Get, OpenSession, RaiseVersion } = kvServerRpcMethods;
@@ -207,7 +207,7 @@ describe("with users", () => {
     );
   });
 
-  test("clients of revision 1 have the rights of the user that the settings name", async () => {
+  test("protocol v1 clients get the permissions of the configured user", async () => {
     const old = connection({ revision: 1 });
     expect(await store.put("a/1", old)).toMatchObject({ status: "PERMISSION_DENIED" });
     await store.user("old", { roles: ["a"] }, root);
@@ -215,7 +215,7 @@ describe("with users", () => {
     expect(await store.put("b/1", old)).toMatchObject({ status: "PERMISSION_DENIED" });
   });
 
-  test("a certificate names its user, unless it is a node's or nobody trusts it", async () => {
+  test("a certificate identifies its user, unless it is a node certificate or untrusted", async () => {
     expect(await putWith({})).toBe("OK");
     expect(await putWith({ subject: "CN=nobody" })).toBe("PERMISSION_DENIED");
     expect(await putWith({ subject: "CN=app\nCN=root" })).toBe("UNAUTHENTICATED");
@@ -223,7 +223,7 @@ describe("with users", () => {
     expect(await putWith({ subjectAltNames: [`DNS:${anyNodeName}`] })).toBe("UNAUTHENTICATED");
   });
 
-  test("a right for one key or a range ends there, and stays when the prefixes of its role change", async () => {
+  test("a key or range permission covers exactly that range, and survives changes to the role's prefixes", async () => {
     const range_grants = [
       { key: bytes("one"), write: true },
       { key: bytes("x"), end: bytes("y"), write: true },
@@ -246,7 +246,7 @@ describe("with users", () => {
     expect(await writable()).toEqual([]);
   });
 
-  test("only who may read all keys learns more of a node than its role", async () => {
+  test("node status beyond the role requires read permission on all keys", async () => {
     const { Status } = kvServerRpcMethods;
     for (const origin of [connection(), app]) {
       const { reply } = await store.call(Status, {}, origin);
@@ -256,8 +256,8 @@ describe("with users", () => {
     expect(reply).toMatchObject({ Role: "leader", Keys: 2 });
   });
 
-  describe("a change", () => {
-    test("holds from the next request on, on open connections", async () => {
+  describe("an access change", () => {
+    test("applies to the next request on open connections", async () => {
       expect(await store.put("a/1", app)).toMatchObject({ status: "OK" });
       await store.change({ set_role: { name: "a", grants: [grant("a/", { read: true })] } }, root);
       expect(await store.put("a/1", app)).toMatchObject({ status: "PERMISSION_DENIED" });
@@ -265,19 +265,19 @@ describe("with users", () => {
       expect(await store.put("log/1", app)).toMatchObject({ status: "UNAUTHENTICATED" });
     });
 
-    test("holds when a new leader gets its first request", async () => {
+    test("applies to the first request on a new leader", async () => {
       await store.stop();
       store = await SecuredServer.open(store.disk);
       let answer;
       do {
-        // Other turns of the event loop would bring the leader up to date.
+        // Further event-loop iterations would bring the leader up to date.
         await new Promise((resolve) => void setImmediate(resolve));
         answer = await store.put("a/1", connection());
       } while (answer.reply?.outcome === Outcome.wrongLeader);
       expect(answer.status).toBe("UNAUTHENTICATED");
     });
 
-    test("holds for whatever a node that has just started has of the time before", async () => {
+    test("applies even to the old state of a node that has just restarted", async () => {
       const other = await SecuredServer.start();
       await other.put("secret");
       const { raft, kvServer } = other.server;
@@ -291,7 +291,7 @@ describe("with users", () => {
       expect(answer).toMatchObject({ status: "UNAVAILABLE", reply: null });
     });
 
-    test("ends a watch before it sees another event", async () => {
+    test("closes a watch before it sees another event", async () => {
       const watch = store.watch([prefixRange(bytes("a/"))], app);
       await store.put("a/1", root);
       await eventually("an event", async () => watch.events.length === 1);
@@ -302,7 +302,7 @@ describe("with users", () => {
       expect(watch.events).toHaveLength(1);
     });
 
-    test("of a password ends the logins with the old one", async () => {
+    test("of a password invalidates logins with the old password", async () => {
       const secret = { user: "app", id: bytes("password") };
       await store.change({ add_secret: { ...secret, password: "old" } }, root);
       const old = await store.login("app", "old");
@@ -317,7 +317,7 @@ describe("with users", () => {
       expect(await store.put("a/1", app)).toMatchObject({ status: "OK" });
     });
 
-    test("is for administrators only", async () => {
+    test("requires an administrator", async () => {
       for (const origin of [app, connection()]) {
         const change = await store.change({ set_user: { name: "app", admin: true } }, origin);
         expect(change.status).toMatch(/PERMISSION_DENIED|UNAUTHENTICATED/);
@@ -335,7 +335,7 @@ describe("with users", () => {
 
     test.each<[string, Change]>([
       ["a role that does not exist", { set_user: { name: "x", roles: ["none"] } }],
-      ["a secret of nobody", { add_secret: { user: "x", password: "x" } }],
+      ["a secret for an unknown user", { add_secret: { user: "x", password: "x" } }],
       ["a name with a space", { set_user: { name: "x y" } }],
       ["a short token", { add_secret: { user: "app", password: "short", is_token: true } }],
       [
@@ -348,7 +348,7 @@ describe("with users", () => {
     });
   });
 
-  test("the list of users has no secrets", async () => {
+  test("the user list contains no secrets", async () => {
     const { reply } = await store.call(AccessMethods.List, {}, root);
     const [first] = reply!.users;
     expect(first).toMatchObject({ name: "app", roles: ["a", "log", "see"] });
@@ -356,7 +356,7 @@ describe("with users", () => {
     expect(first!.secrets![0]!.hash).toHaveLength(0);
   });
 
-  test("who sends more than its limit is refused for a while", async () => {
+  test("a user above the rate limit is temporarily rejected", async () => {
     const slow = await store.user("slow", { roles: ["a"], requests_per_second: 3 }, root);
     const statuses = [];
     for (let i = 0; i < 6; i++) statuses.push((await store.put("a/1", slow)).status);
@@ -365,7 +365,7 @@ describe("with users", () => {
     await eventually("more requests", async () => (await store.put("a/1", slow)).status === "OK");
   });
 
-  test("who watches more than its limit gets events later, and delays nobody else", async () => {
+  test("a watcher above its rate limit is throttled without delaying others", async () => {
     const slow = await store.user("slow", { roles: ["a"], bytes_per_second: 1 }, root);
     const [late, other] = [slow, app].map((user) => store.watch([prefixRange(bytes("a/"))], user));
     await store.put("a/1", root);
@@ -378,7 +378,7 @@ describe("with users", () => {
     expect(late!.events).toEqual(other!.events);
   });
 
-  test("the audit log names who changed users, and who was refused, but no key or secret", async () => {
+  test("the audit log records user changes and denied requests, but no keys or secrets", async () => {
     await store.change({ set_role: { name: "new" } }, root);
     const probe = await store.call(kvServerRpcMethods.Get, {}, app);
     expect(probe.status).toBe("PERMISSION_DENIED");

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { KeyRanges } from "../../../kvserver/access/keyRanges.js";
 import { endOfKeys, isBeforeEnd, type Range } from "../../../proto/keyValue.js";
 
-/** All keys of up to two of these bytes. */
+/** Returns all keys of up to two bytes over the given alphabet. */
 function keysOf(...bytes: number[]): Uint8Array[] {
   const longer = bytes.flatMap((first) => [[first], ...bytes.map((second) => [first, second])]);
   return [[], ...longer].map((key) => Uint8Array.from(key));
@@ -19,18 +19,18 @@ const anyRange = fc.oneof(
     .map(([key, end]): Range => ({ key, end })),
 );
 
-/** Where any of these ranges may begin or end: a single key ends before the same key with a zero byte. */
+/** All possible range bounds. The exclusive end of a single key is that key plus a zero byte. */
 const borders = keysOf(0, 1, 255).flatMap((key) => [key, Uint8Array.of(...key, 0)]);
 const isIn = (key: Uint8Array, range: Range): boolean =>
   Buffer.compare(key, range.key) >= 0 && isBeforeEnd(key, range);
 
-/** The empty key alone can't be granted, and an end before the first key makes a range without keys. */
+/** The empty key cannot be granted by itself, and an end before the start yields an empty range. */
 const anyGranted = fc.oneof(
   anyRange.filter(({ key, end }) => key.length > 0 || end.length > 0),
   fc.constant<Range>({ key: Uint8Array.of(1), end: Uint8Array.of(0, 1) }),
 );
 
-test("a range is included if all its keys are in one of the granted ranges, and only then", () => {
+test("a range is included if and only if all its keys are in one of the granted ranges", () => {
   fc.assert(
     fc.property(fc.array(anyGranted, { maxLength: 5 }), anyRange, (granted, range) => {
       const isAllowed = borders
@@ -42,7 +42,7 @@ test("a range is included if all its keys are in one of the granted ranges, and 
   );
 });
 
-test("a right for the empty key alone is no right for all keys", () => {
+test("a permission for the empty key does not cover all keys", () => {
   const ranges = new KeyRanges([{ key: new Uint8Array(0), end: new Uint8Array(0) }]);
   expect(ranges.isEmpty).toBe(true);
 });

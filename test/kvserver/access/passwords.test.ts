@@ -2,7 +2,7 @@ import { expect, it } from "vitest";
 import { Passwords } from "../../../kvserver/access/passwords.js";
 import { realEnvironment } from "../../../lib/environment.js";
 
-it("a host that guesses passwords keeps no other one out", async () => {
+it("a host that brute-forces passwords does not lock out other hosts", async () => {
   const passwords = new Passwords(realEnvironment);
   const guess = (host: string, password: string): Promise<string> =>
     passwords.find("ada", password, [], `${host}:1234`).then(

@@ -14,7 +14,7 @@ import type { CallOrigin } from "../../../rpc/mprpcController.js";
 import { SecuredServer } from "./securedServer.js";
 import { sampleOf } from "../../support/thorough.js";
 
-/** Two stores that differ only below `b/`, each with a client that may read and write `a/`. */
+/** Two stores that differ only under `b/`, each with a client that may read and write `a/`. */
 const stores: { readonly store: SecuredServer; readonly reader: CallOrigin }[] = [];
 const lease = bytes("lease");
 const entry = (key: string, value: string) => ({ key: bytes(key), value: bytes(value) });
@@ -114,7 +114,7 @@ const anyCall: fc.Arbitrary<Call> = fc.oneof(
   fc.constant({ renew: true as const }),
 );
 
-test("no answer depends on keys that the client may not read", async () => {
+test("no response depends on keys that the client may not read", async () => {
   let answers = 0;
   await fc.assert(
     fc.asyncProperty(anyCall, async (call) => {

@@ -26,7 +26,7 @@ import { roundTrip } from "../../support/encoding.js";
 
 export type Change = mprpc.access.v1.ChangeRequest.$Properties;
 
-/** A new connection within this machine. */
+/** Creates a loopback connection. */
 export function connection(fields: Partial<CallOrigin> = {}): CallOrigin {
   const origin: CallOrigin = { revision: 2, peer: "test", isPrivate: true, ...fields };
   origin.authenticate = (principal) => {
@@ -35,18 +35,18 @@ export function connection(fields: Partial<CallOrigin> = {}): CallOrigin {
   return origin;
 }
 
-/** The answer to a call: a reply, or the status and text of a failure. */
+/** The result of a call: a reply, or an error status and message. */
 export interface Answer<Reply> {
   readonly status: string;
   readonly text: string;
   readonly reply: Reply | null;
 }
 
-/** A cluster of one node, called without a network. Requests and replies are encoded as for a network. */
+/** A single-node cluster called in-process. Requests and replies still go through wire encoding. */
 export class SecuredServer {
   readonly server: TestServer;
   readonly disk: MemoryDisk;
-  /** What was written to the audit log. */
+  /** The audit log records. */
   readonly audited: object[];
 
   private constructor(server: TestServer, audited: object[], disk: MemoryDisk) {
@@ -61,7 +61,7 @@ export class SecuredServer {
     return store;
   }
 
-  /** Starts the node without waiting until it leads. */
+  /** Starts the node without waiting for it to become leader. */
   static async open(disk: MemoryDisk, options: Partial<KvOptions> = {}): Promise<SecuredServer> {
     const persister = await WalPersister.open("node0", {
       nodeId: 0,
@@ -110,7 +110,7 @@ export class SecuredServer {
     return this.call(AccessMethods.Change, change, origin);
   }
 
-  /** Makes a user with a token, and returns a connection on which it has logged in. */
+  /** Creates a user with a token and returns a connection authenticated as that user. */
   async user(
     name: string,
     fields: Change["set_user"] = {},
@@ -147,7 +147,7 @@ export class SecuredServer {
     return this.call(readMethod, request, origin);
   }
 
-  /** @throws RpcError when the watch is refused. */
+  /** @throws RpcError if the watch is rejected. */
   watch(ranges: readonly Range[], origin: CallOrigin): WatchClient {
     const client = new WatchClient();
     client.controller.origin = origin;
@@ -162,7 +162,7 @@ export class SecuredServer {
   }
 }
 
-/** A token that everybody can tell from the name of its user. */
+/** Derives a deterministic token from the user name. */
 export function tokenOf(user: string): string {
   return `${user} `.padEnd(40, "x");
 }

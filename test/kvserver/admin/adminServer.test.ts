@@ -23,7 +23,7 @@ interface Answer {
   readonly text: string;
 }
 
-/** Node's `fetch` would not send these headers. */
+/** Uses `node:http`, because `fetch` would not send some of these headers. */
 function get(path: string, headers: Record<string, string> = {}, method = "GET"): Promise<Answer> {
   return new Promise((resolve, reject) => {
     httpRequest({ host: "127.0.0.1", port, path, headers, method }, (response) => {
@@ -44,15 +44,15 @@ async function json<T>(path: string): Promise<T> {
 
 const base64 = (text: string): string => Buffer.from(text).toString("base64url");
 
-it("says that the node lives and is ready", async () => {
+it("reports liveness and readiness", async () => {
   expect(await get("/livez")).toEqual({ status: 200, text: "ok\n" });
   expect(await get("/readyz")).toEqual({ status: 200, text: "ok\n" });
-  // An address with a slash at its end and a path behind it.
+  // Results from joining a base URL with a trailing slash and a path.
   expect(await get("//readyz")).toEqual({ status: 200, text: "ok\n" });
   expect((await get("//")).status).not.toBe(500);
 });
 
-it("gives an overview of the cluster, which goes on by itself", async () => {
+it("serves a cluster overview and streams updates", async () => {
   const overview = await eventually("a leader in the overview", async () => {
     const found = await json<Overview>("/api/overview");
     return found.leader !== null && found;
@@ -69,7 +69,7 @@ it("gives an overview of the cluster, which goes on by itself", async () => {
   await reader.cancel();
 });
 
-it("shows the tree of keys, a value and what it was before", async () => {
+it("shows the key tree, a value and its history", async () => {
   const clerk = cluster.clerk();
   for (const key of ["jobs/1", "jobs/2", "jobs/done/3", "x"]) await clerk.put(key, "old");
   await clerk.delete("x");
@@ -88,7 +88,7 @@ it("shows the tree of keys, a value and what it was before", async () => {
   expect((await get(`/api/key?key=${base64("y")}`)).status).toBe(404);
 });
 
-it("shows many keys in pages", async () => {
+it("paginates keys", async () => {
   const clerk = cluster.clerk();
   const names = Array.from({ length: 450 }, (_, i) => `many/${1000 + i}`);
   await Promise.all(names.map((name) => clerk.put(name, "")));
@@ -104,12 +104,12 @@ it("shows many keys in pages", async () => {
   expect(seen).toEqual(names);
 });
 
-it("shows locks, who waits for them, and watchers", async () => {
+it("shows locks, their waiters, and watchers", async () => {
   const [first, second] = [cluster.clerk(), cluster.clerk()];
   const lock = await first.lock("door");
   const stopped = new AbortController();
   const waiting = second.lock("door", { signal: stopped.signal }).catch(() => {});
-  const { leases, watchers } = await eventually("the second client waits", async () => {
+  const { leases, watchers } = await eventually("the second client to wait", async () => {
     const found = await json<Leases>("/api/leases");
     return found.leases.some((lease) => lease.waiting === 1) && found.watchers.length > 0 && found;
   });
@@ -121,7 +121,7 @@ it("shows locks, who waits for them, and watchers", async () => {
   await lock.release();
 });
 
-it("says how many leases it leaves out, because one of them may hold a lock", async () => {
+it("reports how many leases it omits, since one of them may hold a lock", async () => {
   const clerk = cluster.clerk();
   await Promise.all(Array.from({ length: 1_000 }, () => clerk.lease({ ttlMs: patienceMs })));
   const lock = await clerk.lock("late");
@@ -132,7 +132,7 @@ it("says how many leases it leaves out, because one of them may hold a lock", as
   await clerk.close();
 });
 
-it("tells Prometheus what the node measures", async () => {
+it("exposes Prometheus metrics", async () => {
   await cluster.clerk().put("measured", "1");
   const { text } = await get("/metrics");
   for (const line of [
@@ -146,7 +146,7 @@ it("tells Prometheus what the node measures", async () => {
     expect(text).toMatch(line);
 });
 
-it("refuses other web sites, also under a host name of their own", async () => {
+it("rejects cross-origin requests and DNS rebinding", async () => {
   for (const headers of [
     { host: "evil.example:80" },
     { "sec-fetch-site": "cross-site", "sec-fetch-mode": "cors" },
@@ -163,15 +163,15 @@ it("refuses other web sites, also under a host name of their own", async () => {
   expect((await get("/api/overview", {}, "POST")).status).toBe(405);
 });
 
-// The last test, because the store has users after it.
-it("shows nothing more to somebody who has lost the right to look", async () => {
+// Must be the last test, because it enables access control.
+it("stops streaming to a user whose permission was revoked", async () => {
   const events = await fetch(`http://127.0.0.1:${port}/api/events`);
   const channel = new MprpcChannel({ addresses: () => cluster.nodes });
   const add_secret = { user: "root", id: Uint8Array.of(1), password: "secret", is_token: false };
   const change = { set_user: { name: "root", admin: true }, add_secret };
   await callUnary(channel, AccessMethods.Change, change);
   channel.close();
-  // Ends only when the node ends the stream.
+  // Resolves only when the node closes the stream.
   expect(await events.text()).toContain("data: ");
   expect((await get("/api/overview")).status).toBe(401);
 });

@@ -17,7 +17,7 @@ function get(port: number, ca: Buffer): Promise<number | undefined> {
 }
 
 test.runIf(hasOpenssl)(
-  "the admin server keeps its certificate when the new one is broken",
+  "the admin server keeps its certificate when the new one is invalid",
   async () => {
     const pki = new TestPki();
     const errors: unknown[] = [];

@@ -22,7 +22,7 @@ function breakLinks(
   });
 }
 
-/** The other nodes still reach these nodes, but the caller does not. */
+/** Makes the given nodes unreachable from the caller, but not from their peers. */
 function hide(
   nodes: NodeStatus[],
   ids: readonly number[],
@@ -55,7 +55,7 @@ describe("fault tolerance", () => {
     expect(sentence).toContain("node 2 can't reach node 1");
   });
 
-  it("equals what trying every combination of failures yields", () => {
+  it("matches a brute-force search over all failure combinations", () => {
     const random = new Prng(1);
     for (let round = 0; round < 60; round++) {
       const size = 3 + (round % 5);
@@ -110,7 +110,7 @@ describe("a node that the caller can't reach", () => {
     });
   });
 
-  it("is described by the error of its peers if that says more", () => {
+  it("is described by its peers' error if that is more specific", () => {
     const nodes = clusterOf(3, {}, {}, "their cluster keys have different ids");
     const [finding] = judge(hide(nodes, [2])).findings;
     expect(finding!.doNext).toContain("same cluster key");
@@ -124,7 +124,7 @@ describe("without a leader, the diagnosis", () => {
     expect(finding!.why).toContain("only 2 of 5 voters can be reached, and a quorum is 3");
   });
 
-  it("does not believe a leader that has lost its quorum, or followers of a dead one", () => {
+  it("does not trust a leader that has lost its quorum, or followers of a dead leader", () => {
     expect(judge(clusterOf(3, {}, refused, refused)).ids).toContain("no-leader");
     expect(judge(clusterOf(3, refused, { LeaderHint: 1 })).ids).toContain("no-leader");
   });
@@ -136,13 +136,13 @@ describe("without a leader, the diagnosis", () => {
     expect(findings[0]!.why).toContain("no 2 of them are fully connected");
   });
 
-  it("says that nodes without data do not vote", () => {
+  it("explains that nodes without data do not vote", () => {
     const { findings } = judge(clusterOf(3, { ...follower, Term: 4 }, { Joining: true }, refused));
     expect(findings[0]!.why).toContain("there is no data on node 1");
   });
 });
 
-it("names a wrong clock as a cause of certificate errors between nodes", () => {
+it("suggests clock skew as a cause of certificate errors between nodes", () => {
   const problem = "TLS handshake with 10.0.0.1:1: certificate has expired";
   const { ids, findings } = judge(breakLinks(clusterOf(3), ["2>0", "2>1"], problem));
   expect(ids).toEqual(["node-cut-off"]);

@@ -5,7 +5,7 @@ import { clusterOf } from "./status.js";
 const nowMs = Date.UTC(2030, 0, 1);
 const dayMs = 24 * 3600 * 1000;
 
-/** The status of a node whose certificate ends in so many days. */
+/** The status of a node whose certificate expires in `days` days. */
 function endsIn(days: number) {
   return { CertificateExpiresAtMs: nowMs + days * dayMs, CaExpiresAtMs: nowMs + 3000 * dayMs };
 }
@@ -20,7 +20,7 @@ function sentenceOf(...args: Parameters<typeof clusterOf>): string {
   return diagnose(clusterOf(...args), nowMs).sentence;
 }
 
-/** What to do about the worst finding. */
+/** Returns the remedy for the most severe finding. */
 function doNextIn(...args: Parameters<typeof clusterOf>): string {
   return diagnose(clusterOf(...args), nowMs).findings[0]!.doNext;
 }
@@ -30,7 +30,7 @@ function connection(Peer: string, CallsPerS: number, User = "") {
 }
 
 describe("the verdict", () => {
-  it("says how many more nodes may fail", () => {
+  it("reports the fault tolerance", () => {
     expect(diagnose(clusterOf(5), nowMs)).toEqual({
       severity: "ok",
       sentence: "Healthy. Tolerates 2 node failures.",
@@ -49,7 +49,7 @@ describe("the verdict", () => {
   });
 });
 
-describe("the five accidents", () => {
+describe("common incidents", () => {
   test("a full disk", () => {
     const isFull = { DiskIsLow: true };
     expect(findingsIn(3, {}, isFull)).toEqual(["warning disk-full 1"]);
@@ -62,7 +62,7 @@ describe("the five accidents", () => {
   test("a slow disk on one node", () => {
     const slow = { Load: { SyncP50Ms: 80 } };
     expect(findingsIn(3, {}, {}, slow)).toEqual(["warning disk-slow 2"]);
-    // All disks are alike, so no single one is to blame.
+    // All disks are equally slow, so none is an outlier.
     expect(findingsIn(3, slow, slow, slow)).toEqual([]);
   });
 
@@ -81,8 +81,8 @@ describe("the five accidents", () => {
     );
   });
 
-  test("a certificate whose new files are broken", () => {
-    // The node goes on with the old ones, and no longer knows when they end.
+  test("a certificate whose new files are invalid", () => {
+    // The node keeps using the old certificate but can no longer report its expiry.
     expect(findingsIn(3, {}, { Insecure: false })).toEqual(["warning certificate-unreadable 1"]);
   });
 
@@ -91,7 +91,7 @@ describe("the five accidents", () => {
     const quiet = { AllCallsPerS: 1000, AllBytesPerS: 2000 };
     const other = connection("10.0.0.8:5000", 100);
 
-    it("is told with all its connections to all nodes", () => {
+    it("is reported with its connections aggregated across all nodes", () => {
       const cluster = clusterOf(
         3,
         { Load: { ...load, Clients: [connection("10.0.0.9:5000", 600), other] } },
@@ -106,14 +106,14 @@ describe("the five accidents", () => {
       expect(flood!.doNext).not.toContain("mprpc user set");
     });
 
-    it("is told by its user, whom a limit stops", () => {
+    it("is reported by user name, with the command that sets a rate limit", () => {
       const Clients = [connection("10.0.0.9:1", 450, "app"), connection("10.0.0.7:1", 450, "app")];
       const [flood] = diagnose(clusterOf(3, { Load: { ...load, Clients } }), nowMs).findings;
       expect(flood!.what).toBe("The user app is flooding the cluster");
       expect(flood!.doNext).toContain('"mprpc user set app --requests N"');
     });
 
-    it("comes first, with what it may cause", () => {
+    it("is listed first, together with its likely effects", () => {
       const Clients = [connection("10.0.0.9:5000", 900)];
       const flooded = { ...load, Clients, Elections: 8, SyncP50Ms: 90 };
       const seen = { Load: { Elections: 8 } };
@@ -125,11 +125,11 @@ describe("the five accidents", () => {
       );
     });
 
-    it("is none while the nodes have room, or when nobody may see the clients", () => {
+    it("is not reported while the nodes have spare capacity, or when the clients are not visible", () => {
       const Clients = [connection("10.0.0.9:5000", 900)];
       expect(findingsIn(3, { Load: { ...quiet, Clients } })).toEqual([]);
       expect(findingsIn(3, { Load: load })).toEqual(["warning node-busy 0"]);
-      // A node that gets no processor is busy with a single request, too.
+      // A CPU-starved node is busy even with a single request.
       const alone = { ...load, Clients: [connection("10.0.0.9:5000", 3)], AllCallsPerS: 3 };
       expect(findingsIn(3, { Load: alone })).toEqual(["warning node-busy 0"]);
       const half = { ...quiet, Clients, Busy: 0.6 };
@@ -141,7 +141,7 @@ describe("the five accidents", () => {
     });
   });
 
-  test("two of five nodes gone", () => {
+  test("two of five nodes down", () => {
     const gone = "connect ECONNREFUSED";
     expect(findingsIn(5, {}, {}, {}, gone, gone)).toEqual([
       "warning node-down 3",
@@ -153,13 +153,13 @@ describe("the five accidents", () => {
   });
 });
 
-it("finds a leader that changes often, but not when a single node has missed the terms", () => {
+it("detects frequent elections, but not when a single node has merely missed terms", () => {
   const seen = { Load: { Elections: 8 } };
   expect(findingsIn(3, seen, seen)).toEqual(["warning many-elections"]);
   expect(findingsIn(3, seen)).toEqual([]);
 });
 
-it("says where the data and the logs are, and the whole command for a certificate", () => {
+it("prints the data and log locations, and the full certificate command", () => {
   const stopped = doNextIn(3, { Directory: "/data/node0" }, {}, "connect ECONNREFUSED");
   expect(stopped).toContain("its data is in /data/node2");
   expect(stopped).toContain("/data/node2.log");
@@ -170,7 +170,7 @@ it("says where the data and the logs are, and the whole command for a certificat
   );
 });
 
-it("finds full limits, nodes that lag, and nodes that the leader can't reach", () => {
+it("detects exhausted limits, lagging nodes, and nodes that the leader can't reach", () => {
   expect(findingsIn(3, { DataBytes: 850 })).toEqual(["warning data-full"]);
   expect(findingsIn(3, { DataBytes: 1000 })).toEqual(["critical data-full"]);
   expect(findingsIn(3, {}, { Load: { Connections: 90 } })).toEqual(["warning connections-full 1"]);
@@ -185,13 +185,13 @@ it("finds full limits, nodes that lag, and nodes that the leader can't reach", (
   ]);
 });
 
-test("a scheduled backup that has failed is told with its reason", () => {
+test("a failed scheduled backup is reported with its reason", () => {
   const BackupProblem = "the disk is full";
   expect(findingsIn(3, {}, { BackupProblem })).toEqual(["warning backup-failed 1"]);
 });
 
-describe("nodes with different data", () => {
-  it("names a minority, which rebuilds itself", () => {
+describe("divergent replicas", () => {
+  it("identifies the minority, which rebuilds itself", () => {
     const knows = { DifferingNodes: [2] };
     expect(findingsIn(3, knows, knows, knows)).toEqual(["warning replicas-differ"]);
     expect(sentenceOf(3, knows)).toContain("the data of node 2 has diverged");

@@ -3,7 +3,7 @@ import { expect, it, onTestFinished } from "vitest";
 import { everybody } from "../../../kvserver/access/users.js";
 import { AdminServer, type AdminServerConfig } from "../../../kvserver/admin/adminServer.js";
 
-it("sends no events to a browser that has gone while its password was checked", async () => {
+it("sends no events to a browser that disconnected during password verification", async () => {
   let following = 0;
   const logins: (() => void)[] = [];
   const login = (): Promise<object> =>

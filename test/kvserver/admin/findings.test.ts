@@ -58,7 +58,7 @@ test("mixed software versions are listed with their nodes", () => {
   expect(findAll(2, {}, { KnownVersion: 3 })[0]!.why).toContain("version 3) on node 1");
 });
 
-test("the headline says that a limit has been reached", () => {
+test("the headline reports a limit that has been reached", () => {
   expect(headline(3, { DataBytes: 1000 })).toMatch(/^Storage is full .*writes are rejected/);
   expect(headline(3, { DataBytes: 850 })).toContain("storage is nearly full (850 B of 1000 B)");
   expect(headline(3, { Load: { Connections: 100 } })).toContain("is at its connection limit");
@@ -88,7 +88,7 @@ test("a watcher that stops reading is reported with its address", async () => {
   onTestFinished(() => cluster.close());
   const clerk = cluster.clerk();
   const { revision: fromRevision } = await clerk.put("x", "1");
-  // Reads one event, and then none.
+  // Read one event, then stop reading.
   await cluster.clerk().watch("x", { fromRevision })[Symbol.asyncIterator]().next();
   const stalled = await eventually("the finding", async () => {
     await clerk.put("x", "x".repeat(100_000));

@@ -2,7 +2,7 @@ import { expect, it } from "vitest";
 import { keyView } from "../../../kvserver/admin/api/keys.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 
-it("lets other work go on while it shows the large old values of a key", async () => {
+it("does not block the event loop while listing a key's large historical values", async () => {
   const machine = new KvStateMachine();
   const key = Buffer.from("x");
   for (let byte = 100; byte < 200; byte++) {

@@ -12,18 +12,18 @@ import { eventually } from "../../support/eventually.js";
 import { Caller } from "../etcd/caller.js";
 import { closeAfterTest, startNodes } from "../../support/fixtures.js";
 
-it("does not take writes for a flood that are refused because there is too much data", async () => {
+it("does not count writes rejected by the storage limit as a flood", async () => {
   const cluster = await startTestCluster({ nodes: 1, settings: { maxDataBytes: 1 } });
   onTestFinished(() => cluster.close());
   const clerk = cluster.clerk();
   await clerk.put("x", "1");
   const stopped = new AbortController();
   const { signal } = stopped;
-  // Both try again and again.
+  // Both writes are retried continuously.
   const writing = ["y", "z"].map((key) => clerk.put(key, "1", { signal }).catch(() => {}));
   const reads = 500;
   const load = await eventually(
-    "a report about these reads",
+    "a load report that includes the reads",
     async (): Promise<LoadStatus | undefined> => {
       for (let read = 0; read < reads; read++) await clerk.get("x");
       const found = (await clerk.status())[0]?.status?.Load;
@@ -35,23 +35,23 @@ it("does not take writes for a flood that are refused because there is too much 
   await Promise.all(writing);
 });
 
-it("counts what etcd's clients do", async () => {
+it("counts requests from etcd clients", async () => {
   const cluster = await startNodes(1, {}, { etcd: true });
   const caller = closeAfterTest(new Caller(cluster.etcdAddresses[0]!));
   const clerk = cluster.clerk();
   const reads = 100;
-  const load = await eventually("a report about these reads", async () => {
+  const load = await eventually("a load report that includes the reads", async () => {
     for (let read = 0; read < reads; read++)
       await caller.call(KVDescriptor, "Range", { key: Buffer.from("x") });
     const [node] = await clerk.status();
     const found = node?.status?.Load ?? undefined;
     return found && found.ReadsPerS > 5 && found;
   });
-  // The Clerk has only asked for the status.
+  // The Clerk has only requested the status.
   expect(load.Clients[0]!.CallsPerS).toBeGreaterThan(5);
 });
 
-it("counts the elections since a new node has learned the term", () => {
+it("counts elections only from the first term that a new node learns", () => {
   const raft = { putTimes: new PutTimes(), term: 0 };
   const provider = new RpcProvider();
   const meter = new LoadMeter({

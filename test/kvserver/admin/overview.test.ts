@@ -5,7 +5,7 @@ import { diagnose } from "../../../kvserver/admin/diagnosis.js";
 import type { NodeStatus } from "../../../proto/status.js";
 import { clusterOf } from "./status.js";
 
-/** The overview of node 1. */
+/** Builds the overview as served by node 1. */
 function createOverview(nodes: readonly NodeStatus[]) {
   const members = nodes.map(({ id, address }) => ({ id, addresses: [address], role: "voter" }));
   const view = {
@@ -16,7 +16,7 @@ function createOverview(nodes: readonly NodeStatus[]) {
   return overviewOf(view as unknown as ClusterView, true);
 }
 
-test("figures that only the leader knows are unknown without it", () => {
+test("leader-only metrics are unknown while the leader is unreachable", () => {
   const { rates, nodes } = createOverview(clusterOf(3, "timed out"));
   expect(rates.writesPerS).toBe(-1);
   expect(nodes.map(({ behindEntries }) => behindEntries)).toEqual([-1, -1, -1]);

@@ -3,7 +3,7 @@ import { toStatus, type NodeStatus } from "../../../proto/status.js";
 
 type Status = raftKVRpcProctoc.StatusReply.$Properties;
 
-/** What the nodes of a healthy cluster say, node 0 leading, with the given differences. */
+/** Creates the node statuses of a healthy cluster with node 0 as leader, applying per-node overrides. */
 export function clusterOf(
   size: number,
   ...differences: readonly (Status | string)[]

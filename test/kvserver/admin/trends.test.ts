@@ -3,7 +3,7 @@ import { diagnose } from "../../../kvserver/admin/diagnosis.js";
 import { Trends } from "../../../kvserver/admin/trends.js";
 import { clusterOf } from "./status.js";
 
-it("begins with what is full or has expired already, and tells each once", () => {
+it("lists what is already full or expired first, without duplicates", () => {
   const atMs = Date.UTC(2030, 0, 1);
   const ends = { CertificateExpiresAtMs: atMs - 1, CaExpiresAtMs: atMs + 1 };
   const nodes = clusterOf(4, {}, { DiskIsLow: true }, ends, "certificate has expired");

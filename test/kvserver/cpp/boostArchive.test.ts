@@ -78,7 +78,7 @@ interface ReaderVector {
   cppResult: string;
 }
 
-/** The reader's outcome in the form of the vectors. */
+/** Parses a vector and formats the outcome like the vector's expected value. */
 function read({ kind, hex }: ReaderVector): string {
   const archive = fromHex(hex);
   if (kind === "op") {
@@ -92,7 +92,7 @@ function read({ kind, hex }: ReaderVector): string {
   }
   const { pairs, lastRequests } = readOriginalSnapshot(archive);
   const keys = pairs.map(({ key }) => `[${latin1(key)}=${latin1(key)}]`);
-  // The C++ map has its clients in the opposite order here.
+  // The C++ map stores these clients in reverse order.
   const ids = lastRequests.map(({ clientId, requestId }) => `${latin1(clientId)}=${requestId}`);
   return ["ok:", ...keys, "ids:", ...ids.toReversed()].join(" ");
 }
@@ -108,22 +108,22 @@ describe("the archive reader", () => {
     expect(refused.length).toBeGreaterThan(20);
   });
 
-  test.each(accepted)("takes $kind: $name", (vector) => {
+  test.each(accepted)("accepts $kind: $name", (vector) => {
     expect(read(vector)).toBe(vector.cppResult);
   });
 
-  test.each(refused)("refuses $kind: $name", (vector) => {
+  test.each(refused)("rejects $kind: $name", (vector) => {
     const typed = vector.kind === "op" ? OpCodecError : ArchiveError;
     expect(() => read(vector)).toThrow(typed);
   });
 
-  test("refuses a last string that is cut off", () => {
+  test("rejects a truncated final string", () => {
     const whole = bytes("22 serialization::archive 18 0 0 1 2 0 0 0 0 1 0 4 abcd");
     expect(readOriginalRaftState(whole).entries).toEqual([bytes("abcd")]);
     expect(() => readOriginalRaftState(whole.subarray(0, -1))).toThrow(ArchiveError);
   });
 
-  test("refuses a count without items, and reserves no memory for them", () => {
+  test("rejects a count with missing items, without allocating memory for them", () => {
     const text = "22 serialization::archive 18 0 0 1 2 0 0 0 0 2147483647 0 1 x";
     expect(() => readOriginalRaftState(bytes(text))).toThrow(ArchiveError);
   });

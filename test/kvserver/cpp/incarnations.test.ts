@@ -17,12 +17,12 @@ import { bytes, opOf } from "../commands.js";
 
 const text = (value: Uint8Array): string => Buffer.from(value).toString("latin1");
 
-describe("the name of an incarnation", () => {
-  test("is the ClientId, the term and a count", () => {
+describe("an incarnation name", () => {
+  test("consists of the ClientId, the term and a counter", () => {
     expect(text(incarnationName(bytes("clerk"), 35, 36))).toBe("clerk#0000000000z.000010");
   });
 
-  test("contains its ClientId, whatever bytes that has", () => {
+  test("preserves a ClientId with arbitrary bytes", () => {
     fc.assert(
       fc.property(
         fc.uint8Array({ maxLength: replicated.maxClientIdBytes }),
@@ -38,7 +38,7 @@ describe("the name of an incarnation", () => {
     );
   });
 
-  test("is at most as long as the name of a session may be", () => {
+  test("does not exceed the maximum session name length", () => {
     const { maxClientIdBytes, maxSessionNameBytes } = replicated;
     expect(maxSessionNameBytes).toBe(maxClientIdBytes + incarnationSuffixBytes);
   });
@@ -64,7 +64,7 @@ describe("a stamped RequestId", () => {
     for (const other of others) expect(stampedId({ ...op, ...other })).not.toBe(stampedId(op));
   });
 
-  test("ascends with the RequestId, and is a safe integer up to the largest", () => {
+  test("increases with the RequestId and is always a safe integer", () => {
     fc.assert(
       fc.property(
         fc.integer({ min: 1, max: maxStampableId }),
@@ -82,7 +82,7 @@ describe("a stamped RequestId", () => {
   });
 });
 
-describe("the incarnations among the sessions", () => {
+describe("incarnation sessions", () => {
   const clerk = bytes("clerk");
   const first = incarnationName(clerk, 1, 1);
   const second = incarnationName(clerk, 1, 2);
@@ -105,7 +105,7 @@ describe("the incarnations among the sessions", () => {
     expect(found(sessions, 7)).toEqual([]);
   });
 
-  test("disappear when they are closed", () => {
+  test("are removed when closed", () => {
     const sessions = new Sessions();
     sessions.admit(first, stamp(5), 0);
     sessions.admit(second, stamp(5), 0);

@@ -11,7 +11,7 @@ import { TestServer } from "../testServer.js";
 import { sampleOf } from "../../support/thorough.js";
 import { tempDir } from "../../support/tempDir.js";
 
-/** C++ clerks, which share one ClientId, and one node that is restarted at times. */
+/** Tests C++ clerks that share one ClientId against a single node that is occasionally restarted. */
 
 let dir: string;
 let server: TestServer;
@@ -42,7 +42,7 @@ function connect(): CallOrigin {
   return { revision: 1, peer: "test" };
 }
 
-/** One process with a C++ clerk. */
+/** Simulates a process that runs a C++ clerk. */
 class Process {
   connection = connect();
   readonly birth: number;
@@ -63,7 +63,7 @@ class Process {
     await server.get("log", this.connection);
   }
 
-  /** Repeats the last request. */
+  /** Retries the last request. */
   retry(value: string, key = "log"): Promise<string> {
     const request = {
       Key: Buffer.from(key),
@@ -84,9 +84,9 @@ class Process {
     );
   }
 
-  /** The connection breaks, and the process opens another. */
+  /** Drops the connection and opens a new one. */
   reconnect(): void {
-    // As the server does when a connection ends.
+    // The server cancels in-flight calls when a connection closes.
     for (const controller of this.#running) controller.startCancel();
     this.#running.clear();
     this.connection.onEnded?.(false);
@@ -119,7 +119,7 @@ describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
   beforeEach(() => void (commandCodec = codec));
 
   describe("a second process with the same ClientId, whose first writes the C++ server drops", () => {
-    it("is served after the first one has ended, though it sends the same requests", async () => {
+    it("is served after the first has exited, although it sends the same requests", async () => {
       await start();
       for (let process = 0; process < 3; process++) {
         const clerk = new Process();
@@ -127,10 +127,10 @@ describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
         clerk.exit();
       }
       expect(await server.read("log")).toBe("0;1;2;0;1;2;0;1;2;");
-      await eventually("no session is left", async () => (await sessions()) === 0);
+      await eventually("all sessions to close", async () => (await sessions()) === 0);
     });
 
-    it("is served beside the first one, though it sends the same requests", async () => {
+    it("is served concurrently with the first, although it sends the same requests", async () => {
       await start();
       const clerks = [new Process(), new Process(), new Process()];
       for (let i = 0; i < 3; i++)
@@ -153,7 +153,7 @@ describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
       expect(await server.read("log")).toBe("a1;a2;b1;b2;a3;");
     });
 
-    it("is not taken for a retry of the first one, because it writes something else", async () => {
+    it("is not mistaken for a retry if it writes different data", async () => {
       await start();
       const vanished = new Process();
       await vanished.append("a;");
@@ -163,7 +163,7 @@ describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
       expect(await server.read("log")).toBe("a;b;");
     });
 
-    it("is not taken for a retry after it has read on the same connection", async () => {
+    it("is not mistaken for a retry after a read on the same connection", async () => {
       await start();
       for (let process = 0; process < 2; process++) {
         const clerk = new Process();
@@ -175,7 +175,7 @@ describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
     });
   });
 
-  describe("a repeated request", () => {
+  describe("a retried request", () => {
     it("is applied once on the same connection", async () => {
       await start();
       const clerk = new Process();
@@ -197,7 +197,7 @@ describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
       expect(await sessions()).toBe(1);
     });
 
-    it("is applied once at a later leader, after writes of another process", async () => {
+    it("is applied once on a later leader, after writes from another process", async () => {
       await start();
       const clerk = new Process();
       await clerk.append("a;");
@@ -224,7 +224,7 @@ describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
     });
   });
 
-  it("every write of every process is applied exactly once, whatever breaks", async () => {
+  it("every write of every process is applied exactly once under random faults", async () => {
     await start();
     let run = 0;
     let births = 0;
@@ -264,7 +264,7 @@ describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
   });
 });
 
-/** The log holds the C++ leader's entry, and after it the write of another client. */
+/** Starts the node with a log that holds a C++ leader's entry followed by another client's write. */
 async function startAfterCppLeader(requestId: number): Promise<void> {
   commandCodec = "boost";
   await start();
@@ -273,7 +273,7 @@ async function startAfterCppLeader(requestId: number): Promise<void> {
   await server.putAppend({ Key: "log", Value: "b;", ClientId: "other", RequestId: 1 });
 }
 
-describe("a write that is identical to the last one at a C++ leader", () => {
+describe("a write that is identical to the last one under a C++ leader", () => {
   it("is a retry, and is not applied again", async () => {
     await startAfterCppLeader(7);
     const clerk = new Process();

@@ -1,4 +1,4 @@
-/** `export` and `import`: the imported cluster has the exported data, or nothing is imported. */
+/** Tests `export` and `import`: an import either restores all exported data or has no effect. */
 import { createHash } from "node:crypto";
 import fc from "fast-check";
 import { mkdir, readdir, rm, writeFile } from "node:fs/promises";
@@ -37,7 +37,7 @@ async function someStore(): Promise<Store> {
   return store;
 }
 
-/** Reads a backup as docs/reference/storage.md describes it, without the code of the tool. */
+/** An independent backup parser that follows docs/reference/storage.md. */
 function readAsDocumented(backup: Uint8Array): { index: bigint; flags: number; pairs: string[] } {
   const view = Buffer.from(backup);
   expect(view.subarray(0, 8).toString()).toBe("KVBACKUP");
@@ -82,7 +82,7 @@ function readAsDocumented(backup: Uint8Array): { index: bigint; flags: number; p
 const pairOf = (key: string, value: string): string => `${hex(bytes(key))}=${hex(bytes(value))}`;
 
 describe("export", () => {
-  test("writes what the snapshot holds, and warns of newer entries", async () => {
+  test("writes the snapshot's contents and warns about newer entries", async () => {
     const { disk } = await someStore();
     const { code, out, err } = await run(disk, ["export", directory, file]);
     expect(code).toBe(0);
@@ -94,7 +94,7 @@ describe("export", () => {
     expect(backup).toEqual({ index: 3n, flags: 0, pairs: [pairOf("a", "1"), pairOf("b", "2")] });
   });
 
-  test("--through-log includes the log, and the backup says so", async () => {
+  test("--through-log includes the log and flags the backup accordingly", async () => {
     const { disk } = await someStore();
     const { code, out, err } = await run(disk, ["export", directory, file, "--through-log"]);
     expect(code).toBe(0);
@@ -126,7 +126,7 @@ describe("export", () => {
     expect(readAsDocumented(disk.contents(file)).pairs).toHaveLength(2);
   });
 
-  test("with a damaged log writes the snapshot, and refuses --through-log", async () => {
+  test("with a corrupt log exports the snapshot but rejects --through-log", async () => {
     const { disk } = await someStore();
     const segment = `${directory}/wal-0000000000000001.log`;
     disk.edit(segment, (contents) => flip(contents, 300));
@@ -140,19 +140,22 @@ describe("export", () => {
     expect(disk.paths()).not.toContain(`${file}2`);
   });
 
-  test.each(["ENOSPC", "EIO"])("after %s leaves the old file, and no other", async (errno) => {
-    const { disk } = await someStore();
-    disk.replace(file, bytes("precious"));
-    const before = disk.paths();
-    disk.fault = (operation, at) =>
-      operation === "write" && at.startsWith("/backups/") ? errno : null;
-    const { code } = await run(disk, ["export", directory, file, "--force"]);
-    expect(code).toBe(errno === "ENOSPC" ? 73 : 74);
-    expect(disk.paths()).toEqual(before);
-    expect(disk.contents(file)).toEqual(new Uint8Array(bytes("precious")));
-  });
+  test.each(["ENOSPC", "EIO"])(
+    "after %s keeps the old file and leaves no temporary file",
+    async (errno) => {
+      const { disk } = await someStore();
+      disk.replace(file, bytes("precious"));
+      const before = disk.paths();
+      disk.fault = (operation, at) =>
+        operation === "write" && at.startsWith("/backups/") ? errno : null;
+      const { code } = await run(disk, ["export", directory, file, "--force"]);
+      expect(code).toBe(errno === "ENOSPC" ? 73 : 74);
+      expect(disk.paths()).toEqual(before);
+      expect(disk.contents(file)).toEqual(new Uint8Array(bytes("precious")));
+    },
+  );
 
-  test("leaves no file that the disk has stored wrong", async () => {
+  test("leaves no file if verification after writing fails", async () => {
     const { disk } = await someStore();
     const before = disk.paths();
     disk.fault = (operation, at) => {
@@ -180,7 +183,7 @@ describe("export", () => {
   });
 });
 
-/** The nth check of the signal finds that Ctrl-C was pressed. */
+/** Simulates Ctrl-C at the nth check of the abort signal. */
 function interruptedAt(nth: number): World {
   let looks = 0;
   const signal = new AbortController().signal;
@@ -216,7 +219,7 @@ async function readAll(disk: MemoryDisk): Promise<Uint8Array> {
 }
 
 describe("a backup", () => {
-  test("is refused with any bit flipped, and cut short anywhere", async () => {
+  test("is rejected after any bit flip or truncation", async () => {
     const disk = await backupOf([
       [bytes("a"), bytes("1")],
       [bytes("b"), bytes("22")],
@@ -278,7 +281,7 @@ describe("import", () => {
     return WalPersister.open(path.join(dir, "data", `node${id}`), options);
   }
 
-  test("makes a directory for each node, with logs that begin at the same entry", async () => {
+  test("creates a directory for each node, with logs that start at the same entry", async () => {
     const disk = await backupOf([[bytes("a"), bytes("1")]]);
     const { code, out } = await importBackup(disk);
     expect(code).toBe(0);
@@ -300,7 +303,7 @@ describe("import", () => {
     expect(verified.out).toContain("0 entries, a snapshot of 1 keys");
   });
 
-  test("-i makes the directory of one node", async () => {
+  test("-i creates the directory of a single node", async () => {
     const disk = await backupOf([]);
     expect(await importBackup(disk, ["-i", "1"])).toMatchObject({ code: 0 });
     expect(await made()).toEqual(["node1"]);
@@ -309,7 +312,7 @@ describe("import", () => {
     expect(err).toContain("node 3 is not defined: valid ids are 0 to 2");
   });
 
-  test("restores any keys and values", async () => {
+  test("restores arbitrary keys and values", async () => {
     const anyBytes = fc.uint8Array({ maxLength: 12 });
     const anyPairs = fc.uniqueArray(fc.tuple(anyBytes, anyBytes), {
       selector: ([key]) => hex(key),
@@ -332,7 +335,7 @@ describe("import", () => {
     await fc.assert(property, { numRuns: sampleOf(15) });
   });
 
-  test("restores users and roles, so that nobody gets rights by a restore", async () => {
+  test("restores users and roles, so that a restore does not bypass access control", async () => {
     const store = await Store.create();
     const document = new Uint8Array(700_000).fill(9);
     await store.command(encodeAccess(0, 0, bytes("old users")));
@@ -362,7 +365,7 @@ describe("import", () => {
     expect(await made()).toEqual([]);
   });
 
-  test("never changes a directory that has files", async () => {
+  test("never modifies a non-empty directory", async () => {
     const disk = await backupOf([]);
     await mkdir(path.join(dir, "data", "node1"), { recursive: true });
     await writeFile(path.join(dir, "data", "node1", "precious"), "");
@@ -374,7 +377,7 @@ describe("import", () => {
     expect(await importBackup(disk)).toMatchObject({ code: 0 });
   });
 
-  test("refuses a damaged backup, and leaves no directory", async () => {
+  test("rejects a corrupt backup and leaves no directory", async () => {
     const pairs = Array.from({ length: 40 }, (_, i) => [
       bytes(`key${String(i).padStart(2, "0")}`),
       new Uint8Array(30_000).fill(i),
@@ -393,7 +396,7 @@ describe("import", () => {
     }
   });
 
-  test("refuses keys that are not in order", async () => {
+  test("rejects unsorted keys", async () => {
     const one = [bytes("k"), bytes("1")] as const;
     const { code, err } = await importBackup(await backupOf([one, one]));
     expect(code).toBe(65);
@@ -411,14 +414,14 @@ describe("import", () => {
     expect(await made()).toHaveLength(3);
   });
 
-  test("warns of nodes that can load no snapshot", async () => {
+  test("warns about nodes that cannot load a snapshot", async () => {
     const outcome = await importBackup(await backupOf([]), [], {
       env: { KV_COMMAND_CODEC: "boost" },
     });
     expect(outcome.err).toContain("C++ nodes can't load a snapshot");
   });
 
-  test("names a missing file", async () => {
+  test("reports a missing file", async () => {
     const argv = ["import", path.join(dir, "nope"), "-f", nodes, "--data-dir", dir];
     const { code, err } = await run(null, argv, { fs: nodeFs });
     expect(code).not.toBe(0);
@@ -426,7 +429,7 @@ describe("import", () => {
   });
 });
 
-test("an imported log begins after the old one, in a term that depends on the file", () => {
+test("an imported log starts after the old one, in a term derived from the file", () => {
   const anyMeta = fc.record({ index: fc.nat(2 ** 31), term: fc.nat(2 ** 20) });
   const digest = fc.uint8Array({ minLength: 32, maxLength: 32 });
   const property = fc.property(anyMeta, digest, digest, (meta, one, other) => {
@@ -434,7 +437,7 @@ test("an imported log begins after the old one, in a term that depends on the fi
     expect(beginning.index).toBeGreaterThan(meta.index);
     expect(beginning.term).toBeGreaterThan(meta.term + 1_000_000);
     expect(Number.isSafeInteger(beginning.index + beginning.term)).toBe(true);
-    // A backup of the imported cluster is behind that in turn.
+    // Importing a backup of the imported cluster advances the index again.
     expect(beginningOf(beginning, one).index).toBeGreaterThan(beginning.index);
     const sameStart = Buffer.compare(one.subarray(0, 3), other.subarray(0, 3)) === 0;
     expect(beginningOf(meta, other).term === beginning.term).toBe(sameStart);

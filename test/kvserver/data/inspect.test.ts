@@ -1,4 +1,4 @@
-/** `list`, `dump` and `verify`: they report what a directory holds, and change nothing. */
+/** Tests the read-only commands `list`, `dump` and `verify`. */
 import fc from "fast-check";
 import { readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
 import path from "node:path";
@@ -15,7 +15,7 @@ import { directory, flip, recordsOf, segmentPath } from "../../raft/persister/su
 import { bytes, fieldsOf, linesOf, run, Store, unescape } from "./support.js";
 import { tempDir } from "../../support/tempDir.js";
 
-/** Entries 1 (no-op) to 5, a snapshot at 3, closed in order. */
+/** Creates entries 1 (no-op) to 5 and a snapshot at index 3. */
 async function someStore(): Promise<Store> {
   const store = await Store.create();
   await store.put("a", "1");
@@ -40,7 +40,7 @@ function damage(disk: MemoryDisk, file: string, at: number): void {
 }
 
 describe("list", () => {
-  test("prints what a directory holds", async () => {
+  test("prints a directory's contents", async () => {
     const { code, out } = await run(await closedStore(), ["list", directory]);
     expect(code).toBe(0);
     expect(out).toMatch(/^node +1$/m);
@@ -54,7 +54,7 @@ describe("list", () => {
     expect(out).not.toMatch(/torn|damage/);
   });
 
-  test("--json prints it for programs", async () => {
+  test("--json prints machine-readable output", async () => {
     const { code, out } = await run(await closedStore(), ["list", directory, "--json"]);
     expect(code).toBe(0);
     expect(JSON.parse(out)).toMatchObject({
@@ -77,7 +77,7 @@ describe("list", () => {
     expect(out).toMatch(/^log +empty, continues after 0/m);
   });
 
-  test("reports a torn last write, and damage", async () => {
+  test("reports a torn last write, and corruption", async () => {
     const { disk } = await someStore();
     disk.kill();
     const last = recordsOf(disk, 1).at(-1)!;
@@ -109,7 +109,7 @@ describe("dump", () => {
     expect(lines[2]).toContain("kind=compact op=Put");
   });
 
-  test("--from, --to and --keys print a range, and lengths in place of values", async () => {
+  test("--from and --to select a range, and --keys prints lengths instead of values", async () => {
     const disk = await closedStore();
     const { out } = await run(disk, ["dump", directory, "--from", "3", "--to", "4", "--keys"]);
     expect(linesOf(out).map((line) => fieldsOf(line).get("index"))).toEqual(["3", "4"]);
@@ -122,7 +122,7 @@ describe("dump", () => {
     expect({ code, out }).toEqual({ code: 0, out: "key=a value=1\nkey=b value=2\n" });
   });
 
-  test("prints keys and values so that they can be read back", async () => {
+  test("prints keys and values in a form that round-trips", async () => {
     const anyBytes = fc.uint8Array({ maxLength: 20 });
     const pairs = fc.array(fc.tuple(anyBytes, anyBytes), { minLength: 1, maxLength: 8 });
     const property = fc.asyncProperty(pairs, async (all) => {
@@ -156,7 +156,7 @@ describe("dump", () => {
     expect(out).toBe("index=2 term=3 kind=unreadable value=\\x08\\xff\n");
   });
 
-  test("prints the entries before the damage and in later segments, and then the damage", async () => {
+  test("prints the entries before the corruption and in later segments, then reports it", async () => {
     const store = await Store.create();
     for (let i = 0; i < 6; i++) await store.put(`key${i}`, "v".repeat(1000));
     await store.close();
@@ -183,7 +183,7 @@ describe("dump", () => {
     expect(linesOf(state.out)).toEqual(["access revision=1", "key=a value=1"]);
   });
 
-  test("--state says when there is no snapshot", async () => {
+  test("--state reports a missing snapshot", async () => {
     const store = await Store.create();
     await store.close();
     const { code, err } = await run(store.disk, ["dump", directory, "--state"]);
@@ -193,13 +193,13 @@ describe("dump", () => {
 });
 
 describe("verify", () => {
-  test("finds nothing wrong with a good directory", async () => {
+  test("reports no errors for an intact directory", async () => {
     const { code, out, err } = await run(await closedStore(), ["verify", directory]);
     expect({ code, err }).toEqual({ code: 0, err: "" });
     expect(out).toBe(`good    ${directory}: 5 entries, a snapshot of 2 keys\n`);
   });
 
-  test("reports every damage, with its place and what to do", async () => {
+  test("reports every corruption with its location and remedy", async () => {
     const disk = await closedStore();
     const second = recordsOf(disk, 1)[1]!;
     damage(disk, segmentPath(1), second.payloadStart);
@@ -218,7 +218,7 @@ describe("verify", () => {
     expect(report.damages[1]).toMatchObject({ code: "CORRUPT", offset: second.offset });
   });
 
-  test("knows whether a node can start without a damaged snapshot", async () => {
+  test("reports whether a node can start without a corrupt snapshot", async () => {
     const disk = await closedStore();
     damage(disk, snapshotFile, 64);
     const { code, out } = await run(disk, ["verify", directory]);
@@ -233,7 +233,7 @@ describe("verify", () => {
     expect((await run(store.disk, ["verify", directory])).out).toContain("--rebuild");
   });
 
-  test("notices a missing segment, and a renamed one", async () => {
+  test("detects missing and renamed segments", async () => {
     const store = await Store.create();
     for (let i = 0; i < 12; i++) await store.put(`key${i}`, "v".repeat(1000));
     await store.close();
@@ -249,7 +249,7 @@ describe("verify", () => {
     expect(renamed.out).toContain("move each back");
   });
 
-  test("notices a snapshot that is no state, though its checksums are right", async () => {
+  test("detects a snapshot with valid checksums but invalid contents", async () => {
     const store = await Store.create();
     const snapshot = { index: 1, term: 3 };
     await store.close();
@@ -291,7 +291,7 @@ async function picture(dir: string): Promise<unknown> {
 }
 
 describe("a data directory", () => {
-  test("is not changed, not even a torn last write", async () => {
+  test("is never modified, not even to repair a torn write", async () => {
     const dir = await onRealDisk();
     const before = await picture(dir);
     for (const argv of [
@@ -307,7 +307,7 @@ describe("a data directory", () => {
     await rm(`${dir}.backup`);
   });
 
-  test("of a running node is refused, and the process is named", async () => {
+  test("of a running node is rejected, and the process id is reported", async () => {
     const dir = await onRealDisk();
     const unlock = await lockDirectory(dir);
     const { code, err } = await run(null, ["verify", dir], { fs: nodeFs });
@@ -317,7 +317,7 @@ describe("a data directory", () => {
     expect(await run(null, ["verify", dir], { fs: nodeFs })).toMatchObject({ code: 0 });
   });
 
-  test("without a node's data is refused, and not locked", async () => {
+  test("without node data is rejected and not locked", async () => {
     const dir = tempDir();
     await nodeFs.makeDirectory(path.join(dir, "node0"));
     const outcome = await run(null, ["list", dir], { fs: nodeFs });

@@ -1,4 +1,4 @@
-/** The progress that a terminal or a log file shows during a long step. */
+/** Tests progress output to terminals and log files. */
 import { expect, test } from "vitest";
 import { run, Store } from "./support.js";
 
@@ -27,7 +27,7 @@ const bars = [
 ] as const;
 
 test.each(bars)(
-  "a terminal shows a bar during a long %s, and no bar afterwards",
+  "a terminal shows a progress bar during a long %s and clears it afterwards",
   async (doing, argv) => {
     const { disk } = await someStore();
     const { code, err } = await run(disk, argv, { stderrIsTty: true, now: clockOf(1_000) });
@@ -45,7 +45,7 @@ test.each(bars)(
   },
 );
 
-test("a log file gets a line now and then", async () => {
+test("a log file gets periodic progress lines", async () => {
   const { disk } = await someStore();
   const { err } = await run(disk, ["verify", directory], { now: clockOf(2_500) });
   const lines = err.split("\n").slice(0, -1);

@@ -1,4 +1,4 @@
-/** A cluster that has lost its majority for good goes on as a new one. */
+/** Runs `mprpc data recover`, which creates a new cluster after a permanent loss of quorum. */
 import { cp, readdir, truncate } from "node:fs/promises";
 import path from "node:path";
 import { beforeAll, describe, expect, test } from "vitest";
@@ -21,7 +21,7 @@ import { shareTempDir } from "../../support/tempDir.js";
 const recover = (args: readonly string[], answers: string[] = []): Promise<Ran> =>
   run(null, ["recover", ...args], { fs: nodeFs, answers });
 
-test("the new cluster has everything of the newest directory, and later revisions", async () => {
+test("the new cluster has all data from the newest directory, and higher revisions", async () => {
   const cluster = await startNodes(3);
   const directoryOf = (id: number): string => path.join(cluster.dataDir, `node${id}`);
   const clientId = bytes("client");
@@ -63,7 +63,7 @@ test("the new cluster has everything of the newest directory, and later revision
   expect(await entryOf("leased")).toMatchObject({ lease });
   const retried = await cluster.write(add, left);
   expect(retried).toEqual(counted);
-  // Nodes that are lost may have reached later revisions. A client that saw one must not get other data for it.
+  // The lost nodes may have reached higher revisions, which must not be reused for different data.
   const lostRevision = { reads: [{ key: bytes("count") }], revision: revision + 1 };
   expect(await cluster.read(lostRevision, left)).toMatchObject({ outcome: Outcome.revisionGone });
   const resumed = { ranges: [{ key: bytes("count") }], from: revision + 2 };
@@ -72,7 +72,7 @@ test("the new cluster has everything of the newest directory, and later revision
   const next = await cluster.write({ operations: [{ key: bytes("new") }] }, left);
   expect(next.revision).toBeGreaterThan(revision + 1e9);
 
-  // The old node can't join, and does not disturb.
+  // The old node can neither join nor disrupt the new cluster.
   const before = cluster.node(left).raft.getState();
   await cluster.start(other);
   await cluster.write({ operations: [{ key: bytes("new") }] }, left);
@@ -80,7 +80,7 @@ test("the new cluster has everything of the newest directory, and later revision
   expect(cluster.node(other).raft.status().leader).toBe(-1);
 });
 
-describe("what may be missing", () => {
+describe("the data loss report", () => {
   const folder = shareTempDir();
   beforeAll(async () => {
     const ends = [
@@ -93,7 +93,7 @@ describe("what may be missing", () => {
     await truncate(path.join(folder, "node1", "identity"), 10);
   });
 
-  /** A log that begins with a record of the members: 0, 1 and 2 vote, and 3 is a learner. */
+  /** Writes a log that starts with a membership record: 0, 1 and 2 are voters, and 3 is a learner. */
   async function write(nodeId: number, lastIndex: number, term: number): Promise<void> {
     const voters = firstMembers([0, 1, 2].map((id) => ({ id, addresses: [`host${id}:7000`] })));
     const learner = { id: 3, role: "learner", addresses: [] } as const;
@@ -141,7 +141,7 @@ describe("what may be missing", () => {
     expect(await readdir(folder)).toEqual(["node0", "node1", "node2", "node3"]);
   });
 
-  test("nothing is made from damaged directories, or in a folder that is in use", async () => {
+  test("creates nothing from corrupt directories or in a non-empty target", async () => {
     const damaged = await recover([path.join(folder, "node1"), "--to", path.join(folder, "new")]);
     expect(damaged).toMatchObject({ code: 1 });
     expect(damaged.err).toContain("none of these directories is usable");

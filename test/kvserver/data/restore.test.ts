@@ -1,4 +1,4 @@
-/** A backup of a cluster with revisions, restored as a new cluster of real nodes. */
+/** Returns the cluster's history id. */
 import { writeFile } from "node:fs/promises";
 import path from "node:path";
 import { expect, test } from "vitest";
@@ -17,14 +17,14 @@ async function historyOf(cluster: InProcessCluster): Promise<Uint8Array> {
     ranges: [{ key: bytes("a") }],
   });
   for await (const { history } of watch) return history;
-  throw new Error("the watch ended");
+  throw new Error("the watch closed");
 }
 
 async function entryOf(cluster: InProcessCluster, key: string): Promise<KvEntry> {
   return (await cluster.read({ reads: [{ key: bytes(key) }] })).results[0]!.entries[0]!;
 }
 
-test("a restored cluster has the old versions, leases and sessions, and a history of its own", async () => {
+test("a restored cluster keeps its versions, leases and sessions, and gets a new history id", async () => {
   const old = await startNodes(1);
   const lease = bytes("lease");
   const hourMs = 3_600_000;

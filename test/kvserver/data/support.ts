@@ -1,4 +1,3 @@
-/** Data directories of the key-value server on a disk in memory, and the tool run on them. */
 import { dataCommand } from "../../../cli/data.js";
 import type { StorageFs } from "../../../raft/persister/disk/storageFs.js";
 import type { Op } from "../../../kvserver/op/op.js";
@@ -25,7 +24,7 @@ export function put(key: Uint8Array, value: Uint8Array, fields: Partial<Op> = {}
   };
 }
 
-/** A log of a no-op, then the ops, of which the first `snapshotAfter` are in a snapshot as well. */
+/** Builds a data directory on an in-memory disk. The log holds a no-op followed by the operations. */
 export class Store {
   readonly disk: MemoryDisk;
   readonly machine = new KvStateMachine();
@@ -38,7 +37,7 @@ export class Store {
     this.#persister = persister;
   }
 
-  /** One of node 1 at `/data`, in term 3, with a no-op at index 1. */
+  /** Creates the directory of node 1 at `/data`, in term 3, with a no-op at index 1. */
   static async create(): Promise<Store> {
     const disk = new MemoryDisk();
     const store = new Store(disk, await open(disk, { newNodeVotes: true }));
@@ -77,7 +76,7 @@ export class Store {
   }
 }
 
-/** What a command line may get instead of a disk in memory and a clock that stands still. */
+/** Overrides for a command's environment. Defaults to an in-memory disk and a fixed clock. */
 export interface World extends Partial<TestTerminal> {
   readonly fs?: StorageFs;
   readonly now?: () => number;
@@ -92,10 +91,10 @@ export function run(
   return runInTerminal(dataCommand({ fs, now }), argv, terminal);
 }
 
-/** The file system for a command line that never gets as far as opening a file. */
+/** Placeholder file system for commands that fail before opening a file. */
 const unusable = new MemoryDisk().mount();
 
-/** What `escapeBytes` made of them. */
+/** The inverse of `escapeBytes`. */
 export function unescape(word: string): Uint8Array {
   const text = word.replaceAll(/\\x([0-9a-f]{2})/g, (_, hex: string) =>
     String.fromCharCode(Number.parseInt(hex, 16)),
@@ -103,7 +102,7 @@ export function unescape(word: string): Uint8Array {
   return bytes(text);
 }
 
-/** The fields of a line of `dump`. */
+/** Parses a line of `dump` output into fields. */
 export function fieldsOf(line: string): ReadonlyMap<string, string> {
   return new Map(
     line.split(" ").map((field) => {
@@ -113,7 +112,7 @@ export function fieldsOf(line: string): ReadonlyMap<string, string> {
   );
 }
 
-/** The lines that were written, without the last line's end. */
+/** Splits output into lines, ignoring the trailing newline. */
 export function linesOf(text: string): string[] {
   return text.split("\n").slice(0, -1);
 }

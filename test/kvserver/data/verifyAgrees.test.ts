@@ -1,4 +1,4 @@
-/** `verify` and a node that starts agree about every kind of damage. */
+/** Checks that `verify` and node startup agree on every kind of corruption. */
 import { expect, test } from "vitest";
 import { StorageError } from "../../../raft/persister/disk/storageError.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
@@ -7,7 +7,7 @@ import { type Files, MemoryDisk } from "../../support/memoryDisk.js";
 import { directory } from "../../raft/persister/support.js";
 import { run, Store } from "./support.js";
 
-/** One of so many damages is tried; a prime, so that all bits of a byte have their turn. */
+/** Only every nth corruption is tested. A prime stride covers all bit positions. */
 const stride = 907;
 
 /** Three segments, of which a snapshot covers the first. */
@@ -22,7 +22,7 @@ async function scene(closed: boolean): Promise<Files> {
   return store.disk.files();
 }
 
-/** Whether a node starts, or the code of its refusal. */
+/** Tries to start a node and returns the outcome: success or the error code. */
 async function start(files: Files): Promise<string> {
   try {
     const options = { nodeId: 1, segmentBytes: 4096, fs: new MemoryDisk(files).mount() };
@@ -41,7 +41,7 @@ interface Report {
 }
 
 test.each([{ closed: true }, { closed: false }])(
-  "verify says whether a node starts; closed before: $closed",
+  "verify predicts whether a node starts (clean shutdown: $closed)",
   async ({ closed }) => {
     const files = await scene(closed);
     const seen = new Set<string>();

@@ -16,7 +16,7 @@ async function ask(at: number, method: string, request: object): Promise<unknown
   return (outcome as { reply: unknown }).reply;
 }
 
-test("changes of one user or role at the same time all count", async () => {
+test("concurrent changes to one user or role are all applied", async () => {
   const names = Array.from({ length: 6 }, (_, i) => `role${i}`);
   await ask(0, "UserAdd", { name: "ada", password: "secret" });
   for (const name of names) await ask(0, "RoleAdd", { name });
@@ -32,7 +32,7 @@ test("changes of one user or role at the same time all count", async () => {
   expect(perm.map(({ key }) => key)).toEqual(names.map((name) => `${name}/`));
 });
 
-test("rights are in force at all nodes from AuthEnable to AuthDisable", async () => {
+test("permissions are enforced on all nodes between AuthEnable and AuthDisable", async () => {
   const listUsers = (): Promise<Outcome[]> =>
     Promise.all(ports.callers.map((caller) => caller.call(AuthDescriptor, "UserList", {})));
   const allowed = ports.callers.map(() => ({ reply: { users: ["ada", "root"] } }));
@@ -51,28 +51,28 @@ test("rights are in force at all nodes from AuthEnable to AuthDisable", async ()
   expect(await listUsers()).toMatchObject(allowed);
 });
 
-test("RoleList names all roles in order", async () => {
+test("RoleList returns all roles in order", async () => {
   await ask(0, "RoleAdd", { name: "zebra" });
   await ask(0, "RoleAdd", { name: "ant" });
   const { roles } = (await ask(1, "RoleList", {})) as { roles: string[] };
   expect([roles[0], roles.at(-1)]).toEqual(["ant", "zebra"]);
 });
 
-test("AuthStatus and Authenticate know of AuthEnable, also at a node that lags", async () => {
+test("AuthStatus and Authenticate reflect AuthEnable, even on a lagging node", async () => {
   const lagging = ports.callers[2]!;
   expect(await ask(2, "AuthStatus", {})).not.toHaveProperty("enabled");
   ports.cluster.cutOff(2);
   await ask(0, "AuthEnable", {});
   const status = lagging.call(AuthDescriptor, "AuthStatus", {});
   const login = lagging.call(AuthDescriptor, "Authenticate", { name: "root", password: "secret" });
-  // The node has got both requests when it answers this one.
+  // Barrier: once this call returns, the node has received both requests.
   await lagging.call(MaintenanceDescriptor, "Status", {});
   ports.cluster.reconnect();
   expect(await login).toHaveProperty("reply.token");
   expect(await status).toHaveProperty("reply.enabled", true);
 });
 
-test("UserChangePassword ends the old password and its tokens", async () => {
+test("UserChangePassword invalidates the old password and its tokens", async () => {
   const caller = ports.callers[0]!;
   const old = { name: "root", password: "secret" };
   await caller.login(old.name, old.password);

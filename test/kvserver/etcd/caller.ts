@@ -11,15 +11,15 @@ import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 
 import { eventually } from "../../support/eventually.js";
 
-/** How a call has ended: with a reply, or with a status and a text. */
+/** The result of a call: a reply, or an error status and message. */
 export type Outcome =
   { readonly reply: unknown } | { readonly status: number; readonly text: string };
 
-/** Calls methods of etcd's API with gRPC's own client. */
+/** Calls the etcd API with the official gRPC client. */
 export class Caller {
-  /** Goes with each call if it is not empty. */
+  /** Auth token, sent with each call unless empty. */
   token = "";
-  /** Whether each call is refused by a node that has no leader. */
+  /** If true, a node without a leader rejects the calls. */
   requiresLeader = false;
   readonly #client: Client;
 
@@ -50,7 +50,7 @@ export class Caller {
     });
   }
 
-  /** From now on, the calls are those of this user. */
+  /** Authenticates all subsequent calls as this user. */
   async login(name: string, password: string): Promise<void> {
     const outcome = await this.call(AuthDescriptor, "Authenticate", { name, password });
     this.token = (outcome as { reply: { token: string } }).reply.token;
@@ -76,7 +76,7 @@ export class Caller {
 
   /** Waits until a key exists. */
   async untilThere(key: string): Promise<void> {
-    await eventually(`the key ${key} exists`, async () => {
+    await eventually(`the key ${key} to exist`, async () => {
       const range = { key: Buffer.from(key), count_only: true };
       const { reply } = (await this.call(KVDescriptor, "Range", range)) as { reply?: object };
       return reply !== undefined && "count" in reply;
@@ -88,7 +88,7 @@ export class Caller {
   }
 }
 
-/** A call with requests and replies at any time. */
+/** A bidirectional streaming call. */
 export class Stream {
   readonly #call: ClientDuplexStream<unknown, unknown>;
   readonly #replies: AsyncIterator<unknown>;
@@ -120,10 +120,10 @@ export function encoderOf(method: MethodDescriptor): (request: unknown) => Buffe
   };
 }
 
-/** These name the cluster, and so differ. */
+/** Cluster-specific fields that are excluded from comparisons. */
 const names = new Set(["cluster_id", "member_id", "raft_term"]);
 
-/** A message as a plain object, without the fields that have no content. */
+/** Converts a message to a plain object, omitting empty fields. */
 export function comparable(value: unknown): unknown {
   if (value instanceof Uint8Array) return Buffer.from(value).toString("latin1");
   if (typeof value === "bigint") return Number(value);

@@ -33,13 +33,13 @@ function create(): Promise<{ succeeded: boolean }> {
   return client.if("a", "Create", "==", 0).then(client.put("a").value("new")).commit();
 }
 
-test("its transactions compare, and a Clerk sees what they have written", async () => {
+test("etcd3 transactions compare, and their writes are visible to a Clerk", async () => {
   expect((await create()).succeeded).toBe(true);
   expect((await create()).succeeded).toBe(false);
   expect(await cluster.clerk().getString("a")).toBe("new");
 });
 
-test("it hears of changes, and its leases, locks and elections work", async () => {
+test("etcd3 watches, leases, locks and elections work", async () => {
   const watcher = await client.watch().prefix("w/").create();
   const heard = new Promise<string>((resolve) =>
     watcher.on("put", ({ key, value }) => resolve(`${key.toString()}=${value.toString()}`)),
@@ -61,7 +61,7 @@ test("it hears of changes, and its leases, locks and elections work", async () =
   await campaign.resign();
 });
 
-test("with users, a client logs in, and has the rights of its user at each node", async () => {
+test("with auth enabled, a client logs in and has its user's permissions on every node", async () => {
   const caller = new Caller(cluster.etcdAddresses[0]!);
   const change = async (method: string, request: object): Promise<void> => {
     expect(await caller.call(AuthDescriptor, method, request)).toHaveProperty("reply");
@@ -80,7 +80,7 @@ test("with users, a client logs in, and has the rights of its user at each node"
   const ada = new Etcd3({ hosts: [...cluster.etcdAddresses], auth });
   const watcher = await ada.watch().prefix("own/").create();
   const heard = once(watcher, "put");
-  // The client goes on to the next node with each call.
+  // The client balances calls across the nodes round-robin.
   for (let i = 0; i < cluster.etcdAddresses.length; i++) await ada.put(`own/${i}`).value("1");
   await heard;
   await expect(ada.put("other").value("1")).rejects.toThrow("permission denied");

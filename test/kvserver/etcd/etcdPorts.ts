@@ -2,10 +2,10 @@ import { afterAll, beforeAll } from "vitest";
 import { Caller } from "./caller.js";
 import { InProcessCluster } from "../../support/inProcessCluster.js";
 
-/** A cluster for all tests of a file. `callers` and `cluster` are there as soon as the tests run. */
+/** A cluster shared by all tests in a file. `callers` and `cluster` are set before the first test runs. */
 export interface SharedPorts {
   cluster: InProcessCluster;
-  /** For each node a client of etcd, in the order of the ids. */
+  /** One etcd client per node, in id order. */
   callers: readonly Caller[];
 }
 

@@ -16,13 +16,13 @@ function environment(endpoints: string): NodeJS.ProcessEnv {
     ...process.env,
     ETCDCTL_API: "3",
     ETCDCTL_ENDPOINTS: endpoints,
-    // On a busy machine, a login of etcd may take longer than the default of 5 s.
+    // On a busy machine, an etcd login may exceed the default timeout of 5 s.
     ETCDCTL_COMMAND_TIMEOUT: "60s",
     ETCDCTL_DIAL_TIMEOUT: "60s",
   };
 }
 
-/** What a command prints, errors included, without the lines of the client's own log. */
+/** Runs etcdctl and returns its stdout and stderr, without the client's log lines. */
 async function etcdctl(endpoints: string, command: string): Promise<string> {
   const options = { env: environment(endpoints) };
   const output = await run("etcdctl", command.split(" "), options).catch(
@@ -44,7 +44,7 @@ describe.skipIf(!hasTool("etcdctl", "version") || !hasTool("etcd"))("etcdctl", (
   });
   afterAll(() => Promise.all([etcd.stop(), cluster.close()]));
 
-  test("prints for a cluster what it prints for etcd", async () => {
+  test("prints the same output as against etcd", async () => {
     const commands = [
       "put a 1",
       "put a 2 --prev-kv",
@@ -104,13 +104,13 @@ describe.skipIf(!hasTool("etcdctl", "version") || !hasTool("etcd"))("etcdctl", (
     }
   });
 
-  test("copies all keys of etcd to a cluster, and goes on with each change", async () => {
+  test("mirrors all keys and subsequent changes from etcd to a cluster", async () => {
     const args = ["make-mirror", cluster.etcdAddresses[0]!, "--prefix=moved/"];
     const mirror = spawn("etcdctl", args, { env: environment(etcd.address), stdio: "ignore" });
     const clerk = cluster.clerk();
     for (const key of ["moved/1", "moved/2"]) {
       await etcdctl(etcd.address, `put ${key} value`);
-      expect(await eventually(`${key} is copied`, () => clerk.getString(key))).toBe("value");
+      expect(await eventually(`${key} to be copied`, () => clerk.getString(key))).toBe("value");
     }
     mirror.kill();
   });
@@ -140,12 +140,12 @@ describe.skipIf(!hasTool("etcdctl", "version"))("etcdctl over TLS", () => {
     return etcdctl(endpoint, `${trusting()} ${identity} ${command}`);
   }
 
-  test("is the user that its certificate names", async () => {
+  test("authenticates as the user in its certificate", async () => {
     expect(await asOwnerOf("ada", "put ada/1 x")).toBe("OK\n");
     expect(await asOwnerOf("ada", "put bob/1 x")).toContain("permission denied");
   });
 
-  test("needs a password if it has only the certificate of the authority", async () => {
+  test("needs a password if it has only the CA certificate", async () => {
     expect(await etcdctl(endpoint, `${trusting()} put ada/2 x`)).toContain("user name is empty");
     const id = randomBytes(8);
     await changeAccess(cluster, { add_secret: { user: "ada", password: "secret", id } });

@@ -5,7 +5,7 @@ import { shareEtcdPorts } from "./etcdPorts.js";
 
 const ports = shareEtcdPorts();
 
-test("a node without a leader refuses clients that require one", async () => {
+test("a node without a leader rejects clients that require one", async () => {
   const caller = ports.callers[0]!;
   const read = { key: Buffer.from("a"), serializable: true };
   caller.requiresLeader = true;
@@ -16,7 +16,7 @@ test("a node without a leader refuses clients that require one", async () => {
 
   await Promise.all([ports.cluster.stop(1), ports.cluster.stop(2)]);
   const refused = { status: 14, text: "etcdserver: no leader" };
-  await eventually("the node refuses a read", async () => {
+  await eventually("the node to reject a read", async () => {
     const outcome = await caller.call(KVDescriptor, "Range", read);
     return JSON.stringify(outcome) === JSON.stringify(refused);
   });

@@ -8,7 +8,7 @@ const timeout = { status: 14, text: "etcdserver: request timed out" };
 
 const key = Buffer.from("key");
 
-test("a put that the leader has logged before it stepped down is repeated, and counts once", async () => {
+test("a put that was logged before the leader stepped down is retried and applied once", async () => {
   const cluster = await startNodes(3, {}, { etcd: true });
   const old = await cluster.leader();
   const caller = closeAfterTest(new Caller(cluster.etcdAddresses[old]!));
@@ -17,14 +17,14 @@ test("a put that the leader has logged before it stepped down is repeated, and c
   const followers = [(old + 1) % 3, (old + 2) % 3];
   await Promise.all(followers.map((id) => cluster.stop(id)));
   const put = caller.call(KVDescriptor, "Put", { key, value: key });
-  await eventually("that the leader steps down", async () => {
+  await eventually("the leader to step down", async () => {
     const status = await caller.call(MaintenanceDescriptor, "Status", {});
     return "reply" in status && !Object.hasOwn(status.reply as object, "leader");
   });
   // The old leader has the longer log, so it wins, and commits the first attempt.
   await cluster.start(followers[0]!);
   const outcome = await put;
-  // On a busy machine, the election may take longer than a put waits.
+  // On a busy machine, the election may outlast the put's timeout.
   expect([undefined, timeout]).toContainEqual("reply" in outcome ? undefined : outcome);
   await eventually("a leader", async () => (await cluster.leader()) === old);
   expect(await caller.call(KVDescriptor, "Range", { key })).toMatchObject({

@@ -1,4 +1,4 @@
-/** The same requests go to etcd itself and to a node, and must get the same answers. */
+/** Differential tests: the same requests go to etcd and to a node, and the responses must match. */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import {
   ElectionDescriptor,
@@ -17,7 +17,7 @@ import { InProcessCluster } from "../../support/inProcessCluster.js";
 const seed = Number(process.env.ETCD_SEED ?? 1);
 const requestCount = Number(process.env.ETCD_REQUESTS ?? 300);
 
-describe.skipIf(!hasTool("etcd"))("clients of etcd", () => {
+describe.skipIf(!hasTool("etcd"))("etcd clients", () => {
   let etcd: RealEtcd;
   let cluster: InProcessCluster;
   let callers: Caller[];
@@ -27,7 +27,7 @@ describe.skipIf(!hasTool("etcd"))("clients of etcd", () => {
       RealEtcd.start(),
       InProcessCluster.start(3, {}, { etcd: true }),
     ]);
-    // A node that does not lead has to ask the leader, too.
+    // Use a follower, so that forwarding to the leader is covered too.
     const follower = await cluster.follower();
     callers = [etcd.address, cluster.etcdAddresses[follower]!].map(
       (address) => new Caller(address),
@@ -39,7 +39,7 @@ describe.skipIf(!hasTool("etcd"))("clients of etcd", () => {
     await Promise.all([etcd.stop(), cluster.close()]);
   });
 
-  test(`get the same answers to random requests (ETCD_SEED=${seed})`, async () => {
+  test(`get the same responses to random requests (ETCD_SEED=${seed})`, async () => {
     const random = new RandomRequests(new Prng(seed));
     for (let i = 0; i < requestCount; i++) {
       const { service, method, request } = random.next();
@@ -50,7 +50,7 @@ describe.skipIf(!hasTool("etcd"))("clients of etcd", () => {
     }
   });
 
-  /** What etcd and the node answer in the same conversation. */
+  /** Runs the same scenario against etcd and the node, and returns both results. */
   async function inBoth(converse: (caller: Caller) => Promise<unknown>): Promise<unknown[]> {
     return Promise.all(callers.map(converse));
   }
@@ -75,7 +75,7 @@ describe.skipIf(!hasTool("etcd"))("clients of etcd", () => {
       ];
       await caller.call(KVDescriptor, "Txn", { success: operations });
       await hear();
-      // The same again from the history, and without the puts.
+      // Replay the same events from the history, filtering out puts.
       const first = (answers[1] as { header: { revision: number } }).header.revision;
       const start_revision = BigInt(first);
       watch.send({ create_request: { ...all, start_revision, watch_id: 7n } });
@@ -86,7 +86,7 @@ describe.skipIf(!hasTool("etcd"))("clients of etcd", () => {
       await hear();
       watch.send({ cancel_request: { watch_id: 7n } });
       await hear();
-      // What can't be watched.
+      // Invalid watch requests.
       watch.send({ create_request: { key: bytes("b"), range_end: bytes("a") } });
       watch.send({ create_request: { ...all, watch_id: 1n } });
       await hear(2);
@@ -99,7 +99,7 @@ describe.skipIf(!hasTool("etcd"))("clients of etcd", () => {
     expect(own).toEqual(ofEtcd);
   });
 
-  test("renew leases, hold locks and lead in the same way", async () => {
+  test("see the same behavior for leases, locks and elections", async () => {
     const [ofEtcd, own] = await inBoth(async (caller) => {
       const answers: unknown[] = [];
       const ask = async (...question: Parameters<Caller["call"]>): Promise<void> => {
@@ -131,7 +131,7 @@ describe.skipIf(!hasTool("etcd"))("clients of etcd", () => {
     expect(own).toEqual(ofEtcd);
   });
 
-  test("are refused in the same way", async () => {
+  test("get the same errors", async () => {
     const name = bytes("refused");
     const key = bytes("key");
     const requests = [
@@ -149,7 +149,7 @@ describe.skipIf(!hasTool("etcd"))("clients of etcd", () => {
     expect(own).toEqual(ofEtcd);
   });
 
-  test("tell observers of each value that a leader proclaims", async () => {
+  test("observe each value that an election leader proclaims", async () => {
     const values = Array.from({ length: 20 }, (_, i) => `value ${i}`);
     const told = await inBoth(async (caller) => {
       const lease = 31n;

@@ -1,4 +1,4 @@
-/** A client of etcd can't make a node hold more and more. */
+/** These tests check that an etcd client cannot make a node's memory grow without bound. */
 import { once } from "node:events";
 import { connect } from "node:http2";
 import { beforeAll, describe, expect, onTestFinished, test } from "vitest";
@@ -14,7 +14,7 @@ function call(name: string, request: object): Promise<Outcome> {
   return ports.callers[0]!.call(KVDescriptor, name, request);
 }
 
-test("the watches of all streams together have a limit", async () => {
+test("the total number of watches across all streams is limited", async () => {
   const streams = [0, 1].map(() => ports.callers[0]!.stream(WatchDescriptor, "Watch"));
   const create = (n: number): Promise<unknown> => {
     streams[n % 2]!.send({ create_request: { key: Buffer.from("watched") } });
@@ -28,7 +28,7 @@ test("the watches of all streams together have a limit", async () => {
   for (const stream of streams) stream.end();
 });
 
-describe("a range that is larger than any reply", () => {
+describe("a range that exceeds the reply size limit", () => {
   const keys = Array.from({ length: 72 }, (_, n) => `large/${String(n).padStart(2, "0")}`);
   const range = { key: Buffer.from("large/"), range_end: Buffer.from("large0") };
   const tooLarge = { status: 8, text: expect.stringContaining("read it in pages") as string };
@@ -38,17 +38,17 @@ describe("a range that is larger than any reply", () => {
     for (const key of keys) await call("Put", { key: Buffer.from(key), value });
   });
 
-  test("is refused before all of it is collected, however many ask for it", async () => {
+  test("is rejected before it is fully read, even with many concurrent requests", async () => {
     const outcomes = await Promise.all(Array.from({ length: 5 }, () => call("Range", range)));
     expect(outcomes).toEqual(outcomes.map(() => tooLarge));
   });
 
-  test("is refused, too, as the sum of the ranges in a transaction", async () => {
+  test("is also rejected as the sum of the ranges in a transaction", async () => {
     const part = { request_range: { ...range, range_end: Buffer.from(keys[10]!) } };
     expect(await call("Txn", { success: Array.from({ length: 8 }, () => part) })).toEqual(tooLarge);
   });
 
-  test("is not answered again and again for a client that reads nothing, while others go on", async () => {
+  test("is subject to backpressure from a client that does not read, without blocking others", async () => {
     const part = { ...range, range_end: Buffer.from(keys[10]!) };
     const body = encoderOf(KVMethods.Range)(part);
     const session = connect(`http://127.0.0.1:${ports.cluster.nodes[0]!.port + 2000}`);
@@ -70,7 +70,7 @@ describe("a range that is larger than any reply", () => {
     for (const [trailers] of ends) expect(trailers).toHaveProperty("grpc-status", "0");
   });
 
-  test("arrives in parts if it has a limit", async () => {
+  test("can be paginated with a limit", async () => {
     const found: string[] = [];
     for (let more = true; more;) {
       const key = Buffer.from(found.length === 0 ? "large/" : `${found.at(-1)}\0`);

@@ -25,11 +25,11 @@ test("LeaseLeases lists the leases that exist, but not those of Clerks", async (
   expect(answer).toHaveProperty("reply.leases", [{ ID: 2 }]);
 });
 
-test("Defragment succeeds, although there is nothing to do", async () => {
+test("Defragment succeeds as a no-op", async () => {
   expect(await call(MaintenanceDescriptor, "Defragment", {})).toEqual({ reply: {} });
 });
 
-test("the alarm NOSPACE lasts as long as the store is full", async () => {
+test("the NOSPACE alarm is active while the store is full", async () => {
   const alarms = (): Promise<Outcome> => call(MaintenanceDescriptor, "Alarm", {});
   const putAnother = (): Promise<Outcome> => call(KVDescriptor, "Put", { key: Buffer.from("b") });
   const key = Buffer.from("a");
@@ -53,7 +53,7 @@ test("locks and elections work on a full store", async () => {
   expect(await call(LockDescriptor, "Lock", { name, lease: 7n })).toHaveProperty("reply");
   const candidate = { name: Buffer.from("boss"), lease: 7n, value: name };
   expect(await call(ElectionDescriptor, "Campaign", candidate)).toHaveProperty("reply");
-  // The mutex of etcd's client libraries.
+  // The transaction that etcd's client libraries use for a mutex.
   const { CREATE } = etcdserverpb.Compare.CompareTarget;
   const txn = {
     compare: [{ key: lock, target: CREATE, create_revision: 0n }],
@@ -70,7 +70,7 @@ test.each([
   ["MemberUpdate", ClusterDescriptor, "nodes announce their address changes"],
   ["Snapshot", MaintenanceDescriptor, "mprpc backup"],
   ["Downgrade", MaintenanceDescriptor, "docs/upgrading.md"],
-] as const)("%s is refused as UNIMPLEMENTED", async (method, service, hint) => {
+] as const)("%s is rejected as UNIMPLEMENTED", async (method, service, hint) => {
   expect(await call(service, method, {})).toEqual({
     status: RpcStatus.UNIMPLEMENTED,
     text: expect.stringContaining(hint),

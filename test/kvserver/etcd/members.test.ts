@@ -9,7 +9,7 @@ import type { Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 import { steadyLeader } from "../../support/inProcessCluster.js";
 
-/** Node 0 leads at first. For clients of etcd, the id of a member is that of its node plus 1. */
+/** Node 0 is the initial leader. An etcd member id is the node id plus 1. */
 const ports = shareEtcdPorts(3, steadyLeader);
 
 const peerURLs = ["http://127.0.0.1:1"];
@@ -23,7 +23,7 @@ function moveLeader(at: number, targetID: bigint): Promise<Outcome> {
   return ports.callers[at]!.call(MaintenanceDescriptor, "MoveLeader", { targetID });
 }
 
-test("clients are not sent to a new member that has not started", async () => {
+test("clients are not directed to a new member that has not started", async () => {
   const added = { ID: 4, peerURLs, isLearner: true };
   const answer = await ask("MemberAdd", { peerURLs, isLearner: true });
   expect(answer).toMatchObject({ reply: { member: added } });
@@ -32,7 +32,7 @@ test("clients are not sent to a new member that has not started", async () => {
   expect(reply.members).toEqual([...started, added]);
 });
 
-test("MemberPromote lets a learner become a voter as soon as it has caught up", async () => {
+test("MemberPromote promotes a learner once it has caught up", async () => {
   const clerk = ports.cluster.clerk({ attemptTimeoutMs: 60_000 });
   const learner = async (): Promise<unknown> => (await clerk.members.list()).members[3];
   expect(await learner()).toMatchObject({ role: "learner", becomesVoter: false });
@@ -41,13 +41,13 @@ test("MemberPromote lets a learner become a voter as soon as it has caught up", 
   expect(await ask("MemberPromote", { ID: 9n })).toEqual(notFound);
 });
 
-test("MoveLeader is refused by a follower, and for a target that is no voter", async () => {
+test("MoveLeader is rejected on a follower and for a non-voting target", async () => {
   expect(await moveLeader(1, 3n)).toEqual({ status: 9, text: "etcdserver: not leader" });
   const badTarget = { status: 9, text: "etcdserver: bad leader transferee" };
   for (const target of [4n, 0n]) expect(await moveLeader(0, target)).toEqual(badTarget);
 });
 
-test("MemberRemove answers with the members that are left", async () => {
+test("MemberRemove returns the remaining members", async () => {
   const members = [{ ID: 1 }, { ID: 2 }, { ID: 3 }];
   expect(await ask("MemberRemove", { ID: 4n })).toMatchObject({ reply: { members } });
   expect(await ask("MemberRemove", { ID: 4n })).toEqual(notFound);
@@ -57,13 +57,13 @@ test("MoveLeader to the leader itself succeeds", async () => {
   expect(await moveLeader(0, 1n)).toHaveProperty("reply");
 });
 
-test("MoveLeader answers only when the other member leads", async () => {
+test("MoveLeader returns only once the target is the leader", async () => {
   const caller = ports.callers[0]!;
   // Node 1 can't take over until it has this write.
   ports.cluster.cutOff(1);
   await caller.call(KVDescriptor, "Put", { key: Buffer.from("key") });
   const moved = moveLeader(0, 2n);
-  // This call takes the same steps as the beginning of MoveLeader.
+  // Barrier: this call goes through the same initial steps as MoveLeader.
   const later = caller.call(AuthDescriptor, "RoleList", {}).then(() => "still waiting");
   expect(await Promise.race([moved, later])).toBe("still waiting");
   ports.cluster.reconnect();

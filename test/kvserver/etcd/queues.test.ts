@@ -13,7 +13,7 @@ test.each([
   ["Campaign", ElectionDescriptor, "election: not leader"],
   ["Lock", LockDescriptor, "mutex: session is expired"],
 ] as const)(
-  "%s fails if the lease of the client ends while it waits",
+  "%s fails if the client's lease expires while it waits",
   async (method, service, text) => {
     const end = (ID: bigint): Promise<unknown> =>
       ports.callers[0]!.call(LeaseDescriptor, "LeaseRevoke", { ID });
@@ -31,7 +31,7 @@ test.each([
   },
 );
 
-test("Resign lets the next candidate lead, unless it names a wrong revision", async () => {
+test("Resign elects the next candidate, unless the revision is wrong", async () => {
   const caller = ports.callers[0]!;
   const name = Buffer.from("boss");
   const campaign = async (lease: bigint, value: string): Promise<Outcome> => {

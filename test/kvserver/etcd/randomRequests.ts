@@ -6,7 +6,7 @@ import type { Prng } from "../../support/prng.js";
 const { SortOrder, SortTarget } = etcdserverpb.RangeRequest;
 const { CompareResult, CompareTarget } = etcdserverpb.Compare;
 
-/** Few, so that requests meet. They share prefixes, and one ends with the highest byte. */
+/** Few keys, so that requests collide. They share prefixes, and one ends with the highest byte. */
 const keys = ["a", "a/1", "a/2", "b", "b\u00ff", "c", "d"];
 const leases = [7n, 8n];
 
@@ -16,10 +16,10 @@ export interface RandomRequest {
   readonly request: object;
 }
 
-/** Random requests to etcd's services `KV` and `Lease`, many of them wrong. */
+/** Generates random requests to etcd's `KV` and `Lease` services, many of them invalid. */
 export class RandomRequests {
   readonly #random: Prng;
-  /** The newest revision, as far as known. */
+  /** The latest known revision. */
   revision = 1;
 
   constructor(random: Prng) {
@@ -61,7 +61,7 @@ export class RandomRequests {
       key: this.#key(),
       value: ignore_value && random.chance(0.8) ? this.#bytes("") : this.#value(),
       prev_kv: random.chance(0.3),
-      // The versions of etcd differ in whether the key or the lease is missed first.
+      // etcd versions differ in whether they report a missing key or a missing lease first.
       lease: isLeased ? random.pick(leases) : 0n,
       ignore_value,
       ignore_lease,
@@ -110,7 +110,7 @@ export class RandomRequests {
     if (depth < 2 && random.chance(0.15)) return { request_txn: this.transaction(depth + 1) };
     const kind = random.int(0, 3);
     if (kind === 0) return { request_range: this.range() };
-    // etcd overlooks that such a range and a put have the same key.
+    // etcd does not detect an overlap between an open-ended range and a put.
     if (kind === 1) return { request_delete_range: this.delete("a0") };
     return { request_put: this.put() };
   }

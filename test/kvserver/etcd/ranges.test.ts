@@ -4,7 +4,7 @@ import { shareEtcdPorts } from "./etcdPorts.js";
 
 const ports = shareEtcdPorts(1);
 
-test("Hash tells the hash of the newest revision, also of an empty store", async () => {
+test("Hash returns the hash at the latest revision, even for an empty store", async () => {
   const caller = ports.callers[0]!;
   const hashBy = async (method: string): Promise<unknown> => {
     const outcome = await caller.call(MaintenanceDescriptor, method, {});
@@ -19,7 +19,7 @@ test("Hash tells the hash of the newest revision, also of an empty store", async
 });
 
 test.each([0n, 5n])(
-  "a range arrives whole that is larger than a reply of the store, with limit %d",
+  "a range that spans multiple store replies is returned in full, with limit %d",
   async (limit) => {
     const value = Buffer.alloc(700_000, "v");
     for (let i = 0; i < 4; i++)

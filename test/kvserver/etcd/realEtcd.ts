@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { freePorts } from "../../support/freePorts.js";
 
-/** etcd itself, with one member and a new data directory. */
+/** A real single-member etcd with a fresh data directory. */
 export class RealEtcd {
   readonly address: string;
   readonly #process: ReturnType<typeof spawn>;

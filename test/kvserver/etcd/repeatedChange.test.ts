@@ -11,7 +11,7 @@ import type { MethodDescriptor } from "../../../rpc/api/service.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
 import { encode } from "../../support/encoding.js";
 
-/** Each change is carried out by a leader that fails at once, and is then sent to the next leader. */
+/** Simulates leaders that fail right after applying a change, so that it is retried on the next leader. */
 class FailingLeaders {
   readonly kvServer = {
     machine: { access: { revision: 1, document: noBytes } },
@@ -30,7 +30,7 @@ class FailingLeaders {
     const request = codec.decode(encode(codec, sent)) as ChangeRequest;
     const { machine } = this.kvServer;
     const { revision, document } = machine.access;
-    if (request.if_revision !== revision) throw new Error("the test sends no outdated change");
+    if (request.if_revision !== revision) throw new Error("unexpected stale change");
     const { add_secret: added } = request;
     const secret = added && { id: added.id, salt: noBytes, hash: noBytes, cost: 1 };
     const changed = changedDocument(decodeDocument(document), request, secret);
@@ -39,7 +39,7 @@ class FailingLeaders {
   }
 }
 
-test("a change of users succeeds although the leader fails before it can answer", async () => {
+test("a user change succeeds although the leader fails before responding", async () => {
   const store = new FailingLeaders();
   const service = new AuthService(store as unknown as Store, {} as Tokens);
   const controller = new MprpcController();

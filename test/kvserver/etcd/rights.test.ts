@@ -27,15 +27,15 @@ const logged: object[] = [];
 const write = (fields: object): void => void logged.push(fields);
 const log: Logger = { debug: write, info: write, warn: write, error: write };
 let cluster: InProcessCluster;
-/** The administrator, at the leader. */
+/** The administrator, connected to the leader. */
 let root: Caller;
-/** May only write, and only letters. */
+/** A user with write-only permission on alphabetic keys. */
 let ada: Caller;
 let lagging: number;
 
 /**
- * The first users come while one node is cut off from the others, but not from clients. Requests that it gets then
- * are in `early`.
+ * Outcomes of requests to a node that was partitioned from its peers, but not from clients, while the first users were
+ * created.
  */
 let early: Outcome[];
 
@@ -58,7 +58,7 @@ beforeAll(async () => {
     client.call(ClusterDescriptor, "MemberAdd", { peerURLs: ["http://10.0.0.1:1"] }),
     client.call(ClusterDescriptor, "MemberRemove", { ID: 1n }),
   ];
-  // The node has got them when it answers this one.
+  // Barrier: once this call returns, the node has received the earlier requests.
   await client.call(MaintenanceDescriptor, "Status", {});
   cluster.reconnect();
   early = await Promise.all(requests);
@@ -82,11 +82,11 @@ async function must(service: ServiceDescriptor, method: string, request: object)
   expect(await root.call(service, method, request)).toHaveProperty("reply");
 }
 
-test("a node that does not know the users yet lets no stranger write", () => {
+test("a node that has not yet replicated the users rejects unauthenticated writes", () => {
   expect(early).toEqual([stranger, stranger, stranger, stranger]);
 });
 
-test("a leader that was replaced passes on no write that the present users forbid", async () => {
+test("a deposed leader forwards no write that the current permissions deny", async () => {
   const own = await startNodes(3, {}, { etcd: true });
   const callers = own.etcdAddresses.map((address) => closeAfterTest(new Caller(address)));
   const old = await own.leader();
@@ -105,7 +105,7 @@ test("a leader that was replaced passes on no write that the present users forbi
   expect(found).toMatchObject({ reply: { count: 1 } });
 });
 
-test("a user who may only write does not learn which keys a lease has", async () => {
+test("a write-only user cannot list the keys of a lease", async () => {
   await must(LeaseDescriptor, "LeaseGrant", { ID: 7n, TTL: 60n });
   await must(KVDescriptor, "Put", { key: letter, lease: 7n });
   const [lease, keys] = await Promise.all(
@@ -125,16 +125,16 @@ async function whyNoWatch(): Promise<unknown> {
   return cancel_reason;
 }
 
-test("a client whose login is no longer valid is told to log in again", async () => {
+test("a client with an invalid token is prompted to log in again", async () => {
   expect(await whyNoWatch()).toBe(`rpc error: code = PermissionDenied desc = ${denied.text}`);
   await must(AuthDescriptor, "UserDelete", { name: "ada" });
   const text = "etcdserver: invalid auth token";
   expect(await ada.call(KVDescriptor, "Put", { key: letter })).toEqual({ status: 16, text });
-  // etcd's client in Go compares the whole text before it logs in again.
+  // etcd's Go client only re-authenticates on an exact match of this message.
   expect(await whyNoWatch()).toBe(`rpc error: code = Unauthenticated desc = ${text}`);
 });
 
-test("only who may read all keys learns how large they are", async () => {
+test("the database size is visible only with read permission on all keys", async () => {
   const anybody = new Caller(cluster.etcdAddresses[lagging]!);
   const { reply } = (await anybody.call(MaintenanceDescriptor, "Status", {})) as { reply: object };
   expect(reply).toHaveProperty("version");
@@ -146,7 +146,7 @@ test("only who may read all keys learns how large they are", async () => {
   anybody.close();
 });
 
-test("what a write reads counts for the bytes that its user may receive", async () => {
+test("data returned by a write counts toward the user's byte limit", async () => {
   const args = ["set", "eve", "--admin", "--password", "--bytes", "1000", "-f", cluster.nodesFile];
   const env = { KV_USER: "root", KV_PASSWORD: "secret" };
   const stdin = Readable.from([Buffer.from("long and secret")]);
@@ -160,7 +160,7 @@ test("what a write reads counts for the bytes that its user may receive", async 
   expect(await put()).toHaveProperty("status", 8);
 });
 
-test("the log tells of failed logins, and who has made a change", async () => {
+test("the audit log records failed logins and the author of each change", async () => {
   const login = { name: "root", password: "wrong" };
   const outcome = await root.call(AuthDescriptor, "Authenticate", login);
   expect(outcome).toHaveProperty("status", 3);

@@ -5,7 +5,7 @@ import { Tokens } from "../../../kvserver/etcd/tokens.js";
 import { ClusterKey } from "../../../raft/transport/clusterKey.js";
 import { tempDir } from "../../support/tempDir.js";
 
-test("a token that was used is no longer valid when its key is gone", async () => {
+test("a cached token becomes invalid when its key is removed", async () => {
   const folder = tempDir();
   const keyIn = (name: string): Promise<ClusterKey> =>
     ClusterKey.loadOrCreate(path.join(folder, name));

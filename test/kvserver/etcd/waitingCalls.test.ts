@@ -6,14 +6,14 @@ import { OperationKind, type KvOperation } from "../../../proto/keyValue.js";
 import { startGrpc } from "../../rpc/grpc/support.js";
 import { Caller } from "./caller.js";
 
-/** Nobody gets a lock here. */
+/** A stub store that never grants a lock. */
 const store = {
   write: ({ operations: [operation] }: { operations: KvOperation[] }) =>
     operation!.kind === OperationKind.grant ? new Promise(() => {}) : Promise.resolve({}),
   header: () => ({}),
 } as unknown as Store;
 
-test("calls that wait for a lock leave room for others on the same connection", async () => {
+test("calls that wait for a lock don't starve other calls on the same connection", async () => {
   const { port } = await startGrpc({ maxCallsInFlight: 1 }, new LockService(store));
   const caller = new Caller(`127.0.0.1:${port}`);
   const key = Buffer.from("door");

@@ -12,7 +12,7 @@ import { comparable } from "./caller.js";
 
 const revision = 5;
 
-/** A watch of the store, without events. Like the real one, it says nothing while its client takes nothing. */
+/** A store watch without events. Like the real one, it sends nothing under backpressure. */
 class SilentWatch implements StreamSource {
   #output: StreamOutput | null = null;
 
@@ -31,7 +31,7 @@ class SilentWatch implements StreamSource {
   onStopped(): void {}
 }
 
-/** The history no longer reaches back to its events. While its client takes nothing, it can't say so. */
+/** A watch whose start revision is compacted. It cannot report that under backpressure. */
 class CompactedWatch extends SilentWatch {
   override start(output: StreamOutput): void {
     output.end();
@@ -60,7 +60,7 @@ async function* streamOf(...requests: object[]): AsyncGenerator<never, void, und
   yield* requests as never[];
 }
 
-/** A response as the client sees it. */
+/** Decodes a response as the client would. */
 function received(response: unknown): unknown {
   if (!(response instanceof EventsResponse)) return comparable(response);
   const writer = new ByteWriter();
@@ -68,7 +68,7 @@ function received(response: unknown): unknown {
   return comparable(WatchResponseCodec.decode(writer.take()));
 }
 
-/** What a client is sent that takes nothing at first. */
+/** Returns the responses sent to a client that initially applies backpressure. */
 async function sentLater(watch: StreamSource): Promise<unknown[]> {
   const requests = streamOf({ create_request: create }, { progress_request: {} });
   const stream = new WatchStream(storeWith(watch), new MprpcController(), requests);
@@ -85,11 +85,11 @@ async function sentLater(watch: StreamSource): Promise<unknown[]> {
 const created = { header: { revision }, created: true };
 const progress = { header: { revision }, watch_id: -1 };
 
-test("a client that was slow is told how far its watches are as soon as it takes something", async () => {
+test("a slow client gets its progress notification as soon as it resumes reading", async () => {
   expect(await sentLater(new SilentWatch())).toEqual([created, progress]);
 });
 
-test("a client that was slow is told that its watch begins too far in the past", async () => {
+test("a slow client is notified that its start revision is compacted", async () => {
   const canceled = { header: {}, canceled: true, compact_revision: 4 };
   expect(await sentLater(new CompactedWatch())).toEqual([created, canceled, progress]);
 });
@@ -98,7 +98,7 @@ test.each([
   { progress_notify: true, notices: [{ header: { revision: 9 }, watch_id: 7 }] },
   { progress_notify: false, notices: [] },
 ])(
-  "a watch without events hears how far it is only if it asks: progress_notify $progress_notify",
+  "an idle watch gets progress notifications only on request: progress_notify $progress_notify",
   async ({ progress_notify, notices }) => {
     const watch = new SilentWatch();
     const requests = streamOf({ create_request: { ...create, watch_id: 7n, progress_notify } });
@@ -106,7 +106,7 @@ test.each([
     const sent: unknown[] = [];
     stream.start({ ready: true, send: (each: unknown) => sent.push(received(each)), end() {} });
     await new Promise((resolve) => setImmediate(resolve));
-    // The store does this every few seconds.
+    // The store reports progress every few seconds.
     watch.showProgress(9);
     expect(sent).toEqual([{ ...created, watch_id: 7 }, ...notices]);
   },

@@ -17,7 +17,7 @@ async function put(caller: Caller, value: string): Promise<number> {
   return (outcome as { reply: { header: { revision: number } } }).reply.header.revision;
 }
 
-/** The values that a watch tells of, up to `last`. */
+/** Collects the values that a watch reports, up to `last`. */
 async function valuesUpTo(last: string, watch: Stream): Promise<string[]> {
   const values: string[] = [];
   while (values.at(-1) !== last) {
@@ -27,7 +27,7 @@ async function valuesUpTo(last: string, watch: Stream): Promise<string[]> {
   return values;
 }
 
-test("a watch from revision 1 hears of everything that a new store has ever got", async () => {
+test("a watch from revision 1 receives the entire history of a new store", async () => {
   const [caller] = ports.callers as [Caller];
   await put(caller, "first");
   await put(caller, "second");
@@ -35,7 +35,7 @@ test("a watch from revision 1 hears of everything that a new store has ever got"
   watch.send({ create_request: { key, start_revision: 1n } });
   expect(await watch.next()).toMatchObject({ created: true });
   expect(await valuesUpTo("second", watch)).toEqual(["first", "second"]);
-  // Not so when somebody has compacted the first changes.
+  // After a compaction, the same watch fails.
   await caller.call(KVDescriptor, "Compact", { revision: 3n });
   watch.send({ create_request: { key, start_revision: 1n } });
   expect(await watch.next()).toMatchObject({ created: true });
@@ -43,19 +43,19 @@ test("a watch from revision 1 hears of everything that a new store has ever got"
   watch.end();
 });
 
-test("a watch that begins while its node has no leader misses nothing", async () => {
+test("a watch that starts while its node has no leader misses no events", async () => {
   const { cluster } = ports;
   const leader = await cluster.leader();
   const [alone, other] = [ports.callers[(leader + 1) % 3]!, ports.callers[leader]!];
   const revision = await put(alone, "old");
   cluster.cutOff((leader + 1) % 3);
   const status = (): Promise<unknown> => alone.call(MaintenanceDescriptor, "Status", {});
-  await eventually("the node has no leader", async () => {
+  await eventually("the node to lose its leader", async () => {
     const { reply } = (await status()) as { reply: object };
     return !("leader" in reply);
   });
   await put(other, "new");
-  // So a client goes on that was connected to another node before.
+  // This is how a client resumes after failing over from another node.
   const watch = alone.stream(WatchDescriptor, "Watch");
   watch.send({ create_request: { key, start_revision: BigInt(revision + 1) } });
   await status();
@@ -66,7 +66,7 @@ test("a watch that begins while its node has no leader misses nothing", async ()
   watch.end();
 });
 
-test("the events of a large revision come in several responses only with `fragment`", async () => {
+test("the events of a large revision are split across responses only with `fragment`", async () => {
   const [caller] = ports.callers as [Caller];
   const keys = ["large/1", "large/2", "large/3"];
   const range = { key: Buffer.from("large/"), range_end: Buffer.from("large0") };
@@ -85,7 +85,7 @@ test("the events of a large revision come in several responses only with `fragme
   expect(await nextKeys(divided)).toEqual({ keys: keys.slice(2), fragment: false });
 });
 
-/** The keys in the next response of a watch, and whether the response says that more of them follow. */
+/** Returns the keys in the next watch response and its `fragment` flag. */
 async function nextKeys(watch: Stream): Promise<{ keys: string[]; fragment: boolean }> {
   const { events, fragment = false } = (await watch.next()) as {
     events: { kv: { key: string } }[];

@@ -5,14 +5,14 @@ import { startNodes } from "../../support/fixtures.js";
 /** `Member.Role.LEAVING` */
 const leaving = 2;
 
-test("a cluster that may have C++ nodes changes no members, and says why", async () => {
+test("a C++-compatible cluster rejects membership changes with an explanation", async () => {
   const cluster = await startNodes(3, { commandCodec: "boost" });
   const why = "the members can't change while the cluster is in C++-compatible mode";
   const removal = atLeader(cluster.nodes, (stub) => stub.RemoveMember({ id: 1, force: true }));
   await expect(removal).rejects.toMatchObject({ code: "FAILED_PRECONDITION", message: why });
 });
 
-test("changes that are asked for at the same time are made one after the other", async () => {
+test("concurrent membership changes are serialized", async () => {
   const cluster = await startNodes(1);
   const addresses = ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"];
   const added = await Promise.all(
@@ -25,7 +25,7 @@ test("changes that are asked for at the same time are made one after the other",
   expect(members).toHaveLength(4);
 });
 
-test("no leader shows members as they were before a change that was answered", async () => {
+test("no leader returns a member list older than an acknowledged change", async () => {
   const cluster = await startNodes(5);
   for (let left = 5; left > 2; left--) {
     const { leader } = await membersAt(cluster.nodes);

@@ -1,4 +1,4 @@
-/** How a leader answers a node that joins, while its log can't grow or has just begun to. */
+/** Tests join requests on a leader that cannot append yet or was just elected. */
 import { beforeEach, expect, test } from "vitest";
 import { KvServer } from "../../../kvserver/kvServer.js";
 import { realEnvironment } from "../../../lib/environment.js";
@@ -17,7 +17,7 @@ beforeEach(async () => {
   cluster = closeAfterTest(new RaftDrivers(3));
   cluster.programs.fill(2);
   await cluster.startAll();
-  await eventually("the log names the members", async () =>
+  await eventually("the membership entry", async () =>
     cluster.running().every(({ raft }) => raft.committedMembers.index > 0),
   );
 });
@@ -35,11 +35,11 @@ function followersOf(leader: RaftNode): RaftNode[] {
 }
 
 // Otherwise the next leader could give the id to another node, and two nodes would vote under one id.
-test("a repeated request is not answered before the first one is committed", async () => {
+test("a retried request gets no response until the original is committed", async () => {
   const leader = await cluster.leaderNode();
   const { raft, persister } = leader;
   const disks = followersOf(leader).map(({ raft: { id } }) => cluster.disks[id]!);
-  // A second passes with each look at the log, and the disks work again after a minute.
+  // Each poll of the log advances the clock by a second, and the disks recover after a minute.
   let looks = 0;
   const server = new KvServer({
     raft,
@@ -55,14 +55,14 @@ test("a repeated request is not answered before the first one is committed", asy
   });
   for (const disk of disks) disk.stall();
   const first = join(server);
-  await eventually("the request is in the log", async () => raft.members.nextId === 4);
+  await eventually("the request to be logged", async () => raft.members.nextId === 4);
   const { id } = await join(server);
   expect(raft.committedMembers.members.map((member) => member.id)).toContain(id);
   expect((await first).id).toBe(id);
   await server.stop();
 });
 
-test("a leader that was elected a moment ago adds the node as soon as it can", async () => {
+test("a newly elected leader adds the node as soon as it can", async () => {
   const old = await cluster.leaderNode();
   const [next] = followersOf(old);
   const { raft, persister } = next!;
@@ -75,13 +75,13 @@ test("a leader that was elected a moment ago adds the node as soon as it can", a
   await server.stop();
 });
 
-// A node that joins takes every other status for a final answer, and ends.
-test("a leader that is handing over asks the node to try again", async () => {
+// A joining node treats any other status as fatal and exits.
+test("a leader that is transferring leadership asks the node to retry", async () => {
   const leader = await cluster.leaderNode();
   const { raft, persister } = leader;
   const [next] = followersOf(leader);
   const server = new KvServer({ raft, persister });
-  // The next leader does not answer, so the handover takes a while.
+  // The target is unreachable, so the transfer stays pending.
   cluster.cutOff(next!.raft.id);
   expect(raft.transferLeadership(next!.raft.id)).toBe(true);
   await expect(join(server)).rejects.toMatchObject({

@@ -20,7 +20,7 @@ function joining(name: string, more: Partial<NewMember> = {}): NewMember {
   return { addresses, ...identity, staysLearner: false, replaces: undefined, ...more };
 }
 
-/** What an administrator asks for. */
+/** A member slot reserved by an administrator. */
 function reserved(name: string, more: Partial<NewMember> = {}): NewMember {
   return joining(name, { storageId: undefined, certificateId: undefined, ...more });
 }
@@ -29,8 +29,8 @@ function memberOf({ members }: Members, id: number): Member | undefined {
   return members.find((member) => member.id === id);
 }
 
-describe("a node that joins", () => {
-  test("becomes a learner with a new id, once", () => {
+describe("a joining node", () => {
+  test("becomes a learner with a new id, idempotently", () => {
     const { id, next } = addMember(three, joining("a"));
     expect(id).toBe(3);
     expect(next.nextId).toBe(4);
@@ -54,7 +54,7 @@ describe("a node that joins", () => {
     expect(() => addMember(three, reserved("a", { addresses: ["a:1", address] }))).toThrow(message);
   });
 
-  test("takes the place that an administrator has made for its address", () => {
+  test("claims the slot that an administrator reserved for its address", () => {
     const { next } = addMember(three, reserved("a", { replaces: 1 }));
     expect(addMember(next, reserved("a")).next).toBe(next);
     const joined = addMember(next, joining("a"));
@@ -63,7 +63,7 @@ describe("a node that joins", () => {
     expect(joined.next.members).toHaveLength(4);
   });
 
-  test("gets no place that another node has", () => {
+  test("cannot claim another node's slot", () => {
     expect(() => addMember(three, joining("n1"))).toThrow(
       "node 1 already has the address n1:1: replace it",
     );
@@ -74,7 +74,7 @@ describe("a node that joins", () => {
     expect(() => addMember(three, joining("a", { addresses: [] }))).toThrow("at least one address");
   });
 
-  test("needs a certificate that no other node has or had", () => {
+  test("needs a certificate that no current or former member has used", () => {
     const wanted = joining("a", { certificateId: "c2" });
     expect(() => addMember(three, wanted)).toThrow("the certificate of node 2");
     const two = removeMember(three, 2, all, false);
@@ -83,7 +83,7 @@ describe("a node that joins", () => {
 });
 
 describe("a replacement", () => {
-  test("keeps the old voter until the new one has caught up, also at the same address", () => {
+  test("keeps the old voter until the new one has caught up, even at the same address", () => {
     const { next } = addMember(three, joining("n2", { replaces: 2 }));
     expect(next.members.map(({ id, role }) => `${id} ${role}`)).toEqual([
       "0 voter",
@@ -97,33 +97,33 @@ describe("a replacement", () => {
     );
   });
 
-  test("can be a learner that exists", () => {
+  test("can be an existing learner", () => {
     const { next } = addMember(three, joining("a", { staysLearner: true }));
     const replacing = addMember(next, reserved("a", { replaces: 0 }));
     expect(replacing.id).toBe(3);
     expect(memberOf(replacing.next, 3)).toMatchObject({ replaces: 0, storageId: "a" });
   });
 
-  test("of a learner takes its place at once", () => {
+  test("of a learner takes effect immediately", () => {
     const { next } = addMember(three, joining("a", { staysLearner: true }));
     const after = addMember(next, joining("b", { replaces: 3 })).next;
     expect(after.members.map(({ id }) => id)).toEqual([0, 1, 2, 4]);
     expect(memberOf(after, 4)?.becomesVoter).toBeUndefined();
   });
 
-  test("of a learner that replaces a voter replaces this voter, too", () => {
+  test("of a learner that is replacing a voter inherits that replacement", () => {
     const { next } = addMember(three, joining("a", { replaces: 1 }));
     const after = addMember(next, joining("b", { replaces: 3 })).next;
     expect(after.members.map(({ id }) => id)).toEqual([0, 1, 2, 4]);
     expect(memberOf(after, 4)).toMatchObject({ becomesVoter: true, replaces: 1 });
   });
 
-  test("needs a member that exists", () => {
+  test("requires an existing member", () => {
     expect(() => addMember(three, joining("a", { replaces: 7 }))).toThrow("node 7 is not a member");
   });
 });
 
-test("a learner that stays one can be promoted", () => {
+test("a permanent learner can be promoted", () => {
   const { next } = addMember(three, joining("a", { staysLearner: true }));
   expect(memberOf(next, 3)?.becomesVoter).toBeUndefined();
   const promoted = promoteMember(next, 3);
@@ -134,14 +134,14 @@ test("a learner that stays one can be promoted", () => {
 });
 
 describe("a removal", () => {
-  test("is refused when the voters that are left can't decide", () => {
+  test("is rejected if the remaining voters would have no quorum", () => {
     expect(removeMember(three, 1, allButNode1, false).members).toHaveLength(2);
     const text = "only 1 of the 2 remaining voters are reachable, which is not a quorum";
     expect(() => removeMember(three, 2, allButNode1, false)).toThrow(text);
     expect(removeMember(three, 2, allButNode1, true).members).toHaveLength(2);
   });
 
-  test("leaves one voter at least, and can be repeated", () => {
+  test("keeps at least one voter and is idempotent", () => {
     const two = removeMember(three, 2, all, false);
     expect(removeMember(two, 2, all, false)).toBe(two);
     const one = removeMember(two, 0, all, false);
@@ -149,7 +149,7 @@ describe("a removal", () => {
     expect(() => removeMember(one, 9, all, true)).toThrow("node 9 is not a member");
   });
 
-  test("of a member that is being replaced makes its successor a plain new voter", () => {
+  test("of a member that is being replaced turns its replacement into a regular new voter", () => {
     const { next } = addMember(three, joining("a", { replaces: 2 }));
     const after = memberOf(removeMember(next, 2, all, false), 3);
     expect(after).toMatchObject({ becomesVoter: true });
@@ -161,7 +161,7 @@ function newsOf(id: number) {
   return { addresses: id === 1 ? ["new:1"] : undefined, certificateId: `c${id}` };
 }
 
-test("what members tell of themselves completes the record", () => {
+test("details reported by members are added to the membership record", () => {
   const next = withNews(three, newsOf);
   expect(next.members.map(({ addresses }) => addresses[0])).toEqual(["n0:1", "new:1", "n2:1"]);
   expect(withNews(next, newsOf)).toBe(next);

@@ -36,7 +36,7 @@ const sample = opOf({
   logTimeMs: 7,
 });
 
-/** The message for protobufjs: integers as decimal text, and no empty fields. */
+/** Converts an op to a protobufjs message, with integers as decimal strings and empty fields omitted. */
 function toMessage(op: Op): protobuf.Message {
   const all = {
     Operation: operations.indexOf(op.operation),
@@ -53,7 +53,7 @@ function toMessage(op: Op): protobuf.Message {
   return reference.fromObject(Object.fromEntries(given));
 }
 
-/** A plain object with byte arrays that `toEqual` compares. */
+/** Normalizes the byte arrays so that `toEqual` can compare ops. */
 function plain(op: Op): Op {
   const { operation, requestId, firstUnfinished, logTimeMs } = op;
   const [key, value, clientId] = [op.key, op.value, op.clientId].map((each) =>
@@ -74,7 +74,7 @@ test("each operation has its number in Op.Kind", () => {
 });
 
 describe("the compact encoding", () => {
-  test("is the message Op, byte for byte", () => {
+  test("matches the protobuf encoding of Op byte for byte", () => {
     fc.assert(
       fc.property(anyOp, (op) => {
         const expected = reference.encode(toMessage(op)).finish();
@@ -83,7 +83,7 @@ describe("the compact encoding", () => {
     );
   });
 
-  test("reads what protobuf wrote", () => {
+  test("decodes the output of protobufjs", () => {
     fc.assert(
       fc.property(anyOp, (op) => {
         expect(plain(decodeOp(reference.encode(toMessage(op)).finish()))).toEqual(op);
@@ -108,16 +108,16 @@ describe("the compact encoding", () => {
   });
 
   test.each([
-    ["cut off in a field", [0x08, 1, 0x12, 5, 1]],
-    ["cut off in a length", [0x08, 1, 0x12, 0x80]],
+    ["a truncated field", [0x08, 1, 0x12, 5, 1]],
+    ["a truncated length", [0x08, 1, 0x12, 0x80]],
     ["no operation", [0x12, 1, 1]],
-    ["an operation of the future", [0x08, 9]],
+    ["an unknown operation", [0x08, 9]],
     ["field number 0", [0x08, 1, 0x00]],
     ["a group", [0x08, 1, 0x0b]],
     ["a varint of eleven bytes", [0x08, 1, 0x28, ...Array.from({ length: 10 }, () => 0xff), 1]],
-    ["no safe integer", [0x08, 1, 0x28, ...Array.from({ length: 8 }, () => 0xff), 0x7f]],
-    ["a length beyond memory", [0x08, 1, 0x12, 0xff, 0xff, 0xff, 0xff, 0x7f]],
-  ])("refuses a command with %s", (_, bytes) => {
+    ["an unsafe integer", [0x08, 1, 0x28, ...Array.from({ length: 8 }, () => 0xff), 0x7f]],
+    ["an oversized length", [0x08, 1, 0x12, 0xff, 0xff, 0xff, 0xff, 0x7f]],
+  ])("rejects a command with %s", (_, bytes) => {
     expect(() => decodeOp(Uint8Array.from(bytes))).toThrow(OpCodecError);
   });
 
@@ -127,7 +127,7 @@ describe("the compact encoding", () => {
   });
 });
 
-test("refuses a command that is too long for C++ nodes, in their encoding only", () => {
+test("rejects a command that is too long for C++ nodes only in the Boost encoding", () => {
   const rest = encodeOp({ ...sample, value: new Uint8Array(10_000) }, "boost").length - 10_000;
   const largest = { ...sample, value: new Uint8Array(maxCommandBytes - rest) };
   expect(encodeOp(largest, "boost")).toHaveLength(maxCommandBytes);
@@ -139,7 +139,7 @@ test("refuses a command that is too long for C++ nodes, in their encoding only",
 });
 
 describe("both encodings", () => {
-  test("are told apart by their first byte, and restore the same op", () => {
+  test("are distinguished by their first byte and decode to the same op", () => {
     const small = anyOp.map((op) => ({
       ...op,
       requestId: Math.trunc(op.requestId / 2 ** 23) + 0,
@@ -154,7 +154,7 @@ describe("both encodings", () => {
     );
   });
 
-  test("decoding any bytes gives an operation or the typed error", () => {
+  test("decode arbitrary bytes to an operation or throw the typed error", () => {
     const start = fc.constantFrom("", "2", "22 ", "22 serialization::archive 18 0 0 ", "\x08\x01");
     fc.assert(
       fc.property(start, fc.uint8Array({ maxLength: 60 }), (head, tail) => {

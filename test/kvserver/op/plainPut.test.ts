@@ -9,7 +9,7 @@ import { bytes, writeOf } from "../commands.js";
 const ids = { clientId: bytes("client"), requestId: 300, firstUnfinished: 299 };
 const pair = { key: bytes("key"), value: new Uint8Array(500).fill(7) };
 
-test("reads what a Clerk sends for a put", () => {
+test("parses a put as encoded by a Clerk", () => {
   const command = writeOf({ ...ids, operations: [{ kind: OperationKind.put, ...pair }] });
   expect(plainPutIn(command)).toEqual({ ...ids, ...pair });
 });
@@ -21,11 +21,11 @@ test.each([
   { operations: [{ ...pair }], otherwise: [{ ...pair }] },
   { compares: [{ key: pair.key }], operations: [{ ...pair }] },
   { operations: [{ ...pair }], requestId: -1 >>> 0, clientId: noBytes },
-])("leaves %j to `requestOf`", (request) => {
+])("falls back to the general decoder for %j", (request) => {
   expect(plainPutIn(writeOf({ ...ids, ...request }))).toBeNull();
 });
 
-/** A good command in which some bytes were changed, inserted or removed. */
+/** A valid command with random bytes changed, inserted or removed. */
 const damaged = fc
   .array(fc.tuple(fc.nat(50), fc.nat(1), fc.array(fc.nat(255), { maxLength: 3 })), { maxLength: 3 })
   .map((changes) => {
@@ -46,7 +46,7 @@ const onlyPuts = {
   previous: false,
 };
 
-test("finds a plain put only where `requestOf` finds the same", () => {
+test("the fast path always agrees with the general decoder", () => {
   fc.assert(
     fc.property(damaged, (command) => {
       const put = plainPutIn(command);

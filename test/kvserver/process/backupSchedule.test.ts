@@ -9,7 +9,7 @@ import { open } from "../../raft/persister/support.js";
 import { TestServer } from "../testServer.js";
 import { tempDir } from "../../support/tempDir.js";
 
-test("a backup that was made while the clock was years ahead is replaced by the next one", async () => {
+test("a backup created while the clock was years ahead is replaced by the next one", async () => {
   const backupDir = tempDir();
   const ofFuture = "node0-20990101T000000Z.backup";
   await writeFile(path.join(backupDir, ofFuture), "old");

@@ -1,13 +1,13 @@
 import { expect, test } from "vitest";
 import { connectionsThatFit } from "../../../kvserver/process/node.js";
 
-test("a node accepts as many connections as are wanted, but keeps files for itself", () => {
+test("a node accepts the configured number of connections, but reserves file descriptors for itself", () => {
   expect(connectionsThatFit(1_000, Infinity)).toBe(1_000);
   expect(connectionsThatFit(1_000, 1_256)).toBe(1_000);
   expect(connectionsThatFit(1_000, 1_255)).toBe(999);
 });
 
-test("with a low limit, half of it is for connections", () => {
+test("with a low file descriptor limit, half is used for connections", () => {
   expect(connectionsThatFit(1_000, 256)).toBe(128);
   expect(connectionsThatFit(1_000, 1)).toBe(1);
 });

@@ -15,11 +15,11 @@ beforeEach(async () => {
 
 async function loadNumber(from: string): Promise<number> {
   const text = await readFile(from, "utf8");
-  if (!/^\d+$/.test(text)) throw new Error(`${text} is no number`);
+  if (!/^\d+$/.test(text)) throw new Error(`${text} is not a number`);
   return Number(text);
 }
 
-test("a file is loaded again when it was written to or replaced, and only then", async () => {
+test("a file is reloaded only when it is modified or replaced", async () => {
   const followed = await FollowedFile.open(file, loadNumber);
   expect([followed.content, await followed.refresh()]).toEqual([1, false]);
   await writeFile(file, "20");
@@ -30,10 +30,10 @@ test("a file is loaded again when it was written to or replaced, and only then",
   expect(await followed.refresh()).toBe(false);
 });
 
-test("a file that became invalid or is missing is reported once, and the old content stays", async () => {
+test("an invalid or missing file is reported once, and the old content is kept", async () => {
   const followed = await FollowedFile.open(file, loadNumber);
   await writeFile(file, "two");
-  await expect(followed.refresh()).rejects.toThrow("two is no number");
+  await expect(followed.refresh()).rejects.toThrow("two is not a number");
   expect([await followed.refresh(), followed.content]).toEqual([false, 1]);
   await rm(file);
   await expect(followed.refresh()).rejects.toThrow("no such file");

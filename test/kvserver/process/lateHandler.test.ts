@@ -5,8 +5,8 @@ import { atLeader } from "../../support/clusterCalls.js";
 import { eventually } from "../../support/eventually.js";
 import { startNodes } from "../../support/fixtures.js";
 
-// The others may tell a node that it was removed before `KvNode.start` has returned.
-test("a node says why it can't go on, also if that happened before anybody listened", async () => {
+// Peers may notify a node of its removal before `KvNode.start` has returned.
+test("a fatal error is reported even if it occurred before the handler was registered", async () => {
   const cluster = await startNodes(3);
   const removed = await cluster.follower();
   await cluster.stop(removed);
@@ -19,7 +19,7 @@ test("a node says why it can't go on, also if that happened before anybody liste
     log: { ...silentLogger, warn: (_fields, text) => void warnings.push(text) },
   });
   onTestFinished(() => node.stop());
-  await eventually("the others tell it", async () =>
+  await eventually("the removal notice", async () =>
     warnings.some((text) => text.includes("this node was removed from the cluster")),
   );
   const failures: Error[] = [];

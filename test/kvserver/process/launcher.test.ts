@@ -9,7 +9,7 @@ import { launch, type LaunchedStatus } from "../../../kvserver/process/launcher.
 import { stopWhenParentDies } from "../../../kvserver/process/parentWatch.js";
 import { isRunning } from "../../../lib/platform.js";
 
-/** Takes the place of a node: prints "up", and then behaves as its argument says. */
+/** A fake node that prints "up" and then behaves according to its argument. */
 const childScript = `
   const mode = process.argv[2];
   if (mode === "fail") {
@@ -28,13 +28,13 @@ const childScript = `
 const folder = mkdtempSync(join(tmpdir(), "launcher-"));
 afterAll(() => rmSync(folder, { recursive: true }));
 
-/** Launches scripts in the place of nodes. */
+/** Launches scripts instead of real nodes. */
 class FakeNodes {
   readonly #dir = mkdtempSync(join(folder, "cluster-"));
   readonly dataDir = join(this.#dir, "data");
   readonly lines: string[] = [];
   readonly signals = new EventEmitter();
-  /** The node that leads as soon as all nodes are up; -1: there is never a leader. */
+  /** The node that becomes leader once all nodes are up, or -1 for none. */
   leader = 1;
   onLine: (line: string) => void = () => {};
   readonly #modes: readonly string[];
@@ -71,7 +71,7 @@ class FakeNodes {
     return existsSync(file) ? readFileSync(file, "utf8") : "";
   }
 
-  /** Does `action` when the first line that contains `text` is printed. */
+  /** Calls `action` on the first output line that contains `text`. */
   when(text: string, action: () => void): void {
     const before = this.onLine;
     this.onLine = (line) => {
@@ -92,7 +92,7 @@ class FakeNodes {
 }
 
 describe("the launcher", () => {
-  test("prints which nodes run, waits for a signal, and stops them in order", async () => {
+  test("lists the running nodes, waits for a signal, and stops them gracefully", async () => {
     const cluster = new FakeNodes("run", "run", "run");
     cluster.when("Ctrl-C", () => cluster.signals.emit("SIGINT"));
     expect(await cluster.run()).toBe(0);
@@ -113,7 +113,7 @@ describe("the launcher", () => {
     expect(cluster.signals.eventNames()).toEqual([]);
   });
 
-  test("prints the error of a node that dies during the start, and stops the others", async () => {
+  test("prints the error of a node that exits during startup, and stops the others", async () => {
     const cluster = new FakeNodes("run", "fail");
     expect(await cluster.run()).toBe(1);
     const log = join(cluster.dataDir, "node1.log");
@@ -138,7 +138,7 @@ describe("the launcher", () => {
     ]);
   });
 
-  test("goes on without a node that was removed from the cluster", async () => {
+  test("keeps running after a node is removed from the cluster", async () => {
     const cluster = new FakeNodes("run", "run", "removed");
     const removed = "Node 2 was removed from the cluster: its data can be deleted";
     // These lines may come in any order.
@@ -154,7 +154,7 @@ describe("the launcher", () => {
     expect(cluster.lines).toContain("Stopping 2 nodes");
   });
 
-  test("ends when no node is left", async () => {
+  test("exits when all nodes have exited", async () => {
     const cluster = new FakeNodes("run", "run");
     cluster.when("Ctrl-C", () => {
       for (const id of [0, 1]) process.kill(cluster.pid(id), "SIGKILL");
@@ -171,7 +171,7 @@ describe("the launcher", () => {
     expect(isRunning(cluster.pid(1))).toBe(false);
   });
 
-  test("a second signal ends the wait", async () => {
+  test("stops waiting on a second signal", async () => {
     const cluster = new FakeNodes("stubborn", "run");
     cluster.when("Ctrl-C", () => cluster.signals.emit("SIGINT"));
     cluster.when("Stopping", () => cluster.signals.emit("SIGINT"));
@@ -179,7 +179,7 @@ describe("the launcher", () => {
     expect(isRunning(cluster.pid(0))).toBe(false);
   });
 
-  test("says once when there is no leader, and can be stopped then", async () => {
+  test("reports a missing leader once, and can be stopped while waiting", async () => {
     const cluster = new FakeNodes("run");
     cluster.leader = -1;
     cluster.when("No leader yet", () => cluster.signals.emit("SIGINT"));
@@ -189,7 +189,7 @@ describe("the launcher", () => {
 });
 
 describe("a child of the launcher", () => {
-  test("is told once when the launcher has ended, and may end before", () => {
+  test("is notified once when the launcher exits, and may exit first", () => {
     const channel = { referenced: true, unref: () => (channel.referenced = false) };
     const self = Object.assign(new EventEmitter(), { send: true, connected: true, channel });
     const calls: string[] = [];
@@ -201,22 +201,22 @@ describe("a child of the launcher", () => {
     expect(calls).toEqual(["gone"]);
   });
 
-  test("is told at once when the launcher has already ended", () => {
+  test("is notified immediately if the launcher has already exited", () => {
     const self = Object.assign(new EventEmitter(), { send: true, connected: false });
     const calls: string[] = [];
     stopWhenParentDies(() => calls.push("gone"), self);
     expect(calls).toEqual(["gone"]);
   });
 
-  test("that has no channel is never told", () => {
+  test("without an IPC channel is never notified", () => {
     const self = Object.assign(new EventEmitter(), { connected: false });
     stopWhenParentDies(() => expect.unreachable(), self);
     expect(self.eventNames()).toEqual([]);
   });
 });
 
-describe("a new node list", () => {
-  test("has different free ports, and is a new file", async () => {
+describe("a generated config file", () => {
+  test("has distinct free ports and does not overwrite an existing file", async () => {
     const file = join(folder, "nodes.conf");
     await writeConfigWithFreePorts(file, 5);
     const { nodes } = MprpcConfig.loadFile(file);

@@ -13,7 +13,7 @@ import { runInTerminal } from "../../support/terminal.js";
 import { shareTempDir } from "../../support/tempDir.js";
 
 const folder = shareTempDir();
-/** The line that the certificate of node 0 needs. */
+/** The config line with the certificate id of node 0. */
 let idLine: string;
 
 beforeAll(async () => {
@@ -59,7 +59,7 @@ describe("without certificates, a node", () => {
     );
   });
 
-  test("does not start there", async () => {
+  test("fails to start on a non-loopback address", async () => {
     const list = path.join(folder, "open.conf");
     await writeFile(list, "node0ip=0.0.0.0\nnode0port=1\n");
     const ran = await runInTerminal(server, ["-f", list, "-i", "0", "--data-dir", folder]);
@@ -67,7 +67,7 @@ describe("without certificates, a node", () => {
     expect(ran.err).toContain("would listen on 0.0.0.0 without encryption");
   });
 
-  test("does not open a port for etcd's clients there", async () => {
+  test("does not open the etcd port on a non-loopback address", async () => {
     const list = path.join(folder, "etcd.conf");
     const key = path.join(folder, "cluster.key");
     const [port, etcdPort] = await freePorts(2);
@@ -91,7 +91,7 @@ describe("without certificates, a node", () => {
     expect(ran.err).toContain("anyone on that network could read and modify the data");
   });
 
-  test("listens everywhere with insecure=true, and warns", async () => {
+  test("listens on any address with insecure=true, and warns", async () => {
     const { security, warnings } = make("10.0.0.2", ["insecure=true"]);
     expect(await security.address()).toBe("10.0.0.2");
     expect(warnings).toEqual(["insecure=true: node 0 accepts unencrypted connections on 10.0.0.2"]);
@@ -99,7 +99,7 @@ describe("without certificates, a node", () => {
 });
 
 describe("with certificates, a node", () => {
-  test("listens everywhere, and says when they end", async () => {
+  test("listens on any address and reports when they expire", async () => {
     const { security, warnings } = make("10.0.0.2", [idLine], "node0");
     expect(await security.address()).toBe("10.0.0.2");
     expect(warnings).toEqual([]);
@@ -111,10 +111,10 @@ describe("with certificates, a node", () => {
   });
 
   test.each([
-    ["no id in the node list", "", "node0", "nodes.conf:2: node0id is missing"],
+    ["no id in the config file", "", "node0", "nodes.conf:2: node0id is missing"],
     ["another node's certificate", "ID", "node1", "not the certificate of node 0"],
     ["a user's certificate", "ID", "me", "not the certificate of node 0"],
-    ["no folder", "ID", "missing", "no such file"],
+    ["a missing directory", "ID", "missing", "no such file"],
     ["C++ nodes", "ID\ncommandCodec=boost", "node0", "commandCodec=boost requires insecure=true"],
   ])("does not start with %s", (_name, lines, certs, problem) => {
     expect(() => make("127.0.0.1", [lines.replace("ID", idLine)], certs)).toThrow(problem);

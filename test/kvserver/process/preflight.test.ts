@@ -46,7 +46,7 @@ function newDataDir(): string {
   return path.join(dir, `data${folders++}`);
 }
 
-/** Runs `mprpc server`, which must fail. A start registers signal handlers, which are removed again. */
+/** Runs `mprpc server`, expects it to fail, and removes the signal handlers that it registered. */
 async function failToStart(line: string, dataDir: string): Promise<string> {
   const signals = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
   const before = new Set(signals.flatMap((signal) => process.listeners(signal)));
@@ -90,7 +90,7 @@ describe("--join contacts no member and writes nothing", () => {
   });
 
   test("when its default port, 29016, is in use", async () => {
-    // If another program has the port, that serves the test equally well.
+    // The test also works if another process already holds the port.
     const blocker = await listenOn(29_016);
     const line = "--join 127.0.0.1:BUSY --cluster-key TMP/cluster.key";
     const err = await failToStart(line, newDataDir());

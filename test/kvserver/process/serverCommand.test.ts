@@ -10,7 +10,7 @@ function run(line: string, environment: Record<string, string> = {}): RunArgumen
 }
 
 describe("the command line", () => {
-  test("has defaults for all but the node list", () => {
+  test("has defaults for everything except the config file", () => {
     expect(run("-f nodes.conf")).toEqual({
       configPath: "nodes.conf",
       nodeId: null,
@@ -25,7 +25,7 @@ describe("the command line", () => {
     });
   });
 
-  test("is read in long and short form", () => {
+  test("accepts long and short flags", () => {
     const line =
       "--file a -i 2 --data-dir d --log-level debug --set x=1 --set y=a=b --stop-with-parent";
     expect(run(line)).toMatchObject({
@@ -43,7 +43,7 @@ describe("the command line", () => {
     expect(run("-n 3 -f a").newNodes).toBe(3);
   });
 
-  test("beats the environment", () => {
+  test("overrides the environment", () => {
     const environment = { KV_DATA_DIR: "/e", KV_LOG_LEVEL: "warn" };
     expect(run("-f a", environment)).toMatchObject({ dataDir: "/e", logLevel: "warn" });
     expect(run("-f a --data-dir d --log-level error", environment)).toMatchObject({
@@ -56,7 +56,7 @@ describe("the command line", () => {
     });
   });
 
-  test("names the certificates: of one node, or the folder of all nodes", () => {
+  test("accepts the certificate directory of one node or of all nodes", () => {
     expect(run("-f a -i 1 --certs c", { KV_CERTS: "/e" }).certs).toBe("c");
     const all = run("-f a", { KV_CERTS: "/e" });
     expect(all.certs).toBe("/e");
@@ -64,14 +64,14 @@ describe("the command line", () => {
     expect(nodeArguments(run("-f a"), 1)).not.toContain("--certs");
   });
 
-  test("names the file of the cluster key", () => {
+  test("accepts the cluster key file", () => {
     const environment = { KV_DATA_DIR: "/e", KV_CLUSTER_KEY: "/k" };
     expect(run("-f a --data-dir /d").clusterKeyFile).toBe("/d/cluster.key");
     expect(run("-f a", environment).clusterKeyFile).toBe("/k");
     expect(run("-f a --cluster-key /c", environment).clusterKeyFile).toBe("/c");
   });
 
-  test("is passed on to the process of each node", () => {
+  test("is forwarded to each node's process", () => {
     const args = run("-f a -n 3 --data-dir d --log-level warn --set heartbeatMs=50");
     const child = run(nodeArguments(args, 1).join(" "));
     expect(child).toEqual({ ...args, nodeId: 1, newNodes: null });
@@ -90,13 +90,13 @@ describe("the command line", () => {
     ["-f a --set x", '--set expects KEY=VALUE, not "x"'],
     ["-f a --set =x", "--set expects KEY=VALUE"],
     ["-f a extra", "server expects no operands, but got 1"],
-  ])("is refused in one line that says why: %s", async (line, message) => {
+  ])("is rejected with a one-line reason: %s", async (line, message) => {
     const { code, err } = await runInTerminal(command, line.split(" "));
     expect(code).toBe(2);
     expect(err).toContain(message);
   });
 
-  test("refuses to start all nodes with the certificate of a client", async () => {
+  test("does not start a cluster with a client certificate", async () => {
     const env = { KV_CERTS: "config" };
     const { code, err } = await runInTerminal(command, ["-f", "config/nodes.conf"], { env });
     expect(code).toBe(1);
@@ -104,7 +104,7 @@ describe("the command line", () => {
     expect(err).toContain("unset KV_CERTS");
   });
 
-  test("names the environment variable that is wrong", () => {
+  test("reports which environment variable is invalid", () => {
     expect(() => run("-f a", { KV_LOG_LEVEL: "loud" })).toThrow(/^KV_LOG_LEVEL/);
   });
 });

@@ -1,4 +1,4 @@
-/** Reads that any node answers. */
+/** Tests reads that any node can serve. */
 import path from "node:path";
 import { expect, test } from "vitest";
 import { Outcome, type KvReply, type ReadRequest } from "../../../proto/keyValue.js";
@@ -20,7 +20,7 @@ const read = (node: number, how: Init<ReadRequest>): Promise<KvReply> =>
 const valueIn = ({ results }: KvReply): string => text(results[0]!.entries[0]!.value);
 
 test.each(["lease", "readIndex"])(
-  "every node answers with the newest value, with readMode=%s",
+  "every node returns the latest value, with readMode=%s",
   async (readMode) => {
     cluster = await startNodes(3, { readMode });
     for (let i = 0; i < 20; i++) {
@@ -34,7 +34,7 @@ test.each(["lease", "readIndex"])(
   },
 );
 
-test("a node without a leader answers only reads that may be old", async () => {
+test("a node without a leader serves only stale reads", async () => {
   cluster = await startNodes(3);
   await put("1");
   const alone = await cluster.follower();
@@ -51,7 +51,7 @@ test("a node without a leader answers only reads that may be old", async () => {
     expect(await read(alone, how)).toMatchObject({ outcome: Outcome.wrongLeader });
 });
 
-test("a node that has not applied its log yet does not take its empty state for revision 1", async () => {
+test("a node that has not applied its log does not serve its empty state as revision 1", async () => {
   cluster = await startNodes(3);
   await put("1");
   await cluster.stopAll();
@@ -61,7 +61,7 @@ test("a node that has not applied its log yet does not take its empty state for 
   expect(found).toMatchObject({ outcome: Outcome.wrongLeader });
 });
 
-test("a node that may answer with an old state still finds a revision that it did not know yet", async () => {
+test("a stale read waits for a requested revision that the node has not applied yet", async () => {
   cluster = await startNodes(3);
   await put("0");
   const other = await cluster.follower();
@@ -78,7 +78,7 @@ test("a learner serves reads and watches, and its directory can be backed up", a
   const leader = await cluster.leader();
   const learner = (leader + 1) % 3;
   const { raft } = cluster.node(leader);
-  await eventually("a record of the members", async () => raft.committedMembers.index > 0);
+  await eventually("the membership record", async () => raft.committedMembers.index > 0);
   const members = raft.members.members.map((member) =>
     member.id === learner ? { ...member, role: "learner" as const } : member,
   );

@@ -23,7 +23,7 @@ function command(index: number, key: string): ApplyMsg {
   };
 }
 
-/** A snapshot of a state with `keys`, taken at index 9. `onRead` is called for each read of it. */
+/** Creates a snapshot at index 9 that contains `keys`. `onRead` is called on each read. */
 function snapshot(keys: readonly string[], onRead: () => void): ApplyMsg {
   const machine = new KvStateMachine();
   keys.forEach((key, i) => machine.apply(put(key), i + 1));
@@ -65,7 +65,7 @@ function appliedState(): AppliedState {
   });
 }
 
-test("a Get during the installation of a snapshot waits for the new state", async () => {
+test("a Get during snapshot installation waits for the new state", async () => {
   const state = appliedState();
   await state.apply([command(1, "a"), command(2, "b")]);
   const served: number[] = [];

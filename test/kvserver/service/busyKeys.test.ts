@@ -3,7 +3,7 @@ import { BusyKeys } from "../../../kvserver/service/busyKeys.js";
 import { bytes } from "../commands.js";
 import { VirtualEnvironment } from "../../support/virtualClock.js";
 
-test("a busy key is found among many others, and nothing is counted afterwards", async () => {
+test("a hot key is found among many others, and counting stops afterwards", async () => {
   const environment = new VirtualEnvironment();
   const busyKeys = new BusyKeys(environment);
   const counted = busyKeys.count();

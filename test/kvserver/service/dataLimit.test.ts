@@ -25,7 +25,7 @@ const put = (key: string, valueBytes: number): Init<KvOperation> => ({
   value: new Uint8Array(valueBytes),
 });
 
-test("every leader keeps to the smallest limit of all nodes, and deletes and leases always work", async () => {
+test("every leader enforces the smallest limit of all nodes, and deletes and leases always work", async () => {
   for (let round = 0; round < 2; round++) {
     for (let i = 0; i < 10; i++) await write(put(`${i}`, 10_000));
     const { DataBytes, MaxDataBytes } = await cluster.status();

@@ -8,7 +8,7 @@ import { eventually } from "../../support/eventually.js";
 import { errOf, v1, TestServer, textOf, type Outcome } from "../testServer.js";
 import { tempDir } from "../../support/tempDir.js";
 
-/** One KvServer on a real data directory, whose disk is as full as the test says. */
+/** Tests a single KvServer on a real data directory with simulated free space. */
 
 const MiB = 1024 * 1024;
 const reserve = 4 * MiB;
@@ -54,10 +54,13 @@ function put(Key: string, Value: string | Uint8Array, RequestId = 0): Promise<Ou
 async function diskHas(bytes: number): Promise<void> {
   free = bytes;
   look();
-  await eventually("the node notices", async () => persister.space.freeBytes === bytes);
+  await eventually(
+    "the node to detect the free space",
+    async () => persister.space.freeBytes === bytes,
+  );
 }
 
-it("refuses writes while the disk is nearly full, serves reads, and then resumes by itself", async () => {
+it("rejects writes but serves reads while the disk is nearly full, and resumes automatically", async () => {
   expect(await errOf(put("x", "1"))).toBe("OK");
   await diskHas(reserve - 1);
   const { controller } = await put("x", "2");
@@ -75,7 +78,7 @@ it("refuses writes while the disk is nearly full, serves reads, and then resumes
   expect(await server.status()).toMatchObject({ DiskIsLow: false });
 });
 
-it("still answers OK to a retry of a write that was applied before", async () => {
+it("still returns OK for a retry of an applied write", async () => {
   await server.openSession("client");
   expect(await errOf(put("x", "1", 1))).toBe("OK");
   await diskHas(0);
@@ -83,18 +86,18 @@ it("still answers OK to a retry of a write that was applied before", async () =>
   expect((await put("x", "1", 2)).controller.status).toBe(RpcStatus.RESOURCE_EXHAUSTED);
 });
 
-it("answers ErrWrongLeader to a revision-1 client, which knows no other refusal", async () => {
+it("returns ErrWrongLeader to a protocol v1 client, which supports no other error", async () => {
   await diskHas(0);
   const refused = await server.putAppend({ Key: "x" }, v1);
   expect(refused.controller.failed()).toBe(false);
   expect(textOf(refused.response["Err"])).toBe("ErrWrongLeader");
 });
 
-it("takes a snapshot only when there is room for it", async () => {
+it("takes a snapshot only when there is enough free space", async () => {
   const value = Buffer.alloc(1_000, "v");
   await diskHas(reserve + 100);
   for (let i = 0; i < 20; i++) await put(`key ${i}`, value);
-  // More than the state and half of the reserve is free, so the snapshot fits.
+  // Free space exceeds the state size plus half the reserve, so the snapshot fits.
   for (let i = 0; i < 200; i++) await put("key", value);
   await eventually("a snapshot", async () => (await server.status()).SnapshotIndex > 0);
 
@@ -106,5 +109,5 @@ it("takes a snapshot only when there is room for it", async () => {
   expect((await server.status()).SnapshotIndex).toBe(before);
   await diskHas(100 * MiB);
   await put("key", value);
-  await eventually("the next", async () => (await server.status()).SnapshotIndex > before);
+  await eventually("the next snapshot", async () => (await server.status()).SnapshotIndex > before);
 });

@@ -25,7 +25,7 @@ describe.each(version1)("$why", ({ settings }) => {
   });
   afterAll(() => cluster.close());
 
-  test("takes single puts and appends, and reads", async () => {
+  test("accepts single puts, appends and reads", async () => {
     const leader = await cluster.leader();
     const done = await cluster.write({ ...session, operations: [put("a", "1")] }, leader);
     expect(done).toMatchObject({ outcome: Outcome.ok, revision: 1, results: [] });
@@ -37,9 +37,9 @@ describe.each(version1)("$why", ({ settings }) => {
     ["a deletion", [{ kind: OperationKind.delete, key: bytes("a") }]],
     ["a time to live", [put("a", "2", { ttlMs: 1000 })]],
     ["a lease", [put("a", "2", { lease: bytes("lease") })]],
-    ["a question for the previous value", [put("a", "2", { previous: true })]],
+    ["a request for the previous value", [put("a", "2", { previous: true })]],
     ["two operations", [put("a", "2"), put("b", "2")]],
-  ])("refuses %s", async (_what, operations) => {
+  ])("rejects %s", async (_what, operations) => {
     const leader = await cluster.leader();
     const call = cluster.write({ ...session, requestId: 2, operations }, leader);
     await expect(call).rejects.toMatchObject({ code: "FAILED_PRECONDITION" });
@@ -55,7 +55,7 @@ describe.each([1, 3])("a cluster of %i", (size) => {
   const clientId = bytes("client");
   let requests = 0;
 
-  /** A write of the session, once for each call. */
+  /** Sends a write in the session, with a new request id on each call. */
   const write = (request: Init<WriteRequest>): Promise<KvReply> =>
     cluster.write({ clientId, requestId: ++requests, firstUnfinished: 1, ...request });
 
@@ -65,7 +65,7 @@ describe.each([1, 3])("a cluster of %i", (size) => {
   });
   afterAll(() => cluster.close());
 
-  test("carries out a transaction as a whole, and answers with its results", async () => {
+  test("executes a transaction atomically and returns its results", async () => {
     const first = await write({ operations: [put("a", "1"), put("b", "2")] });
     expect(first).toEqual({
       outcome: Outcome.ok,
@@ -94,7 +94,7 @@ describe.each([1, 3])("a cluster of %i", (size) => {
     expect(second.results[0]!.entries).toMatchObject([{ value: bytes("3") }]);
   });
 
-  test("answers a retry as the first time, also when the keys have changed since", async () => {
+  test("returns the original result for a retry, even if the keys have since changed", async () => {
     const requestId = ++requests;
     const read = { kind: OperationKind.read, read: { key: bytes("count") } };
     const add = { kind: OperationKind.add, key: bytes("count"), number: 5 };
@@ -105,7 +105,7 @@ describe.each([1, 3])("a cluster of %i", (size) => {
     expect(await cluster.getString("count")).toBe("100");
   });
 
-  test("refuses what it does not know, because the log would hold it for nodes that do", async () => {
+  test("rejects unknown fields, which newer nodes would otherwise apply from the log", async () => {
     const unknownKind = { kind: 99 as OperationKind, key: bytes("a") };
     await expect(write({ operations: [unknownKind] })).rejects.toMatchObject(invalid);
     const fromTheFuture = {
@@ -123,7 +123,7 @@ describe.each([1, 3])("a cluster of %i", (size) => {
     expect(await cluster.getString("a")).not.toBe("future");
   });
 
-  test("refuses to forget revisions in a transaction, which a node might undo at its next start", async () => {
+  test("rejects compaction in a transaction, which a node might undo on restart", async () => {
     const { revision } = await write({ operations: [put("a", "1")] });
     const forget = { kind: OperationKind.forget, number: revision };
     const both = [put("a", "2"), forget];
@@ -146,7 +146,7 @@ describe.each([1, 3])("a cluster of %i", (size) => {
         { kind: OperationKind.revoke, lease },
       ],
     ],
-  ])("refuses a transaction that writes twice to %s", async (_what, operations) => {
+  ])("rejects a transaction that writes twice to %s", async (_what, operations) => {
     await expect(write({ operations })).rejects.toMatchObject(invalid);
   });
 });

@@ -17,8 +17,8 @@ interface Entry {
 }
 
 /**
- * The replicated state and the leader's side of leases on several nodes, in virtual time. Raft is a model:
- * it commits an entry of the leader after `commitMs`, unless the leader is replaced before.
+ * Runs the replicated state and the leader's lease logic on several nodes in virtual time. Raft is modeled: an entry
+ * commits after `commitMs` unless the leader is replaced first.
  */
 export class LeaseCluster {
   readonly clock = new VirtualClock();
@@ -26,7 +26,7 @@ export class LeaseCluster {
   readonly log: Entry[] = [];
   term = 0;
   commitMs = 2;
-  /** How long the leader waits for the answers of a majority. */
+  /** Round-trip time of a quorum confirmation. */
   roundMs = 1;
   committed = 0;
   #leader = -1;
@@ -40,7 +40,7 @@ export class LeaseCluster {
     return this.nodes[this.#leader]!;
   }
 
-  /** The old leader notices nothing when it is isolated. */
+  /** Elects node `id`. An isolated old leader does not learn of it. */
   elect(id: number): void {
     const old = this.nodes[this.#leader];
     this.#leader = id;
@@ -50,7 +50,7 @@ export class LeaseCluster {
     this.leader.leads(true);
   }
 
-  /** Returns the index. */
+  /** Appends an entry and returns its index. */
   append(entry: Entry): number {
     this.log.push(entry);
     const index = this.log.length;
@@ -62,7 +62,7 @@ export class LeaseCluster {
     return index;
   }
 
-  /** Logs a command of a client. */
+  /** Appends a client command. */
   write(apply: Entry["apply"]): void {
     this.append({ term: this.term, timeMs: this.leader.logClock.timeMs, apply });
   }
@@ -85,11 +85,11 @@ export class LeaseCluster {
     while (this.clock.step(end));
   }
 
-  /** How long it takes until `holds` is true; tried each `stepMs`. */
+  /** Returns the time until `holds` is true, polling every `stepMs`. */
   timeUntil(holds: () => boolean, stepMs = 10): number {
     const start = this.clock.now;
     while (!holds()) {
-      if (this.clock.now - start > 3_600_000) throw new Error("it did not happen within an hour");
+      if (this.clock.now - start > 3_600_000) throw new Error("condition not met within an hour");
       this.advance(stepMs);
     }
     return this.clock.now - start;
@@ -102,7 +102,7 @@ export class LeaseNode {
   readonly logClock: LogClock;
   readonly process: VirtualEnvironment;
   isIsolated = false;
-  /** Whether it refuses all writes, as when its disk is full. */
+  /** If true, the node rejects all writes, as with a full disk. */
   isFull = false;
   proposals = 0;
   lastApplied = 0;
@@ -159,12 +159,12 @@ export class LeaseNode {
     });
   }
 
-  /** The reply arrives later, or never. */
+  /** Sends a KeepAlive. The reply is asynchronous and may never arrive. */
   keepAlive(id: string, done: (reply: KeepAliveReply) => void): void {
     this.process.run(() => this.#keepAlives.call({ leases: [bytes(id)], look: false }, done));
   }
 
-  /** As `keepAlive` on a node that knows already that it leads. Returns how long the lease will live. */
+  /** Like `keepAlive`, but with leadership already confirmed. Returns the remaining TTL. */
   renewNow(id: string): number {
     return this.#expiry.renew([bytes(id)])![0]!;
   }
@@ -229,7 +229,7 @@ export class LeaseNode {
     this.#cluster.clock.after(this.#cluster.roundMs, () =>
       this.process.run(() => {
         if (this.#cluster.leader !== this) {
-          // An isolated leader gets no answers.
+          // An isolated leader gets no replies.
           if (!this.isIsolated) done(-1);
           return;
         }

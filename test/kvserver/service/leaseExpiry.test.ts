@@ -19,7 +19,7 @@ function keepAlive(
 const ended = (cluster: LeaseCluster, key: string) => () =>
   cluster.nodes.every((node) => !node.has(key));
 
-test("a key with a time to live ends after it, at the same revision on all nodes", () => {
+test("a key expires after its TTL, at the same revision on all nodes", () => {
   const cluster = new LeaseCluster(3);
   cluster.putFor("a", 5000);
   cluster.putFor("b", 5000);
@@ -29,7 +29,7 @@ test("a key with a time to live ends after it, at the same revision on all nodes
   for (const node of cluster.nodes) expect(node.history).toEqual(cluster.leader.history);
 });
 
-test("a lease without renewals ends with its keys after its time to live", () => {
+test("a lease that is not renewed expires with its keys after its TTL", () => {
   const cluster = new LeaseCluster();
   cluster.grant("L", 5000, "a", "b");
   cluster.advance(5000);
@@ -39,7 +39,7 @@ test("a lease without renewals ends with its keys after its time to live", () =>
   expect(keepAlive(cluster, "L")).toMatchObject({ outcome: Outcome.ok, ttlMs: [0] });
 });
 
-test("a lease that has ended can be granted again", () => {
+test("an expired lease can be granted again", () => {
   const cluster = new LeaseCluster();
   cluster.grant("L", 1000, "a");
   cluster.timeUntil(ended(cluster, "a"));
@@ -51,20 +51,20 @@ test("a lease that has ended can be granted again", () => {
   expect(cluster.timeUntil(ended(cluster, "b"))).toBeLessThan(1000);
 });
 
-test("a pause does not make a lease longer that is renewed right after it", () => {
+test("a pause does not extend a lease that is renewed right after it", () => {
   const cluster = new LeaseCluster();
   const { leader } = cluster;
   cluster.grant("L", 5000, "a");
   cluster.advance(210);
   leader.process.pause();
-  // The node reads this renewal after the pause, but before it looks for leases that are due.
+  // The node handles this renewal after the pause, but before it checks for expired leases.
   leader.process.run(() => expect(leader.renewNow("L")).toBeGreaterThan(0));
   cluster.advance(60_000);
   leader.process.resume();
   expect(cluster.timeUntil(ended(cluster, "a"))).toBeLessThan(7000);
 });
 
-test("many keys that are due together end within a second", () => {
+test("many keys with the same deadline expire within a second", () => {
   const cluster = new LeaseCluster(1, 10);
   cluster.write(({ leases, data }, timeMs) => {
     for (let i = 0; i < 1000; i++)
@@ -74,7 +74,7 @@ test("many keys that are due together end within a second", () => {
   expect(cluster.timeUntil(() => cluster.leader.data.size === 0)).toBeLessThan(1000);
 });
 
-test("many leases that are due together end within a second", () => {
+test("many leases with the same deadline expire within a second", () => {
   const cluster = new LeaseCluster();
   for (let i = 0; i < 10_000; i++) cluster.grant(`${i}`, 2000, `key ${i}`);
   cluster.advance(2000);
@@ -82,7 +82,7 @@ test("many leases that are due together end within a second", () => {
   expect(cluster.timeUntil(() => cluster.leader.data.size === 0)).toBeLessThan(1000);
 });
 
-test("nothing is proposed without leases, and by nodes that don't lead", () => {
+test("nothing is proposed without leases, or by non-leaders", () => {
   const cluster = new LeaseCluster(3);
   cluster.advance(10_000);
   expect(cluster.leader.proposals).toBe(0);
@@ -95,7 +95,7 @@ test("nothing is proposed without leases, and by nodes that don't lead", () => {
   expect(cluster.leader.proposals).toBe(before);
 });
 
-test("the log's clock goes on while a key with a time to live waits, whoever leads", () => {
+test("the log clock advances across leader changes while a TTL is pending", () => {
   const cluster = new LeaseCluster(2);
   cluster.putFor("a", 20_000);
   for (let i = 0; i < 10; i++) {
@@ -106,7 +106,7 @@ test("the log's clock goes on while a key with a time to live waits, whoever lea
   expect(cluster.timeUntil(ended(cluster, "a"))).toBeLessThan(12_000);
 });
 
-test("a renewal that arrives in the last moment counts, although its confirmation takes long", () => {
+test("a last-moment renewal counts even if its confirmation is slow", () => {
   const cluster = new LeaseCluster();
   cluster.grant("L", 3000, "a");
   cluster.roundMs = 700;
@@ -115,7 +115,7 @@ test("a renewal that arrives in the last moment counts, although its confirmatio
   expect(cluster.leader.has("a")).toBe(true);
 });
 
-test("a lease whose end has been proposed can't be renewed", () => {
+test("a lease whose expiry has been proposed can't be renewed", () => {
   const cluster = new LeaseCluster();
   cluster.grant("L", 3000, "a");
   cluster.advance(10);
@@ -126,7 +126,7 @@ test("a lease whose end has been proposed can't be renewed", () => {
   expect(keepAlive(cluster, "L")).toMatchObject({ ttlMs: [0] });
 });
 
-test("while the leader takes no writes, nothing ends, and leases can be renewed", () => {
+test("while the leader rejects writes, nothing expires and leases can be renewed", () => {
   const cluster = new LeaseCluster();
   cluster.grant("L", 1000, "a");
   cluster.grant("M", 1000, "b");
@@ -140,7 +140,7 @@ test("while the leader takes no writes, nothing ends, and leases can be renewed"
   expect(cluster.timeUntil(ended(cluster, "a"))).toBeLessThan(2000);
 });
 
-test("a leader that was cut off from the others can't renew a lease", () => {
+test("a partitioned leader can't renew a lease", () => {
   const cluster = new LeaseCluster(2);
   cluster.grant("L", 1000, "a");
   cluster.advance(500);
@@ -151,7 +151,7 @@ test("a leader that was cut off from the others can't renew a lease", () => {
   expect(cluster.timeUntil(() => !cluster.leader.has("a"))).toBeLessThan(1500);
 });
 
-test("a leader that has yet to apply the log of earlier leaders gives leases time, and renews them", () => {
+test("a leader that is still applying earlier entries gives leases a grace period and renews them", () => {
   const cluster = new LeaseCluster(2);
   cluster.advance(10);
   const behind = cluster.nodes[1]!;
@@ -170,9 +170,9 @@ test("a leader that has yet to apply the log of earlier leaders gives leases tim
   expect(keepAlive(cluster, "L")).toMatchObject({ outcome: Outcome.ok, ttlMs: [2000] });
 });
 
-/** Renews a lease every third of its time to live, at whichever node answers. */
+/** Renews a lease every third of its TTL, on whichever node responds. */
 class Owner {
-  /** Until then the lease must live. */
+  /** The lease must not expire before this time. */
   aliveUntilMs: number;
   readonly #cluster: LeaseCluster;
   readonly #id: string;
@@ -203,16 +203,16 @@ class Owner {
 
 const ttlMs = 3000;
 
-/** Each leaves the cluster with a leader that answers within the time that renewals have. */
+/** After each fault, the cluster has a leader that responds before the renewal deadline. */
 const faults: Readonly<Record<string, (cluster: LeaseCluster, random: Prng) => void>> = {
   "an election": (cluster, random) => cluster.elect(random.int(0, 2)),
-  "a leader that stands still": (cluster, random) => {
+  "a paused leader": (cluster, random) => {
     const { leader } = cluster;
     leader.process.pause();
     cluster.advance(random.int(0, 20_000));
     leader.process.resume();
   },
-  "a leader that is replaced while it stands still": (cluster, random) => {
+  "a leader that is replaced while paused": (cluster, random) => {
     const { leader } = cluster;
     leader.process.pause();
     cluster.advance(random.int(0, 500));
@@ -223,7 +223,7 @@ const faults: Readonly<Record<string, (cluster: LeaseCluster, random: Prng) => v
   "a slow disk": (cluster, random) => {
     cluster.commitMs = random.int(0, 1000);
   },
-  "slow answers": (cluster, random) => {
+  "slow replies": (cluster, random) => {
     cluster.roundMs = random.int(0, 300);
   },
 };

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { LinearizableReads } from "../../../kvserver/service/linearizableReads.js";
 import type { Raft } from "../../../raft/raft.js";
 
-test("a read that may be old is served at once while the node was up to date not long ago", () => {
+test("a stale read is served immediately within its staleness bound", () => {
   let nowMs = 1000;
   let lastApplied = 7;
   const waiting: { index: number; serve: () => void }[] = [];
@@ -30,7 +30,7 @@ test("a read that may be old is served at once while the node was up to date not
   nowMs += 60;
   apply(9);
   expect(ages).toEqual([0]);
-  // The leader was asked 60 ms ago.
+  // The last ReadIndex request was sent 60 ms ago.
   read(59);
   expect(waiting).toHaveLength(1);
   read(60);

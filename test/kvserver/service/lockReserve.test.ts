@@ -6,7 +6,7 @@ import { eventually } from "../../support/eventually.js";
 const full = { code: "STORE_FULL" };
 const longLived = { ttlMs: 3_600_000 };
 let cluster: TestCluster;
-/** Has no session yet when the store is full. */
+/** This Clerk has not opened a session by the time the store is full. */
 let job: Clerk;
 
 beforeEach(async () => {
@@ -16,11 +16,14 @@ beforeEach(async () => {
 });
 afterEach(() => cluster.close());
 
-test("a cleanup job takes its lock on a full store, and frees space", async () => {
+test("a cleanup job acquires its lock on a full store and frees space", async () => {
   const lock = await job.lock("cleanup", longLived);
   expect(await job.tryLock("cleanup")).toBeUndefined();
   const next = job.lock("cleanup", longLived);
-  await eventually("it waits", async () => (await job.count({ prefix: "locks/" })) === 2);
+  await eventually(
+    "the job to queue for the lock",
+    async () => (await job.count({ prefix: "locks/" })) === 2,
+  );
   await lock.release();
   const held = await next;
   await expect(job.put("a", "1")).rejects.toMatchObject(full);
@@ -38,7 +41,7 @@ test("semaphores, elections and leases work on a full store, but add no other da
   await expect(job.election("large").campaign("x".repeat(2_048))).rejects.toMatchObject(full);
 });
 
-test("the reserve is bounded, also for concurrent requests, and a release frees its share", async () => {
+test("the reserve is bounded even for concurrent requests, and a release frees its share", async () => {
   const locking = Array.from({ length: 1_030 }, (_, i) => job.lock(`${i}`, longLived));
   const results = await Promise.allSettled(locking);
   const locks = results.flatMap((result) => (result.status === "fulfilled" ? [result.value] : []));

@@ -15,7 +15,7 @@ test("continues from the last time in the log", () => {
   expect(clock.timeMs).toBe(150);
 });
 
-test("moves forward with entries that are applied after the election, and never back", () => {
+test("advances with entries applied after the election, and never goes back", () => {
   let now = 0;
   const clock = new LogClock(() => now);
   // The node was elected before it had read its own snapshot.
@@ -29,7 +29,7 @@ test("moves forward with entries that are applied after the election, and never 
   expect(clock.timeMs).toBe(86_400_005);
 });
 
-test("stands still while the node does not lead, whatever its machine's clock says", () => {
+test("does not advance on a non-leader, regardless of the wall clock", () => {
   let now = 86_400_000;
   const clock = new LogClock(() => now);
   clock.reached(100);
@@ -42,7 +42,7 @@ test("stands still while the node does not lead, whatever its machine's clock sa
   expect(clock.timeMs).toBe(260);
 });
 
-test("a follower estimates the time, so that it can say how long a key will live", () => {
+test("a follower estimates the time, so that it can report remaining TTLs", () => {
   let now = 1_000;
   const clock = new LogClock(() => now);
   clock.reached(100);
@@ -52,7 +52,7 @@ test("a follower estimates the time, so that it can say how long a key will live
   expect(clock.estimateMs).toBe(160);
 });
 
-test("a node that leads before it has applied its log goes on from that log's time", async () => {
+test("a node elected before applying its log continues from that log's time", async () => {
   const dayMs = 86_400_000;
   const disk = new MemoryDisk();
   const before = await open(disk);
@@ -64,11 +64,11 @@ test("a node that leads before it has applied its log goes on from that log's ti
   server.kvServer.onApplied = (_, machine) => {
     logTimeMs = machine.logTimeMs;
   };
-  await eventually("the log's time to go on", async () => {
+  await eventually("the log time to advance", async () => {
     await server.putAppend({ Key: "x" });
     return logTimeMs > dayMs;
   });
-  // By milliseconds, and not by another day.
+  // The clock must advance by milliseconds, not by another day.
   expect(logTimeMs).toBeLessThan(2 * dayMs);
   await server.stop();
 });

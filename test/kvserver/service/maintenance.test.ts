@@ -5,7 +5,7 @@ import { runInTerminal } from "../../support/terminal.js";
 import { bytes } from "../../support/inProcessCluster.js";
 import { startNodes } from "../../support/fixtures.js";
 
-test("a node without a leader gives only a backup that may lack the last writes", async () => {
+test("a node without a leader provides only a stale backup", async () => {
   const cluster = await startNodes(3);
   await cluster.write({ operations: [{ key: bytes("key"), value: bytes("1") }] });
   const alone = await cluster.follower();

@@ -1,4 +1,4 @@
-/** A node that applies entries slowly gets one snapshot after the other. */
+/** Tests a slowly applying node that receives consecutive snapshots. */
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { kvDefaults } from "../../../kvserver/options.js";
 import { realEnvironment } from "../../../lib/environment.js";
@@ -56,7 +56,7 @@ afterEach(async () => {
   await persister.close();
 });
 
-/** Each entry adds a letter to the only key. So the length of the value tells how many entries were applied. */
+/** Each entry appends one letter to the only key, so the value's length is the number of applied entries. */
 function commandAt(): Uint8Array {
   return commandOf({ operation: "Append", key: bytes("key"), value: bytes("x") });
 }
@@ -76,7 +76,7 @@ async function sendSnapshot(index: number): Promise<void> {
   expect(reply.accepted).toBe(true);
 }
 
-/** The leader sends the entry `index`, and says that it is committed. */
+/** Delivers entry `index` from the leader as committed. */
 async function sendEntry(index: number): Promise<void> {
   const before = { prevLogIndex: index - 1, prevLogTerm: index === 1 ? 0 : 1 };
   const entries = [{ index, term: 1, command: commandAt() }];
@@ -93,7 +93,7 @@ async function sendEntry(index: number): Promise<void> {
   expect(reply.success).toBe(true);
 }
 
-test("a read sees all entries, though a newer snapshot has come before the last one was loaded", async () => {
+test("a read sees all entries even if a newer snapshot arrives before the previous one is loaded", async () => {
   await sendEntry(1);
   await sendSnapshot(5);
   await sendEntry(6);

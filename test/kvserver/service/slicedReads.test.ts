@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { SlicedReads } from "../../../kvserver/service/slicedReads.js";
 
-/** Reads whose slices take time, and an event loop that runs one turn at a time. */
+/** A simulated event loop, stepped one iteration at a time, with time-sliced reads. */
 class Turns {
   now = 0;
   readonly done: string[] = [];
@@ -24,7 +24,7 @@ class Turns {
     });
   }
 
-  /** A read that takes `ms` in all, and asks whether its time is up after each 1/64 ms. */
+  /** Starts a read that takes `ms` in total and checks its time budget every 1/64 ms. */
   interruptibleRead(name: string, ms: number): void {
     let leftMs = ms;
     this.#reads.run((isTimeUp) => {
@@ -38,7 +38,7 @@ class Turns {
     });
   }
 
-  /** How long the next turn takes; 0 without one. */
+  /** Runs the next iteration and returns its duration, or 0 if none is scheduled. */
   next(): number {
     const start = this.now;
     for (const task of this.#tasks.splice(0)) task();
@@ -46,13 +46,13 @@ class Turns {
   }
 }
 
-test("short reads are answered at once", () => {
+test("short reads are served immediately", () => {
   const turns = new Turns();
   for (let i = 0; i < 100; i++) turns.read(`${i}`, 1, 0.01);
   expect(turns.done.length).toBe(100);
 });
 
-test("many reads that arrive together leave time for other calls", () => {
+test("a burst of reads leaves time for other calls", () => {
   const turns = new Turns();
   for (let i = 0; i < 100; i++) turns.read(`${i}`, 1, 1);
   expect(turns.now).toBeLessThan(10);
@@ -76,7 +76,7 @@ test("a short read waits for no more than a slice of each long one", () => {
   expect(turns.done).toEqual(["short", "long", "longer"]);
 });
 
-test("on a quiet node, a long read lets other calls in several times a millisecond", () => {
+test("on an idle node, a long read yields several times per millisecond", () => {
   const turns = new Turns();
   turns.interruptibleRead("long", 50);
   expect(turns.now).toBeLessThan(0.5);
@@ -93,7 +93,7 @@ test("on a busy node, a long read gets half of the time", () => {
   expect(turns.now).toBeLessThan(105);
 });
 
-test("reads of a full reply each are not all half-made at the same time", () => {
+test("the number of large replies being built concurrently is bounded", () => {
   const turns = new Turns();
   for (let i = 0; i < 100; i++) turns.interruptibleRead(`${i}`, 1);
   while (turns.done.length < 100) {
@@ -102,7 +102,7 @@ test("reads of a full reply each are not all half-made at the same time", () => 
   }
 });
 
-test("a short read does not wait for the end of an interrupted one", () => {
+test("a short read does not wait for an interrupted one to finish", () => {
   const turns = new Turns();
   turns.interruptibleRead("long", 100);
   turns.interruptibleRead("short", 0.1);

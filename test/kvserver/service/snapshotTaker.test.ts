@@ -26,7 +26,7 @@ test("a snapshot is due after snapshotLogBytes", () => {
   expect(snapshotIsDue(small(1_000), 2_000, options)).toBe(true);
 });
 
-test("a snapshot of a large state is due after half of its bytes", () => {
+test("a snapshot of a large state is due once the log reaches half the state size", () => {
   expect(snapshotIsDue(small(1_000), 1_000_000, options)).toBe(false);
   expect(snapshotIsDue(small(499_999), 1_000_000, options)).toBe(false);
   expect(snapshotIsDue(small(500_000), 1_000_000, options)).toBe(true);
@@ -38,7 +38,7 @@ test("no snapshot is due with snapshotLogBytes=-1", () => {
   ).toBe(false);
 });
 
-test("with large values a snapshot is due after twice the state, within bounds", () => {
+test("with large values, a snapshot is due at twice the state size, within bounds", () => {
   const MiB = 1024 * 1024;
   const due = (logMiB: number, stateMiB: number): boolean =>
     snapshotIsDue({ bytes: logMiB * MiB, entries: logMiB }, stateMiB * MiB, kvDefaults);
@@ -46,15 +46,15 @@ test("with large values a snapshot is due after twice the state, within bounds",
   expect(due(16, 8)).toBe(true);
   expect(due(127, 64)).toBe(false);
   expect(due(128, 64)).toBe(true);
-  // maxSnapshotLogBytes.
+  // Capped by maxSnapshotLogBytes.
   expect(due(255, 500)).toBe(false);
   expect(due(256, 500)).toBe(true);
-  // Half of the state.
+  // At least half the state size.
   expect(due(999, 2_000)).toBe(false);
   expect(due(1_000, 2_000)).toBe(true);
 });
 
-test("values count as large from 32 KiB on", () => {
+test("values of 32 KiB or more count as large", () => {
   const state = 100_000_000;
   const log = 60_000_000;
   expect(snapshotIsDue({ bytes: log, entries: log / 32_000 }, state, options)).toBe(true);
@@ -67,7 +67,7 @@ const disk = { directory: "", reserveBytes: 0, resumeBytes: 0, isLow: false };
 interface Taken {
   readonly index: number;
   readonly state: Uint8Array;
-  /** Whether the snapshot has replaced the one before; undefined as long as it waits. */
+  /** True if the snapshot replaced the previous one; undefined while that is pending. */
   replaces: boolean | undefined;
 }
 
@@ -100,7 +100,7 @@ class Node {
     return this.#taker.captureForBackup(this.machine);
   }
 
-  /** Applies one entry after the other until `done`, and gives the snapshots their turns. */
+  /** Applies entries until `done` returns true, yielding so that snapshots make progress. */
   async apply(command: (index: number) => Uint8Array, done: () => boolean): Promise<void> {
     while (!done()) {
       const entry = command(this.log.length + 1);
@@ -117,7 +117,7 @@ function put(index: number): Uint8Array {
   return writeOf({ operations: [{ key: bytes(`key${index % 10}`), value }] });
 }
 
-test("a snapshot without the history replaces the last one when the log after it has all of the history", async () => {
+test("a snapshot without history replaces the previous one once the log after it covers the history", async () => {
   const node = new Node();
   await node.apply(put, () => node.taken[0]?.replaces !== undefined);
   const [{ index, state, replaces }] = node.taken as [Taken];
@@ -130,7 +130,7 @@ test("a snapshot without the history replaces the last one when the log after it
   expect(restored.data).toMatchObject({ revision, floor, historyBytes });
 });
 
-test("a snapshot that waits in vain makes room for one with the history", async () => {
+test("a pending snapshot that never qualifies is superseded by one with history", async () => {
   const node = new Node();
   await node.apply(put, () => node.taken.length === 1);
   const value = new Uint8Array(MiB / 4);
@@ -147,7 +147,7 @@ test("a snapshot that waits in vain makes room for one with the history", async 
   expect(restored.data.historyBytes).toBe(node.machine.data.historyBytes);
 });
 
-test("a snapshot of many small keys waits until the disk has room for all of it", async () => {
+test("a snapshot of many small keys waits until the disk has enough free space", async () => {
   const node = new Node();
   node.freeBytes = 0;
   const keys = Array.from({ length: 1_000 }, (_, i) => ({ key: bytes(`small${i}`) }));
@@ -156,7 +156,7 @@ test("a snapshot of many small keys waits until the disk has room for all of it"
     () => node.log.length === 1,
   );
   const { data } = node.machine;
-  // From now on a snapshot is due, and does not hold the history.
+  // From here on, a snapshot without history is due.
   await node.apply(put, () => node.log.length * (MiB / 64) > kvDefaults.snapshotLogBytes);
   node.freeBytes = data.bytes + 1_000;
   await node.apply(put, () => node.log.length % 10 === 0);
@@ -167,13 +167,13 @@ test("a snapshot of many small keys waits until the disk has room for all of it"
   expect(node.taken[0]!.state.length).toBeLessThan(node.freeBytes);
 });
 
-test("a backup holds up the next snapshot, but not for ever", async () => {
+test("a backup delays the next snapshot for a bounded time", async () => {
   const node = new Node({ ...options, maxSnapshotLogBytes: MiB });
   const backup = node.captureForBackup()!;
   expect(node.captureForBackup()).toBeNull();
   await node.apply(put, () => node.log.length === 32);
   expect([backup.isOpen, node.taken.length]).toEqual([true, 0]);
-  // Nobody reads the backup.
+  // The backup is never read.
   await node.apply(put, () => node.taken.length === 1);
   expect(backup.isOpen).toBe(false);
   await node.apply(put, () => node.captureForBackup() !== null);

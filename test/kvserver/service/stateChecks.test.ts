@@ -7,9 +7,9 @@ import { firstMembers } from "../../../raft/core/members.js";
 import type { Raft } from "../../../raft/raft.js";
 import { bytes, writeOf } from "../commands.js";
 
-/** The leader of two nodes, whose entries are applied at once. */
+/** The leader of a two-node cluster that applies entries immediately. */
 class Leader {
-  /** What the other node answers when it is asked for its hash; null: it does not answer in time. */
+  /** The hash that the peer returns, or null to simulate a timeout. */
   answer: number | null = null;
   readonly checks: StateChecks;
   readonly #machine = new KvStateMachine();
@@ -49,7 +49,7 @@ class Leader {
     this.checks.roleChanged(true);
   }
 
-  /** This node's hash at the newest Check. */
+  /** This node's hash at the latest Check entry. */
   get hash(): number {
     return this.checks.hashAt(this.#index);
   }
@@ -58,7 +58,7 @@ class Leader {
     this.#machine.apply(writeOf({ operations: [{ key: bytes(key) }] }), ++this.#index);
   }
 
-  /** Time passes until the leader looks again. */
+  /** Advances time to the leader's next poll. */
   look(): void {
     this.#look();
   }
@@ -73,14 +73,14 @@ class Leader {
 
 type Done = (reply: { hash: number } | null) => void;
 
-test("a difference is known until the nodes have shown that it is gone", () => {
+test("a divergence is reported until a later check shows matching hashes", () => {
   const leader = new Leader();
   leader.put("key");
   leader.look();
   leader.answer = leader.hash + 1;
   leader.look();
   expect(leader.checks.differing).toEqual([0, 1]);
-  // The other node is too busy to answer in time.
+  // The peer is too busy to respond in time.
   leader.answer = null;
   for (let looks = 0; looks < 5; looks++) leader.look();
   expect(leader.checks.differing).toEqual([0, 1]);

@@ -1,4 +1,4 @@
-/** What real nodes keep when the leader changes, all nodes restart, or a node gets a snapshot. */
+/** Tests that state survives leader changes, full restarts and snapshot installation on real nodes. */
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { kvServerRpcMethods } from "../../../proto/index.js";
 import {
@@ -12,7 +12,7 @@ import type { Init } from "../../../proto/keyValueCodecs.js";
 import { eventually } from "../../support/eventually.js";
 import { bytes, InProcessCluster, text } from "../../support/inProcessCluster.js";
 
-// So that the nodes take snapshots all the time, and one that was down needs one.
+// Frequent snapshots, so that a node that was down needs one to catch up.
 const settings = { snapshotLogBytes: 10_000, trailingEntries: 10 };
 const clientId = bytes("client");
 let cluster: InProcessCluster;
@@ -27,16 +27,16 @@ afterAll(() => cluster.close());
 const write = (request: Init<WriteRequest>): Promise<KvReply> =>
   cluster.write({ clientId, requestId: ++requests, firstUnfinished: 1, ...request });
 
-/** Adds only to the log, so that a snapshot is due soon: the compare does not hold. */
+/** Grows the log with failing compares, which triggers a snapshot without changing the state. */
 async function fillLog(): Promise<void> {
   const compares = [{ key: bytes("missing"), target: Target.version, number: 1 }];
   const operations = [{ key: bytes("filler"), value: new Uint8Array(1000) }];
   for (let i = 0; i < 30; i++) await cluster.write({ compares, operations });
 }
 
-/** Each leaves a cluster that answers. */
+/** The cluster is available again after each fault. */
 const faults: Readonly<Record<string, () => Promise<unknown>>> = {
-  "a change of the leader": () => cluster.changeLeader(),
+  "a leader change": () => cluster.changeLeader(),
   "a restart of all nodes": () => cluster.restartAll(),
   "a snapshot, and a restart of all nodes": async () => {
     const { CommitIndex } = await cluster.status();
@@ -48,7 +48,7 @@ const faults: Readonly<Record<string, () => Promise<unknown>>> = {
   },
 };
 
-test.each(Object.keys(faults))("a retry is answered as the first time after %s", async (fault) => {
+test.each(Object.keys(faults))("a retry returns the original result after %s", async (fault) => {
   const key = bytes(`count after ${fault}`);
   const add = { kind: OperationKind.add, key, number: 1 };
   const read = { kind: OperationKind.read, read: { key } };
@@ -79,15 +79,15 @@ test.each(Object.keys(faults))("earlier revisions can be read after %s", async (
   expect(ahead).toMatchObject({ outcome: Outcome.revisionAhead, revision: newest });
 });
 
-/** When the key was first found to be gone. */
+/** Returns the time at which the key was first found missing. */
 async function endOf(key: string): Promise<number> {
-  const end = await eventually(`the end of ${key}`, async () =>
+  const end = await eventually(`${key} to expire`, async () =>
     (await cluster.getString(key)) === undefined ? [performance.now()] : false,
   );
   return end[0]!;
 }
 
-test.each(Object.keys(faults))("no key ends early because of %s", async (fault) => {
+test.each(Object.keys(faults))("no key expires early because of %s", async (fault) => {
   const lease = bytes("lease");
   const ttlMs = 1500;
   let renewedMs = performance.now();
@@ -102,7 +102,7 @@ test.each(Object.keys(faults))("no key ends early because of %s", async (fault) 
     const { outcome, ttlMs: promised } = await cluster.keepAlive(lease);
     if (outcome !== Outcome.ok) return;
     if (promised[0]! > 0) [renewedMs, promisedMs] = [sentMs, promised[0]!];
-    // On a machine that is very busy, the renewals may come too late.
+    // On a very busy machine, the renewals may arrive too late.
     else endMs = Math.min(endMs, performance.now());
   };
   await renew();
@@ -113,7 +113,7 @@ test.each(Object.keys(faults))("no key ends early because of %s", async (fault) 
   expect(Math.min(endMs, leasedEndMs)).toBeGreaterThan(renewedMs + promisedMs);
 });
 
-test("a node that gets a snapshot answers stale reads with a state that there was", async () => {
+test("a node that is installing a snapshot serves stale reads from a consistent state", async () => {
   const keys = ["x", "y"].map(bytes);
   const revisions: number[] = [];
   const writeBoth = async (): Promise<void> => {
@@ -126,7 +126,7 @@ test("a node that gets a snapshot answers stale reads with a state that there wa
   const { LastLogIndex } = await cluster.status();
   await fillLog();
   await writeBoth();
-  await eventually("a log that begins after the last entry of the node", async () => {
+  await eventually("the log to be compacted past the node's last entry", async () => {
     await fillLog();
     return cluster.node(await cluster.leader()).raft.status().firstLogIndex > LastLogIndex + 1;
   });

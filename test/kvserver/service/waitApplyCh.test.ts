@@ -31,14 +31,14 @@ test("a waiter gets the result of its entry once", () => {
   expect(told).toEqual(["5 five", "6 six"]);
 });
 
-test("a waiter is lost when another leader's entry has its index", () => {
+test("a waiter fails when another leader's entry is applied at its index", () => {
   const { channel, told, wait } = watched();
   wait(5, 2);
   channel.applied(5, 3, "another's");
   expect(told).toEqual(["5 lost"]);
 });
 
-test("waiters are lost when a snapshot skips their entries", () => {
+test("waiters fail when a snapshot skips their entries", () => {
   const { channel, told, wait } = watched();
   wait(5, 2);
   wait(6, 2);
@@ -57,7 +57,7 @@ test("entries without a waiter have no effect", () => {
   expect(told).toEqual(["7 seven"]);
 });
 
-test("loseAll loses every waiter, and new ones may have the same indexes", () => {
+test("loseAll fails every waiter, and their indexes can be reused", () => {
   const { channel, told, wait } = watched();
   wait(5, 2);
   wait(6, 2);

@@ -1,4 +1,4 @@
-/** Users and roles in snapshots. The state machine does not look into their document. */
+/** Tests users and roles in snapshots. The state machine treats the access document as opaque. */
 import { expect, test } from "vitest";
 import { encodeAccess } from "../../../kvserver/op/entries.js";
 import { SnapshotFormatError } from "../../../kvserver/state/snapshotRecords.js";
@@ -28,17 +28,17 @@ test.each([
   ["the second", [bytes("users"), bytes("others")]],
   ["the largest", [new Uint8Array(replicated.maxAccessBytes).fill(9)]],
   ["an empty one, which still counts as a change", [bytes("users"), new Uint8Array(0)]],
-])("a snapshot restores the document of users: %s", async (_name, documents) => {
+])("a snapshot restores the access document: %s", async (_name, documents) => {
   const machine = machineWith(...documents);
   const restored = await restoreState([snapshotOf(machine)]);
   const { revision, document } = restored.access;
   expect(revision).toBe(documents.length);
-  // `toEqual` would take seconds for the largest.
+  // `toEqual` would take seconds for the largest document.
   expect(Buffer.compare(document, documents.at(-1)!)).toBe(0);
   expect(stateDigest(restored)).toBe(stateDigest(machine));
 });
 
-test("a record that is damaged or cut off is refused", async () => {
+test("a corrupt or truncated record is rejected", async () => {
   const valid = snapshotOf(machineWith(bytes("users")));
   for (let length = headerBytes; length < valid.length; length++)
     await expect(restoreState([valid.subarray(0, length)])).rejects.toThrow(SnapshotFormatError);

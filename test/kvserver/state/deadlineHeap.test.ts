@@ -5,12 +5,12 @@ import { DeadlineHeap } from "../../../kvserver/state/deadlineHeap.js";
 const anyItem = fc.integer({ min: 1, max: 40 });
 const step = fc.record({
   item: anyItem,
-  /** Null: the item is removed. */
+  /** Null removes the item. */
   deadlineMs: fc.option(fc.integer({ min: 1, max: 30 })),
   order: fc.nat(3),
 });
 
-test("the first item is always one with the earliest deadline, and then with the lowest order", () => {
+test("the first item has the earliest deadline, with ties broken by order", () => {
   fc.assert(
     fc.property(fc.array(step, { maxLength: 300 }), (steps) => {
       const heap = new DeadlineHeap();

@@ -7,7 +7,7 @@ import { replicated } from "../../../proto/limits.js";
 import { bytes, stateDigest, writeOf } from "../commands.js";
 
 const valueBytes = 2 ** 20;
-/** So many writes fill the history three times. */
+/** Enough writes to fill the history three times. */
 const writes = (3 * replicated.maxHistoryBytes) / valueBytes;
 
 /** Every fifth write deletes its key. */
@@ -19,7 +19,7 @@ function apply(machine: KvStateMachine, index: number): void {
   machine.apply(writeOf({ operations: [operation] }), index);
 }
 
-/** @param restarts the entries after which the replica goes on from a snapshot of itself. */
+/** @param restarts the indexes after which the replica restarts from its own snapshot. */
 async function replica(restarts: readonly number[]): Promise<KvStateMachine> {
   let machine = new KvStateMachine();
   machine.raiseVersion({ version: 2, id: new Uint8Array(16) });
@@ -30,7 +30,7 @@ async function replica(restarts: readonly number[]): Promise<KvStateMachine> {
   return machine;
 }
 
-test("replicas remember equally much, also after they have restored a snapshot", async () => {
+test("replicas retain the same history, even after restoring a snapshot", async () => {
   const first = await replica([]);
   const { revision, floor } = first.data;
   expect(floor).toBeGreaterThan(10);

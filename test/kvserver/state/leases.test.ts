@@ -26,7 +26,7 @@ class LeasedStore {
     this.put(key, this.leases.createPrivate(ttlMs, timeMs));
   }
 
-  /** The keys that an Expire entry deletes, in the order of their deletion. */
+  /** Applies an Expire entry and returns the deleted keys in order. */
   expire(timeMs: number, ...ids: string[]): string[] {
     const before = this.data.revision;
     this.leases.expire(ids.map(bytes), timeMs, this.data);
@@ -38,12 +38,12 @@ class LeasedStore {
     return keys;
   }
 
-  /** A store with the same state, made from a snapshot. */
+  /** Returns a copy restored from a snapshot. */
   restored(maxExpiredKeysPerEntry?: number): LeasedStore {
     const restored = new LeasedStore(maxExpiredKeysPerEntry);
     const capture = this.leases.capture();
     for (const lease of capture.shared) restored.leases.restoreShared(lease);
-    // In the order in which they were created, because the restored store counts its own revisions.
+    // Insert in creation order, because the restored store assigns its own revisions.
     for (const entries of this.#byCreation()) {
       for (const { key, value, lease } of entries)
         restored.data.put(key, value, restored.leases.restoreReference(capture.referenceTo(lease)));
@@ -52,7 +52,7 @@ class LeasedStore {
     return restored;
   }
 
-  /** The keys that each revision has created. */
+  /** Groups the keys by creation revision. */
   #byCreation(): Iterable<Version[]> {
     const found = new Map<number, Version[]>();
     const all = this.data.range({ key: bytes(""), end: Uint8Array.of(0) }, this.data.revision);
@@ -62,7 +62,7 @@ class LeasedStore {
   }
 }
 
-test("a key with a time to live is deleted at its deadline, and not before", () => {
+test("a key with a TTL is deleted at its deadline, not earlier", () => {
   const store = new LeasedStore();
   store.putFor("a", 1000, 500);
   expect(store.expire(1499)).toEqual([]);
@@ -71,10 +71,10 @@ test("a key with a time to live is deleted at its deadline, and not before", () 
 });
 
 test.each([
-  ["is written without one", (store: LeasedStore) => store.put("a")],
-  ["gets a longer one", (store: LeasedStore) => store.putFor("a", 5000)],
+  ["is written without a TTL", (store: LeasedStore) => store.put("a")],
+  ["gets a longer TTL", (store: LeasedStore) => store.putFor("a", 5000)],
   ["is deleted", (store: LeasedStore) => void store.data.delete(bytes("a"))],
-])("a time to live is void once the key %s", (_, change) => {
+])("the original TTL no longer applies once the key %s", (_, change) => {
   const store = new LeasedStore();
   store.putFor("a", 1000);
   change(store);
@@ -82,7 +82,7 @@ test.each([
   expect(store.expire(4999)).toEqual([]);
 });
 
-test("an append keeps the time to live", () => {
+test("an append keeps the TTL", () => {
   const store = new LeasedStore();
   store.putFor("a", 1000);
   store.data.append(bytes("a"), bytes("b"), 100);
@@ -90,7 +90,7 @@ test("an append keeps the time to live", () => {
   expect(store.expire(1000)).toEqual(["a"]);
 });
 
-test("one entry ends a bounded number of keys, also if all are due in the same millisecond", () => {
+test("one entry expires a bounded number of keys, even if all have the same deadline", () => {
   const store = new LeasedStore(2);
   for (const [key, ttl] of Object.entries({ e: 30, d: 20, b: 20, c: 20, a: 10, f: 40 }))
     store.putFor(key, ttl);
@@ -100,7 +100,7 @@ test("one entry ends a bounded number of keys, also if all are due in the same m
   expect(store.expire(30)).toEqual([]);
 });
 
-test("keys that one write has created end together, in the order of the keys", () => {
+test("keys created by one write expire together, in key order", () => {
   const store = new LeasedStore(2);
   for (const key of ["c", "a", "b"])
     store.data.put(bytes(key), bytes("value"), store.leases.createPrivate(10, 0));
@@ -108,7 +108,7 @@ test("keys that one write has created end together, in the order of the keys", (
   expect(store.expire(10)).toEqual(["a", "b", "c"]);
 });
 
-test("a shared lease ends with all its keys", () => {
+test("a shared lease expires with all its keys", () => {
   const store = new LeasedStore();
   const lease = store.leases.grant(bytes("L"), 1000, 0);
   for (const key of ["b", "a", "c", "other"]) store.put(key, lease);
@@ -120,7 +120,7 @@ test("a shared lease ends with all its keys", () => {
   expect(store.data.size).toBe(1);
 });
 
-test("a shared lease ends only when an entry names it, and not before its deadline", () => {
+test("a shared lease expires only when an entry lists it, and not before its deadline", () => {
   const store = new LeasedStore();
   store.put("a", store.leases.grant(bytes("L"), 1000, 0));
   expect(store.expire(999, "L", "unknown")).toEqual([]);
@@ -128,7 +128,7 @@ test("a shared lease ends only when an entry names it, and not before its deadli
   expect(store.expire(2000, "L")).toEqual(["a"]);
 });
 
-test("an id can be granted again after its lease has ended", () => {
+test("an id can be granted again after its lease has expired", () => {
   const store = new LeasedStore();
   store.put("a", store.leases.grant(bytes("L"), 1000, 0));
   store.expire(1000, "L");
@@ -139,7 +139,7 @@ test("an id can be granted again after its lease has ended", () => {
   expect(store.leases.keyCount(again)).toBe(1);
 });
 
-test("leases with the longest possible time to live have a deadline that can be stored", () => {
+test("the deadline of a lease with the maximum TTL is representable", () => {
   const { leases } = new LeasedStore();
   const lease = leases.createPrivate(Number.MAX_SAFE_INTEGER, 1000);
   expect(Number.isSafeInteger(leases.deadlineMs(lease))).toBe(true);
@@ -163,7 +163,7 @@ test("a snapshot holds the leases as they were when it was taken", () => {
   expect(capture.referenceTo(0)).toBe(0);
 });
 
-test("a snapshot that holds a lease twice, or names an unknown one, is noticed", () => {
+test("a snapshot with a duplicate or unknown lease is rejected", () => {
   const { leases } = new LeasedStore();
   const record = { id: bytes("L"), ttlMs: 1, deadlineMs: 1 };
   expect([leases.restoreShared(record), leases.restoreShared(record)]).toEqual([true, false]);
@@ -184,7 +184,7 @@ const step = fc.oneof(
 );
 type Step = typeof step extends fc.Arbitrary<infer T> ? T : never;
 
-/** Returns the keys that the step has expired. */
+/** Applies a step and returns the keys that it expired. */
 function run(store: LeasedStore, timeMs: number, what: Step): string[] {
   switch (what.kind) {
     case "put":

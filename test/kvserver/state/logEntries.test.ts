@@ -14,7 +14,7 @@ function machineOfVersion2(): KvStateMachine {
 
 const put = (operation: Init<KvOperation>): Init<WriteRequest> => ({ operations: [operation] });
 
-test("a replica that does not know an entry stops, because the others have carried it out", () => {
+test("a replica stops on an unknown entry, because its peers have applied it", () => {
   const machine = machineOfVersion2();
   const before = stateDigest(machine);
   const newKind = Uint8Array.of(5, 0, 0, 0, 0, 0, 0);
@@ -25,7 +25,7 @@ test("a replica that does not know an entry stops, because the others have carri
   expect(stateDigest(machine)).toBe(before);
 });
 
-test("a time to live begins at the log's time, though the entry's own time is older", () => {
+test("a TTL starts at the log time even if the entry's timestamp is older", () => {
   const machine = machineOfVersion2();
   machine.apply(writeOf(put({ key: bytes("a") }), 1000), 1);
   machine.apply(writeOf(put({ key: bytes("b"), ttlMs: 500 }), 0), 2);
@@ -35,7 +35,7 @@ test("a time to live begins at the log's time, though the entry's own time is ol
   expect(machine.keyCount).toBe(1);
 });
 
-test("a change of users takes effect only on the revision that it expects", () => {
+test("an access change takes effect only at the expected revision", () => {
   const machine = new KvStateMachine();
   const [first, late] = [bytes("first"), bytes("late")];
   expect(outcomeOf(machine.apply(encodeAccess(0, 0, first), 1))).toBe(Outcome.ok);

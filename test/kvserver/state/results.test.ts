@@ -49,7 +49,7 @@ const text = (value: Uint8Array): string => Buffer.from(value).toString("latin1"
 const pairs = ({ entries }: Result): string[] =>
   entries.map(({ key, value }) => `${text(key)}=${text(value)}`);
 
-/** Writes each text's characters as keys with the revision as value. */
+/** Creates a store with one revision per string. Each character is a key, and its value is the revision. */
 function storeOf(...revisions: string[]): { data: ModelStore; leases: Leases } {
   const leases = new Leases();
   const data = new ModelStore(leases);
@@ -78,7 +78,7 @@ describe("reading ranges", () => {
     expect(at(2)).toEqual([["b=2"], ["b=2", "c=2"], ["c=2"], ["a=2", "b=2", "c=2"], []]);
   });
 
-  test("obeys limit, reverse, keys_only and count_only", () => {
+  test("honors limit, reverse, keys_only and count_only", () => {
     const reads = [
       readOf({ limit: 2 }),
       readOf({ limit: 4 }),
@@ -98,7 +98,7 @@ describe("reading ranges", () => {
     expect(results.map(({ count }) => count)).toEqual([0, 0, 0, 0, 4]);
   });
 
-  test("stops at the bytes of a reply, but always returns a first entry", () => {
+  test("stops at the reply size limit, but always returns at least one entry", () => {
     const { data, leases } = storeOf("");
     for (const key of "abc") data.put(bytes(key), new Uint8Array(1000));
     data.commit();
@@ -123,7 +123,7 @@ describe("reading ranges", () => {
     ]);
   });
 
-  test("ends a slice early when its time is up", () => {
+  test("yields when its time slice expires", () => {
     const { data, leases } = storeOf("");
     for (let i = 0; i < 1_000; i++) data.put(bytes(`key${i}`), bytes("value"));
     const reading = readRanges({ data, leases }, [readOf({})], data.commit(), options);
@@ -131,7 +131,7 @@ describe("reading ranges", () => {
     expect(whole(reading)![0]!.entries.length).toBe(1_000);
   });
 
-  test("owns its bytes, and goes on while the store changes", () => {
+  test("copies its results and resumes correctly while the store changes", () => {
     const { data, leases } = storeOf("");
     for (let i = 0; i < 10_000; i++) data.put(bytes(`key${i}`), bytes("old"));
     const revision = data.commit();
@@ -144,7 +144,7 @@ describe("reading ranges", () => {
     expect(new Set(result!.entries.map(({ value }) => text(value)))).toEqual(new Set(["old"]));
   });
 
-  test("looks in slices for a single key among the changes since an old revision", () => {
+  test("searches the changes since an old revision for a single key in slices", () => {
     const [data, leases] = [new SkipList(), new Leases()];
     data.countRevisions();
     const write = (name: string): void => {
@@ -184,7 +184,7 @@ describe("reading ranges", () => {
     expect(slicesOf({ key: bytes("key700"), end: noBytes }, data.revision)).toBe(1);
   });
 
-  test("ends when the history no longer reaches back", () => {
+  test("fails when its revision is compacted", () => {
     const data = new ModelStore(null, 1);
     data.countRevisions();
     for (let i = 0; i < 5000; i++) data.put(bytes(`key${i}`), bytes("old"));
@@ -198,7 +198,7 @@ describe("reading ranges", () => {
     expect(reading.next()).toBeNull();
   });
 
-  test("shows the leases of all versions, and the times to live of those that are still the newest", () => {
+  test("reports the leases of all versions, and the TTLs of current versions", () => {
     const { data, leases } = storeOf("");
     const shared = leases.grant(bytes("lease"), 5000, 0);
     data.put(bytes("own"), bytes("1"), leases.createPrivate(3000, 0));
@@ -229,7 +229,7 @@ describe("reading ranges", () => {
       return text(result!.entries[0]!.lease);
     };
     expect(leaseNow()).toBe("first");
-    // The numbers of leases are used again after some thousand others.
+    // Lease numbers are reused after a few thousand grants.
     for (let i = 0; i < 5000; i++)
       leases.end(leases.grant(bytes(`${i}`), 5000, 0, data.revision), data);
     expect(leaseNow()).toBe("");
@@ -253,7 +253,7 @@ describe("the results of a write", () => {
     operationOf("read", { read: readOf({}), previous: true }),
   ]);
 
-  test("are what it replaced, deleted and read", () => {
+  test("are the replaced, deleted and read entries", () => {
     const results = whole(readResults(state, request, done, options))!;
     expect(results.map(pairs)).toEqual([
       ["a=2"],
@@ -266,7 +266,7 @@ describe("the results of a write", () => {
     expect(results.map(({ count }) => count)).toEqual([0, 2, 1, 0, 0, 0]);
   });
 
-  test("are the same later", () => {
+  test("are unchanged by later writes", () => {
     const first = whole(readResults(state, request, done, options));
     state.data.put(bytes("a"), bytes("later"));
     state.data.put(bytes("b"), bytes("later"));
@@ -281,7 +281,7 @@ describe("the results of a write", () => {
     expect(whole(readResults(state, again, done, options))).toMatchObject([{ count: 1 }]);
   });
 
-  test("are those of the operations that were carried out, and none without any", () => {
+  test("cover only the executed operations, and are empty if there were none", () => {
     const read = operationOf("read", { read: readOf({}) });
     const put = operationOf("put", { key: bytes("a") });
     const results = (operations: KvOperation[], outcome: Outcome): unknown =>
@@ -292,7 +292,7 @@ describe("the results of a write", () => {
     expect(results([read, put], Outcome.valueTooLarge)).toBe(0);
   });
 
-  test("are gone with the history", () => {
+  test("are unavailable after compaction", () => {
     const data = new ModelStore(null, 1);
     data.countRevisions();
     for (const value of ["1", "2", "3"]) {

@@ -23,13 +23,13 @@ const b = client("b");
 const c = client("c");
 
 const expired = packOutcome(Outcome.sessionExpired, 0);
-/** The answer to a request that the client has finished. */
+/** The outcome returned for a request that the client has already acknowledged. */
 const finished = packOutcome(Outcome.ok, 0);
 const ok = packOutcome(Outcome.ok, 1);
 
 const falseAt = (revision: number): PackedOutcome => packOutcome(Outcome.comparedFalse, revision);
 
-/** Admits a request, and records `outcome` if it must be carried out. */
+/** Admits a request and records `outcome` if it must be executed. */
 function request(
   sessions: Sessions,
   clientId: Uint8Array,
@@ -52,8 +52,8 @@ function names(sessions: Sessions): string[] {
   return [...sessions.capture()].map(({ clientId }) => Buffer.from(clientId).toString());
 }
 
-describe("a session that was opened", () => {
-  test("carries out each id once, in whatever order they come, and remembers how it ended", () => {
+describe("an explicit session", () => {
+  test("executes each id once, in any order, and records its outcome", () => {
     const sessions = opened(a);
     for (const id of [1, 3, 2, 6, 4])
       expect(request(sessions, a, id, 1, falseAt(10 * id))).toBeNull();
@@ -62,7 +62,7 @@ describe("a session that was opened", () => {
     expect(request(sessions, a, 5, 1)).toBe(ok);
   });
 
-  test("carries out a delayed 5 after 6", () => {
+  test("executes a delayed request 5 after request 6", () => {
     const sessions = opened(a);
     expect(request(sessions, a, 6, 5)).toBeNull();
     expect(request(sessions, a, 5, 5)).toBeNull();
@@ -78,7 +78,7 @@ describe("a session that was opened", () => {
     expect([...sessions.capture()]).toMatchObject([{ floor: 7, outcomes: [ok] }]);
   });
 
-  test("refuses ids beyond its window, and does not remember them", () => {
+  test("rejects ids beyond its window without recording them", () => {
     const sessions = opened(a);
     expect(request(sessions, a, 9, 1)).toBe(expired);
     expect(request(sessions, a, 8, 1)).toBeNull();
@@ -88,7 +88,7 @@ describe("a session that was opened", () => {
     expect(request(sessions, a, 9, 2)).toBe(finished);
   });
 
-  test("looks an outcome up without a change", () => {
+  test("looks up an outcome without side effects", () => {
     const sessions = opened(a);
     request(sessions, a, 2, 1, packOutcome(Outcome.valueTooLarge, 5));
     expect(sessions.lookup(a, 2, 1)).toBe(packOutcome(Outcome.valueTooLarge, 5));
@@ -114,10 +114,10 @@ describe("a session that was opened", () => {
   });
 });
 
-describe("a session that was not opened", () => {
+describe("an implicit session", () => {
   const tooLarge = packOutcome(Outcome.valueTooLarge, 1);
 
-  test("begins with its first request and has one at a time", () => {
+  test("starts with its first request and allows one request at a time", () => {
     const sessions = new Sessions(limits);
     expect(request(sessions, a, 7, 0)).toBeNull();
     expect(request(sessions, a, 7, 0)).toBe(ok);
@@ -139,14 +139,14 @@ describe("a session that was not opened", () => {
     expect(request(sessions, a, 6, 0)).toBe(ok);
   });
 
-  test("does not exist for requests without a client id: each is carried out", () => {
+  test("is not created for requests without a client id, which are always executed", () => {
     const sessions = new Sessions(limits);
     expect(request(sessions, client(""), 1, 0, tooLarge)).toBeNull();
     expect(request(sessions, client(""), 1, 0)).toBeNull();
     expect(sessions.size).toBe(0);
   });
 
-  test("refuses requests that need an opened session", () => {
+  test("rejects requests that require an explicit session", () => {
     const sessions = new Sessions(limits);
     request(sessions, a, 1, 0);
     expect(request(sessions, a, 2, 1)).toBe(expired);
@@ -155,8 +155,8 @@ describe("a session that was not opened", () => {
   });
 });
 
-describe("the bounds", () => {
-  test("the least recently active session makes room for a new one", () => {
+describe("session limits", () => {
+  test("the least recently active session is evicted for a new one", () => {
     const sessions = opened(a, b, c);
     request(sessions, a, 1, 1);
     sessions.open(client("d"));
@@ -165,7 +165,7 @@ describe("the bounds", () => {
     expect(sessions.size).toBe(3);
   });
 
-  test("a duplicate is activity too", () => {
+  test("a duplicate request counts as activity", () => {
     const sessions = opened(a, b);
     request(sessions, b, 1, 1);
     request(sessions, a, 1, 1);
@@ -173,7 +173,7 @@ describe("the bounds", () => {
     expect(names(sessions)).toEqual(["a", "b"]);
   });
 
-  test("sessions expire by the log's clock, which never goes back", () => {
+  test("sessions expire by the log clock, which never goes back", () => {
     const sessions = opened(a);
     sessions.advanceClock(500);
     sessions.open(b);
@@ -190,7 +190,7 @@ describe("the bounds", () => {
     expect(names(sessions)).toEqual([]);
   });
 
-  test("one command drops a bounded number", () => {
+  test("one command evicts a bounded number of sessions", () => {
     const sessions = opened(a, b, c);
     sessions.advanceClock(5000);
     expect(names(sessions)).toEqual(["c"]);
@@ -198,7 +198,7 @@ describe("the bounds", () => {
     expect(names(sessions)).toEqual([]);
   });
 
-  test("thousands of sessions come and go", () => {
+  test("handles the churn of thousands of sessions", () => {
     const many = new Sessions({ ...limits, maxSessions: 5000, maxClientIdBytes: 16 });
     for (let i = 0; i < 20_000; i++) many.open(client(`client ${i}`));
     expect(many.size).toBe(5000);
@@ -207,7 +207,7 @@ describe("the bounds", () => {
     expect([...many.capture()].length).toBe(5000);
   });
 
-  test("too many outcomes drop the sessions that have been idle for longest", () => {
+  test("exceeding the outcome limit evicts the longest-idle sessions", () => {
     const sessions = new Sessions({ ...limits, maxSessionOutcomes: 8 });
     for (const id of [a, b, c]) sessions.open(id);
     request(sessions, a, 5, 1);
@@ -223,7 +223,7 @@ describe("the bounds", () => {
     expect(names(sessions)).toEqual(["b", "c"]);
   });
 
-  test("one command drops a bounded number of sessions for their outcomes", () => {
+  test("one command evicts a bounded number of sessions for the outcome limit", () => {
     const sessions = new Sessions({ ...limits, maxSessionOutcomes: 0 });
     for (const id of [a, b, c]) {
       sessions.open(id);
@@ -260,7 +260,7 @@ interface ModelSession {
   activeMs: number;
 }
 
-/** The rules in their simplest form: a map from id to result for each client, in order of activity. */
+/** Reference model: a map from request id to result per client, ordered by activity. */
 class Model {
   readonly sessions = new Map<string, ModelSession>();
   clockMs = 0;
@@ -328,7 +328,7 @@ class Model {
 
 let revision = 1;
 
-/** Performs the step on both and returns both outcomes. */
+/** Applies the step to the sessions and the model, and returns both outcomes. */
 function step(
   sessions: Sessions,
   model: Model,
@@ -351,7 +351,7 @@ function step(
 const plain = (records: Iterable<SessionRecord>): unknown =>
   [...records].map((record) => ({ ...record, clientId: Buffer.from(record.clientId).toString() }));
 
-test("follows the simple rules, also after a snapshot", () => {
+test("matches the reference model, including after a snapshot", () => {
   fc.assert(
     fc.property(fc.array(action, { maxLength: 150 }), (actions) => {
       let sessions = new Sessions(limits);
@@ -375,7 +375,7 @@ function restored(sessions: Sessions): Sessions {
   return copy;
 }
 
-test("a capture does not change with the sessions", () => {
+test("a capture is unaffected by later session changes", () => {
   fc.assert(
     fc.property(fc.array(action), fc.array(action), (before, after) => {
       const sessions = new Sessions(limits);

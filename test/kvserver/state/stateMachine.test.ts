@@ -36,7 +36,7 @@ describe("KvStateMachine", () => {
     expect(machine.keyCount).toBe(1);
   });
 
-  test("applies a repeated request once, in either encoding", () => {
+  test("applies a retried request once, in either encoding", () => {
     const machine = new KvStateMachine();
     machine.apply(append(1, "a"), 1);
     machine.apply(append(1, "a"), 2);
@@ -56,7 +56,7 @@ describe("KvStateMachine", () => {
     expect(text(machine)).toBe("value");
   });
 
-  test("a Get of a C++ leader sets the client's last RequestId, as on that leader", () => {
+  test("a Get logged by a C++ leader sets the client's last RequestId, as it does on that leader", () => {
     const machine = new KvStateMachine();
     const steps: [Uint8Array, string][] = [
       [put(99, "first process", "boost"), "first process"],
@@ -73,7 +73,7 @@ describe("KvStateMachine", () => {
     }
   });
 
-  test("the Get that opens a term in a mixed cluster changes nothing", () => {
+  test("the Get that starts a term in a mixed cluster is a no-op", () => {
     const machine = new KvStateMachine();
     machine.apply(put(1, "v"), 1);
     const before = stateDigest(machine);
@@ -81,7 +81,7 @@ describe("KvStateMachine", () => {
     expect(stateDigest(machine)).toBe(before);
   });
 
-  test("an Append replaces the value if a C++ leader logged it, and only then", () => {
+  test("an Append replaces the value only if a C++ leader logged it", () => {
     const machine = new KvStateMachine();
     const fields = { operation: "Append", key } as const;
     machine.apply(put(1, "a", "boost"), 1);
@@ -94,7 +94,7 @@ describe("KvStateMachine", () => {
     expect(text(machine)).toBe("bc");
   });
 
-  test("an unknown operation of a C++ leader changes nothing", () => {
+  test("an unknown operation from a C++ leader is a no-op", () => {
     const machine = new KvStateMachine();
     const noop = bytes("22 serialization::archive 18 0 0 4 Noop 0  0  1 c 5");
     expect(outcomeOf(machine.apply(noop, 1))).toBe(Outcome.ok);
@@ -107,7 +107,7 @@ describe("KvStateMachine", () => {
     expect(outcomeOf(machine.apply(new Uint8Array(0), 1))).toBe(Outcome.ok);
   });
 
-  test("a command that can't be read changes nothing and is reported once", () => {
+  test("an undecodable command is a no-op and is reported once", () => {
     const machine = new KvStateMachine();
     const reports: [number, unknown][] = [];
     machine.onUndecodable = (index, error) => reports.push([index, error]);
@@ -118,7 +118,7 @@ describe("KvStateMachine", () => {
     expect(reports).toEqual([[7, expect.any(OpCodecError)]]);
   });
 
-  test("a command of a newer version stops the node, because the others carry it out", () => {
+  test("a command from a newer version stops the node, because its peers apply it", () => {
     const machine = new KvStateMachine();
     const unknownKind = Uint8Array.of(5, 0, 0, 0, 0, 0, 0);
     const unknownField = encodeWrite(0, Uint8Array.of(0x78, 1));
@@ -126,7 +126,7 @@ describe("KvStateMachine", () => {
       expect(() => machine.apply(newer, 7)).toThrow(/entry 7 .* newer version/);
   });
 
-  test("refuses a value over the limit, and a retry gets the same result", () => {
+  test("rejects a value above the limit, and a retry gets the same result", () => {
     const machine = new KvStateMachine();
     const half = new Uint8Array(replicated.maxValueBytes / 2).fill(1);
     const grow = (requestId: number): Uint8Array =>
@@ -149,7 +149,7 @@ describe("KvStateMachine", () => {
     expect(text(machine)).toBe("small");
   });
 
-  test("refuses requests of a session that was not opened", () => {
+  test("rejects requests in a session that was not opened", () => {
     const machine = new KvStateMachine();
     const request = command({ key, value: bytes("v"), requestId: 1, firstUnfinished: 1 });
     expect(outcomeOf(machine.apply(request, 1))).toBe(Outcome.sessionExpired);
@@ -162,7 +162,7 @@ describe("KvStateMachine", () => {
     expect([machine.sessionCount, machine.logTimeMs]).toEqual([1, 5]);
   });
 
-  test("sessions expire by the times in the log", () => {
+  test("sessions expire by log time", () => {
     const machine = new KvStateMachine();
     machine.apply(command({ operation: "OpenSession", logTimeMs: 1 }), 1);
     const other = { clientId: bytes("other"), requestId: 1 };
@@ -172,7 +172,7 @@ describe("KvStateMachine", () => {
     expect(machine.sessionCount).toBe(1);
   });
 
-  test("the same commands give the same state, whatever was read between them", () => {
+  test("the same commands produce the same state, regardless of interleaved reads", () => {
     const anyCommand = fc.oneof(
       fc.uint8Array({ maxLength: 12 }).map((rest) => Uint8Array.of(0x08, ...rest)),
       fc

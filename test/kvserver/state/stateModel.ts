@@ -22,18 +22,18 @@ interface Pair {
   readonly version: number;
   /** The id of a shared lease, or "". */
   readonly lease: string;
-  /** When a time to live of the key's own ends; 0 without one. */
+  /** The expiry time of the key's own TTL, or 0 if it has none. */
   readonly deadlineMs: number;
 }
 
-/** A state machine in its simplest form: the model of transactions, with leases and times to live. */
+/** Reference model of the state machine, covering transactions, leases and TTLs. */
 export class StateModel {
   revision = 1;
   timeMs = 0;
   #state: State = new Map();
   /** The deadlines of the shared leases. */
   #leases: ReadonlyMap<string, number> = new Map();
-  /** When keys with a time to live of their own end. Counts only while a key has one. */
+  /** Expiry times of keys with their own TTL. An entry is valid only while the key has one. */
   readonly #deadlines = new Map<string, number>();
 
   get pairs(): [string, Pair][] {
@@ -96,7 +96,7 @@ export class StateModel {
   }
 }
 
-/** Refuses operations for the sake of leases, and grants new ones. */
+/** Validates the leases that the operations use, and grants new ones. */
 function refusalByLease(
   { kind, key, lease, keepLease, ttlMs }: KvOperation,
   state: State,

@@ -19,7 +19,7 @@ function apply(machine: KvStateMachine, fields: Partial<Op>): void {
   machine.apply(commandOf({ ...defaults, ...fields }), 1);
 }
 
-/** Pairs of all sizes, and sessions of both kinds, with requests out of order and refused ones. */
+/** Creates a state with pairs of all sizes and both kinds of session, including reordered and rejected requests. */
 function sample(): KvStateMachine {
   const machine = new KvStateMachine();
   const opened = { clientId: bytes("opened"), firstUnfinished: 1, logTimeMs: 1000 };
@@ -47,7 +47,7 @@ function cut(whole: Uint8Array, size: number): Uint8Array[] {
   return parts;
 }
 
-describe("a snapshot of the state", () => {
+describe("a state snapshot", () => {
   test("restores the same state", async () => {
     const machine = sample();
     const restored = await restoreState(chunksOf(machine));
@@ -65,7 +65,7 @@ describe("a snapshot of the state", () => {
     expect(restored.get(bytes("key"))).toEqual(bytes("value"));
   });
 
-  test("behaves as the captured state afterwards", async () => {
+  test("behaves like the captured state after a restore", async () => {
     const machine = sample();
     const restored = await restoreState(chunksOf(machine));
     const later = replicated.maxSessionIdleMs + 1500;
@@ -80,7 +80,7 @@ describe("a snapshot of the state", () => {
     expect(stateDigest(restored)).toBe(stateDigest(machine));
   });
 
-  test.each([1, 7, 1000, 1 << 30])("may arrive in pieces of %i bytes", async (size) => {
+  test.each([1, 7, 1000, 1 << 30])("can be restored from chunks of %i bytes", async (size) => {
     const machine = new KvStateMachine();
     for (let i = 0; i < 20; i++) {
       apply(machine, {
@@ -95,7 +95,7 @@ describe("a snapshot of the state", () => {
     expect(stateDigest(restored)).toBe(stateDigest(machine));
   });
 
-  test("may arrive in two pieces, cut anywhere", async () => {
+  test("can be restored from two chunks split at any offset", async () => {
     const machine = new KvStateMachine();
     for (const key of ["a", "", "ccc"]) {
       apply(machine, { clientId: bytes("c"), key: bytes(key), value: bytes(key), requestId: 1 });
@@ -112,14 +112,14 @@ describe("a snapshot of the state", () => {
     expect(stateDigest(restored)).toBe(stateDigest(new KvStateMachine()));
   });
 
-  test("is cut into chunks of bounded size", () => {
+  test("is split into chunks of bounded size", () => {
     const chunks = chunksOf(sample());
     expect(chunks.length).toBeGreaterThan(5);
     expect(Math.max(...chunks.map(({ length }) => length))).toBeLessThanOrEqual(chunkBytes);
     expect(new Set(chunks.map(({ buffer }) => buffer)).size).toBe(chunks.length);
   });
 
-  test("shows the moment of the capture, whatever is applied between its chunks", () => {
+  test("reflects the time of the capture, regardless of writes between chunks", () => {
     const write = fc.record({
       operation: fc.constantFrom("Put" as const, "Append" as const),
       key: fc.nat(40).map((n) => bytes(`key${n}`)),
@@ -165,7 +165,7 @@ describe("a snapshot of the state", () => {
     expect(Buffer.concat(chunks).equals(expected)).toBe(true);
   });
 
-  test("may arrive in a buffer that is reused", async () => {
+  test("can be restored from a reused buffer", async () => {
     const machine = new KvStateMachine();
     for (let i = 0; i < 60; i++) apply(machine, { clientId: bytes(`client${i}`), requestId: i });
     const whole = Buffer.concat(chunksOf(machine));
@@ -202,7 +202,7 @@ async function* failing(first: Uint8Array): AsyncGenerator<Uint8Array> {
   throw new Error("the disk is gone");
 }
 
-describe("a damaged snapshot", () => {
+describe("a corrupt snapshot", () => {
   const valid = Buffer.concat(
     chunksOf(
       (() => {
@@ -219,13 +219,13 @@ describe("a damaged snapshot", () => {
     ),
   );
 
-  test("is refused wherever it is cut off", async () => {
+  test("is rejected when truncated at any offset", async () => {
     for (let length = 0; length < valid.length; length++) {
       await expect(restoreState([valid.subarray(0, length)])).rejects.toThrow(SnapshotFormatError);
     }
   });
 
-  test("is refused with bytes after its end", async () => {
+  test("is rejected with trailing bytes", async () => {
     const longer = Buffer.concat([valid, Buffer.from([0])]);
     await expect(restoreState([longer])).rejects.toThrow(/after the end/);
     await expect(restoreState([valid, Buffer.from([0])])).rejects.toThrow(/after the end/);
@@ -233,22 +233,22 @@ describe("a damaged snapshot", () => {
 
   const pairAt = valid.length - (versionHeadBytes + "k1v1".length);
   test.each([
-    ["another magic", 0, [0x58], /not a key-value snapshot/],
+    ["a wrong magic number", 0, [0x58], /not a key-value snapshot/],
     ["a later format", 8, [6], /format 6 .* newer release/],
     ["an earlier format", 8, [2], /format 2 .* pre-release build/],
-    ["more sessions than there may be", 24, [0xff, 0xff, 0xff], /session count/],
-    ["a negative count of keys", 39, [0x80], /number|key count/],
-    ["a client id of no bytes", headerBytes, [0, 0], /client id/],
+    ["too many sessions", 24, [0xff, 0xff, 0xff], /session count/],
+    ["a negative key count", 39, [0x80], /number|key count/],
+    ["an empty client id", headerBytes, [0, 0], /client id/],
     ["a key beyond the limit", pairAt, [0xff, 0xff, 0xff, 0x7f], /key's length/],
     ["a value beyond the limit", pairAt + 4, [0xff, 0xff, 0xff, 0xff], /value's length/],
-  ])("is refused with %s", async (_, at, patch, message) => {
+  ])("is rejected with %s", async (_, at, patch, message) => {
     const damaged = Buffer.from(valid);
     damaged.set(patch, at);
     await expect(restoreState([damaged])).rejects.toThrow(SnapshotFormatError);
     await expect(restoreState([damaged])).rejects.toThrow(message);
   });
 
-  test("is refused when it holds a key or a session twice", async () => {
+  test("is rejected with a duplicate key or session", async () => {
     const pair = valid.subarray(pairAt);
     const twoKeys = Buffer.concat([valid, pair]);
     twoKeys.writeUInt32LE(2, 32);
@@ -279,7 +279,7 @@ describe("a damaged snapshot", () => {
     );
   });
 
-  test("passes on what the source of the chunks throws", async () => {
+  test("propagates errors from the chunk source", async () => {
     await expect(restoreState(failing(valid.subarray(0, 10)))).rejects.toThrow("the disk is gone");
   });
 });

@@ -50,7 +50,7 @@ function pairsOf(machine: KvStateMachine): Record<string, string> {
 const textOf = (value: Uint8Array): string => Buffer.from(value).toString("latin1");
 
 describe("a transaction", () => {
-  test("is carried out as a whole or not at all", () => {
+  test("is atomic", () => {
     const machine = machineOfVersion2();
     write(machine, operations({ kind: put, key: bytes("text"), value: bytes("x") }));
     const before = stateDigest(machine);
@@ -71,7 +71,7 @@ describe("a transaction", () => {
     }
   });
 
-  test("adds nothing to a number that it can't read exactly", () => {
+  test("does not add to a value that is not an exact integer", () => {
     const machine = machineOfVersion2();
     const key = bytes("sum");
     const lessFive = operations({ kind: add, key, number: -5 });
@@ -83,7 +83,7 @@ describe("a transaction", () => {
     expect(pairsOf(machine)).toEqual({ sum: "9007199254740986" });
   });
 
-  test("gives all its changes one revision, and none without a change", () => {
+  test("assigns one revision to all its changes, and none if nothing changes", () => {
     const machine = machineOfVersion2();
     const both = operations({ kind: put, key: bytes("a") }, { kind: put, key: bytes("b") });
     expect(revisionOf(machine.apply(writeOf(both), 1))).toBe(2);
@@ -92,7 +92,7 @@ describe("a transaction", () => {
     expect([...machine.data.entries()].map(({ modRevision }) => modRevision)).toEqual([2, 2]);
   });
 
-  test("sees what the entry before it has written", () => {
+  test("sees the writes of the previous entry", () => {
     const machine = machineOfVersion2();
     const compares = [
       { key: bytes("a"), target: Target.version, relation: Relation.equal, number: 0 },
@@ -102,7 +102,7 @@ describe("a transaction", () => {
     expect(write(machine, create)).toBe(Outcome.comparedFalse);
   });
 
-  test("ends the same when it is retried, whatever has changed since", () => {
+  test("has the same outcome when retried, regardless of later changes", () => {
     const machine = machineOfVersion2();
     machine.sessions.open(bytes("client"));
     const compares = [{ key: bytes("a"), target: Target.version }];
@@ -124,7 +124,7 @@ describe("a transaction", () => {
     expect(stateDigest(machine)).toBe(before);
   });
 
-  test("forgets what came before a revision, which can't be forgotten twice", async () => {
+  test("compacts the history up to a revision, but not twice", async () => {
     const machine = machineOfVersion2();
     for (const text of ["1", "2", "3"])
       write(machine, operations({ kind: put, key: bytes("a"), value: bytes(text) }));
@@ -136,12 +136,12 @@ describe("a transaction", () => {
       expect(write(state, forgetBefore(3))).toBe(Outcome.revisionGone);
       expect(() => state.data.at(bytes("a"), 2)).toThrow(RangeError);
       expect(textOf(state.data.at(bytes("a"), 3)!.value)).toBe("2");
-      // Watches that were a little behind go on.
+      // Slightly lagging watches can still continue.
       expect(itemsOf(state.data.changes(1), ({ now }) => now.modRevision)).toEqual([2, 3, 4]);
     }
   });
 
-  test("may grant a lease and use it, and a key that it takes from a lease survives its end", () => {
+  test("may grant and use a lease, and a key that it detaches survives the lease", () => {
     const machine = machineOfVersion2();
     const lease = bytes("lease");
     const granted = { kind: grant, lease, ttlMs: 1000 };
@@ -173,7 +173,7 @@ describe("a transaction", () => {
     expect(stateDigest(machine)).toBe(before);
   });
 
-  test("may not compare or delete more keys than one entry can do at once", () => {
+  test("may not compare or delete more keys than the per-entry limit", () => {
     const machine = machineOfVersion2();
     const lease = bytes("lease");
     write(machine, operations({ kind: grant, lease, ttlMs: 1000 }));
@@ -196,7 +196,7 @@ describe("a transaction", () => {
 
 const nameOf = (i: number): Uint8Array => bytes(`k${String(i).padStart(4, "0")}`);
 
-test("deletes many ranges, and tells how many keys were in each, without searching all changes for each", () => {
+test("deletes many ranges and counts the keys of each without rescanning all changes", () => {
   const machine = machineOfVersion2();
   for (let i = 0; i < 4000; i++) machine.data.put(nameOf(i), noBytes);
   machine.data.commit();
@@ -225,7 +225,7 @@ test("deletes many ranges, and tells how many keys were in each, without searchi
   expect(machine.keyCount).toBe(600);
 });
 
-test("a lease has no more keys than can end together", () => {
+test("a lease is limited to the number of keys that one entry can expire", () => {
   const machine = machineOfVersion2();
   const lease = bytes("lease");
   write(machine, operations({ kind: grant, lease, ttlMs: 1000 }));
@@ -282,7 +282,7 @@ const anyOperation = fc
       : fc.constant(operation),
   );
 
-/** Leaves out steps that the service refuses: those that write a key, or change a lease, for a second time. */
+/** Filters out steps that the service rejects: a second write to a key or a second change to a lease. */
 function withoutConflicts(steps: KvOperation[]): KvOperation[] {
   const names = ["a", "b", "c", "d", ""];
   const taken = new Set<string>();
@@ -316,7 +316,7 @@ const anyEntry = fc.oneof(
   { weight: 1, arbitrary: fc.constant({ kind: "restore" as const }) },
 );
 
-test("transactions, leases and restored snapshots do what a simple model does", async () => {
+test("transactions, leases and restored snapshots match the reference model", async () => {
   const property = fc.asyncProperty(fc.array(anyEntry, { maxLength: 40 }), async (entries) => {
     let machine = machineOfVersion2();
     const model = new StateModel();

@@ -30,7 +30,7 @@ class CheckedArena {
     this.#contents.delete(owner);
   }
 
-  /** Owners whose block has wrong content. */
+  /** Returns the owners whose blocks are corrupt. */
   damaged(): number[] {
     return [...this.#contents.keys()].filter((owner) => {
       const handle = this.handles.get(owner)!;
@@ -45,7 +45,7 @@ class CheckedArena {
     return Math.round(this.#arena.fullness * this.#maxSlabs);
   }
 
-  /** How many slabs the blocks would need without gaps. */
+  /** The number of slabs needed without fragmentation. */
   get slabsNeeded(): number {
     const blocks = [...this.handles.values()].filter((handle) => handle >= 0);
     const blockBytes = blocks.map((handle) => this.#arena.capacityOf(handle) + 4);
@@ -75,7 +75,7 @@ test.each([1000, 5])(
             }
           }
           expect(arena.damaged()).toEqual([]);
-          // For each size there may be a slab being filled, and one being emptied.
+          // Each size class may have one slab being filled and one being evacuated.
           expect(arena.slabsInUse).toBeLessThanOrEqual(2 * arena.slabsNeeded + 3 * 6);
           expect(arena.slabsInUse).toBeLessThanOrEqual(slabs);
         }
@@ -92,7 +92,7 @@ test.each([300, 5_000])(
     const perSlab = Math.floor(262_144 / bytes);
     let worst = 0;
     for (let i = 0; i < 40 * perSlab; i++) arena.add(bytes);
-    // The worst order: it leaves one block in each slab for as long as possible.
+    // Worst-case order: leaves one block in each slab for as long as possible.
     for (let turn = 1; turn < perSlab; turn++) {
       for (let owner = turn; owner < 40 * perSlab; owner += perSlab) arena.remove(owner);
       if (turn % Math.ceil(perSlab / 50) === 0)
@@ -114,7 +114,7 @@ test("blocks that are freed in the order of their allocation are never moved", (
   expect(moved).toBe(0);
 });
 
-test("when all slabs are in use, new blocks get memory of their own", () => {
+test("when all slabs are in use, new blocks are allocated separately", () => {
   const arena = new CheckedArena(4);
   for (let i = 0; i < 300; i++) arena.add(5_000);
   expect(arena.slabsInUse).toBe(4);

@@ -11,23 +11,23 @@ const keyOf = (n: number): string => `key${String(n).padStart(4, "0")}`;
 const keys = 1_500;
 const revisions = 12_000;
 const maxHistoryBytes = 8_000_000;
-/** The lengths of values change again and again, so that blocks of one size become rare and are moved. */
+/** Value lengths keep changing, so that size classes become sparse and their blocks are moved. */
 const lengths = [3_000, 7_000, 2_000, 10_000, 5_000];
 const writesOfOneLength = 1_000;
 
-/** Reads one moment of the store, a little at a time. */
+/** Incrementally reads a point-in-time view of the store. */
 interface Reader {
-  /** False at the end. */
+  /** Returns false when done. */
   read(): boolean;
   check(): void;
 }
 
-/** The value's beginning, which is unique, and its length. */
+/** The value is represented by its unique prefix and its length. */
 type Pair = readonly [key: string, value: string];
 
 class BusyStore {
   readonly list = new SkipList(null, maxHistoryBytes);
-  /** The pairs as they were at some revisions. */
+  /** The expected pairs at selected past revisions. */
   readonly past = new Map<number, readonly Pair[]>();
   readonly #pairs = new Map<string, string>();
   readonly #prng: Prng;
@@ -69,7 +69,7 @@ function describe(value: Uint8Array): string {
   return `${textOf(value.subarray(0, 20))}*${value.length}`;
 }
 
-/** Up to `max` items. False at the end. */
+/** Consumes up to `max` items. Returns false when the cursor is exhausted. */
 function take<T>(cursor: Cursor<T>, max: number, use: (item: T) => void): boolean {
   for (let i = 0; i < max; i++) {
     const next = cursor.next();
@@ -79,7 +79,7 @@ function take<T>(cursor: Cursor<T>, max: number, use: (item: T) => void): boolea
   return true;
 }
 
-/** Reads a range at some revision that the history still has for a while. */
+/** Reads a range at a revision that will not be compacted soon. */
 function rangeReader({ list, past }: BusyStore, prng: Prng, range: Range): Reader {
   const revision = prng.pick(
     [...past.keys()].filter((at) => at > (list.floor + list.revision) / 2),
@@ -98,7 +98,7 @@ function rangeReader({ list, past }: BusyStore, prng: Prng, range: Range): Reade
   };
 }
 
-/** Restores another store from a capture, more slowly than the history forgets its changes. */
+/** Restores a second store from a capture, more slowly than the history is compacted. */
 function captureReader({ list, pairs }: BusyStore): Reader {
   const capture = list.capture();
   const changes = changesOf(list);
@@ -125,7 +125,7 @@ function changesOf(list: SkipList): string {
   return changes.join("\n");
 }
 
-test("slow readers see one moment of the store while its memory is compacted", () => {
+test("slow readers see a consistent view while the store's memory is compacted", () => {
   const done = { range: 0, capture: 0 };
   for (let seed = 1; seed <= sampleOf(3); seed++) {
     const prng = new Prng(seed);

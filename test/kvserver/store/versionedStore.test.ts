@@ -15,7 +15,7 @@ const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const textOf = (value: Uint8Array): string => Buffer.from(value).toString("latin1");
 
 const key = fc.constantFrom("", "\0", "a", "a\0", "b", "key", "p".repeat(40), "z").map(bytes);
-/** Sizes around the limits at which values are stored in another way. */
+/** Sizes around the thresholds at which the storage strategy changes. */
 const value = fc
   .tuple(fc.constantFrom(0, 3, 40, 1_100, 16_300, 17_000), fc.nat(255))
   .map(([length, fill]) => new Uint8Array(length).fill(fill));
@@ -64,7 +64,7 @@ const describedChange = ({ now, before }: Change): unknown => [
   described(before, true),
 ];
 
-/** Which keys each lease has. */
+/** Tracks the keys attached to each lease. */
 class LeasedKeys implements LeaseListener {
   store: VersionedStore | null = null;
   readonly log: string[] = [];
@@ -107,7 +107,7 @@ function stateOf(store: VersionedStore): unknown {
   };
 }
 
-/** Begins to count after some steps, as a cluster does when its version is raised. */
+/** Applies the steps and enables revisions partway through, as a cluster upgrade does. */
 function applyAll(stores: readonly VersionedStore[], steps: readonly Step[]): void {
   for (const [i, action] of steps.entries()) {
     if (i === 5) for (const store of stores) beginToCount(store);
@@ -126,7 +126,7 @@ const maxHistoryBytes = fc.constantFrom(0, 300, 3_000, 100_000);
 const steps = fc.array(step, { maxLength: 60 });
 
 describe("SkipList as a versioned store", () => {
-  test("does what the model does", () => {
+  test("matches the reference model", () => {
     fc.assert(
       fc.property(steps, maxHistoryBytes, (actions, maxBytes) => {
         const { list, model, leases } = newStores(maxBytes);
@@ -222,7 +222,7 @@ describe("SkipList as a versioned store", () => {
     );
   });
 
-  test("refuses revisions that the history does not hold", () => {
+  test("rejects revisions outside the history", () => {
     const list = new SkipList(null, 0);
     list.countRevisions();
     for (const text of ["a", "b", "c"]) {
@@ -256,7 +256,7 @@ test("revisions may be larger than 32 bits", () => {
   expect(list.at(bytes("key"), first)).toBeUndefined();
 });
 
-test("changes are found after a jump of the revision, as in a cluster that was made by `mprpc data recover`", () => {
+test("changes are found after a revision jump, as caused by `mprpc data recover`", () => {
   const old = new SkipList();
   old.countRevisions();
   const write = (list: SkipList, text: string): number => {
@@ -283,7 +283,7 @@ test("changes are found after a jump of the revision, as in a cluster that was m
   expect([last, 1e11, 1e11 + 1, 1e11 + 2].map(valuesAt)).toEqual([["a"], ["a"], ["b"], []]);
 });
 
-test("a capture frees the history when its changes were read, while its pairs still are", () => {
+test("a capture releases the history once its changes are read, while its pairs are still being read", () => {
   const list = new SkipList(null, 100_000);
   list.countRevisions();
   const overwrite = (times: number): void => {
@@ -300,7 +300,7 @@ test("a capture frees the history when its changes were read, while its pairs st
   capture.close();
 });
 
-test("a cursor that has reached the newest change ends, even if the history has lost that change", () => {
+test("a cursor that has reached the latest change finishes, even if that change was compacted", () => {
   const list = new SkipList(null, 0);
   list.countRevisions();
   const write = (): void => {
@@ -314,9 +314,9 @@ test("a cursor that has reached the newest change ends, even if the history has 
   expect(changes.next()).toBeNull();
 });
 
-/** Every value says which key and revision it is of. */
+/** Each value encodes its key and revision. */
 describe("the history of a SkipList with many keys", () => {
-  test("stays whole while the memory is compacted", () => {
+  test("stays intact during memory compaction", () => {
     fc.assert(
       fc.property(fc.infiniteStream(fc.nat()), (random) => {
         const draw = (max: number): number => random.next().value! % max;

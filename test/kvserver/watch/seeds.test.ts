@@ -6,7 +6,7 @@ import { Prng } from "../../support/prng.js";
 import { bytes, eventsOf, keyRange, WatchClient, WatchedNode } from "./watchedNode.js";
 import { sampleOf } from "../../support/thorough.js";
 
-/* A random run: each client must see exactly the changes of the log, in whole revisions. */
+/* Randomized test: each client must see exactly the logged changes, in complete revisions. */
 
 const ranges: readonly Range[][] = [
   [prefixRange(bytes(""))],
@@ -15,7 +15,7 @@ const ranges: readonly Range[][] = [
   [keyRange("b1"), { key: bytes("a2"), end: bytes("b") }],
 ];
 
-/** Follows a watch as the Clerk does: it begins anew after a failure or a reset. */
+/** Consumes a watch like the Clerk does, restarting it after a failure or reset. */
 class Follower {
   readonly #node: WatchedNode;
   readonly #ranges: readonly Range[];
@@ -24,7 +24,7 @@ class Follower {
   #from = 2;
   #resets = 0;
 
-  /** @param own a key that nobody writes, so that this client shares its events with no other. */
+  /** @param own a key that is never written, which stops this watch from sharing events with others. */
   constructor(node: WatchedNode, prng: Prng, own: string | null) {
     this.#node = node;
     this.#ranges = [...prng.pick(ranges), ...(own === null ? [] : [keyRange(own)])];
@@ -41,12 +41,12 @@ class Follower {
     this.#client.open = open;
   }
 
-  /** Compares what has arrived since the last check with the log. */
+  /** Compares the events received since the last check with the log. */
   check(log: readonly LoggedChange[]): void {
     for (const reply of this.#client.replies.splice(0)) {
       const { outcome, revision } = reply;
       if (outcome === Outcome.revisionGone) {
-        ok(this.#from <= this.#node.data.floor, "a watch began anew without need");
+        ok(this.#from <= this.#node.data.floor, "a watch was reset unnecessarily");
         this.#from = this.#node.data.revision + 1;
         this.#resets++;
         continue;
@@ -59,7 +59,7 @@ class Follower {
       );
       const seen = eventsOf([reply]);
       const wanted = expected.map(({ event, before }) => event + (this.#previous ? before : ""));
-      ok(seen.join() === wanted.join(), `a watcher saw other changes than the log has: ${seen[0]}`);
+      ok(seen.join() === wanted.join(), `a watcher's events differ from the log: ${seen[0]}`);
       this.#from = revision + 1;
     }
     if (this.#client.ended) this.#watch();
@@ -89,7 +89,7 @@ interface LoggedChange {
   readonly before: string;
 }
 
-/** Returns how often a watch had to begin anew, and how many revisions were not reported in the end. */
+/** Returns the number of watch resets and the number of revisions left unreported. */
 function randomRun(
   seed: number,
   maxValueBytes: number,
@@ -147,13 +147,13 @@ function randomRun(
   };
 }
 
-test("each watcher sees exactly the changes of the log, or is told that it must begin anew", () => {
+test("each watcher sees exactly the logged changes or is reset", () => {
   const runs = Array.from({ length: sampleOf(25) }, (_, seed) => randomRun(seed, 50));
   expect(runs.every(({ missing }) => missing === 0)).toBe(true);
   expect(runs.filter(({ resets }) => resets > 0).length).toBeGreaterThan(sampleOf(3) - 1);
 });
 
-test("watchers of many ranges that come from another node all at once see exactly the changes of the log", () => {
+test("multi-range watchers that fail over together see exactly the logged changes", () => {
   const runs = Array.from({ length: sampleOf(25) }, (_, seed) => randomRun(seed, 50, 30));
   expect(runs.every(({ missing }) => missing === 0)).toBe(true);
 });

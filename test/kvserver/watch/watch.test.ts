@@ -25,7 +25,7 @@ async function valuesUntil(
   return values;
 }
 
-test("a read names the history in which a watch can go on", async () => {
+test("a read returns the history id from which a watch can resume", async () => {
   const ranges = [{ key: bytes("count") }];
   const { revision, history } = await cluster.read({ reads: ranges });
   const node = new RaftServerRpcUtil("", cluster.channel(0));
@@ -39,7 +39,7 @@ test("a read names the history in which a watch can go on", async () => {
   expect(await outcomeIn(bytes("another"))).toBe(Outcome.revisionGone);
 });
 
-test("watches miss and repeat nothing when a node stops", async () => {
+test("watches have no gaps or duplicates when a node stops", async () => {
   const first = await clerk.put("count", "0");
   const watchers = Array.from({ length: 12 }, () =>
     valuesUntil(clerk.watch("count", { fromRevision: first.revision }), "200"),

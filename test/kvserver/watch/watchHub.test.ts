@@ -14,7 +14,7 @@ function watching(node: WatchedNode, request: Parameters<WatchedNode["watch"]>[1
 
 const everything = [prefixRange(bytes(""))];
 
-test("a watch reports the changes of its ranges, one revision after the other", () => {
+test("a watch reports the changes in its ranges in revision order", () => {
   const node = new WatchedNode();
   const key = watching(node, { ranges: [keyRange("a/1")] });
   const prefix = watching(node, { ranges: [prefixRange(bytes("a/"))], previous: true });
@@ -29,7 +29,7 @@ test("a watch reports the changes of its ranges, one revision after the other", 
   expect(range.events).toEqual(["2 a/2=y", "3 b/1=z", "4 a/2=yy"]);
 });
 
-test("a range that is named twice reports a change once", () => {
+test("a duplicate range reports a change once", () => {
   const node = new WatchedNode();
   const client = watching(node, { ranges: [keyRange("a"), keyRange("a"), ...everything] });
   node.write({ a: "x" });
@@ -37,7 +37,7 @@ test("a range that is named twice reports a change once", () => {
   expect(client.events).toEqual(["2 a=x"]);
 });
 
-test("a watch begins with a revision of the past", () => {
+test("a watch can start from a past revision", () => {
   const node = new WatchedNode();
   for (let i = 2; i < 6; i++) node.write({ key: `${i}` });
   const client = watching(node, { ranges: everything, from: 4 });
@@ -48,7 +48,7 @@ test("a watch begins with a revision of the past", () => {
   expect(client.replies[0]).toMatchObject({ revision: 3, history: historyId });
 });
 
-test("a watch of many keys does not compare each of them with every change of the past", () => {
+test("a watch on many keys does not compare each key with every past change", () => {
   const node = new WatchedNode();
   for (let i = 0; i < 2000; i++) node.write({ [`key${i}`]: "x" });
   const compares = countCompares();
@@ -59,7 +59,7 @@ test("a watch of many keys does not compare each of them with every change of th
   expect(compares()).toBeLessThan(10_000);
 });
 
-test("many watches that go on at another node do not each read the whole history", () => {
+test("watches that fail over together don't each scan the whole history", () => {
   const node = new WatchedNode();
   for (let i = 0; i < 3000; i++) node.write({ [`key${i % 100}`]: "x" });
   const { data } = node;
@@ -80,7 +80,7 @@ test("many watches that go on at another node do not each read the whole history
   expect(clients[7]!.events.at(-1)).toBe("3002 key7=new");
 });
 
-test("a watch is told when the history does not reach back far enough", () => {
+test("a watch is notified when its start revision is compacted", () => {
   const node = new WatchedNode({ maxHistoryBytes: 200 });
   for (let i = 2; i < 12; i++) node.write({ key: `${i}` });
   const client = watching(node, { ranges: everything, from: 3 });
@@ -90,7 +90,7 @@ test("a watch is told when the history does not reach back far enough", () => {
   expect(client.ended).toBe(true);
 });
 
-/** The bytes of the events that the hub keeps for its first watcher and the others of the same ranges. */
+/** Returns the size of the events that the hub buffers for the first watcher's ranges. */
 function keptBytes({ hub, data }: WatchedNode): number {
   const group = hub.watchers[0]!.group!;
   for (let reached = 0; reached < data.revision; reached++) {
@@ -100,7 +100,7 @@ function keptBytes({ hub, data }: WatchedNode): number {
   return 0;
 }
 
-test("a watcher that takes nothing costs bounded memory, and holds up no other watcher", () => {
+test("a stalled watcher uses bounded memory and does not block other watchers", () => {
   const node = new WatchedNode({ maxHistoryBytes: 20_000 });
   const slow = watching(node, { ranges: everything });
   const fast = watching(node, { ranges: everything });
@@ -116,20 +116,20 @@ test("a watcher that takes nothing costs bounded memory, and holds up no other w
     expect(keptBytes(node)).toBeLessThanOrEqual(2 * recentBytesPerWatcher);
   }
   expect(fast.events).toEqual(written);
-  // The slow watcher has not kept the history from shrinking either.
+  // The slow watcher did not block history compaction either.
   slow.open = true;
   node.run();
   expect(slow.events).toEqual([]);
   expect(slow.isGone).toBe(true);
 });
 
-test("a watch of another history begins anew", () => {
+test("a watch with a different history id is reset", () => {
   const node = new WatchedNode();
   const client = watching(node, { ranges: everything, from: 100, history: bytes("history 0") });
   expect(client.isGone).toBe(true);
 });
 
-test("a watch from now on reports nothing that a node applies of its old log after a start", () => {
+test("a watch from the current revision ignores entries that a node replays after a restart", () => {
   const node = new WatchedNode({ maxHistoryBytes: 200 });
   node.hasCaughtUp = false;
   const [now, past] = [0, 2].map((from) => watching(node, { ranges: everything, from }));
@@ -144,7 +144,7 @@ test("a watch from now on reports nothing that a node applies of its old log aft
   expect(now!.events).toEqual(["12 key=new"]);
 });
 
-test("a watch from a future revision waits for the node to catch up, and not for long", () => {
+test("a watch from a future revision waits a bounded time for the node to catch up", () => {
   const node = new WatchedNode();
   const near = watching(node, { ranges: everything, from: 4 });
   const far = watching(node, { ranges: everything, from: 10 });
@@ -155,7 +155,7 @@ test("a watch from a future revision waits for the node to catch up, and not for
   expect([near.ended, far.ended]).toEqual([false, true]);
 });
 
-test("a watch waits until the cluster's version is raised, and not for long", () => {
+test("a watch waits a bounded time for the cluster version to be raised", () => {
   const node = new WatchedNode({ version: 1 });
   const answers = (["leader", "follower"] as const).map((role) => {
     node.role = role;
@@ -163,7 +163,7 @@ test("a watch waits until the cluster's version is raised, and not for long", ()
     node.run(3_000);
     return client.controller.status;
   });
-  // A follower may only be too far behind to know the version.
+  // A follower may merely be lagging behind the version upgrade.
   expect(answers).toEqual([RpcStatus.FAILED_PRECONDITION, RpcStatus.UNAVAILABLE]);
   const client = watching(node, { ranges: everything });
   node.raiseVersion();
@@ -171,7 +171,7 @@ test("a watch waits until the cluster's version is raised, and not for long", ()
   expect(client.replies).toMatchObject([{ outcome: Outcome.ok, revision: 1 }]);
 });
 
-test("an idle watch shows every few seconds that its node is alive, and how far it is", () => {
+test("an idle watch gets a progress notification every few seconds", () => {
   const node = new WatchedNode();
   const client = watching(node, { ranges: [keyRange("a")] });
   node.write({ b: "x" });
@@ -179,7 +179,7 @@ test("an idle watch shows every few seconds that its node is alive, and how far 
   expect(client.replies.map(({ revision }) => revision)).toEqual([1, 2, 2]);
 });
 
-test("a node that has lost the leader ends its watches", () => {
+test("a node that has lost its leader closes its watches", () => {
   const node = new WatchedNode();
   const client = watching(node, { ranges: everything });
   node.run(10_000);
@@ -192,7 +192,7 @@ test("a node that has lost the leader ends its watches", () => {
   expect(node.clock.pending).toBe(0);
 });
 
-test("a node that stops ends its watches, and begins none", () => {
+test("a stopping node closes its watches and rejects new ones", () => {
   const node = new WatchedNode();
   const clients = [0, 20].map((from) => watching(node, { ranges: everything, from }));
   node.hub.stop();
@@ -201,7 +201,7 @@ test("a node that stops ends its watches, and begins none", () => {
   expect(node.clock.pending).toBe(0);
 });
 
-test("a snapshot that brings no history makes the watches begin anew", () => {
+test("a snapshot without history resets the watches", () => {
   const node = new WatchedNode({ maxHistoryBytes: 200 });
   const client = watching(node, { ranges: everything });
   node.installSnapshot(
@@ -214,7 +214,7 @@ test("a snapshot that brings no history makes the watches begin anew", () => {
   expect(client.isGone).toBe(true);
 });
 
-test("a watch goes on with the history of a snapshot, whether its client took everything or not", () => {
+test("a watch resumes from a snapshot's history, with or without undelivered events", () => {
   const node = new WatchedNode();
   const clients = [true, false].map((open) => {
     const client = watching(node, { ranges: everything });

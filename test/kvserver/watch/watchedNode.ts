@@ -20,13 +20,13 @@ const text = (value: Uint8Array): string => new TextDecoder().decode(value);
 
 export const historyId = bytes("history 1");
 
-/** The watch hub of a node, with a store and without Raft. */
+/** A watch hub with a store but without Raft. */
 export class WatchedNode {
   readonly clock = new VirtualClock();
   hasLeader = true;
   role: RaftRole = "follower";
   hasCaughtUp = true;
-  /** What waits until the node has caught up. */
+  /** Callback to run once the node has caught up. */
   #whenCaughtUp: () => void = () => {};
   readonly hub: WatchHub;
   readonly #maxHistoryBytes: number | undefined;
@@ -74,7 +74,7 @@ export class WatchedNode {
     this.#whenCaughtUp = () => serve(0);
   }
 
-  /** The node has applied the log that it had when it started. */
+  /** Signals that the node has finished replaying its log after startup. */
   caughtUp(): void {
     this.hasCaughtUp = true;
     this.#whenCaughtUp();
@@ -84,7 +84,7 @@ export class WatchedNode {
     return this.#state.machine.data;
   }
 
-  /** Carries out one write. A null value deletes the key. */
+  /** Applies one write. A null value deletes the key. */
   write(changes: Readonly<Record<string, string | null>>): void {
     for (const [key, value] of Object.entries(changes)) {
       if (value === null) this.data.delete(bytes(key));
@@ -100,7 +100,7 @@ export class WatchedNode {
     this.hub.applied();
   }
 
-  /** The node gets its state from another one, which has carried out `writes` meanwhile. */
+  /** Installs a snapshot from another node that has applied `writes` in the meantime. */
   installSnapshot(during: () => void, writes: () => void): void {
     const { machine } = this.#state;
     const other = this.#copy(machine.data);
@@ -120,7 +120,7 @@ export class WatchedNode {
     client.start(this.hub.watch({ ...all, ...request }, client.controller, noLimits));
   }
 
-  /** Lets time pass. */
+  /** Advances the clock. */
   run(ms = 0): void {
     const end = this.clock.now + ms;
     while (this.clock.step(end));
@@ -142,7 +142,7 @@ export class WatchedNode {
   }
 }
 
-/** The client of one watch. It takes messages while it is `open`. */
+/** The client of one watch. It accepts messages only while `open` is true. */
 export class WatchClient implements StreamOutput {
   readonly controller = new MprpcController();
   readonly replies: WatchReply[] = [];
@@ -169,7 +169,7 @@ export class WatchClient implements StreamOutput {
   }
 
   send(message: unknown): void {
-    if (!this.#open) throw new Error("the client takes no message");
+    if (!this.#open) throw new Error("message sent under backpressure");
     this.replies.push(
       encodedWatchMethod.response.decode(
         encode(encodedWatchMethod.response, message),
@@ -194,7 +194,7 @@ export class WatchClient implements StreamOutput {
   }
 }
 
-/** Such as "7 key=value<previous value", or "7 key" for a deletion. */
+/** Formats events as "7 key=value<previous value", or "7 key" for a deletion. */
 export function eventsOf(replies: readonly WatchReply[]): string[] {
   return replies.flatMap(({ events }) =>
     events.map(({ entry, previous }) => {
