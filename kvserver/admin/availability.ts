@@ -156,7 +156,7 @@ function describeSilentNode(
     };
   const steps = [
     advice,
-    'If its process has exited, the last line of its log and its exit code say why (docs/guides/cluster.md, "When a node stops"); then start it again',
+    'If its process has exited, the last line of its log and its exit code say why (docs/guides/cluster.md, "Exit codes"); then start it again',
   ];
   const directory = directoryOf(node, answers);
   if (directory !== null)

@@ -233,7 +233,7 @@ function dataFindings(answers: readonly NodeAnswer[]): Finding[] {
         : `Storage is nearly full (${usage})`,
       why: "at the limit (maxDataBytes), the cluster rejects writes that add data. Reads and deletes still work",
       doNext:
-        'Delete keys, or raise maxDataBytes on every node (docs/guides/cluster.md, "How much data fits")',
+        'Delete keys, or raise maxDataBytes on every node (docs/guides/cluster.md, "Storage quota")',
     });
   }
   findings.push(...differenceFindings(answers));
@@ -259,7 +259,7 @@ function differenceFindings(answers: readonly NodeAnswer[]): Finding[] {
         : "no majority agrees, so the correct state is unknown. No data was modified",
       doNext: isMinority
         ? "The node rebuilds its state from the others automatically. If this recurs, run a memory test on its machine"
-        : 'Start the nodes that are down: once a majority agrees, the divergent nodes are rebuilt automatically. Otherwise compare the nodes (docs/guides/cluster.md, "When nodes have different data")',
+        : 'Start the nodes that are down: once a majority agrees, the divergent nodes are rebuilt automatically. Otherwise compare the nodes (docs/guides/cluster.md, "Replica divergence")',
     },
   ];
 }

@@ -23,7 +23,7 @@ export function versionFindings(answers: readonly NodeAnswer[]): Finding[] {
       what: "The nodes run different software versions",
       why: `${groups.join("; ")}. This is expected only during a rolling upgrade: new features stay disabled until all nodes support them`,
       doNext:
-        'Upgrade the remaining nodes one at a time (docs/guides/cluster.md, "Updating a cluster")',
+        'Upgrade the remaining nodes one at a time (docs/guides/cluster.md, "Upgrading a cluster")',
     },
   ];
 }

@@ -150,7 +150,7 @@ const accidents: Readonly<Record<string, (nowMs: number) => Accident>> = {
         node,
         what: `Node ${node} is not responding`,
         why: "the request timed out",
-        doNext: `Start it again. If its process has exited, the last line of its log and its exit code say why (docs/guides/cluster.md, "When a node stops"). If its machine is lost: "mprpc member replace ${node} HOST:PORT"`,
+        doNext: `Start it again. If its process has exited, the last line of its log and its exit code say why (docs/guides/cluster.md, "Exit codes"). If its machine is lost: "mprpc member replace ${node} HOST:PORT"`,
       })),
     ),
     nodes: { 3: { ...gone, behindEntries: 90_113 }, 4: { ...gone, behindEntries: 20_480 } },
