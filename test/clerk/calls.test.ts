@@ -206,7 +206,7 @@ describe("an AbortSignal", () => {
     const { clerk, nodes } = await openedHarness(1);
     const aborter = new AbortController();
     const failure = failureOf(clerk.put("a", "1", { signal: aborter.signal }));
-    const reason = new Error("changed my mind");
+    const reason = new Error("canceled by the test");
     aborter.abort(reason);
     expect(await failure).toMatchObject({
       code: "CANCELLED",

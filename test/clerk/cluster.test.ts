@@ -120,7 +120,7 @@ it("deletes keys when their TTL or lease expires", async () => {
   await store.put("leased", "1", { lease });
   expect((await store.getEntry("kept"))!.ttlMs).toBeGreaterThan(1_000);
   expect((await store.getEntry("leased"))!.lease).toEqual(Buffer.from(lease.id));
-  await eventually("the key is deleted", async () => (await store.get("short")) === undefined);
+  await eventually("the key to expire", async () => (await store.get("short")) === undefined);
   await lease.end();
   expect(await keysOf(store)).toEqual(["kept"]);
   await store.put("kept", "2", { keepTtl: true });

@@ -16,7 +16,7 @@ afterEach(() => cluster.close());
 
 async function remove(id: number): Promise<void> {
   await clerk.members.remove(id);
-  await eventually("the change is complete", async () => {
+  await eventually("the change to complete", async () => {
     const { members, oldVoters, leader } = await clerk.members.list();
     return (
       leader !== undefined && oldVoters.length === 0 && members.every((each) => each.id !== id)

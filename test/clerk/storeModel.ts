@@ -22,7 +22,7 @@ import type { VirtualEnvironment } from "../support/virtualClock.js";
 import type { FakeRequest } from "../support/fakeNode.js";
 
 interface Session {
-  /** Requests with lower ids have no effect. */
+  /** Deduplication low-water mark: requests with lower ids are ignored. */
   mark: number;
   readonly outcomes: Map<number, Pick<KvReply, "outcome" | "revision">>;
 }

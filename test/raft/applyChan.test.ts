@@ -60,13 +60,13 @@ test("a consumer that throws receives no more batches and fails the channel", as
   let calls = 0;
   const ended = chan.consume(() => {
     calls++;
-    throw new Error("no such state");
+    throw new Error("injected apply error");
   });
   chan.push(command(1));
   chan.flush();
   chan.push(command(2));
   chan.flush();
-  await expect(ended).rejects.toThrow("no such state");
+  await expect(ended).rejects.toThrow("injected apply error");
   expect(calls).toBe(1);
 });
 

@@ -34,7 +34,7 @@ it("stays available when the leader is partitioned, and the old leader catches u
   expect(await clerkOfOld.getString("x")).toBe("after");
 
   cluster.reconnect();
-  const applied = await eventually("the old leader has caught up", async () => {
+  const applied = await eventually("the old leader to catch up", async () => {
     const all = await clerk.status();
     const indexes = all.map(({ status }) => status?.LastApplied);
     return new Set(indexes).size === 1 && indexes;

@@ -9,7 +9,7 @@ it("Symbol.asyncDispose releases a lock, a lease and a leadership", async ({ ski
   const lease = await world.wait(clerk.lease({ ttlMs: 10_000 }));
   await world.wait(clerk.put("leased", "1", { lease }));
   const leadership = await world.wait(clerk.election("workers").campaign("a:1"));
-  // Each of the three has one key in the store.
+  // The lock, the lease and the leadership each have one key in the store.
   let keyCount = 3;
   for (const held of [lock, lease, leadership]) {
     expect(held.signal.aborted).toBe(false);

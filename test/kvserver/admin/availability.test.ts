@@ -7,7 +7,7 @@ import { clusterOf } from "./status.js";
 const refused = "connect ECONNREFUSED";
 const follower = { Role: "follower", Peers: [] };
 
-/** @param links such as "1>2": node 1 can't reach node 2. */
+/** @param links broken links; "1>2" means that node 1 can't reach node 2. */
 function breakLinks(
   nodes: NodeStatus[],
   links: readonly string[],

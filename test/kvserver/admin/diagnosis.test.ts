@@ -72,7 +72,7 @@ describe("common incidents", () => {
       "warning certificate-expiring 0",
       "notice certificate-expiring 1",
     ]);
-    // The other nodes only know that they can't connect.
+    // The peers only see the connection error.
     expect(findingsIn(3, {}, "TLS with 10.0.0.2:1: certificate has expired")).toEqual([
       "critical certificate-expired 1",
     ]);

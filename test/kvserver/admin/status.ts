@@ -21,7 +21,6 @@ export function clusterOf(
       KnownVersion: 4,
       Version: "1.0.0",
       MaxDataBytes: 1000,
-      // Without certificates.
       Insecure: true,
       Voters: ids,
       Peers:

@@ -22,7 +22,7 @@ beforeEach(async () => {
   );
 });
 
-/** Sends the same request each time. */
+/** Sends a join request. Repeated calls send an identical request. */
 function join({ services }: KvServer): Promise<Reply> {
   const request = { addresses: ["new:1"], storage_id: "a1" };
   const controller = new MprpcController();

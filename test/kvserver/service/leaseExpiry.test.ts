@@ -102,7 +102,7 @@ test("the log clock advances across leader changes while a TTL is pending", () =
     cluster.advance(1900);
     cluster.elect(i % 2);
   }
-  // Each election costs at most the second since the last tick.
+  // Each election loses at most one second of log time: the interval since the last tick.
   expect(cluster.timeUntil(ended(cluster, "a"))).toBeLessThan(12_000);
 });
 

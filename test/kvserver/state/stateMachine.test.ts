@@ -25,7 +25,7 @@ function text(machine: KvStateMachine): string | undefined {
 }
 
 describe("KvStateMachine", () => {
-  test("puts, and appends at the end (the original replaces)", () => {
+  test("Put sets a value and Append appends to it (the C++ original replaces it)", () => {
     const machine = new KvStateMachine();
     expect(outcomeOf(machine.apply(append(1, "a"), 1))).toBe(Outcome.ok);
     machine.apply(append(2, "b"), 2);

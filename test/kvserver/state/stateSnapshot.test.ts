@@ -199,7 +199,7 @@ async function* inOneBuffer(whole: Uint8Array, size: number): AsyncGenerator<Uin
 
 async function* failing(first: Uint8Array): AsyncGenerator<Uint8Array> {
   yield first;
-  throw new Error("the disk is gone");
+  throw new Error("injected read error");
 }
 
 describe("a corrupt snapshot", () => {
@@ -280,6 +280,8 @@ describe("a corrupt snapshot", () => {
   });
 
   test("propagates errors from the chunk source", async () => {
-    await expect(restoreState(failing(valid.subarray(0, 10)))).rejects.toThrow("the disk is gone");
+    await expect(restoreState(failing(valid.subarray(0, 10)))).rejects.toThrow(
+      "injected read error",
+    );
   });
 });

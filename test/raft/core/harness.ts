@@ -251,7 +251,7 @@ export function deliverRequest(
   else core.timeoutNow(request, token);
 }
 
-/** Tells the core the outcome of its request; `reply` is null if the call failed. */
+/** Delivers the reply to one of the core's requests; `reply` is null if the call failed. */
 export function deliverReply(core: RaftCore, out: OutgoingRequest, reply: Reply | null): void {
   if ("context" in out) {
     if (reply === null) core.appendEntriesFailed(out.to, out.context);

@@ -263,8 +263,8 @@ describe("a leader", () => {
 });
 
 /**
- * Wipes one node after the other under load, while messages are lost, late and reordered. A node is
- * wiped once the previous one votes again. Returns how many nodes were wiped and readmitted.
+ * Wipes nodes one at a time under load, while messages are dropped, delayed and reordered. The next node is wiped once
+ * the previous one is a voter again. Returns the number of nodes wiped and readmitted.
  */
 function wipeNodes(seed: number, votesAtOnce = false): number {
   const prng = new Prng(seed);
@@ -280,7 +280,7 @@ function wipeNodes(seed: number, votesAtOnce = false): number {
   let readmitted = 0;
   for (; cluster.clock.now < 3_000; readmitted++) {
     cluster.runFor(prng.between(0, 300));
-    // Often the leader, because no other node knows yet of everything that it has committed.
+    // Favor the leader, since only it knows the latest commit index.
     const node = (prng.chance(0.5) ? cluster.leader : undefined) ?? prng.pick(cluster.nodes);
     const { index, term } = invariants.committedEntry(invariants.commitIndex)!;
     node.wipe();
@@ -301,7 +301,7 @@ describe("clusters whose nodes lose their disks, one after the other", () => {
     expect(readmitted).toBeGreaterThan(sampleOf(200));
   });
 
-  test("lose committed entries if these nodes vote at once", () => {
+  test("lose committed entries if wiped nodes vote immediately", () => {
     expect(() => {
       for (let seed = 1; seed <= 60; seed++) wipeNodes(seed, true);
     }).toThrow(/is committed, but only on the disks of/);

@@ -95,7 +95,7 @@ class CppNode {
 test("a node that ignores the handshake gets Raft requests only after the startup grace period", async () => {
   const cppNode = new CppNode();
   const peer = peerAt(await cppNode.listen(), 200);
-  await eventually("the hello", async () => cppNode.requests.length === 1);
+  await eventually("the handshake request", async () => cppNode.requests.length === 1);
   expect(await beat(peer)).toBe(false);
   expect(cppNode.requests).toEqual(["Hello"]);
   await eventually("a heartbeat reply", () => beat(peer));
@@ -113,7 +113,7 @@ test("a new process at the same address is identified again and gets no requests
   const next = new CppNode();
   await next.listen(port);
   const answers = Array.from({ length: 20 }, () => beat(peer));
-  await eventually("the hello", async () => next.requests.length > 0);
+  await eventually("the handshake request", async () => next.requests.length > 0);
   expect(await Promise.all(answers)).not.toContain(true);
   expect(next.requests).toEqual(["Hello"]);
 });
@@ -130,7 +130,7 @@ test("pending requests fail when the peer's process exits", async () => {
   await eventually("the heartbeat", async () => cppNode.requests.length === 2);
   cppNode.cut();
   expect(await Promise.all(answers)).toEqual([false, null]);
-  await eventually("the hello", async () => cppNode.requests.length === 3);
+  await eventually("the handshake request", async () => cppNode.requests.length === 3);
   expect(cppNode.requests.at(-1)).toBe("Hello");
 });
 

@@ -39,7 +39,7 @@ export class Interpreter {
     leaseread: ([who = "", later = "0"]) => this.#leaseRead(integer(who), integer(later)),
     transfer: ([who = "", to = ""]) => {
       const begun = this.#node(integer(who)).core.transferLeadership(integer(to));
-      return [begun ? "begun" : "refused"];
+      return [begun ? "started" : "rejected"];
     },
     members: ([who = "", ...members]) => {
       const { core } = this.#node(integer(who));

@@ -19,7 +19,7 @@ interface Message {
   readonly from: number;
   readonly to: number;
   readonly text: string;
-  /** For a reply, the value of `ScriptNode.life` that the receiver must still have. */
+  /** For a reply, the receiver's restart count at the time of the request. The reply is dropped if it has changed. */
   readonly life: number | null;
   arrive(): void;
   /** Called when the message is dropped, to report the failed call to the sender. */
