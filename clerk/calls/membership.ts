@@ -94,7 +94,7 @@ export class Membership {
 
   #ended(): void {
     this.#isAsking = false;
-    this.#askIn(memberRefreshMs);
+    if (this.#table.all.some((node) => this.#mayBeAsked(node))) this.#askIn(memberRefreshMs);
   }
 
   #askIn(ms: number): void {

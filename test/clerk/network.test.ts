@@ -95,7 +95,7 @@ describe("over TCP", () => {
     expect(third).toMatchObject({ status: null });
     expect(third!.problem).toMatch(/refused|ECONN|closed/);
     const table = formatStatus([first!, second!, third!]).split("\n");
-    expect(table[1]).toMatch(/^0 +127\.0\.0\.1:[0-9]+ +leader +7 +0 +0 +0 +0 +1 +0 B +0 +\S+ +1$/);
+    expect(table[1]).toMatch(/^0 +127\.0\.0\.1:[0-9]+ +leader +7 +0 +0 +0 +0 +1 +0 B +0 +\S+ +2\b/);
     const [week, years] = [7.5, 3000.5].map((days) => Date.now() + days * 24 * 3600 * 1000);
     const ends = { CertificateExpiresAtMs: week!, CaExpiresAtMs: years!, Insecure: true };
     expect(formatStatus([{ ...first!, status: { ...first!.status!, ...ends } }])).toMatch(

@@ -1,6 +1,13 @@
 import { createServer, type Server, type Socket } from "node:net";
-import { kvServerRpc, RPC, raftKVRpcProctoc as kv } from "../../proto/index.js";
-import type { RpcService } from "../../rpc/api/service.js";
+import { KeyValueDescriptor, kvServerRpc, RPC, raftKVRpcProctoc as kv } from "../../proto/index.js";
+import {
+  OperationKind,
+  Outcome,
+  type ReadRequest,
+  type WriteRequest,
+} from "../../proto/keyValue.js";
+import { readMethod, writeMethod, type KvReplyInit } from "../../proto/keyValueCodecs.js";
+import { withMethods, type MethodDescriptor, type RpcService } from "../../rpc/api/service.js";
 import { RpcProvider, type RpcProviderOptions } from "../../rpc/rpcProvider.js";
 import type { ExactlyOnceModel } from "./exactlyOnceModel.js";
 
@@ -23,11 +30,6 @@ class ModelService extends kvServerRpc {
     this.#leadership = leadership;
   }
 
-  override PutAppend(request: kv.PutAppendArgs): kv.PutAppendReply.$Properties {
-    if (!this.#leads) return this.#wrongLeader;
-    return { Err: Buffer.from(this.#model.apply(request)) };
-  }
-
   override Get(request: kv.GetArgs): kv.GetReply.$Properties {
     if (!this.#leads) return this.#wrongLeader;
     const value = this.#model.data.get(Buffer.from(request.Key).toString());
@@ -41,6 +43,10 @@ class ModelService extends kvServerRpc {
     return { Err: Buffer.from("OK") };
   }
 
+  override PutAppend(): never {
+    throw new Error("a Clerk with a session uses KeyValue.Write");
+  }
+
   override RaiseVersion(): object {
     return {};
   }
@@ -52,7 +58,9 @@ class ModelService extends kvServerRpc {
       Term: 7,
       LeaderHint: this.#leadership.leader + 1,
       Keys: this.#model.data.size,
-      KnownVersion: 1,
+      ClusterVersion: 2,
+      KnownVersion: 2,
+      Insecure: true,
       Peers: [{ NodeId: 5, State: "probe" }],
     };
   }
@@ -64,6 +72,55 @@ class ModelService extends kvServerRpc {
   get #wrongLeader(): kv.PutAppendReply.$Properties {
     const LeaderHint = this.#leadership.hints ? this.#leadership.leader + 1 : 0;
     return { Err: Buffer.from("ErrWrongLeader"), LeaderHint };
+  }
+}
+
+/** The KeyValue service of one node. It supports only a single put, append or read. */
+class ModelKeyValue implements RpcService {
+  readonly descriptor = withMethods(KeyValueDescriptor, [writeMethod, readMethod]);
+  readonly #id: number;
+  readonly #model: ExactlyOnceModel;
+  readonly #leadership: Leadership;
+
+  constructor(id: number, model: ExactlyOnceModel, leadership: Leadership) {
+    this.#id = id;
+    this.#model = model;
+    this.#leadership = leadership;
+  }
+
+  callMethod(
+    method: MethodDescriptor,
+    _controller: unknown,
+    request: unknown,
+    done: (reply: KvReplyInit) => void,
+  ): void {
+    const { leader, hints } = this.#leadership;
+    if (leader !== this.#id) done({ outcome: Outcome.wrongLeader, leader: hints ? leader + 1 : 0 });
+    else if (method.name === "Write") done(this.#write(request as WriteRequest));
+    else done(this.#read(request as ReadRequest));
+  }
+
+  #write({ clientId, requestId, firstUnfinished, operations }: WriteRequest): KvReplyInit {
+    const { kind, key, value } = operations[0]!;
+    const err = this.#model.apply({
+      Key: key,
+      Value: value,
+      Op: Buffer.from(kind === OperationKind.append ? "Append" : "Put"),
+      ClientId: clientId,
+      RequestId: requestId,
+      FirstUnfinished: firstUnfinished,
+    });
+    return { outcome: err === "OK" ? Outcome.ok : Outcome.sessionExpired, revision: 1 };
+  }
+
+  #read({ reads }: ReadRequest): KvReplyInit {
+    const results = reads.map(({ key }) => {
+      const value = this.#model.data.get(Buffer.from(key).toString());
+      return {
+        entries: value === undefined ? [] : [{ key, value: Buffer.from(value), version: 1 }],
+      };
+    });
+    return { revision: 1, results };
   }
 }
 
@@ -85,8 +142,8 @@ export async function serveModel(model: ExactlyOnceModel, options: ModelServerOp
     ...rpc
   } = options;
   const provider = new RpcProvider(rpc);
-  for (const service of [new ModelService(id, model, leadership), ...services])
-    provider.notifyService(service);
+  const own = [ModelService, ModelKeyValue].map((Service) => new Service(id, model, leadership));
+  for (const service of [...own, ...services]) provider.notifyService(service);
   return { address: await provider.run("127.0.0.1", port), close: () => provider.close(0) };
 }
 

@@ -92,8 +92,6 @@ export class ProcessCluster {
   readonly shells: string[] = [];
   /** Flags for Node.js, such as `--cpu-prof`. */
   nodeFlags: readonly string[] = [];
-  /** The script that nodes run from their next start on. */
-  script = mainScript;
   /** The ID that the next joining node will get. */
   nextId: number;
   /** Called for each process in `exits`. */
@@ -335,11 +333,11 @@ export class ProcessCluster {
   }
 
   #spawn(id: number, args: readonly string[], shell = ""): NodeProcess {
-    const bundle = this.script === mainScript ? process.env["NODE_BUNDLE"] : undefined;
+    const bundle = process.env["NODE_BUNDLE"];
     const node = [
       process.execPath,
       ...this.nodeFlags,
-      bundle ?? this.script,
+      bundle ?? mainScript,
       ...args,
       "--log-level",
       "info",

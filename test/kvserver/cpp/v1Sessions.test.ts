@@ -215,7 +215,7 @@ describe.each(["compact", "boost"] as const)("commandCodec=%s", (codec) => {
       const clerk = new Process();
       await clerk.append("a;");
       const other = new Process();
-      for (let i = 0; i < 30; i++) await other.append("x".repeat(300), "other");
+      for (let i = 0; i < 30; i++) await other.append("x".repeat(300), `other${i}`);
       await eventually("a snapshot", async () => server.raft.status().snapshotIndex > 5);
       await restart();
       clerk.reconnect();

@@ -51,16 +51,6 @@ test("a node without a leader serves only stale reads", async () => {
     expect(await read(alone, how)).toMatchObject({ outcome: Outcome.wrongLeader });
 });
 
-test("a node that has not applied its log does not serve its empty state as revision 1", async () => {
-  cluster = await startNodes(3);
-  await put("1");
-  await cluster.stopAll();
-  await cluster.start(0);
-  // Revision 1 has all keys that were written before the cluster had revisions.
-  const found = await read(0, { anyNode: true, revision: 1 });
-  expect(found).toMatchObject({ outcome: Outcome.wrongLeader });
-});
-
 test("a stale read waits for a requested revision that the node has not applied yet", async () => {
   cluster = await startNodes(3);
   await put("0");

@@ -28,9 +28,9 @@ describe.each(version1)("$why", ({ settings }) => {
   test("accepts single puts, appends and reads", async () => {
     const leader = await cluster.leader();
     const done = await cluster.write({ ...session, operations: [put("a", "1")] }, leader);
-    expect(done).toMatchObject({ outcome: Outcome.ok, revision: 1, results: [] });
+    expect(done).toMatchObject({ outcome: Outcome.ok, revision: 2, results: [] });
     const read = await cluster.read({ reads: [{ key: bytes("a") }] }, leader);
-    expect(read.results[0]!.entries).toMatchObject([{ value: bytes("1"), modRevision: 1 }]);
+    expect(read.results[0]!.entries).toMatchObject([{ value: bytes("1"), modRevision: 2 }]);
   });
 
   test.each<[string, Init<KvOperation>[]]>([

@@ -5,7 +5,6 @@ import { bytes } from "./handMade.js";
 
 const replica = (): Replica & { readonly data: SkipList } => {
   const data = new SkipList(null, 0);
-  data.put(bytes("old"), bytes("1"));
   data.countRevisions();
   return { data, leases: { idOf: () => bytes("") } };
 };
@@ -26,7 +25,7 @@ test("follows several replicas and reconstructs the state at each revision", () 
   log.follow(second);
   const valuesAt = (revision: number): string[] =>
     [...log.stateAt(revision).values()].map(({ value }) => Buffer.from(value).toString());
-  expect([1, 2, 3].map(valuesAt)).toEqual([["1"], ["1", "2"], ["1", "3"]]);
+  expect([1, 2, 3].map(valuesAt)).toEqual([[], ["2"], ["3"]]);
 });
 
 test("rejects a replica that has diverged", () => {
@@ -44,6 +43,6 @@ test("rejects a gap in the observed revisions", () => {
   write({ data }, "a", "2");
   log.follow({ data, leases });
   for (const value of ["3", "4", "5"]) write({ data }, "a", value);
-  expect(() => new ChangeLog().follow({ data, leases })).toThrow("has lost revision 1");
+  expect(() => new ChangeLog().follow({ data, leases })).toThrow("revision 5 follows 1");
   expect(() => log.follow({ data, leases })).toThrow("revision 5 follows 2");
 });

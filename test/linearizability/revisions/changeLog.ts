@@ -1,6 +1,6 @@
 /** The changes that the replicas applied at each revision: the ground truth for the checkers. */
 import { equalBytes, latin1Of, noBytes } from "../../../lib/bytes.js";
-import { endOfKeys, type Range } from "../../../proto/keyValue.js";
+import type { Range } from "../../../proto/keyValue.js";
 import type { Version, VersionedStore } from "../../../kvserver/store/versionedStore.js";
 import { isInRange, itemsOf } from "../../support/modelStore.js";
 import { showBytes } from "../explain.js";
@@ -30,20 +30,14 @@ export interface LoggedChange {
 
 /** The subset of `KvStateMachine` that the log uses. */
 export interface Replica {
-  readonly data: Pick<VersionedStore, "revision" | "floor" | "range" | "changes">;
+  readonly data: Pick<VersionedStore, "revision" | "floor" | "changes">;
   readonly leases: { idOf(lease: number): Uint8Array };
 }
 
-const allKeys: Range = { key: noBytes, end: endOfKeys };
-
 export class ChangeLog {
-  /** The keys at revision 1, written before the store started counting revisions. */
-  #first: State | null = null;
-  /** The most recently followed replica that does not count revisions yet. */
-  #uncounted: Replica | null = null;
   /** The changes of revision 2, 3 and so on. */
   readonly #revisions: (readonly LoggedChange[])[] = [];
-  #newest = new Map<string, Item>();
+  readonly #newest = new Map<string, Item>();
   readonly #followed = new WeakMap<Replica["data"], number>();
 
   /** The latest revision. */
@@ -58,11 +52,6 @@ export class ChangeLog {
    */
   follow(replica: Replica): void {
     const { data } = replica;
-    if (data.revision === 1) {
-      this.#uncounted = replica;
-      return;
-    }
-    if (this.#first === null) this.#begin(replica);
     const from = Math.max(this.#followed.get(data) ?? 1, data.floor);
     this.#followed.set(data, data.revision);
     for (const [revision, changes] of revisionsOf(replica, from)) {
@@ -77,15 +66,9 @@ export class ChangeLog {
   }
 
   stateAt(revision: number): Map<string, Item> {
-    const state = new Map(this.#first ?? (this.#uncounted && firstStateOf(this.#uncounted)));
+    const state = new Map<string, Item>();
     for (let at = 2; at <= revision; at++) applyChanges(state, this.changesOf(at));
     return state;
-  }
-
-  #begin(replica: Replica): void {
-    if (replica.data.floor > 1) throw diverged("the first replica has lost revision 1");
-    this.#first = firstStateOf(replica);
-    this.#newest = new Map(this.#first);
   }
 
   #add(revision: number, changes: readonly LoggedChange[]): void {
@@ -111,11 +94,6 @@ export class ChangeLog {
     const keys = changes.map(({ key }) => showBytes(key)).join(", ");
     throw diverged(`two replicas differ at revision ${revision}, which changed ${keys}`);
   }
-}
-
-function firstStateOf({ data, leases }: Replica): State {
-  const items = itemsOf(data.range(allKeys, 1), (version) => itemOf(version, leases));
-  return new Map(items.map((item) => [latin1Of(item.key), item]));
 }
 
 /** Mutates `state`. */

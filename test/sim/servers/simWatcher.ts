@@ -38,7 +38,9 @@ export class SimWatcher {
       } catch (error) {
         if (!(error instanceof ClerkError)) throw error;
         if (error.code === "CLOSED" || signal.aborted) return;
-        // Before the first event, no node may be there, or all of them may have old programs.
+        // A C++-compatible cluster serves the initial read, but no watch.
+        if (error.code === "NOT_SUPPORTED" && this.#events.length === 1) this.#events.pop();
+        // Before the first event, all nodes may be down.
         if (this.#events.length > 0) throw error;
         await new Promise<void>((resolve) => this.#after(retryMs, resolve));
       }
