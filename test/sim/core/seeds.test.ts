@@ -32,8 +32,8 @@ test("no other leader is elected during a lease", async () => {
   }
 });
 
-/** Most bugs of changes show within the first ten seeds. */
-const maxMemberSeeds = sampleOf(50);
+/** Only one run in three has a crash in a joint configuration, so a small sample may have too few. */
+const maxMemberSeeds = Math.max(25, sampleOf(50));
 
 test("members come and go while leaders crash, and no committed entry is lost", async () => {
   let removals = 0;
