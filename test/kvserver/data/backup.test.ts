@@ -18,24 +18,12 @@ import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { directory, flip, readSnapshot } from "../../raft/persister/support.js";
 import type { Ran } from "../../support/terminal.js";
-import { bytes, type World, run, Store } from "./support.js";
+import { bytes, createSampleStore, type World, run, Store } from "./support.js";
 import { sampleOf } from "../../support/thorough.js";
 import { tempDir } from "../../support/tempDir.js";
 
 const file = "/backups/b";
 const hex = (part: Uint8Array): string => Buffer.from(part).toString("hex");
-
-/** A no-op, a=1 and b=2 with a snapshot at entry 3, then c=3 and a=4. */
-async function someStore(): Promise<Store> {
-  const store = await Store.create();
-  await store.put("a", "1");
-  await store.put("b", "2");
-  await store.snapshot();
-  await store.put("c", "3");
-  await store.put("a", "4");
-  await store.close();
-  return store;
-}
 
 /** An independent backup parser that follows docs/reference/storage.md. */
 function readAsDocumented(backup: Uint8Array): { index: bigint; flags: number; pairs: string[] } {
@@ -83,7 +71,7 @@ const pairOf = (key: string, value: string): string => `${hex(bytes(key))}=${hex
 
 describe("export", () => {
   test("writes the snapshot's contents and warns about newer entries", async () => {
-    const { disk } = await someStore();
+    const { disk } = await createSampleStore();
     const { code, out, err } = await run(disk, ["export", directory, file]);
     expect(code).toBe(0);
     expect(out).toMatch(
@@ -95,7 +83,7 @@ describe("export", () => {
   });
 
   test("--through-log includes the log and flags the backup accordingly", async () => {
-    const { disk } = await someStore();
+    const { disk } = await createSampleStore();
     const { code, out, err } = await run(disk, ["export", directory, file, "--through-log"]);
     expect(code).toBe(0);
     expect(out).toContain("3 keys");
@@ -116,7 +104,7 @@ describe("export", () => {
   });
 
   test("replaces a file only with --force", async () => {
-    const { disk } = await someStore();
+    const { disk } = await createSampleStore();
     disk.replace(file, bytes("precious"));
     const refused = await run(disk, ["export", directory, file]);
     expect(refused).toMatchObject({ code: 1, out: "" });
@@ -127,7 +115,7 @@ describe("export", () => {
   });
 
   test("with a corrupt log exports the snapshot but rejects --through-log", async () => {
-    const { disk } = await someStore();
+    const { disk } = await createSampleStore();
     const segment = `${directory}/wal-0000000000000001.log`;
     disk.edit(segment, (contents) => flip(contents, 300));
     const snapshot = await run(disk, ["export", directory, file]);
@@ -143,7 +131,7 @@ describe("export", () => {
   test.each(["ENOSPC", "EIO"])(
     "after %s keeps the old file and leaves no temporary file",
     async (errno) => {
-      const { disk } = await someStore();
+      const { disk } = await createSampleStore();
       disk.replace(file, bytes("precious"));
       const before = disk.paths();
       disk.fault = (operation, at) =>
@@ -156,7 +144,7 @@ describe("export", () => {
   );
 
   test("leaves no file if verification after writing fails", async () => {
-    const { disk } = await someStore();
+    const { disk } = await createSampleStore();
     const before = disk.paths();
     disk.fault = (operation, at) => {
       const isReadBack = operation === "open" && at.startsWith(file) && disk.paths().includes(at);
@@ -169,7 +157,7 @@ describe("export", () => {
   });
 
   test("leaves no file when it is interrupted at any point", async () => {
-    const { disk } = await someStore();
+    const { disk } = await createSampleStore();
     const before = disk.paths();
     let wasWhole = false;
     for (let looks = 1; !wasWhole; looks++) {

@@ -12,25 +12,8 @@ import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { directory, flip, recordsOf, segmentPath } from "../../raft/persister/support.js";
 
-import { bytes, fieldsOf, linesOf, run, Store, unescape } from "./support.js";
+import { bytes, createSampleStore, fieldsOf, linesOf, run, Store, unescape } from "./support.js";
 import { tempDir } from "../../support/tempDir.js";
-
-/** Creates entries 1 (no-op) to 5 and a snapshot at index 3. */
-async function someStore(): Promise<Store> {
-  const store = await Store.create();
-  await store.put("a", "1");
-  await store.put("b", "2");
-  await store.snapshot();
-  await store.put("c", "3");
-  await store.put("a", "4");
-  return store;
-}
-
-async function closedStore(): Promise<MemoryDisk> {
-  const store = await someStore();
-  await store.close();
-  return store.disk;
-}
 
 const snapshotFile = `${directory}/snapshot-3-3`;
 
@@ -41,7 +24,7 @@ function damage(disk: MemoryDisk, file: string, at: number): void {
 
 describe("list", () => {
   test("prints a directory's contents", async () => {
-    const { code, out } = await run(await closedStore(), ["list", directory]);
+    const { code, out } = await run((await createSampleStore()).disk, ["list", directory]);
     expect(code).toBe(0);
     expect(out).toMatch(/^node +1$/m);
     expect(out).toMatch(/^storage id +[0-9a-f]{32}$/m);
@@ -55,7 +38,11 @@ describe("list", () => {
   });
 
   test("--json prints machine-readable output", async () => {
-    const { code, out } = await run(await closedStore(), ["list", directory, "--json"]);
+    const { code, out } = await run((await createSampleStore()).disk, [
+      "list",
+      directory,
+      "--json",
+    ]);
     expect(code).toBe(0);
     expect(JSON.parse(out)).toMatchObject({
       identity: { nodeId: 1, initialised: true },
@@ -78,7 +65,7 @@ describe("list", () => {
   });
 
   test("reports a torn last write, and corruption", async () => {
-    const { disk } = await someStore();
+    const { disk } = await createSampleStore({ close: false });
     disk.kill();
     const last = recordsOf(disk, 1).at(-1)!;
     damage(disk, segmentPath(1), last.payloadStart);
@@ -98,7 +85,7 @@ describe("list", () => {
 
 describe("dump", () => {
   test("prints each entry on a line", async () => {
-    const { code, out } = await run(await closedStore(), ["dump", directory]);
+    const { code, out } = await run((await createSampleStore()).disk, ["dump", directory]);
     expect(code).toBe(0);
     const lines = linesOf(out);
     expect(lines).toHaveLength(5);
@@ -110,7 +97,7 @@ describe("dump", () => {
   });
 
   test("--from and --to select a range, and --keys prints lengths instead of values", async () => {
-    const disk = await closedStore();
+    const disk = (await createSampleStore()).disk;
     const { out } = await run(disk, ["dump", directory, "--from", "3", "--to", "4", "--keys"]);
     expect(linesOf(out).map((line) => fieldsOf(line).get("index"))).toEqual(["3", "4"]);
     expect(out).toContain("key=b valueBytes=1");
@@ -118,7 +105,11 @@ describe("dump", () => {
   });
 
   test("--state prints the pairs of the snapshot", async () => {
-    const { code, out } = await run(await closedStore(), ["dump", directory, "--state"]);
+    const { code, out } = await run((await createSampleStore()).disk, [
+      "dump",
+      directory,
+      "--state",
+    ]);
     expect({ code, out }).toEqual({ code: 0, out: "key=a value=1\nkey=b value=2\n" });
   });
 
@@ -194,13 +185,13 @@ describe("dump", () => {
 
 describe("verify", () => {
   test("reports no errors for an intact directory", async () => {
-    const { code, out, err } = await run(await closedStore(), ["verify", directory]);
+    const { code, out, err } = await run((await createSampleStore()).disk, ["verify", directory]);
     expect({ code, err }).toEqual({ code: 0, err: "" });
     expect(out).toBe(`good    ${directory}: 5 entries, a snapshot of 2 keys\n`);
   });
 
   test("reports every corruption with its location and remedy", async () => {
-    const disk = await closedStore();
+    const disk = (await createSampleStore()).disk;
     const second = recordsOf(disk, 1)[1]!;
     damage(disk, segmentPath(1), second.payloadStart);
     damage(disk, snapshotFile, 64);
@@ -219,7 +210,7 @@ describe("verify", () => {
   });
 
   test("reports whether a node can start without a corrupt snapshot", async () => {
-    const disk = await closedStore();
+    const disk = (await createSampleStore()).disk;
     damage(disk, snapshotFile, 64);
     const { code, out } = await run(disk, ["verify", directory]);
     expect(code).toBe(65);
@@ -267,7 +258,7 @@ describe("verify", () => {
 
 async function onRealDisk(): Promise<string> {
   const dir = tempDir();
-  const { disk } = await someStore();
+  const { disk } = await createSampleStore({ close: false });
   disk.kill();
   damage(disk, segmentPath(1), recordsOf(disk, 1).at(-1)!.payloadStart);
   for (const file of disk.paths()) {
@@ -331,7 +322,7 @@ describe("a data directory", () => {
   });
 
   test("on a failing disk is reported with the file that can't be read", async () => {
-    const disk = await closedStore();
+    const disk = (await createSampleStore()).disk;
     disk.fault = (operation, file) =>
       operation === "read" && file === segmentPath(1) ? "EIO" : null;
     const { code, out } = await run(disk, ["verify", directory]);

@@ -116,3 +116,15 @@ export function fieldsOf(line: string): ReadonlyMap<string, string> {
 export function linesOf(text: string): string[] {
   return text.split("\n").slice(0, -1);
 }
+
+/** A no-op, a=1 and b=2 with a snapshot at entry 3, then c=3 and a=4. */
+export async function createSampleStore({ close = true } = {}): Promise<Store> {
+  const store = await Store.create();
+  await store.put("a", "1");
+  await store.put("b", "2");
+  await store.snapshot();
+  await store.put("c", "3");
+  await store.put("a", "4");
+  if (close) await store.close();
+  return store;
+}
