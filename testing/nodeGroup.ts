@@ -2,8 +2,6 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { setAsyncDispose } from "../lib/asyncDispose.js";
 import type { Raft } from "../raft/raft.js";
 
-/** A generous bound: with a connected quorum, an election completes much sooner. */
-const maxLeaderMs = 30_000;
 const pollMs = 2;
 
 /** The lifecycle of Raft nodes that run in this process: start, stop, partition, election and cleanup. */
@@ -11,6 +9,8 @@ export abstract class NodeGroup<Node extends { readonly raft: Raft; stop(): Prom
   declare readonly [Symbol.asyncDispose]: () => Promise<void>;
   /** Indexed by node id; null while a node is stopped. */
   protected readonly slots: (Node | null)[];
+  /** A generous bound: with a connected quorum, an election completes much sooner. */
+  protected readonly maxLeaderMs: number = 30_000;
   protected partition: ReadonlySet<number> = new Set();
   /** The latest start or stop of each node, used to serialize these operations. Never rejects. */
   readonly #changes: Promise<void>[];
@@ -31,7 +31,7 @@ export abstract class NodeGroup<Node extends { readonly raft: Raft; stop(): Prom
 
   /** Waits for a leader that is confirmed by a quorum, and returns its id. */
   async leader(): Promise<number> {
-    const until = performance.now() + maxLeaderMs;
+    const until = performance.now() + this.maxLeaderMs;
     while (performance.now() < until) {
       for (const [id, node] of this.slots.entries())
         if (node !== null && (await this.isLeader(node))) return id;

@@ -1,18 +1,17 @@
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { beforeEach, expect, test } from "vitest";
 import { Clerk } from "../../clerk/index.js";
-import { startTestCluster, type TestCluster } from "../../testing/index.js";
+import type { TestCluster } from "../../testing/index.js";
 import { eventually } from "../support/eventually.js";
+import { startNodes } from "../support/fixtures.js";
 
 let cluster: TestCluster;
 let clerk: Clerk;
 
 beforeEach(async () => {
-  cluster = await startTestCluster();
+  cluster = await startNodes();
   clerk = cluster.clerk();
   await eventually("the membership entry", async () => (await clerk.members.list()).index > 0);
 });
-
-afterEach(() => cluster.close());
 
 async function remove(id: number): Promise<void> {
   await clerk.members.remove(id);

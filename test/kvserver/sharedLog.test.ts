@@ -1,4 +1,4 @@
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import { kvServerRpc_Stub } from "../../proto/index.js";
 import { realEnvironment } from "../../lib/environment.js";
 import { WalPersister } from "../../raft/persister/walPersister.js";
@@ -6,6 +6,7 @@ import { MprpcChannel, RpcProvider } from "../../rpc/index.js";
 import { eventually } from "../support/eventually.js";
 import { TestServer } from "./testServer.js";
 import { tempDir } from "../support/tempDir.js";
+import { closeAfterTest } from "../support/fixtures.js";
 
 const MiB = 1024 * 1024;
 
@@ -15,36 +16,31 @@ function put(client: kvServerRpc_Stub, key: string, bytes: number): Promise<unkn
 }
 
 test("one client's large puts don't starve another client's small put", async () => {
-  const dir = tempDir();
-  const persister = await WalPersister.open(dir, { nodeId: 0, newNodeVotes: true });
+  const persister = await WalPersister.open(tempDir(), { nodeId: 0, newNodeVotes: true });
   // The node is elected immediately and does not step down when the test stalls its disk.
   const server = new TestServer(persister, {
     raftOptions: { maxElectionTimeoutMs: 600_000 },
     environment: { ...realEnvironment, random: () => 0 },
   });
+  onTestFinished(() => server.stop());
   const provider = new RpcProvider();
+  onTestFinished(() => provider.close(0));
   provider.notifyService(server.plain);
   const { host, port } = await provider.run("127.0.0.1", 0);
-  const clients = [new MprpcChannel({ host, port }), new MprpcChannel({ host, port })];
-  const [bulk, small] = clients.map((channel) => new kvServerRpc_Stub(channel));
-  try {
-    await server.leads();
-    await put(small!, "first", 1);
-    // Stall the disk, so that every accepted write stays queued.
-    persister.save = () => {};
-    const { lastLogIndex } = server.raft.status();
-    const queued = (): number => server.raft.status().lastLogIndex - lastLogIndex;
-    for (let i = 0; i < 40; i++) void put(bulk!, `large ${i}`, MiB);
-    await eventually("the queue to fill", async () => queued() >= 7);
-    void put(small!, "small", 1);
-    await eventually("the small put to be logged", async () => {
-      const { log } = server.raft.consensus;
-      return log.entry(log.lastIndex).command.length < 1_000;
-    });
-    expect(queued()).toBe(8);
-  } finally {
-    for (const channel of clients) channel.close();
-    await provider.close(0);
-    await server.stop();
-  }
+  const connect = () => new kvServerRpc_Stub(closeAfterTest(new MprpcChannel({ host, port })));
+  const [bulk, small] = [connect(), connect()];
+  await server.leads();
+  await put(small, "first", 1);
+  // Stall the disk, so that every accepted write stays queued.
+  persister.save = () => {};
+  const { lastLogIndex } = server.raft.status();
+  const queued = (): number => server.raft.status().lastLogIndex - lastLogIndex;
+  for (let i = 0; i < 40; i++) void put(bulk, `large ${i}`, MiB);
+  await eventually("the queue to fill", async () => queued() >= 7);
+  void put(small, "small", 1);
+  await eventually("the small put to be logged", async () => {
+    const { log } = server.raft.consensus;
+    return log.entry(log.lastIndex).command.length < 1_000;
+  });
+  expect(queued()).toBe(8);
 });

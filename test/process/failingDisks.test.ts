@@ -63,7 +63,6 @@ interface Case {
   readonly errno: "EIO" | "ENOSPC";
   /** Part of the file's path. */
   readonly file: string;
-  readonly line: RegExp;
   readonly rebuild: boolean;
 }
 
@@ -71,47 +70,20 @@ const ofLog = String.raw`\(/.*/wal-\d+\.log(\.tmp)?\)\n$`;
 const ofSnapshot = String.raw`\(/.*/snapshot-\d+-\d+\.local\.tmp\)\n$`;
 
 const cases: Case[] = [
-  {
-    who: "follower",
-    call: "fdatasync",
-    errno: "EIO",
-    file: ".log",
-    line: new RegExp(`^node \\d stopped: disk I/O error: sync failed with EIO ${ofLog}`),
-    rebuild: false,
-  },
-  {
-    who: "follower",
-    call: "pwrite",
-    errno: "ENOSPC",
-    file: ".log",
-    line: new RegExp(`^node \\d stopped: the disk is full: write failed with ENOSPC ${ofLog}`),
-    rebuild: true,
-  },
-  {
-    who: "leader",
-    call: "fdatasync",
-    errno: "EIO",
-    file: ".log",
-    line: new RegExp(`^node \\d stopped: disk I/O error: sync failed with EIO ${ofLog}`),
-    rebuild: true,
-  },
-  {
-    who: "leader",
-    call: "pwrite",
-    errno: "EIO",
-    file: ".log",
-    line: new RegExp(`^node \\d stopped: disk I/O error: write failed with EIO ${ofLog}`),
-    rebuild: false,
-  },
-  {
-    who: "leader",
-    call: "fdatasync",
-    errno: "ENOSPC",
-    file: "snapshot-",
-    line: new RegExp(`^node \\d stopped: the disk is full: sync failed with ENOSPC ${ofSnapshot}`),
-    rebuild: false,
-  },
+  { who: "follower", call: "fdatasync", errno: "EIO", file: ".log", rebuild: false },
+  { who: "follower", call: "pwrite", errno: "ENOSPC", file: ".log", rebuild: true },
+  { who: "leader", call: "fdatasync", errno: "EIO", file: ".log", rebuild: true },
+  { who: "leader", call: "pwrite", errno: "EIO", file: ".log", rebuild: false },
+  { who: "leader", call: "fdatasync", errno: "ENOSPC", file: "snapshot-", rebuild: false },
 ];
+
+function expectedLine({ call, errno, file }: Case): RegExp {
+  const cause = errno === "EIO" ? "disk I/O error" : "the disk is full";
+  const failure = `${call === "pwrite" ? "write" : "sync"} failed with ${errno}`;
+  return new RegExp(
+    `^node \\d stopped: ${cause}: ${failure} ${file === ".log" ? ofLog : ofSnapshot}`,
+  );
+}
 
 describe("a disk that fails", () => {
   let disks: FailingDisk[] = [];
@@ -137,7 +109,7 @@ describe("a disk that fails", () => {
     const node = cluster.processes.get(id)!;
     await disks[id]!.fail(one.call, one.errno, one.file);
     const code = one.errno === "EIO" ? exitCodes.diskFailed : exitCodes.diskFull;
-    await expectEnd(node, code, one.line);
+    await expectEnd(node, code, expectedLine(one));
     await appender.more(20);
     cluster.start(id, one.rebuild ? ["--rebuild"] : []);
     if (one.rebuild) await cluster.logs(id, "can now vote");

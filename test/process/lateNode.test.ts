@@ -1,5 +1,5 @@
 import path from "node:path";
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { beforeEach, expect, onTestFinished, test } from "vitest";
 import { formatConfigFile, MprpcConfig } from "../../config/index.js";
 import { KvNode } from "../../kvserver/process/node.js";
 import { placeIn } from "../../kvserver/process/place.js";
@@ -11,11 +11,8 @@ import { freePorts } from "../support/freePorts.js";
 import { tempDir } from "../support/tempDir.js";
 
 let dataDir: string;
-const nodes: KvNode[] = [];
 
 beforeEach(() => void (dataDir = tempDir()));
-
-afterEach(() => Promise.all(nodes.splice(0).map((node) => node.stop())));
 
 /** Returns what the node logs. */
 async function start(nodeList: MprpcConfig, id: number, clusterKey: ClusterKey): Promise<string[]> {
@@ -31,7 +28,7 @@ async function start(nodeList: MprpcConfig, id: number, clusterKey: ClusterKey):
     log: { ...silentLogger, info: (_fields, message) => logged.push(message) },
     version: "",
   });
-  nodes.push(node);
+  onTestFinished(() => node.stop());
   return logged;
 }
 

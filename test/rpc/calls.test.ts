@@ -3,7 +3,6 @@ import { kvServerRpc_Stub, kvServerRpcMethods, type GetArgs } from "../../proto/
 import { MprpcController, RpcError, RpcStatus, type CallOptions } from "../../rpc/index.js";
 import {
   bytes,
-  closeAll,
   deferred,
   openChannel,
   settled,
@@ -15,10 +14,7 @@ import {
 } from "./support.js";
 import type { RpcProviderOptions } from "../../rpc/index.js";
 
-afterEach(async () => {
-  vi.restoreAllMocks();
-  await closeAll();
-});
+afterEach(() => void vi.restoreAllMocks());
 
 interface Pair extends Running {
   readonly stub: kvServerRpc_Stub;

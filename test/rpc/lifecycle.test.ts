@@ -20,10 +20,7 @@ import {
 } from "./support.js";
 import { kvFrame } from "./wireFrames.js";
 
-afterEach(async () => {
-  vi.restoreAllMocks();
-  await closeAll();
-});
+afterEach(() => void vi.restoreAllMocks());
 
 /** Makes every connection attempt hang, as if the remote host dropped all packets. */
 function neverConnect(): void {

@@ -9,7 +9,6 @@ import { parkedTimeoutMs } from "../../rpc/server/callRunner.js";
 import { bufferBytesInUse } from "../support/memory.js";
 import {
   bytes,
-  closeAll,
   deferred,
   type Deferred,
   hold,
@@ -24,10 +23,7 @@ import {
 import { frame, getFrame, kvFrame, readReplies, type ReplyFrame } from "./wireFrames.js";
 import { encode } from "../support/encoding.js";
 
-afterEach(async () => {
-  vi.useRealTimers();
-  await closeAll();
-});
+afterEach(() => void vi.useRealTimers());
 
 const get = (callId: number, key: Uint8Array): Buffer => getFrame(callId, { Key: key });
 

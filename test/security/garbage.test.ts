@@ -1,13 +1,12 @@
 import { connect } from "node:net";
-import { expect, it, onTestFinished } from "vitest";
+import { expect, it } from "vitest";
 import { silentLogger } from "../../lib/logger.js";
-import { startTestCluster } from "../../testing/index.js";
+import { startNodes } from "../support/fixtures.js";
 
 it("a stranger that sends garbage again and again does not fill the disk with lines of the log", async () => {
   let lines = 0;
   const log = { ...silentLogger, warn: () => void lines++ };
-  const cluster = await startTestCluster({ nodes: 1, log });
-  onTestFinished(() => cluster.close());
+  const cluster = await startNodes(1, {}, { log });
   const { host, port } = cluster.nodes[0]!;
   const connections = 100;
   for (let made = 0; made < connections; made++) {

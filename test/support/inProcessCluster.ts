@@ -62,6 +62,7 @@ export class InProcessCluster extends TestCluster {
   readonly config: MprpcConfig;
   /** Set with the option `tls`. */
   readonly authority: Authority | undefined;
+  protected override readonly maxLeaderMs = patienceMs;
   readonly #options: InProcessOptions;
   readonly #channels: MprpcChannel[] = [];
   /** By node: see `startIn`. */

@@ -15,7 +15,7 @@ import type {
 import type { RaftPeer } from "../../raft/raftPeer.js";
 import { silentLogger } from "../../lib/logger.js";
 import { NodeGroup } from "../../testing/nodeGroup.js";
-import { eventually } from "./eventually.js";
+import { eventually, patienceMs } from "./eventually.js";
 import { closeAfterTest } from "./fixtures.js";
 
 /** Whole drivers with real clocks, on disks in memory and a network of function calls. */
@@ -55,6 +55,7 @@ const timing: Partial<RaftOptions> = {
 const environment = { ...realEnvironment, random: () => Math.random() / 10 };
 
 export class RaftDrivers extends NodeGroup<RaftNode> {
+  protected override readonly maxLeaderMs = patienceMs;
   readonly disks: readonly MemoryDisk[];
   /** By node: the newest version of the cluster that its program knows, from its next start on. */
   readonly programs: number[];

@@ -1,14 +1,14 @@
-import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import { beforeEach, describe, expect, it } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
-import { startTestCluster, type TestCluster } from "../../../testing/index.js";
+import type { TestCluster } from "../../../testing/index.js";
 import { eventually } from "../../support/eventually.js";
+import { startNodes } from "../../support/fixtures.js";
 
 let cluster: TestCluster;
 beforeEach(async () => {
   const settings = { minElectionTimeoutMs: 100, maxElectionTimeoutMs: 200 };
-  cluster = await startTestCluster({ settings });
+  cluster = await startNodes(3, settings);
 });
-afterEach(() => cluster.close());
 
 /** Repeatedly increments "count" with a read and a write that only the lock makes atomic. */
 async function count(clerk: Clerk, work: { done: number; isOver: boolean }): Promise<void> {

@@ -1,8 +1,8 @@
-import { describe, expect, it, onTestFinished, test } from "vitest";
+import { describe, expect, it, test } from "vitest";
 import { diagnose } from "../../../kvserver/admin/diagnosis.js";
-import { startTestCluster } from "../../../testing/index.js";
 import { eventually } from "../../support/eventually.js";
 import { clusterOf } from "./status.js";
+import { startNodes } from "../../support/fixtures.js";
 
 const hourMs = 3_600_000;
 
@@ -84,8 +84,7 @@ describe("a finding prints the figure that triggered it", () => {
 });
 
 test("a watcher that stops reading is reported with its address", async () => {
-  const cluster = await startTestCluster({ nodes: 1 });
-  onTestFinished(() => cluster.close());
+  const cluster = await startNodes(1);
   const clerk = cluster.clerk();
   const { revision: fromRevision } = await clerk.put("x", "1");
   // Read one event, then stop reading.

@@ -1,4 +1,4 @@
-import { expect, it, onTestFinished } from "vitest";
+import { expect, it } from "vitest";
 import { everybody } from "../../../kvserver/access/users.js";
 import { KVDescriptor } from "../../../kvserver/etcd/gen/services.js";
 import { LoadMeter } from "../../../kvserver/admin/loadMeter.js";
@@ -7,14 +7,12 @@ import { Histogram } from "../../../lib/measure.js";
 import type { LoadStatus } from "../../../proto/status.js";
 import { PutTimes } from "../../../raft/driver/putTimes.js";
 import { RpcProvider } from "../../../rpc/rpcProvider.js";
-import { startTestCluster } from "../../../testing/index.js";
 import { eventually } from "../../support/eventually.js";
 import { Caller } from "../etcd/caller.js";
 import { closeAfterTest, startNodes } from "../../support/fixtures.js";
 
 it("does not count writes rejected by the storage limit as a flood", async () => {
-  const cluster = await startTestCluster({ nodes: 1, settings: { maxDataBytes: 1 } });
-  onTestFinished(() => cluster.close());
+  const cluster = await startNodes(1, { maxDataBytes: 1 });
   const clerk = cluster.clerk();
   await clerk.put("x", "1");
   const stopped = new AbortController();

@@ -1,7 +1,8 @@
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { beforeEach, expect, test } from "vitest";
 import type { Clerk } from "../../../clerk/index.js";
-import { startTestCluster, type TestCluster } from "../../../testing/index.js";
+import type { TestCluster } from "../../../testing/index.js";
 import { eventually } from "../../support/eventually.js";
+import { startNodes } from "../../support/fixtures.js";
 
 const full = { code: "STORE_FULL" };
 const longLived = { ttlMs: 3_600_000 };
@@ -10,11 +11,10 @@ let cluster: TestCluster;
 let job: Clerk;
 
 beforeEach(async () => {
-  cluster = await startTestCluster({ nodes: 1, settings: { maxDataBytes: 10_000 } });
+  cluster = await startNodes(1, { maxDataBytes: 10_000 });
   await cluster.clerk().put("cache/large", new Uint8Array(500_000));
   job = cluster.clerk();
 });
-afterEach(() => cluster.close());
 
 test("a cleanup job acquires its lock on a full store and frees space", async () => {
   const lock = await job.lock("cleanup", longLived);

@@ -14,7 +14,6 @@ import { v1ReplyGapMs } from "../../../rpc/v1/v1Connection.js";
 import {
   hold,
   bytes,
-  closeAll,
   deferred,
   hex,
   rawClient,
@@ -26,10 +25,7 @@ import {
 import { getFrame, frame, kvFrame } from "../wireFrames.js";
 import { encode } from "../../support/encoding.js";
 
-afterEach(async () => {
-  vi.restoreAllMocks();
-  await closeAll();
-});
+afterEach(() => void vi.restoreAllMocks());
 
 const get = (request: GetArgs.$Properties): Buffer => getFrame(0, request);
 
