@@ -107,8 +107,8 @@ test("two of five nodes are gone, and then a third", async ({ skip }) => {
   });
   await cluster.stop((leader + 3) % 5, "SIGKILL");
   await expectAlerts(cluster.adminUrl(leader), [
-    "MprpcNoLeader",
     "MprpcNoFaultTolerance",
+    "MprpcNoLeader",
     "MprpcNodeDown",
   ]);
 });

@@ -165,7 +165,7 @@ test("a new node with a longer node list does not stop the only node that has da
       first.child.exitCode !== null,
   );
   expect(first.errors).toBe("");
-  expect(second.output).toContain(`a new node joins with \\"mprpc server --join\\"`);
+  expect(second.output).toContain(`add a new node with \\"mprpc server --join\\"`);
   expect(await writer.getString("x")).toBe("1");
 });
 
