@@ -44,7 +44,8 @@ describe("a JS node", () => {
     tap.onRequest = (id, request) => {
       if (id !== 0) return;
       const { method } = request;
-      if (cluster.cppNode(0).role !== "starting") after++;
+      // Requests still arrive after the cluster has stopped the C++ node.
+      if (cluster.cppNode(0)?.role !== "starting") after++;
       else if (method === "Hello") hellos++;
       else raftRequests.push(method);
     };
