@@ -7,14 +7,14 @@ import { decodeOp, encodeOp } from "../../kvserver/op/opCodec.js";
 import { cppBinary } from "./cppProcesses.js";
 import { fromHex, toHex } from "./vectorFiles.js";
 
-/** The codec of Boost archives, compared with the real Boost library. */
+/** Differential test of the Boost archive codec against the real Boost library. */
 
-/** The archive version of the installed library. Nodes write the lowest version of this format. */
+/** Archive version of the installed library. Nodes write the lowest compatible version. */
 const libraryVersion = 18;
 const runs = 2_000;
 
 const someBytes = fc.uint8Array({ maxLength: 200 }).map((bytes) => Buffer.from(bytes));
-/** Bytes that have a meaning in an archive. */
+/** Bytes that are significant in the archive syntax. */
 const trickyBytes = fc
   .array(fc.constantFrom(" ", "0", "9", "22", "\n", "\0", "\x1a", "\xff", "\r\n", "-1", "\t"))
   .map((parts) => Buffer.from(parts.join(""), "latin1"));
@@ -42,7 +42,7 @@ function cppReads(archives: readonly Uint8Array[]): string[] {
 const fieldsOf = ({ operation, key, value, clientId, requestId }: Op): string =>
   [toHex(Buffer.from(operation)), toHex(key), toHex(value), toHex(clientId), requestId].join(",");
 
-test(`Boost and the codec read each other, and write the same bytes: ${runs} random ops`, () => {
+test(`Boost and the codec interoperate and write identical bytes: ${runs} random ops`, () => {
   const ops = fc.sample(anyOp, { numRuns: runs, seed: 7 });
   const lines = cppReads(ops.map((op) => encodeOp(op, "boost")));
   expect(lines).toHaveLength(runs);

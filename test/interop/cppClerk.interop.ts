@@ -7,7 +7,7 @@ import { startProcesses } from "../support/fixtures.js";
 import { BackgroundLoad } from "../support/backgroundLoad.js";
 import { cppStartSettings } from "./mixedCluster.js";
 
-/** C++ clerks on a cluster of this project. */
+/** C++ clerks against a cluster of JS nodes. */
 
 let cluster: ProcessCluster;
 let clerk: Clerk;
@@ -40,8 +40,7 @@ afterAll(() => {
 });
 
 /**
- * Restarts a node with SIGTERM: a node that is killed sends a FIN, which ends a C++ clerk. A node
- * that stops in good order sends none.
+ * Restarts a node with SIGTERM. A killed node sends a FIN, which terminates a C++ clerk; a graceful shutdown does not.
  */
 async function restart(id: number): Promise<void> {
   total.restarts++;
@@ -68,7 +67,7 @@ describe("a C++ clerk", () => {
     expect(await cppClerk.finish()).toMatchObject({ code: 0, rule: "" });
   });
 
-  it("survives restarts of all nodes, and each of its writes is done once", async () => {
+  it("survives a rolling restart, with each write applied exactly once", async () => {
     const cppClerk = await start();
     const load = appendMarks(cppClerk);
     await load.more(20);
@@ -94,12 +93,15 @@ describe("a C++ clerk", () => {
     expect(cppClerk.end).toBeNull();
   });
 
-  it("survives that nodes close its idle connections", async () => {
+  it("survives nodes closing its idle connections", async () => {
     const cppClerk = await start(["v1IdleTimeoutMs=100"]);
     for (let i = 0; i < 3; i++) {
       await cppClerk.put("x", `${i}`);
       const idleSince = performance.now();
-      await eventually("a long silence", async () => performance.now() - idleSince > 500);
+      await eventually(
+        "the idle period to elapse",
+        async () => performance.now() - idleSince > 500,
+      );
     }
     expect((await cppClerk.get("x")).value).toBe("2");
     expect(cppClerk.end).toBeNull();
@@ -118,7 +120,7 @@ describe("a C++ clerk", () => {
     });
     const short = cppClerk.get("short");
     const since = performance.now();
-    await eventually("two refusals", async () => performance.now() - since > 1_200);
+    await eventually("two rejected attempts", async () => performance.now() - since > 1_200);
     expect(heard).toBe(false);
     expect(cppClerk.end).toBeNull();
     expect(await clerk.getString("long")).toBe("l".repeat(1_018));
@@ -128,7 +130,7 @@ describe("a C++ clerk", () => {
     expect((await short).value).toBe("s");
   });
 
-  it("loses no acknowledged write when the leader is killed; the FIN may end the clerk", async () => {
+  it("loses no acknowledged write when the leader is killed, although the FIN may terminate the clerk", async () => {
     const cppClerk = await start();
     const load = appendMarks(cppClerk);
     await load.more(50);
@@ -155,17 +157,17 @@ const expectOwnWrites = async (cppClerk: CppClerk, key: string): Promise<void> =
   await cppClerk.finish();
 };
 
-/** All C++ clerks have the same client id, and each process counts its requests from 1. */
+/** All C++ clerks share one client id, and each process numbers its requests from 1. */
 describe.each(["compact", "boost"])("several C++ clerks, commandCodec=%s", (codec) => {
   const options = [`commandCodec=${codec}`, ...cppStartSettings];
 
-  it("read each value that they put, as callerMain does: twice in a row, then two at once", async () => {
+  it("read back each value they put, like callerMain: twice sequentially, then two concurrently", async () => {
     await expectOwnWrites(await start(options), "x");
     await expectOwnWrites(newCppClerk(), "x");
     await Promise.all([expectOwnWrites(newCppClerk(), "x"), expectOwnWrites(newCppClerk(), "y")]);
   });
 
-  it("run one after the other, and the first writes of each are done although they repeat", async () => {
+  it("run sequentially without their reused request ids being treated as duplicates", async () => {
     let cppClerk = await start(options);
     for (let process = 0; process < 3; process++) {
       await append(cppClerk, "a;", "b;");
@@ -175,7 +177,7 @@ describe.each(["compact", "boost"])("several C++ clerks, commandCodec=%s", (code
     expect(await clerk.getString("log")).toBe("a;b;a;b;a;b;");
   });
 
-  it("run side by side while leaders restart, and each write is done once", async () => {
+  it("run concurrently during leader restarts, with each write applied exactly once", async () => {
     const pair = [await start(options), newCppClerk()];
     const marks = Array.from({ length: 60 }, (_, i) => `${i}`);
     const writing = Promise.all(

@@ -8,7 +8,7 @@ import { Wiretap } from "./wiretap.js";
 import { startProcesses } from "../support/fixtures.js";
 import { BackgroundLoad } from "../support/backgroundLoad.js";
 
-/** The Clerk of this project on a cluster of C++ nodes. */
+/** The JS Clerk against a cluster of C++ nodes. */
 
 let cluster: ProcessCluster;
 let cppNodes: CppNode[];
@@ -33,7 +33,7 @@ afterAll(() => {
 afterEach(() => void (total.requests += tap.requests));
 
 describe("a Clerk on a C++ cluster", () => {
-  it("detects revision 1, and puts, appends and gets for many callers", async () => {
+  it("detects protocol v1 and serves concurrent puts, appends and gets", async () => {
     const callers = [newClerk(), newClerk(), newClerk(), newClerk()];
     await Promise.all(
       callers.map(async (clerk, caller) => {
@@ -60,8 +60,8 @@ describe("a Clerk on a C++ cluster", () => {
     }
   });
 
-  it("sends any bytes, and values as large as C++ nodes can take", async () => {
-    // Not through the tap, which might split a request: C++ nodes drop a request in two pieces.
+  it("sends arbitrary bytes and values up to the C++ nodes' size limit", async () => {
+    // Bypass the wiretap, which might split a request: C++ nodes drop fragmented requests.
     const clerk = cluster.client;
     const bytes = Buffer.from(Array.from({ length: 256 }, (_, i) => i));
     const large = Buffer.alloc(59_000, bytes);
@@ -93,7 +93,7 @@ describe("a Clerk on a C++ cluster", () => {
     expect(tap.violations).toEqual([]);
   });
 
-  it("closes the connection of a call that timed out, so that its reply reaches no other call", async () => {
+  it("closes the connection after a timeout, so that the late reply is not matched to another call", async () => {
     const clerk = newClerk({ attemptTimeoutMs: 300, timeoutMs: patienceMs });
     const leader = await cppLeaderOf(cppNodes);
     const keys = Array.from({ length: 20 }, (_, i) => `key ${i}`);
@@ -109,7 +109,7 @@ describe("a Clerk on a C++ cluster", () => {
     expect(cluster.exits).toEqual([]);
   });
 
-  it("ends a call at its own deadline while no C++ node leads", async () => {
+  it("enforces the call's deadline while the cluster has no leader", async () => {
     const clerk = newClerk();
     await clerk.put("x", "1");
     const leader = await cppLeaderOf(cppNodes);

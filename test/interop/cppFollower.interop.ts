@@ -10,8 +10,8 @@ import { cppHost, readySoon, type CppNode } from "./cppProcesses.js";
 import { createProcesses } from "../support/fixtures.js";
 
 /**
- * The C++ program of `cpp/` must answer as the original did, or the other tests here would prove
- * nothing. `follower.json` holds recorded answers of an original node that ran alone.
+ * Verifies that the C++ stand-in in `cpp/` responds like the original, which the other interop tests rely on.
+ * `follower.json` holds responses recorded from an isolated original node.
  */
 
 interface FollowerVector {
@@ -28,7 +28,7 @@ const { vectors } = JSON.parse(readFileSync(followerFile, "utf8")) as {
   vectors: FollowerVector[];
 };
 
-/** Node 0 of three; the other two don't run. */
+/** Starts node 0 of a three-node cluster, without its peers. */
 async function startLoneNode(maxStateBytes = -1): Promise<{ node: CppNode; ask: Ask }> {
   const cluster = await createProcesses(["cpp", "cpp", "cpp"], [], {
     cpp: { ...readySoon, maxStateBytes },
@@ -39,8 +39,8 @@ async function startLoneNode(maxStateBytes = -1): Promise<{ node: CppNode; ask: 
 }
 
 /**
- * Writes `pieces` one after the other, and returns the received bytes: when there are
- * `enoughBytes`, or after a short silence, because a node that runs alone soon campaigns.
+ * Writes `pieces` in order and returns the response once `enoughBytes` have arrived or after a short idle timeout (an
+ * isolated node soon starts an election).
  */
 type Ask = (pieces: readonly Buffer[], enoughBytes?: number) => Promise<Buffer>;
 
@@ -70,7 +70,7 @@ function diedOf(vector: FollowerVector): boolean {
   return typeof vector.response === "string" && vector.response.startsWith("NODE DIED");
 }
 
-/** These requests were recorded on a new node. */
+/** These requests were recorded against a fresh node. */
 const firstOnes = ["stale term 1", "entry 1 alone, committed at once"];
 
 function groupsOf(all: readonly FollowerVector[]): FollowerVector[][] {
@@ -98,15 +98,15 @@ function heartbeat(term: number): Buffer {
   return requestFrame("raftRpc", "AppendEntries", writer.finish());
 }
 
-/** The reply, or the reason why the node ended. */
+/** Returns the reply, or the node's exit reason. */
 async function outcomeOf(node: CppNode, ask: Ask, vector: FollowerVector): Promise<string> {
   const request = Buffer.from(vector.requestHex, "hex");
   if (!diedOf(vector)) {
     const bytes = vector.responseHex === null ? Infinity : vector.responseHex.length / 2;
     return (await ask([request], bytes)).toString("hex");
   }
-  // Some requests end the node only when they are repeated after its snapshot.
-  const end = await eventually("the end of the node", async () => {
+  // Some requests terminate the node only when resent after it has taken a snapshot.
+  const end = await eventually("the node to exit", async () => {
     if (node.running) await ask([request], 1);
     return node.end ?? undefined;
   });
@@ -115,7 +115,7 @@ async function outcomeOf(node: CppNode, ask: Ask, vector: FollowerVector): Promi
 
 describe("a C++ follower", () => {
   it.each(groupsOf(vectors).map((group) => [group.at(-1)!.description, group] as const))(
-    "answers as the original did, up to '%s'",
+    "responds like the original, up to '%s'",
     async (_name, group) => {
       const { node, ask } = await startLoneNode(group[0]!.maxraftstate);
       const { description, response } = group[0]!;
@@ -137,28 +137,28 @@ describe("a C++ follower", () => {
     },
   );
 
-  it("ends when a Raft request comes before it is ready", async () => {
+  it("exits on a Raft request that arrives before it is ready", async () => {
     const cluster = await createProcesses(["cpp", "cpp", "cpp"], [], { cpp: {} });
     const node = cluster.start(0) as CppNode;
     const ask = asker(cluster.ports[0]!);
-    await eventually("the end", async () => (await ask([heartbeat(1)], 1), !node.running));
+    await eventually("the node to exit", async () => (await ask([heartbeat(1)], 1), !node.running));
     expect(node.end?.rule).toContain("before it is ready");
   });
 });
 
 describe("a C++ server", () => {
-  it("answers only the first of two requests that arrive together", async () => {
+  it("responds only to the first of two pipelined requests", async () => {
     const { ask } = await startLoneNode();
     const twice = Buffer.concat([heartbeat(1000), heartbeat(1001)]);
     expect((await ask([twice])).toString("hex")).toBe("08e80710012001");
     expect((await ask([heartbeat(1000)])).toString("hex")).toBe("08e80710012001");
   });
 
-  it("drops a request that arrives in pieces, and answers the next one on the same connection", async () => {
+  it("drops a fragmented request and serves the next one on the same connection", async () => {
     const { ask } = await startLoneNode();
     const request = heartbeat(1000);
     const pieces = [request.subarray(0, 10), request.subarray(10)];
-    // A busy node may read both pieces at once, and answers then.
+    // A busy node may receive both fragments in one read, in which case it responds.
     const isDropped = await eventually("no reply", async () => (await ask(pieces)).length === 0);
     expect(isDropped).toBe(true);
     const replies = await eventually("one reply", async () => {
@@ -176,7 +176,7 @@ describe("a C++ server", () => {
       "arguments that don't parse",
       requestFrame("raftRpc", "RequestVote", Buffer.from("ff", "hex")),
     ],
-  ])("doesn't answer %s, and goes on", async (_name, request) => {
+  ])("ignores %s and keeps running", async (_name, request) => {
     const { ask } = await startLoneNode();
     const replies = await ask([request, heartbeat(1000)]);
     expect(replies.toString("hex")).toBe("08e80710012001");

@@ -12,11 +12,11 @@ import { cppHost, type CppNode } from "./cppProcesses.js";
 import { framesIn, type SeenRequest } from "./seenRequests.js";
 import { closeAfterTest, createProcesses } from "../support/fixtures.js";
 
-/** The C++ program of `cpp/` must lead as the original does. */
+/** Verifies that the C++ stand-in in `cpp/` behaves like the original as a leader. */
 
 type AppendReply = raftRpcProctoc.AppendEntriesReply.$Properties;
 
-/** Grants every vote, and answers AppendEntries as the test says. */
+/** Grants every vote and sends scripted AppendEntries replies. */
 class FakeFollower {
   readonly appends: SeenRequest[] = [];
   /** Null sends no reply; "end" closes the connection with a FIN. */
@@ -73,7 +73,10 @@ async function lead(answer: FakeFollower["answer"]): Promise<void> {
     await follower.listen(cluster.ports[i + 1]!);
   }
   node = cluster.start(0) as CppNode;
-  await eventually("the node to lead", async () => node.output.includes("leader") || !node.running);
+  await eventually(
+    "the node to become leader",
+    async () => node.output.includes("leader") || !node.running,
+  );
 }
 
 /** Starts a put, and ignores its outcome. */
@@ -88,12 +91,12 @@ describe("a C++ leader", () => {
   it.each([
     ["0", 0],
     ["beyond the end of its log", 2],
-  ])("ends when UpdateNextIndex is %s", async (_name, UpdateNextIndex) => {
+  ])("exits when UpdateNextIndex is %s", async (_name, UpdateNextIndex) => {
     await lead(() => ({ Success: false, AppState: 1, UpdateNextIndex }));
     expect((await node.exited).rule).toContain(`UpdateNextIndex ${UpdateNextIndex}`);
   });
 
-  it("goes on after UpdateNextIndex -100, and sends all entries again in every round", async () => {
+  it("survives UpdateNextIndex -100 and resends all entries in every round", async () => {
     await lead(() => ({ Success: false, AppState: 1, UpdateNextIndex: -100 }));
     const [follower] = followers;
     await eventually("many rounds", async () => follower!.appends.length > 10);
@@ -101,17 +104,17 @@ describe("a C++ leader", () => {
     put();
     const withEntry = (): SeenRequest[] =>
       follower!.appends.filter(({ append }) => append!.Entries.length === 1);
-    await eventually("the entry, again and again", async () => withEntry().length > 5);
+    await eventually("the entry to be resent repeatedly", async () => withEntry().length > 5);
     expect(withEntry().every(({ append }) => append!.PrevLogIndex === 0)).toBe(true);
   });
 
-  it("ignores a success with AppState 0, and ends when a put is not committed within 500 ms", async () => {
+  it("ignores a success with AppState 0, and exits when a put is not committed within 500 ms", async () => {
     await lead(() => ({ Success: true, AppState: 0 }));
     put();
     expect((await node.exited).rule).toBe("a put was not committed within 500 ms");
   });
 
-  it("takes a FIN for an empty reply, and goes on", async () => {
+  it("treats a FIN as an empty reply and keeps running", async () => {
     await lead(() => "end");
     const [follower] = followers;
     await eventually("many rounds", async () => follower!.appends.length > 10);

@@ -4,8 +4,8 @@ import { fileURLToPath } from "node:url";
 import { eventually } from "../support/eventually.js";
 
 /**
- * C++ nodes and C++ clerks, as processes. The program in `cpp/` behaves like the original C++
- * project, with its limits and its reasons to end.
+ * Process wrappers for C++ nodes and clerks. The stand-in in `cpp/` reproduces the original C++ project's behavior,
+ * including its limits and fatal errors.
  */
 
 export const cppBinary = path.join(path.dirname(fileURLToPath(import.meta.url)), "build/peer");
@@ -16,27 +16,25 @@ export const cppHost = "127.0.1.1";
 export interface CppEnd {
   readonly code: number | null;
   readonly signal: NodeJS.Signals | null;
-  /** Why the program ended itself, as the original would; empty if it did not. */
+  /** The emulated fatal error that caused the exit; empty if there was none. */
   readonly rule: string;
 }
 
 export interface CppNodeOptions {
-  /**
-   * Time from the start until the node reads the node list, and for each node after it in the list.
-   */
+  /** Startup delay before the node reads the config file, and the additional delay per subsequent node in the file. */
   readonly listMs?: number;
   readonly peerMs?: number;
-  /** Takes a snapshot at a tenth of so many bytes of Raft state; -1: never. */
+  /** A snapshot is taken when the Raft state reaches a tenth of this size; -1 disables snapshots. */
   readonly maxStateBytes?: number;
 }
 
-/** A short start and no snapshots, for tests that are not about these. */
+/** Fast startup and no snapshots, for tests that exercise neither. */
 export const readySoon: CppNodeOptions = { listMs: 200, peerMs: 50, maxStateBytes: -1 };
 
 class CppProcess {
   readonly child: ChildProcess;
   readonly exited: Promise<CppEnd>;
-  /** Events, one a line. */
+  /** Event log, one event per line. */
   output = "";
   errors = "";
   end: CppEnd | null = null;
@@ -74,7 +72,7 @@ class CppProcess {
 export class CppNode extends CppProcess {
   readonly id: number;
 
-  /** By default the node starts as slowly as the original, and takes as many snapshots. */
+  /** The startup delay and snapshot threshold default to those of the original. */
   constructor(nodesFile: string, id: number, options: CppNodeOptions = {}) {
     const { listMs, peerMs, maxStateBytes } = options;
     const args = ["node", "-i", `${id}`, "-f", nodesFile];
@@ -85,17 +83,17 @@ export class CppNode extends CppProcess {
     this.id = id;
   }
 
-  /** Whether it exited because a put was slow, as the original does: see `docs/reference/interop.md`. */
+  /** True if the node exited on a slow put, as the original does (see `docs/reference/interop.md`). */
   get timedOut(): boolean {
     return this.end?.rule.startsWith("a put was not committed within 500 ms") ?? false;
   }
 
-  /** The term of its latest change of role. */
+  /** Term of the most recent role change. */
   get term(): number {
     return Number(this.output.match(/(?<=^(?:candidate|leader|follower) )\d+/gm)?.at(-1) ?? 0);
   }
 
-  /** The snapshots that it believes to be installed: index and node of each. */
+  /** Index and target node of each snapshot that this leader considers installed. */
   get installations(): string[] {
     return this.output.match(/(?<=^installed ).*/gm) ?? [];
   }
@@ -104,7 +102,7 @@ export class CppNode extends CppProcess {
     return this.output.match(/^sends a snapshot/gm)?.length ?? 0;
   }
 
-  /** All pairs in its store. */
+  /** Dumps the node's key-value pairs. */
   async pairs(): Promise<Map<string, string>> {
     const from = this.output.length;
     this.child.kill("SIGUSR1");
@@ -121,7 +119,7 @@ export class CppNode extends CppProcess {
     return last === undefined ? "starting" : "follower";
   }
 
-  /** Index of its newest snapshot. */
+  /** Index of the latest snapshot. */
   get snapshotIndex(): number {
     return Number(this.output.match(/(?<=^snapshot )\d+/gm)?.at(-1) ?? 0);
   }
@@ -149,9 +147,9 @@ export interface CppResult {
   readonly value: string;
 }
 
-/** Does one call at a time. All C++ clerks have the same client id. */
+/** Runs one call at a time. All C++ clerks share one client id. */
 export class CppClerk extends CppProcess {
-  /** Answered calls. */
+  /** Number of completed calls. */
   operations = 0;
   #unread = "";
   readonly #waiting: ((result: CppResult | null) => void)[] = [];
@@ -175,7 +173,7 @@ export class CppClerk extends CppProcess {
     return this.#run(`get ${key}`);
   }
 
-  /** Ends the process in good order. */
+  /** Shuts the process down gracefully. */
   async finish(): Promise<CppEnd> {
     this.child.stdin?.end();
     return this.exited;
@@ -185,7 +183,7 @@ export class CppClerk extends CppProcess {
     return new Promise((resolve, reject) => {
       const settle = (result: CppResult | null): void => {
         if (result !== null) resolve(result);
-        else reject(new Error(`the C++ clerk ended: ${JSON.stringify(this.end)}`));
+        else reject(new Error(`the C++ clerk exited: ${JSON.stringify(this.end)}`));
       };
       if (this.end !== null) return settle(null);
       this.#waiting.push(settle);

@@ -1,4 +1,4 @@
-/** What `doctor`, `status` and `member list` say about clusters with C++ nodes. */
+/** Output of `doctor`, `status` and `member list` for clusters with C++ nodes. */
 import { expect, it, vi } from "vitest";
 import { command as doctor } from "../../cli/doctor.js";
 import { command as member } from "../../cli/member.js";
@@ -13,7 +13,7 @@ let cluster: ProcessCluster;
 
 async function start(kinds: readonly Kind[]): Promise<void> {
   cluster = await createMixedCluster(kinds);
-  // The C++ nodes are a quorum, so one of them becomes the leader.
+  // The C++ nodes form a quorum, so one of them becomes the leader.
   for (const id of idsOf(cluster, "cpp")) cluster.start(id);
   await cluster.leader();
   for (const id of idsOf(cluster, "js")) cluster.start(id);
@@ -34,7 +34,7 @@ function expectOutput(command: Command, args: string[], code: number, text: stri
   }, patienceMs);
 }
 
-it("a mixed cluster under a C++ leader is healthy, and a paused C++ node is not to be restarted", async () => {
+it("reports a mixed cluster with a C++ leader as healthy, and does not advise restarting a paused C++ node", async () => {
   await start(["cpp", "cpp", "js"]);
   await expectOutput(doctor, [], 0, "Healthy. Fault tolerance can't be verified");
   const { out } = await expectOutput(status, [], 0, "C++ node: responds");

@@ -3,8 +3,8 @@ import { ask, FollowerNode } from "./followerNode.js";
 import { fromHex, toHex, vectors } from "./vectorFiles.js";
 
 /**
- * `follower.json` holds the answers of an original C++ node to requests of a leader or candidate. A
- * node of this project must answer the same bytes, except for the differences listed here.
+ * `follower.json` holds an original C++ node's responses to leader and candidate requests. A JS node must respond with
+ * identical bytes, except for the differences listed here.
  */
 
 interface FollowerVector {
@@ -12,7 +12,7 @@ interface FollowerVector {
   readonly description: string;
   readonly requestHex: string;
   readonly response: unknown;
-  /** Null if there was no reply, mostly because the C++ node ended. */
+  /** Null if there was no reply, usually because the C++ node crashed. */
   readonly responseHex: string | null;
 }
 
@@ -20,7 +20,7 @@ const recorded = vectors<FollowerVector>("follower");
 
 const conflict =
   "ORIGINAL-BUGS 6: the C++ node overwrote entry 2 and kept entry 3 of the older term";
-const assertion = "ORIGINAL-BUGS 35 and 7: a failed check ended the C++ node";
+const assertion = "ORIGINAL-BUGS 35 and 7: the C++ node exited on a failed assertion";
 const brokenSnapshot =
   "the C++ node installs any data; the reply here is unreadable, so that no leader counts it";
 /** The tag of field number 0. */
@@ -29,13 +29,13 @@ const noSnapshot = "nothing was installed: the log is still empty";
 
 interface Difference {
   readonly why: string;
-  /** The reply of this project's node; null if it resets the connection. */
+  /** The JS node's reply; null if it resets the connection. */
   readonly hex: string | null;
 }
 
 interface Group {
   readonly name: string;
-  /** Requests that were sent before, but not recorded. */
+  /** Setup requests that are not part of the recording. */
   readonly before: readonly string[];
   readonly from: number;
   readonly through: number;
@@ -44,7 +44,7 @@ interface Group {
 
 /** From node 1 in term 1000. */
 const heartbeat = recorded.find(({ description }) => description === "heartbeat")!.requestHex;
-/** A candidate of term 11: the recorded node had already reached that term. */
+/** A RequestVote in term 11, which the recorded node had already reached. */
 const term11 = "180a0772616674527063120b52657175657374566f74651804080b1002";
 const entry3 = recorded[19]!.requestHex;
 
@@ -62,18 +62,18 @@ const groups: readonly Group[] = [
     },
   },
   {
-    name: "other bytes under the same index and term",
+    name: "a different command with the same index and term",
     before: [],
     from: 11,
     through: 12,
     differences: {
-      12: { why: `${assertion}; a node here keeps its entry`, hex: "08e80710012001" },
+      12: { why: `${assertion}; a JS node keeps its entry`, hex: "08e80710012001" },
     },
   },
   { name: "one entry", before: [], from: 13, through: 13 },
   { name: "entries and the commit index", before: [], from: 14, through: 16 },
   {
-    name: "a repeated request below the snapshot",
+    name: "a duplicate request below the snapshot index",
     before: [],
     from: 17,
     through: 19,
@@ -86,7 +86,7 @@ const groups: readonly Group[] = [
     through: 26,
     differences: {
       22: { why: brokenSnapshot, hex: unreadable },
-      23: { why: `the C++ node did not answer; ${brokenSnapshot}`, hex: unreadable },
+      23: { why: `the C++ node did not respond; ${brokenSnapshot}`, hex: unreadable },
       24: { why: noSnapshot, hex: "089a0818012001" },
       25: { why: noSnapshot, hex: "089a0818012001" },
       26: { why: `${assertion}; and ${noSnapshot}`, hex: "089a0818012001" },
@@ -98,7 +98,7 @@ const groups: readonly Group[] = [
     from: 27,
     through: 28,
     differences: {
-      28: { why: `the snapshot ended the C++ node; ${brokenSnapshot}`, hex: unreadable },
+      28: { why: `the snapshot crashed the C++ node; ${brokenSnapshot}`, hex: unreadable },
     },
   },
   { name: "a heartbeat", before: [], from: 29, through: 29 },
@@ -124,7 +124,7 @@ test.each(groups)("$name", async ({ before, from, through, differences = {} }) =
   for (const frame of before) await answerTo(frame);
   for (let i = from; i <= through; i++) {
     const vector = recorded[i]!;
-    // No vote is given within the least election timeout after a leader was heard (below).
+    // Votes are denied within the minimum election timeout of the last leader contact (tested below).
     if (vector.method === "RequestVote") node.advance(350);
     const difference = differences[i];
     const answer = { description: vector.description, hex: await answerTo(vector.requestHex) };
@@ -133,7 +133,7 @@ test.each(groups)("$name", async ({ before, from, through, differences = {} }) =
   }
 });
 
-test("each listed difference is a difference", () => {
+test("each listed difference deviates from the recording", () => {
   for (const { differences = {} } of groups)
     for (const [index, { hex }] of Object.entries(differences))
       expect(hex).not.toBe(recorded[Number(index)]!.responseHex ?? "silence");
@@ -147,7 +147,7 @@ test("each vector is in one group", () => {
 });
 
 describe("a follower of a C++ leader", () => {
-  test("keeps the bytes of commands", async () => {
+  test("preserves commands byte for byte", async () => {
     await answerTo(recorded[14]!.requestHex);
     await answerTo(recorded[15]!.requestHex);
     await expect.poll(() => node.applied.length).toBe(3);
@@ -155,21 +155,21 @@ describe("a follower of a C++ leader", () => {
     for (const command of node.applied) expect(sent).toContain(toHex(command));
   });
 
-  test("refuses a candidate while the leader is alive, and doesn't adopt its term (thesis §4.2.3)", async () => {
+  test("rejects a candidate while the leader is alive, and doesn't adopt its term (thesis §4.2.3)", async () => {
     await answerTo(recorded[33]!.requestHex);
     expect(await answerTo(recorded[35]!.requestHex)).toBe("08e8071801");
     node.advance(350);
     expect(await answerTo(recorded[35]!.requestHex)).toBe(recorded[35]!.responseHex);
   });
 
-  test("refuses its snapshots but not its leadership, and logs the reason", async () => {
+  test("rejects the leader's snapshots but keeps following it, and logs the reason", async () => {
     const [snapshot22, vote] = [recorded[28]!.requestHex, recorded[34]!.requestHex];
     await answerTo(heartbeat);
     for (let i = 0; i < 5; i++) {
       node.advance(200);
       expect(await answerTo(snapshot22)).toBe(unreadable);
     }
-    // The leader was heard within the least election timeout, so no other node gets a vote.
+    // The last leader contact is within the minimum election timeout, so the vote is denied.
     expect(await answerTo(vote)).toBe("08e8071801");
     expect(node.errors).toEqual([
       "the C++ leader has compacted its log, and its snapshots contain no data, so this node can't catch up: " +
@@ -177,7 +177,7 @@ describe("a follower of a C++ leader", () => {
     ]);
   });
 
-  test("acknowledges an entry again that it already has", async () => {
+  test("acknowledges a duplicate entry", async () => {
     await answerTo(recorded[14]!.requestHex);
     expect(await answerTo(entry3)).toBe("08e80710012001");
     expect(node.lastLogIndex).toBe(3);

@@ -12,7 +12,7 @@ import { Raft } from "../../raft/raft.js";
 import type { RaftPeer } from "../../raft/raftPeer.js";
 import { RpcProvider } from "../../rpc/rpcProvider.js";
 
-/** Node 0 of 3 with a real disk and port. Its clock moves only when the test says so. */
+/** Node 0 of 3, with a real disk and port and a manually advanced clock. */
 export class FollowerNode {
   /** Applied commands, in order. */
   readonly applied: Uint8Array[] = [];
@@ -32,7 +32,7 @@ export class FollowerNode {
     const environment = {
       ...realEnvironment,
       now: () => this.#now,
-      // The longest election timeout, so that tests know when it ends.
+      // Always pick the maximum election timeout, so that it is deterministic.
       random: () => 0.999,
       setTimer: () => () => {},
     };
@@ -65,7 +65,7 @@ export class FollowerNode {
     return this.#raft.status().lastLogIndex;
   }
 
-  /** The node sees the new time when the next request comes. */
+  /** Advances the clock. The node observes the new time on the next request. */
   advance(ms: number): void {
     this.#now += ms;
   }
@@ -98,7 +98,9 @@ export async function ask(port: number, frame: Uint8Array): Promise<Buffer | nul
   try {
     return await new Promise((resolve, reject) => {
       socket.once("data", resolve);
-      socket.once("end", () => reject(new Error("a FIN, which a C++ node takes for a reply")));
+      socket.once("end", () =>
+        reject(new Error("received a FIN, which a C++ node would treat as a reply")),
+      );
       socket.once("error", (error: NodeJS.ErrnoException) => {
         if (error.code === "ECONNRESET") resolve(null);
         else reject(error);

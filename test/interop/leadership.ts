@@ -3,19 +3,19 @@ import { Load, ClerkWriter } from "./load.js";
 import type { ProcessCluster } from "../support/processCluster.js";
 import { describeNodes, idsOf, restoreQuorum, stoppedCppNodes } from "./mixedCluster.js";
 
-/** After so many puts, the nodes that acknowledged them have all earlier puts, too. */
+/** Number of puts after which the acknowledging nodes are known to have all earlier puts. */
 const catchUpPuts = 20;
 const maxAttempts = 10;
 
 /**
- * Waits until a JS node leads and all other nodes have its log up to the start of its leadership.
- * C++ nodes that lead are killed, because nothing else would end their leadership. A killed C++
- * node has lost its data, so it is started again only under a JS leader.
+ * Waits until a JS node is the leader and all other nodes have replicated its log up to the start of its term. C++
+ * leaders are killed, because they never step down. A killed C++ node loses its data, so it is restarted only under a
+ * JS leader.
  */
 export async function jsNodeLeads(cluster: ProcessCluster): Promise<number> {
   let goal = { term: -1, index: 0 };
   let seen = "";
-  return eventually("a JS node to lead, and all nodes to have its log", async () => {
+  return eventually("a JS leader whose log is replicated to all nodes", async () => {
     const leader = await cluster.leader();
     if (cluster.kinds[leader] === "cpp") {
       await endLeader(cluster, leader);
@@ -33,7 +33,7 @@ export async function jsNodeLeads(cluster: ProcessCluster): Promise<number> {
   });
 }
 
-/** Kills a C++ leader, after puts that make sure that another node has all acknowledged puts. */
+/** Kills a C++ leader, after enough puts to ensure that another node has every acknowledged put. */
 async function endLeader(cluster: ProcessCluster, leader: number): Promise<void> {
   const puts = new Load([new ClerkWriter("catchUp", cluster.client)]);
   await puts.more(catchUpPuts);
@@ -42,10 +42,10 @@ async function endLeader(cluster: ProcessCluster, leader: number): Promise<void>
   restoreQuorum(cluster);
 }
 
-/** Pauses JS leaders until a C++ node leads. */
+/** Pauses JS leaders until a C++ node is elected. */
 export async function cppNodeLeads(cluster: ProcessCluster, load: Load): Promise<number> {
   for (let attempt = 0; attempt < maxAttempts; attempt++) {
-    // A C++ node that ended because of a late put can't lead.
+    // A C++ node that exited on a slow put must be restarted first.
     if (stoppedCppNodes(cluster).length > 0) await jsNodeLeads(cluster);
     const leader = await cluster.leader();
     if (cluster.kinds[leader] === "cpp") return leader;
@@ -54,13 +54,13 @@ export async function cppNodeLeads(cluster: ProcessCluster, load: Load): Promise
     cluster.resume(leader);
     await load.more(catchUpPuts);
   }
-  throw new Error(`no C++ node led after ${maxAttempts} attempts`);
+  throw new Error(`no C++ node was elected after ${maxAttempts} attempts`);
 }
 
 /**
- * Stops the load, and looks for every acknowledged put: by reads from each JS node while it leads,
- * and in the store of each C++ node.
- * @returns the missing puts, and the nodes that miss them.
+ * Stops the load and verifies every acknowledged put, by reading from each JS node as leader and by dumping the store
+ * of each C++ node.
+ * @returns the missing puts, each with the affected node.
  */
 export async function missingPuts(cluster: ProcessCluster, load: Load): Promise<string[]> {
   await load.stop();
@@ -71,14 +71,14 @@ export async function missingPuts(cluster: ProcessCluster, load: Load): Promise<
     const leader = await jsNodeLeads(cluster);
     if (!read.has(leader)) missing.push(...(await notRead(cluster, keys, leader)));
     read.add(leader);
-    // So that another JS node takes over.
+    // Hand leadership over to another JS node.
     if (idsOf(cluster, "js").length > 1) await cluster.restart(leader, "SIGTERM");
   }
   await jsNodeLeads(cluster);
   for (const id of idsOf(cluster, "cpp")) {
     const lacks = (held: Map<string, string>): string[] =>
       keys.filter((key) => held.get(key) !== key);
-    await eventually(`C++ node ${id} has all`, async () => {
+    await eventually(`C++ node ${id} to catch up`, async () => {
       return lacks(await cluster.cppNode(id).pairs()).length === 0;
     }).catch(() => {});
     const held = await cluster.cppNode(id).pairs();

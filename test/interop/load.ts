@@ -4,9 +4,8 @@ import type { Address } from "../support/processCluster.js";
 import { CppClerk } from "./cppProcesses.js";
 
 /**
- * Puts one new key after the other, and repeats each put until it is acknowledged. Key i of writer
- * w is `w.i`, and so is its value. There are no appends, because C++ nodes and JS nodes treat them
- * differently.
+ * Puts new keys sequentially, retrying each put until it is acknowledged. Put i of writer w uses `w.i` as both key and
+ * value. Appends are avoided because their semantics differ between C++ and JS nodes.
  */
 export abstract class Writer {
   readonly name: string;
@@ -19,13 +18,13 @@ export abstract class Writer {
     this.name = name;
   }
 
-  /** Returns false if this writer can't go on. */
+  /** Returns false if the writer cannot continue. */
   protected abstract put(key: string): Promise<boolean>;
   abstract close(): Promise<void>;
 
   start(): void {
     this.#running = this.#run();
-    // `stop` reports an error.
+    // Errors are reported by `stop`.
     this.#running.catch(() => {});
   }
 
@@ -44,10 +43,10 @@ export abstract class Writer {
   }
 }
 
-/** Ends a C++ clerk, also on a cluster of C++ nodes only. */
+/** This terminates a C++ clerk even on a pure C++ cluster. */
 const finRule = "a send after the other side's FIN (SIGPIPE)";
 
-/** Between two puts of a `ClerkWriter`. */
+/** Delay between the puts of a `ClerkWriter`. */
 const pauseMs = 2;
 
 export class ClerkWriter extends Writer {
@@ -66,8 +65,7 @@ export class ClerkWriter extends Writer {
   }
 
   protected async put(key: string): Promise<boolean> {
-    // Pauses keep the logs short: they are never compacted, and restarted C++ nodes need all of
-    // them.
+    // Throttle to keep the logs short: they are never compacted, and restarted C++ nodes replay them in full.
     await new Promise((resolve) => setTimeout(resolve, pauseMs));
     for (;;) {
       try {
@@ -86,18 +84,17 @@ export class ClerkWriter extends Writer {
 }
 
 /**
- * C++ clerk processes, one at a time. C++ nodes take the first requests of a new process for
- * repetitions, because it counts from 1 again; so the new process repeats its put until the id is
- * new.
+ * Runs C++ clerk processes, one at a time. Each process restarts its request ids at 1, so C++ nodes discard its first
+ * requests as duplicates; it therefore resends its put until it reaches an unused id.
  */
 export class CppWriter extends Writer {
-  /** Processes that a FIN has ended: a killed node can't avoid to send one. */
+  /** Number of processes terminated by a FIN, which is unavoidable when a node is killed. */
   finEnds = 0;
-  /** How a process ended that should not have ended. */
+  /** Description of an unexpected process exit, if any. */
   badEnd = "";
   readonly #nodesFile: string;
   #clerk: CppClerk;
-  /** The newest id that any process may have used. */
+  /** High-water mark of the request ids that any process may have used. */
   #usedId = 0;
 
   constructor(name: string, nodesFile: string) {

@@ -11,7 +11,7 @@ import { startProcesses } from "../support/fixtures.js";
 import { BackgroundLoad } from "../support/backgroundLoad.js";
 import { cppStartSettings } from "./mixedCluster.js";
 
-/** C++ nodes are replaced by the steps of docs/guides/migrating-from-cpp.md. */
+/** Replaces C++ nodes following the steps in docs/guides/migrating-from-cpp.md. */
 
 const boost = "commandCodec=boost";
 
@@ -36,15 +36,15 @@ async function expectAllPuts({ count }: BackgroundLoad): Promise<void> {
   expect(values).toEqual(indexes.map((i) => `value.${i}`));
 }
 
-/** Starts a JS node in the place of a C++ node. */
+/** Starts a JS node as the replacement for a C++ node. */
 function startJs(id: number, ...args: string[]): void {
   cluster.kinds[id] = "js";
   cluster.start(id, args);
 }
 
-/** Node `id` has applied nearly all that the leader has committed. */
+/** Waits until node `id` has applied nearly all committed entries. */
 async function caughtUp(id: number): Promise<void> {
-  await eventually(`node ${id} has everything`, async () => {
+  await eventually(`node ${id} to catch up`, async () => {
     const states = (await clerk.status({ timeoutMs: 500 })).map(({ status }) => status);
     const commit = states.find((status) => status?.Role === "leader")?.CommitIndex;
     return commit !== undefined && (states[id]?.LastApplied ?? 0) >= commit - 50;
@@ -57,32 +57,32 @@ async function replace(cppNode: CppNode, load: BackgroundLoad): Promise<void> {
   await load.more(5);
 }
 
-/** Node 0 becomes a C++ node again for a while. */
+/** Temporarily rolls node 0 back to the C++ implementation. */
 async function backAndForth(load: BackgroundLoad): Promise<void> {
   await cluster.stop(0, "SIGTERM");
   cluster.kinds[0] = "cpp";
   const cppNode = cluster.start(0) as CppNode;
   cppNodes.push(cppNode);
   const { count } = load;
-  await eventually("the C++ node to have the log from its first entry", async () => {
+  await eventually("the C++ node to replicate the entire log", async () => {
     if (cppNode.role === "starting") return false;
     return (await cppNode.pairs()).size >= count;
   });
   await load.more(5);
   expect(cppNode.end).toBeNull();
   await cppNode.kill();
-  // The old data directory doesn't know what the C++ node has acknowledged.
+  // The old data directory lacks the entries that the C++ node acknowledged.
   startJs(0, "--rebuild");
   await cluster.logs(0, "node can now vote");
   await load.more(5);
 }
 
 /**
- * The C++ leader ends while a JS node joins. One remaining node has the whole log, but it can't win
- * an election: the leader is gone, and the joining node has no vote yet.
+ * The C++ leader exits while a JS node is joining. One remaining node has the entire log but cannot win an election,
+ * because the joining node cannot vote yet.
  */
 it.each(["first", "second"])(
-  "the leader ends while the %s node joins: a new start with --new-cluster brings the cluster back",
+  "restarting with --new-cluster recovers from a leader exit while the %s node is joining",
   async (which) => {
     await startCppNodes();
     const last = await cppLeaderOf(cppNodes);
@@ -108,7 +108,7 @@ it.each(["first", "second"])(
   },
 );
 
-it("node by node, under load, and every acknowledged put is there", async () => {
+it("migrates node by node under load without losing an acknowledged put", async () => {
   await startCppNodes();
   const last = await cppLeaderOf(cppNodes);
   const load = startLoad();
@@ -127,7 +127,7 @@ it("node by node, under load, and every acknowledged put is there", async () => 
   }
   await load.stop();
   await expectAllPuts(load);
-  // Only nodes that know the new kinds of log entries are left.
+  // All remaining nodes support the new log entry types.
   expect(await clerk.delete({ prefix: "key." })).toMatchObject({ count: load.count });
   console.log(`migration: ${load.count} puts, 5 nodes replaced, 3 restarted`);
 });
@@ -190,7 +190,7 @@ it("preserves what the C++ leader served after several clerk processes", async (
   expect(tooLate.err).toContain("is not a C++ node");
 });
 
-it("stops where the C++ leader serves other values than the log gives, and repairs them", async () => {
+it("detects and repairs values on which the C++ leader diverges from the log", async () => {
   await startCppNodes();
   const first = await cppLeaderOf(cppNodes);
   await runCppClerk(sampleKeys.slice(0, 3), "old");
@@ -228,7 +228,7 @@ it("copies the keys of C++ nodes that take snapshots, as those of raftCoreRun do
   const served = await readAll();
   expect(served).not.toContain(undefined);
 
-  // A user who tries to replace a node is sent to the copy, which still works.
+  // Replacing a node fails with a hint to use `migrate copy`, which still works.
   startJs(follower.id);
   await cluster.logs(follower.id, "mprpc migrate copy");
   const tooEarly = await check(follower.id);

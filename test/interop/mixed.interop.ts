@@ -33,14 +33,14 @@ async function jsFollower(): Promise<number> {
   return idsOf(cluster, "js").find((id) => id !== leader)!;
 }
 
-/** @returns the missing puts and the processes that ended unexpectedly. */
+/** @returns the missing puts and the processes that exited unexpectedly. */
 async function finish(what: string): Promise<string[]> {
   const missing = await missingPuts(cluster, load);
   const { failovers, starts, stops, pauses } = cluster.counts;
   console.log(
     `${what}: ${load.acknowledged} puts (${cppClerk.acknowledged} by C++ clerks), ${failovers} failovers, ` +
       `${starts} starts, ${stops} stops, ${pauses} pauses, ` +
-      `${cluster.exits.length} C++ leaders ended by a late put, ${cppClerk.finEnds} C++ clerks by a FIN`,
+      `${cluster.exits.length} C++ leaders exited on a slow put, ${cppClerk.finEnds} C++ clerks on a FIN`,
   );
   return [...missing, ...cluster.unexpectedExits, cppClerk.badEnd].filter((text) => text !== "");
 }
@@ -63,7 +63,7 @@ describe("one C++ node and two JS nodes", () => {
     expect(cluster.unexpectedExits).toEqual([]);
   });
 
-  it("take turns as leaders, and keep every put", async () => {
+  it("alternate as leader without losing a put", async () => {
     await start("cpp", "js", "js");
     await cppNodeLeads(cluster, load);
     await load.more(50);
@@ -95,7 +95,7 @@ describe("one C++ node and two JS nodes", () => {
 });
 
 describe("two C++ nodes and one JS node", () => {
-  it("take turns as leaders, and keep every put", async () => {
+  it("alternate as leader without losing a put", async () => {
     await start("cpp", "cpp", "js");
     for (let round = 0; round < 2; round++) {
       await cppNodeLeads(cluster, load);

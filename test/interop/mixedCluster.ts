@@ -6,10 +6,10 @@ import { CppNode, readySoon } from "./cppProcesses.js";
 import { Wiretap } from "./wiretap.js";
 import { createProcesses } from "../support/fixtures.js";
 
-/** Tells JS nodes how long C++ nodes take to start with `readySoon`. */
+/** JS node settings that match the C++ startup delays of `readySoon`. */
 export const cppStartSettings = ["cppStartMs=400", "cppStartMsPerNode=50"];
 
-/** A cluster for one test, in which a JS node without data assumes a new cluster. Starts no node. */
+/** Creates a per-test cluster in which JS nodes without data bootstrap a new cluster. No node is started. */
 export async function createMixedCluster(
   kinds: readonly Kind[],
   settings: readonly string[] = cppStartSettings,
@@ -19,7 +19,7 @@ export async function createMixedCluster(
   const cluster = await createProcesses(kinds, ["commandCodec=boost", ...settings], options);
   cluster.onExit = (node) => {
     if (!(node instanceof CppNode && node.timedOut)) return;
-    // Together with paused nodes, this exit could cost the quorum.
+    // With nodes paused, this exit could cause a loss of quorum.
     for (const id of cluster.paused) cluster.resume(id);
     restoreQuorum(cluster);
   };
@@ -50,13 +50,13 @@ export function stoppedCppNodes(cluster: ProcessCluster): number[] {
   return idsOf(cluster, "cpp").filter((id) => !cluster.cppNode(id)?.running);
 }
 
-/** Starts only as many C++ nodes as a quorum needs: the others have no data, and wait for a leader. */
+/** Starts only the C++ nodes needed for a quorum. The others have no data and must wait for a leader. */
 export function restoreQuorum(cluster: ProcessCluster): void {
   const tolerated = Math.floor((cluster.nodes.length - 1) / 2);
   for (const id of stoppedCppNodes(cluster).toReversed().slice(tolerated)) cluster.start(id);
 }
 
-/** The latest output of each node, to explain a failure. */
+/** Formats the recent output of each node for failure messages. */
 export function describeNodes({ processes, kinds, unexpectedExits }: ProcessCluster): string {
   const outputs = [...processes].map(
     ([id, node]) => `${kinds[id]} node ${id}:\n${node.output.slice(-3_000)}`,

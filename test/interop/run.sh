@@ -10,10 +10,10 @@ skip() {
 }
 
 for tool in make g++ protoc; do
-  command -v "$tool" >/dev/null || skip "there is no $tool"
+  command -v "$tool" >/dev/null || skip "$tool not found"
 done
 for header in google/protobuf/message.h boost/archive/text_oarchive.hpp; do
-  echo "#include <$header>" | g++ -E -x c++ - >/dev/null 2>&1 || skip "there is no <$header>"
+  echo "#include <$header>" | g++ -E -x c++ - >/dev/null 2>&1 || skip "<$header> not found"
 done
 
 make --no-print-directory -s -j2 -C test/interop/cpp

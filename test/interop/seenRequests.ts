@@ -20,7 +20,7 @@ interface Frame {
   readonly request: SeenRequest;
 }
 
-/** The complete frames at the beginning of `bytes`, and their end. */
+/** Returns the complete frames at the start of `bytes` and the offset after them. */
 export function framesIn(bytes: Buffer): { frames: Frame[]; end: number } {
   const frames: Frame[] = [];
   let end = 0;
@@ -46,7 +46,7 @@ function frameAt(bytes: Buffer, start: number): Frame | null {
 
 function seen(method: string, bytes: number, args: Buffer): SeenRequest {
   const append = method === "AppendEntries" ? AppendEntriesArgsCodec.decode(args) : null;
-  // Both messages begin with the term.
+  // The term is the first field of both messages.
   const termed = method === "RequestVote" || method === "TimeoutNow";
   const vote = termed ? RequestVoteArgsCodec.decode(args) : null;
   return { method, bytes, append, vote, term: append?.Term ?? vote?.Term ?? null };

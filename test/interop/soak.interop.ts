@@ -6,10 +6,7 @@ import { closeAfterTest } from "../support/fixtures.js";
 import { type Kind, type ProcessCluster } from "../support/processCluster.js";
 import { createMixedCluster, describeNodes, idsOf, stoppedCppNodes } from "./mixedCluster.js";
 
-/**
- * Mixed clusters under load and faults, one after the other. `npm run soak -- interop` runs for
- * longer.
- */
+/** Runs a series of mixed clusters under load and fault injection. Use `npm run soak -- interop` for a longer run. */
 const seconds = Number(process.env["INTEROP_SECONDS"] ?? 20);
 const seed = Number(process.env["INTEROP_SEED"] ?? 1);
 
@@ -19,7 +16,7 @@ const mixtures: readonly (readonly Kind[])[] = [
   ["js", "js", "cpp"],
   ["cpp", "cpp", "js"],
 ];
-/** For one cluster, because its logs are never compacted. */
+/** Per-cluster limit, because the logs are never compacted. */
 const maxFaults = 25;
 const maxPauseMs = 1_500;
 
@@ -35,7 +32,7 @@ class Soak {
     lateEnds: 0,
     clerkEnds: 0,
   };
-  /** Lost puts, and processes that ended unexpectedly. */
+  /** Lost puts and unexpected process exits. */
   readonly failures: string[] = [];
   readonly #prng = new Prng(seed);
   readonly #until = performance.now() + seconds * 1_000;
@@ -60,7 +57,7 @@ class Soak {
       await load.more(this.#prng.int(1, 100));
       await this.#fault(current, load);
       this.#check(current, current.unexpectedExits);
-      // After these puts a majority has all earlier puts again, so that the next fault is harmless.
+      // These puts ensure that a majority has caught up, so that the next fault cannot lose data.
       await load.more(30);
     }
     const missing = await missingPuts(current, load);
@@ -103,7 +100,7 @@ class Soak {
         current.pause(id);
         await new Promise((resolve) => setTimeout(resolve, this.#prng.between(10, maxPauseMs)));
         current.resume(id);
-        // The pause may have ended a C++ leader.
+        // The pause may have caused a C++ leader to exit.
         await jsNodeLeads(current);
       }
     }
@@ -123,7 +120,7 @@ class Soak {
 }
 
 it(
-  `mixed clusters keep what they acknowledged for ${seconds} s (seed ${seed})`,
+  `mixed clusters lose no acknowledged put in ${seconds} s (seed ${seed})`,
   async () => {
     const soak = new Soak();
     while (!soak.isOver) await soak.runOne();
@@ -133,8 +130,8 @@ it(
     console.log(
       `seed ${seed}: ${total.clusters} clusters, ${total.puts} puts (${total.cppPuts} by C++ clerks), ` +
         `${total.failovers} failovers, ${total.restarts} restarts, ${total.freezes} pauses, ` +
-        `${total.kills} processes ended by the test; by themselves ${total.lateEnds} C++ leaders for ` +
-        `a late put and ${total.clerkEnds} C++ clerks for a FIN, no other`,
+        `${total.kills} processes killed by the test; ${total.lateEnds} C++ leaders exited on ` +
+        `a slow put and ${total.clerkEnds} C++ clerks on a FIN, no other exits`,
     );
   },
   seconds * 1_000 + 240_000,

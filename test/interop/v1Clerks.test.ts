@@ -8,14 +8,11 @@ import type { ProcessCluster } from "../support/processCluster.js";
 import { frame } from "../rpc/wireFrames.js";
 import { startProcesses } from "../support/fixtures.js";
 
-/**
- * Revision-1 clerks over plain sockets: all have the same ClientId, and count their requests from
- * 1.
- */
+/** Protocol v1 clerks over raw sockets. All share one ClientId and number their requests from 1. */
 
 const sharedId = Buffer.from("171463691516816927778469308861804289383");
 
-/** Repeats each request on the next node until a node answers OK. */
+/** Retries each request on the next node until one replies OK. */
 class V1Clerk {
   readonly #ports: readonly number[];
   readonly #sockets: (Socket | null)[];
@@ -47,7 +44,7 @@ class V1Clerk {
     await this.repeat();
   }
 
-  /** Sends the last request again, as after a lost reply. */
+  /** Resends the last request, as after a lost reply. */
   async repeat(): Promise<void> {
     await eventually("OK", async () => (await this.#ask()) === "OK");
   }
@@ -57,7 +54,7 @@ class V1Clerk {
     this.#sockets[this.#node] = null;
   }
 
-  /** Closes all connections with a FIN, as the kernel does when a process ends. */
+  /** Closes all connections with a FIN, as the kernel does on process exit. */
   exit(): void {
     for (const socket of this.#sockets) socket?.end();
   }
@@ -93,15 +90,15 @@ async function statuses() {
   return (await clerk.status({ timeoutMs: 500 })).map(({ status }) => status);
 }
 
-describe("revision-1 clerks", () => {
-  it("are served from their first write on, one after the other and side by side", async () => {
+describe("protocol v1 clerks", () => {
+  it("are served from their first write, both sequentially and concurrently", async () => {
     for (let process = 0; process < 2; process++) {
       const client = new V1Clerk(cluster.ports);
       for (const value of ["a;", "b;"]) await client.append(value);
       client.exit();
     }
-    // Each session ended with the connections of its client.
-    await eventually("no session", async () =>
+    // Each session was closed along with its client's connections.
+    await eventually("all sessions to close", async () =>
       (await statuses()).every((status) => (status?.Sessions ?? 0) === 0),
     );
     const pair = [new V1Clerk(cluster.ports), new V1Clerk(cluster.ports)];
@@ -110,7 +107,7 @@ describe("revision-1 clerks", () => {
     expect(await clerk.getString("log")).toBe("a;b;a;b;c;c;d;d;");
   });
 
-  it("can repeat a write on another connection or at another leader, and it is done once", async () => {
+  it("can retry a write on another connection or leader without it being applied twice", async () => {
     const [one, other] = [new V1Clerk(cluster.ports), new V1Clerk(cluster.ports)];
     await one.append("a;");
     await other.append("b;");

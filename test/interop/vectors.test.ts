@@ -20,8 +20,8 @@ import type { Codec, MethodDescriptor } from "../../rpc/api/service.js";
 import { fromHex, toHex, vectors, vectorsDir } from "./vectorFiles.js";
 
 /**
- * Reads all recorded bytes and writes them again. The tests of each module check the decoded
- * values; these tests make sure that no vector is left out.
+ * Round-trips all recorded vectors. The per-module tests check the decoded values; these tests ensure that every vector
+ * is covered.
  */
 
 interface Counts {
@@ -185,11 +185,11 @@ describe("the vectors", () => {
     files.map(
       ([name, run, counts]) => [name, counts.written, counts.read, counts.refused, run] as const,
     ),
-  )("%s: %i written, %i read, %i refused", (_name, written, read, refused, run) => {
+  )("%s: %i written, %i read, %i rejected", (_name, written, read, refused, run) => {
     expect(run()).toEqual({ written, read, refused });
   });
 
-  test("166 written, 218 read, 45 refused, from every file", () => {
+  test("cover every file: 166 written, 218 read, 45 rejected", () => {
     const sum = (part: keyof Counts): number =>
       files.reduce((total, [, , counts]) => total + counts[part], 0);
     expect([sum("written"), sum("read"), sum("refused")]).toEqual([166, 218, 45]);

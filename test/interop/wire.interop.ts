@@ -9,13 +9,13 @@ import { closeAfterTest } from "../support/fixtures.js";
 import type { ProcessCluster } from "../support/processCluster.js";
 import { createMixedCluster, tapAll } from "./mixedCluster.js";
 
-/** The messages between C++ nodes and JS nodes must be such that C++ nodes can handle them. */
+/** Verifies that JS nodes send only messages that C++ nodes can handle. */
 
 let cluster: ProcessCluster;
 
 const archive = Buffer.from("22 serialization::archive ");
 
-/** Why a C++ node could not handle the request. */
+/** Returns the reasons why a C++ node could not handle the request. */
 function wrongWith({ method, append, vote, bytes }: SeenRequest): string[] {
   const wrong: string[] = [];
   if (bytes > 60_000) wrong.push(`${method} of ${bytes} bytes`);
@@ -29,13 +29,14 @@ function wrongWith({ method, append, vote, bytes }: SeenRequest): string[] {
   if (size > 50_000 && Entries.length > 1) wrong.push(`a batch of ${size} bytes`);
   if (LeaderCommit > PrevLogIndex + Entries.length) wrong.push(`commit ${LeaderCommit}`);
   for (const command of commands)
-    if (!command.subarray(0, archive.length).equals(archive)) wrong.push("no archive");
+    if (!command.subarray(0, archive.length).equals(archive))
+      wrong.push("command is not an archive");
   return wrong;
 }
 
 describe("a JS node", () => {
-  it("sends no Raft request to a C++ node before that is ready", async () => {
-    // With the default times, and a C++ node that starts as slowly as the original.
+  it("sends no Raft request to a C++ node until it is ready", async () => {
+    // Uses the default delays and a C++ node that starts as slowly as the original.
     cluster = await createMixedCluster(["cpp", "js", "js"], [], { maxStateBytes: -1 });
     const tap = await tapAll(cluster);
     const raftRequests: string[] = [];
@@ -69,9 +70,9 @@ describe("a JS node", () => {
     const wrong: string[] = [];
     let newestIndex = 0;
     let term = 0;
-    /** Whether the first request after each lost reply began at the end of the log. */
+    /** For each lost reply, whether the next request started at the end of the log. */
     const probes: boolean[] = [];
-    /** The last AppendEntries to the C++ node, until its reply has passed. */
+    /** The in-flight AppendEntries request to the C++ node, if any. */
     let unanswered: SeenRequest | null = null;
     let largest = 0;
     tap.onRequest = (id, request) => {
@@ -80,7 +81,7 @@ describe("a JS node", () => {
       const { append } = request;
       if (append === null) return;
       largest = Math.max(largest, request.bytes);
-      // A new leader has another log.
+      // A new leader has a different log.
       if (append.Term !== term) newestIndex = 0;
       term = append.Term;
       const last = append.PrevLogIndex + append.Entries.length;
@@ -95,7 +96,7 @@ describe("a JS node", () => {
     await cluster.leader();
     const load = closeAfterTest(new Load(ClerkWriter.together(["a", "b", "c"], cluster.nodes)));
     await jsNodeLeads(cluster);
-    // Batches grow slowly, so go on until there were large ones.
+    // Batches grow slowly, so continue until large ones have been observed.
     const isEnough = (rounds: number): boolean =>
       rounds >= 20 || (rounds >= 5 && largest >= 20_000);
     for (let round = 0; !isEnough(round); round++) {
@@ -115,7 +116,7 @@ describe("a JS node", () => {
     await load.stop();
     await jsNodeLeads(cluster);
     expect([...new Set(wrong)]).toEqual([]);
-    // Only node 0 is a C++ node: JS nodes take several requests at once.
+    // Only node 0 is a C++ node; JS nodes accept pipelined requests.
     expect(tap.violations.filter((line) => line.startsWith("node 0"))).toEqual([]);
     expect(probes.length).toBeGreaterThan(4);
     expect(new Set(probes)).toEqual(new Set([true]));
@@ -125,8 +126,8 @@ describe("a JS node", () => {
 });
 
 /**
- * Starts two C++ nodes, and puts `value` under `count` keys. Returns false if a put took so long
- * that the leader ended, as can happen on a busy machine.
+ * Starts two C++ nodes and puts `value` under `count` keys. Returns false if the leader exited on a slow put, which can
+ * happen on a busy machine.
  */
 async function startCppNodesWith(count: number, value: Uint8Array): Promise<boolean> {
   cluster = await createMixedCluster(["cpp", "cpp", "js"]);
@@ -148,7 +149,7 @@ async function startCppNodesWith(count: number, value: Uint8Array): Promise<bool
 }
 
 describe("a JS follower of a C++ leader", () => {
-  it("accepts a log that comes in one request of several MiB", async () => {
+  it("accepts a log sent as a single request of several MiB", async () => {
     const count = 600;
     const value = Buffer.alloc(9_000, "v");
     expect(count * value.length).toBeGreaterThan(rpcDefaults.maxRequestBytes);
@@ -160,14 +161,14 @@ describe("a JS follower of a C++ leader", () => {
     expect(cluster.unexpectedExits).toEqual([]);
   });
 
-  it("sends one small reply to each request, with an index that the leader can go on from", async () => {
+  it("sends one small reply per request, with a next index that is valid for the leader", async () => {
     cluster = await createMixedCluster(["cpp", "cpp", "js"]);
     const tap = await tapAll(cluster);
     let end = 0;
     const seen = { requests: 0, replies: 0 };
     /** False while the follower is down or frozen. */
     let runs = true;
-    /** False from then on until its next reply: it needs a moment for its start. */
+    /** False from a stop until the follower's next reply, since startup takes a moment. */
     let answers = true;
     const wrong: string[] = [];
     tap.onRequest = (id, { append }) => {
@@ -202,23 +203,23 @@ describe("a JS follower of a C++ leader", () => {
     expect(cluster.kinds[await cluster.leader()]).toBe("cpp");
     expect([...new Set(wrong)]).toEqual([]);
     expect(seen.requests).toBeGreaterThan(50);
-    // Some requests are on their way when the follower stops.
+    // Some requests are in flight when the follower stops.
     expect(seen.replies).toBeGreaterThan(seen.requests / 2);
     expect(cluster.unexpectedExits).toEqual([]);
   });
 });
 
-/** Why a C++ leader, whose log ends before `end`, could not handle the reply. */
+/** Returns the reasons why a C++ leader whose log ends before `end` could not handle the reply. */
 function wrongWithReply(bytes: Buffer, end: number): string[] {
   if (bytes.length > 1_024) return [`a reply of ${bytes.length} bytes`];
   const { Success, UpdateNextIndex: next, AppState } = AppendEntriesReplyCodec.decode(bytes);
-  // Other replies on the connection, and those of joining nodes, have another AppState.
+  // Replies to other methods, and replies from joining nodes, have a different AppState.
   if (AppState !== 1 || Success || next === -100) return [];
-  return next < 1 || next > end ? [`UpdateNextIndex ${next} where ${end} is the last`] : [];
+  return next < 1 || next > end ? [`UpdateNextIndex ${next}, expected at most ${end}`] : [];
 }
 
-describe("a snapshot of a C++ leader", () => {
-  it("is refused, so that the leader doesn't count it as installed, and the log says why", async () => {
+describe("a snapshot from a C++ leader", () => {
+  it("is rejected with a logged reason, and the leader doesn't count it as installed", async () => {
     // By default C++ nodes take a snapshot every 50 bytes.
     const stock = { listMs: 200, peerMs: 50 };
     cluster = await createMixedCluster(["cpp", "cpp", "js"], undefined, stock);
@@ -230,19 +231,19 @@ describe("a snapshot of a C++ leader", () => {
     await eventually("a snapshot", async () => cppNode.snapshotIndex > 0);
     cluster.start(2);
     await eventually("snapshots are sent", async () => cppNode.snapshotsSent > 20);
-    // Several snapshots wait for the follower while it is paused.
+    // Several snapshots queue up while the follower is paused.
     const before = cppNode.snapshotsSent;
     cluster.pause(2);
-    await eventually("more are sent", async () => cppNode.snapshotsSent > before + 10);
+    await eventually("more snapshots to be sent", async () => cppNode.snapshotsSent > before + 10);
     cluster.resume(2);
     const then = cppNode.snapshotsSent;
-    await eventually("and again", async () => cppNode.snapshotsSent > then + 20);
+    await eventually("snapshots to be resent", async () => cppNode.snapshotsSent > then + 20);
     const complaint =
       "the C++ leader has compacted its log, and its snapshots contain no data, so this node can't catch up: " +
       "keep the remaining C++ nodes running, and copy the keys to a new cluster with mprpc migrate copy";
     await cluster.logs(2, complaint);
     expect(cppNode.installations).toEqual([]);
-    // The leader goes on, and serves clients.
+    // The leader keeps serving clients.
     await cluster.client.put("after", "1");
     expect(await cluster.client.getString("after")).toBe("1");
     expect(await cluster.leader()).toBe(leader);

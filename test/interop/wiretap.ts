@@ -4,19 +4,19 @@ import { cppHost } from "./cppProcesses.js";
 import { framesIn, type SeenRequest } from "./seenRequests.js";
 
 /**
- * Stands between clients and revision-1 servers, and records requests that such a server can't
- * handle. It forwards each request in one piece.
+ * A proxy in front of protocol v1 servers that records requests they cannot handle. Each request is forwarded in a
+ * single write.
  */
 export class Wiretap {
-  /** The addresses to connect to, in the order of the nodes. */
+  /** Proxy addresses, in node order. */
   readonly nodes: readonly { readonly host: string; readonly port: number }[];
   requests = 0;
-  /** Connections that clients closed while a reply was due. */
+  /** Number of connections that clients closed with a reply outstanding. */
   abandoned = 0;
   readonly violations: string[] = [];
   /** Called for each request to node `id` before it is forwarded. */
   onRequest: (id: number, request: SeenRequest) => void = () => {};
-  /** Called with each piece of data that node `id` sends, and the connection's last request. */
+  /** Called with each chunk that node `id` sends, and the connection's last request. */
   onReply: (id: number, reply: Buffer, request: SeenRequest | null) => void = () => {};
   readonly #lines: readonly Line[];
 
@@ -36,7 +36,7 @@ export class Wiretap {
     return tap;
   }
 
-  /** Holds the replies of node `id` back, or forwards them again. */
+  /** Pauses or resumes forwarding of the replies of node `id`. */
   hold(id: number, held: boolean): void {
     this.#lines[id]!.hold(held);
   }
@@ -77,7 +77,7 @@ class Line {
   }
 }
 
-/** A connection from a client, and the connection to the node behind it. */
+/** A client connection and its upstream connection to the node. */
 class Pair {
   readonly #client: Socket;
   readonly #node: Socket;
@@ -107,7 +107,7 @@ class Pair {
       if (this.#outstanding > 0) tap.abandoned++;
       this.#node.destroy();
     });
-    // The client must see the connection end as it did at the node: with a FIN or a reset.
+    // Propagate the way the node closed the connection: FIN or reset.
     this.#node.on("end", () => client.destroySoon());
     this.#node.on("error", () => client.resetAndDestroy());
     client.on("error", () => {});

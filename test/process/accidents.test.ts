@@ -1,6 +1,6 @@
 /**
- * What somebody sees who is woken at night. Each accident happens to a real cluster, and `mprpc doctor`, the
- * page of the leader and the alerts of docs/alerts.yml must all name its cause, and nothing else.
+ * Incident diagnosis from the on-call operator's view. Each fault is injected into a real cluster; `mprpc doctor`, the
+ * leader's admin UI and the alerts in docs/alerts.yml must all report its cause and nothing else.
  */
 import { existsSync } from "node:fs";
 import type { Browser } from "playwright-core";
@@ -21,7 +21,7 @@ import type { ProcessCluster } from "../support/processCluster.js";
 
 interface Signs {
   readonly doctor: RegExp;
-  /** The heading of the page. */
+  /** Expected heading in the admin UI. */
   readonly page: RegExp;
   readonly alerts: readonly string[];
 }
@@ -46,14 +46,14 @@ async function start(accident: AccidentName, skip: (reason: string) => never): P
   return scenario;
 }
 
-/** @param leader whose page is read. */
+/** @param leader the node whose admin UI is checked. */
 async function expectSigns(cluster: ProcessCluster, leader: number, signs: Signs): Promise<void> {
   const address = cluster.adminUrl(leader);
   const flags = existsSync(cluster.certs()) ? ["--certs", cluster.certs("me")] : [];
-  // While somebody looks at the page, a node asks the others every second.
+  // While the admin UI is open, the node polls its peers every second.
   const opened = browser === null ? null : await openPage(browser, address);
   let said = "";
-  await eventually("the doctor names the cause", async () => {
+  await eventually("doctor to report the cause", async () => {
     said = (await runInTerminal(doctor, ["-f", cluster.nodesFile, ...flags])).out;
     return signs.doctor.test(said);
   }).catch(() => {});
@@ -96,7 +96,7 @@ test.for<readonly [AccidentName, Signs]>([
   await expectSigns(cluster, await strike(), signs);
 });
 
-test("two of five nodes are gone, and then a third", async ({ skip }) => {
+test("two of five nodes are down, and then a third", async ({ skip }) => {
   const { cluster, strike } = await start("nodesGone", skip);
   const leader = await strike();
   await expectSigns(cluster, leader, {
@@ -113,7 +113,7 @@ test("two of five nodes are gone, and then a third", async ({ skip }) => {
   ]);
 });
 
-test("a certificate ends soon, and then another has expired", async ({ skip }) => {
+test("one certificate expires soon, and then another has expired", async ({ skip }) => {
   const { cluster, strike } = await start("expiredCertificate", skip);
   const leader = await cluster.leader();
   await expectSigns(cluster, leader, healthy);

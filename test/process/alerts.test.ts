@@ -1,4 +1,4 @@
-/** The alerts of docs/alerts.yml that no accident of `accidents.test.ts` fires. */
+/** Covers the alerts in docs/alerts.yml that `accidents.test.ts` does not trigger. */
 import { expect, test } from "vitest";
 import { diagnose } from "../../kvserver/admin/diagnosis.js";
 import { knownVersion } from "../../kvserver/process/node.js";
@@ -9,58 +9,55 @@ import { FailingDisk } from "./failingDisk.js";
 import { wrongOnce } from "./wrongOnce.js";
 import { createProcesses, startProcesses } from "../support/fixtures.js";
 
-test.skipIf(!hasPromtool)(
-  "too much data, too many connections, and a node that falls behind",
-  async () => {
-    const cluster = await createProcesses(3, ["maxDataBytes=2000000", "maxConnections=2"], {
-      admin: true,
-    });
-    const disks = await FailingDisk.install(cluster);
-    if (typeof disks === "string") return;
-    cluster.startAll();
-    const clerks = [cluster.client, cluster.clerk()];
-    const clerk = clerks[0]!;
-    // Both open their sessions, for which the log gets an entry.
-    for (const each of clerks) await each.put("x", "1");
-    // A node that had a small write left would wait for the disk in its event loop, and answer nobody.
-    await eventually("every node has the whole log", async () => {
-      const states = (await clerk.status()).map(({ status }) => status);
-      const applied = states[0]?.LastApplied;
-      return states.every(
-        (state) => state?.ClusterVersion === knownVersion && state.LastApplied === applied,
-      );
-    });
-    const leader = await cluster.leader();
-    await disks[(leader + 1) % 3]!.stall("fdatasync", ".log");
-    // For a large write the node does not wait in its event loop.
-    await clerk.put("large", "x".repeat(70_000));
-    await Promise.all(Array.from({ length: 12_500 }, (_, i) => clerk.put(`key${i}`, "")));
-    // A disk that hangs is also a slow one.
-    const alerts = [
-      "MprpcConnectionsFull",
-      "MprpcDataFull",
-      "MprpcDiskSlow",
-      "MprpcNoFaultTolerance",
-      "MprpcNodeBehind",
-    ];
-    await expectAlerts(cluster.adminUrl(leader), alerts);
-  },
-);
+test.skipIf(!hasPromtool)("storage quota, connection limit and a lagging node", async () => {
+  const cluster = await createProcesses(3, ["maxDataBytes=2000000", "maxConnections=2"], {
+    admin: true,
+  });
+  const disks = await FailingDisk.install(cluster);
+  if (typeof disks === "string") return;
+  cluster.startAll();
+  const clerks = [cluster.client, cluster.clerk()];
+  const clerk = clerks[0]!;
+  // Open both sessions now, since each appends a log entry.
+  for (const each of clerks) await each.put("x", "1");
+  // A pending small write would block the node's event loop on the stalled disk.
+  await eventually("every node has the whole log", async () => {
+    const states = (await clerk.status()).map(({ status }) => status);
+    const applied = states[0]?.LastApplied;
+    return states.every(
+      (state) => state?.ClusterVersion === knownVersion && state.LastApplied === applied,
+    );
+  });
+  const leader = await cluster.leader();
+  await disks[(leader + 1) % 3]!.stall("fdatasync", ".log");
+  // Large writes do not block the event loop.
+  await clerk.put("large", "x".repeat(70_000));
+  await Promise.all(Array.from({ length: 12_500 }, (_, i) => clerk.put(`key${i}`, "")));
+  // A stalled disk also counts as slow.
+  const alerts = [
+    "MprpcConnectionsFull",
+    "MprpcDataFull",
+    "MprpcDiskSlow",
+    "MprpcNoFaultTolerance",
+    "MprpcNodeBehind",
+  ];
+  await expectAlerts(cluster.adminUrl(leader), alerts);
+});
 
-test.skipIf(!hasPromtool)("nodes that have different data, and a backup that fails", async () => {
+test.skipIf(!hasPromtool)("diverged replicas and a failed backup", async () => {
   const cluster = await createProcesses(2, [], { admin: true });
-  const backupDir = cluster.nodesFile; // a file, not a folder
+  const backupDir = cluster.nodesFile; // a file, not a directory
   cluster.start(0, ["--set", `backupDir=${backupDir}`]);
   cluster.nodeFlags = wrongOnce();
   cluster.start(1);
   const clerk = cluster.client;
   await clerk.put("key7", "7");
-  // With two nodes there is no majority that agrees, so nothing repairs itself.
+  // Two diverged nodes have no majority, so there is no automatic repair.
   const alerts = ["MprpcBackupFailed", "MprpcReplicasDiverged"];
   await expectAlerts(cluster.adminUrl(0), alerts);
 });
 
-test.skipIf(!hasPromtool)("a wrong clock, another version, and a stalled watcher", async () => {
+test.skipIf(!hasPromtool)("clock skew, a version mismatch and a stalled watcher", async () => {
   const cluster = await createProcesses(3, [], { admin: true });
   cluster.start(0);
   cluster.start(1);
@@ -75,7 +72,7 @@ test.skipIf(!hasPromtool)("a wrong clock, another version, and a stalled watcher
   cluster.start(2);
   const clerk = cluster.client;
   const { revision: fromRevision } = await clerk.put("x", "1");
-  // Reads one event, and then none.
+  // Read one event, then stall.
   await clerk.watch("x", { fromRevision })[Symbol.asyncIterator]().next();
   for (let put = 0; put < 10; put++) await clerk.put("x", "x".repeat(100_000));
   const alerts = ["MprpcClockSkew", "MprpcMixedVersions", "MprpcWatcherStalled"];
@@ -86,12 +83,12 @@ test.skipIf(!hasPromtool)("a wrong clock, another version, and a stalled watcher
   );
 });
 
-test.skipIf(!hasPromtool)("a leader that changes again and again", async () => {
+test.skipIf(!hasPromtool)("frequent leader changes", async () => {
   const cluster = await startProcesses(3, [], { admin: true });
   const clerk = cluster.client;
   const electionsSeen = async (): Promise<number> =>
     Math.min(...(await clerk.status()).map(({ status }) => status?.Load?.Elections ?? 0));
-  // How many are needed depends on when each node begins to count.
+  // The number of elections needed depends on when each node starts counting.
   while ((await electionsSeen()) < 6) {
     const leader = await cluster.leader();
     cluster.pause(leader);
@@ -101,7 +98,7 @@ test.skipIf(!hasPromtool)("a leader that changes again and again", async () => {
   await expectAlerts(cluster.adminUrl(0), ["MprpcManyElections"]);
 });
 
-test.skipIf(!hasPromtool)("all nodes are gone, so that none can tell", async () => {
+test.skipIf(!hasPromtool)("all nodes are down, so none exports metrics", async () => {
   const alerts = await alertsFor([
     { series: 'up{job="mprpc",instance="a"}', values: "1x60 0x70" },
     { series: 'mprpc_has_leader{job="mprpc",instance="a"}', values: "1x60 stale" },
@@ -111,13 +108,13 @@ test.skipIf(!hasPromtool)("all nodes are gone, so that none can tell", async () 
   expect(alerts).toEqual(["MprpcAllNodesDown"]);
 });
 
-/** The node `instance` gets no answer from `member`. */
+/** Series in which node `instance` reports `member` as unreachable. */
 function missing(instance: string, member: number) {
   const labels = `job="mprpc",instance="${instance}",finding="node-down",member="${member}"`;
   return { series: `mprpc_finding{${labels}}`, values: "1x130" };
 }
 
-test.skipIf(!hasPromtool)("a node that is cut off takes all others for dead", async () => {
+test.skipIf(!hasPromtool)("a partitioned node reports all its peers as down", async () => {
   const voters = ["a", "b", "c"].map((instance) => ({
     series: `mprpc_voters{job="mprpc",instance="${instance}"}`,
     values: "3x130",

@@ -1,4 +1,4 @@
-/** Asks `promtool` which alerts of docs/alerts.yml fire. */
+/** Evaluates the alerts in docs/alerts.yml with `promtool`. */
 import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
@@ -13,12 +13,12 @@ export const hasPromtool = hasTool("promtool");
 const rules = new URL("../../docs/alerts.yml", import.meta.url).pathname;
 const rulesText = readFileSync(rules, "utf8");
 
-/** A machine that has too much to do fires these rightly, whatever the test does. */
+/** These alerts legitimately fire on an overloaded machine, regardless of the test. */
 const ofBusyMachines: ReadonlySet<string> = new Set(["MprpcManyElections", "MprpcOverload"]);
 
 /**
- * Waits until exactly these alerts would fire if all stayed as it is.
- * @param page of a node.
+ * Waits until exactly the `expected` alerts would fire if the current metrics persisted.
+ * @param page admin UI address of a node.
  */
 export async function expectAlerts(page: string, expected: readonly string[]): Promise<void> {
   if (!hasPromtool) return;
@@ -28,7 +28,7 @@ export async function expectAlerts(page: string, expected: readonly string[]): P
     const metrics = await fetch(new URL("metrics", page));
     const series = seriesOf(await metrics.text());
     const text = JSON.stringify(series);
-    // Most metrics change all the time, those in the rules every few seconds. The tool takes longer than the node.
+    // promtool is slow, so rerun it only when a metric used by the rules has changed.
     if (text !== last)
       alerts = (await alertsFor(series)).filter(
         (name) => expected.includes(name) || !ofBusyMachines.has(name),
@@ -45,7 +45,7 @@ interface Series {
   readonly values: string;
 }
 
-/** Two hours of the metrics that the rules name, if all stayed as it is. */
+/** Extends the current values of the metrics used by the rules into two-hour series. */
 function seriesOf(metrics: string): Series[] {
   return metrics.split("\n").flatMap((line) => {
     const [, name, labels = "", value] = /^(mprpc_\w+)(?:\{(.*)\})? (\S+)$/.exec(line) ?? [];
@@ -54,9 +54,9 @@ function seriesOf(metrics: string): Series[] {
   });
 }
 
-/** The alerts that fire after these two hours. */
+/** Returns the alerts that are firing at the end of the series. */
 export async function alertsFor(series: readonly Series[]): Promise<string[]> {
-  // The tool compares with what it is told to expect, and prints what it got.
+  // promtool prints the actual result when it differs from the expected one.
   const firing = 'group by (alertname) (ALERTS{alertstate="firing"})';
   const expected = { labels: '{alertname="none"}', value: 1 };
   const test = { expr: firing, eval_time: "2h", exp_samples: [expected] };
@@ -75,7 +75,7 @@ export async function alertsFor(series: readonly Series[]): Promise<string[]> {
   }
 }
 
-/** The program fails, because it got something else than it was told to expect. */
+/** Returns the output despite the non-zero exit code that the deliberate mismatch causes. */
 function outputOf(program: string, args: readonly string[]): Promise<string> {
   return new Promise((resolve) =>
     execFile(program, args, (_error, stdout, stderr) => resolve(stdout + stderr)),

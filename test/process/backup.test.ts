@@ -10,7 +10,7 @@ import type { ProcessCluster } from "../support/processCluster.js";
 import { runInTerminal, type Ran } from "../support/terminal.js";
 import { createProcesses, startProcesses } from "../support/fixtures.js";
 
-/** A backup of a cluster, brought back as another one, by the commands of docs/guides/backup.md. */
+/** Backs up a cluster and restores it as a new one, with the commands in docs/guides/backup.md. */
 
 function data(...args: string[]): Promise<Ran> {
   return runInTerminal(command, args);
@@ -30,7 +30,7 @@ async function backupOf(cluster: ProcessCluster, id: number): Promise<string> {
   return backup;
 }
 
-test("a cluster's backup begins another cluster, which goes on from it", async () => {
+test("a cluster restored from a backup has its data and accepts writes", async () => {
   const old = await startProcesses(3, ["snapshotLogBytes=20000", "trailingEntries=5"]);
   const clerk = old.clerk();
   const keys = Array.from({ length: 200 }, (_, i) => `key ${i}`);
@@ -53,7 +53,7 @@ test("a cluster's backup begins another cluster, which goes on from it", async (
   await second.append("log", ", after");
   expect(await second.getString("log")).toBe("before, after");
 
-  // A node that lost its disk gets all of it.
+  // A node that lost its disk receives the restored data from its peers.
   await fresh.wipe(2);
   fresh.start(2);
   await fresh.logs(2, "node can now vote");
@@ -75,7 +75,7 @@ test("a Clerk keeps its lock through a restore, and can release it", async () =>
   expect((await other.tryLock("job"))?.token).toBeGreaterThan(lock.token);
 });
 
-test("a restored cluster has the users of the old one, and is open to nobody else", async () => {
+test("a restored cluster keeps its users and still requires authentication", async () => {
   const login = { user: "root", password: "long and secret" };
   const old = await startProcesses(1);
   const setRoot = ["set", login.user, "--admin", "--password", "-f", old.nodesFile];
@@ -91,7 +91,7 @@ test("a restored cluster has the users of the old one, and is open to nobody els
   await expect(fresh.clerk().getString("key")).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
 });
 
-test("a node that is restored alone does not harm the cluster that has grown from it", async () => {
+test("restoring a single node does not disrupt the cluster that was grown from it", async () => {
   const cluster = await startProcesses(1);
   const clerk = cluster.clerk();
   await clerk.put("key", "old");
@@ -108,7 +108,7 @@ test("a node that is restored alone does not harm the cluster that has grown fro
   const restored = cluster.start(0);
   expect(await restored.exited).toMatchObject({ code: 65 });
   expect(restored.errors).toMatch(/--replace 0".* restored a backup .* stop the other nodes/);
-  // The others must still know each other when they connect again.
+  // The other nodes must still recognize each other when they reconnect.
   await cluster.stop(2, "SIGKILL");
   await cluster.join(2);
   const others = members.flatMap(({ id, addresses }) => (id ? parseAddress(addresses![0]!)! : []));
@@ -117,8 +117,8 @@ test("a node that is restored alone does not harm the cluster that has grown fro
   expect(await survivor.getString("key")).toBe("new");
 });
 
-// It would lead with the old data, because its log begins after all that the running cluster has.
-test("no single node is restored while others of its cluster run", async () => {
+// It would be elected with stale data, because its log starts beyond that of the running cluster.
+test("restoring a single node is rejected while its peers are running", async () => {
   const cluster = await startProcesses(3);
   const clerk = cluster.clerk();
   await clerk.put("key", "old");
@@ -134,7 +134,7 @@ test("no single node is restored while others of its cluster run", async () => {
   await succeeds(...args, "-i", "1");
 });
 
-test("a directory that is in use, or holds something, is left alone", async () => {
+test("a directory that is in use or not empty is left untouched", async () => {
   const cluster = await startProcesses(1);
   await cluster.clerk().put("key", "value");
   const directory = cluster.nodeDir(0);

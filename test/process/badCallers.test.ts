@@ -10,11 +10,11 @@ import { Health_Stub } from "../../rpc/services/index.js";
 import { frame } from "../rpc/wireFrames.js";
 import { eventually } from "../support/eventually.js";
 
-/** A server disconnects clients that misbehave, and they cost it little memory. */
+/** The server disconnects misbehaving clients and bounds the memory they consume. */
 
 const KiB = 1 << 10;
 const MiB = 1 << 20;
-/** Small, because a larger request has more time to arrive. */
+/** Kept small, because the frame timeout grows with the request size. */
 const maxRequestBytes = 64 * KiB;
 const dist = new URL("../../dist/", import.meta.url).href;
 const closers: (() => unknown)[] = [];
@@ -59,12 +59,12 @@ function residentBytes({ pid }: ChildProcess): number {
 
 const names = { service_name: Buffer.from("Health"), method_name: Buffer.from("Check") };
 const request = frame({ ...names, call_id: 1 });
-/** A request that names its method, and has none of its 4 GiB of arguments. */
+/** A request header that declares 4 GiB of arguments, without the payload. */
 const huge = frame({ ...names, call_id: 1, args_size: 0xffff_ffff });
 const large = frame({ ...names, call_id: 1, args_size: maxRequestBytes });
 const small = frame({ ...names, call_id: 1, args_size: 10_000 });
 
-/** Each call is answered with an error of a thousand characters: together more than the kernel holds. */
+/** Each call yields a 1,000-character error; together the replies overflow the socket buffers. */
 const unknown = frame({ service_name: Buffer.alloc(1_000, "x"), call_id: 1 });
 const wordy = Buffer.alloc(10_000 * unknown.length, unknown);
 
@@ -75,16 +75,13 @@ const drip = (socket: Socket): void => {
 };
 const misdeeds: [string, (socket: Socket) => void][] = [
   ["random bytes", (socket) => socket.write(Buffer.concat([Buffer.of(0x30), randomBytes(1_000)]))],
-  ["a header of 4 GiB", (socket) => socket.write(Buffer.from("ffffffff0f", "hex"))],
+  ["a 4 GiB header", (socket) => socket.write(Buffer.from("ffffffff0f", "hex"))],
   ["HTTP", (socket) => socket.write("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")],
   ["half a header", (socket) => socket.write(request.subarray(0, 5))],
-  ["a request that comes a byte now and then", drip],
-  [
-    "4 GiB of arguments, a part of them",
-    (socket) => feed(socket, [huge, Buffer.alloc(maxRequestBytes)]),
-  ],
+  ["a request sent one byte at a time", drip],
+  ["a truncated 4 GiB payload", (socket) => feed(socket, [huge, Buffer.alloc(maxRequestBytes)])],
   ["most of a large request", (socket) => feed(socket, [large, Buffer.alloc(maxRequestBytes - 1)])],
-  ["calls whose replies it never takes", (socket) => feed(socket.pause(), [wordy, wordy])],
+  ["calls whose replies are never read", (socket) => feed(socket.pause(), [wordy, wordy])],
 ];
 
 function feed(socket: Socket, parts: readonly Buffer[]): void {
@@ -92,7 +89,7 @@ function feed(socket: Socket, parts: readonly Buffer[]): void {
 }
 
 test.each(misdeeds)(
-  "%s: ten such callers are let go, the others served",
+  "%s: disconnects ten such clients and keeps serving the others",
   async (_name, misbehave) => {
     const channel = new MprpcChannel({ host: "127.0.0.1", port });
     closers.push(() => channel.close());
@@ -108,12 +105,12 @@ test.each(misdeeds)(
       misbehave(socket);
     }
     let most = 0;
-    await eventually("all are gone", async () => {
+    await eventually("all clients to be disconnected", async () => {
       await health.Check({});
       most = Math.max(most, residentBytes(child));
       return gone === 10;
     });
-    // The heap frees the parts of the requests only after some time.
+    // Partial requests are garbage-collected only after a delay.
     expect(most - before).toBeLessThan(128 * MiB);
   },
 );

@@ -10,10 +10,7 @@ import { mainScript, mprpcScript } from "../support/processCluster.js";
 import { runInTerminal, type Ran } from "../support/terminal.js";
 import { tempDir } from "../support/tempDir.js";
 
-/**
- * The commands as a user types them. What needs no process of its own runs in this one, which saves the
- * time to start it.
- */
+/** End-to-end tests of the CLI. Commands that don't need their own process run in-process to save startup time. */
 
 let dir: string;
 const children = new Set<ChildProcess>();
@@ -65,13 +62,13 @@ async function ready(started: Run): Promise<void> {
   await eventually("the cluster to be ready", async () => started.out.includes("leads"));
 }
 
-describe("every node of a list", () => {
-  it("starts, serves, stops on Ctrl-C, finds its data again, and reports when one dies", async () => {
+describe("launching all nodes of a config file", () => {
+  it("starts, serves, stops on Ctrl-C, recovers its data, and reports a node crash", async () => {
     const first = run(mainScript, "-n", "3", "-f", "nodes.conf");
     await ready(first);
     expect(first.out).toMatch(/node 2 {2}127\.0\.0\.1:\d+ {2}pid \d+/);
     expect(first.out).toContain("./data");
-    await eventually("the hints below it", async () => first.out.includes("put x 1"));
+    await eventually("the usage hints", async () => first.out.includes("put x 1"));
     expect(await clerk("put", "x", "1")).toMatchObject({ code: 0 });
     expect(await clerk("append", "x", "2")).toMatchObject({ code: 0 });
     expect(await clerk("get", "x")).toMatchObject({ code: 0, out: "12" });
@@ -86,7 +83,7 @@ describe("every node of a list", () => {
     expect(await clerk("get", "x")).toMatchObject({ code: 0, out: "12" });
     process.kill(Number(/node 1 .*pid (\d+)/.exec(second.out)![1]), "SIGKILL");
     const report = "Node 1 exited with signal SIGKILL";
-    await eventually("the report of the end", async () => second.err.includes(report));
+    await eventually("the exit report", async () => second.err.includes(report));
     expect(await clerk("put", "x", "1")).toMatchObject({ code: 0 });
     second.child.kill("SIGTERM");
     expect(await second.exit).toBe(0);
@@ -102,7 +99,7 @@ async function readOneLine(started: Run): Promise<void> {
   started.child.stdout!.destroy();
 }
 
-describe("when the reader of the output has gone", () => {
+describe("when stdout is closed by its reader", () => {
   it("the nodes and their launcher keep running", async () => {
     const all = run(mainScript, "-n", "1", "-f", "nodes.conf");
     await readOneLine(all);
@@ -121,7 +118,7 @@ describe("when the reader of the output has gone", () => {
     expect(await ends(node)).toMatchObject({ code: 0, err: "" });
   });
 
-  it("any other command ends without an error message", async () => {
+  it("other commands exit without an error message", async () => {
     const command = run(mprpcScript, "kv", "--help");
     command.child.stdout!.destroy();
     expect(await ends(command)).toMatchObject({ err: "" });
@@ -134,8 +131,8 @@ function expectRefusal(ended: Ended, code: number, words: string): void {
   expect(ended.err.trim().split("\n")).toHaveLength(1);
 }
 
-describe("a wrong command line", () => {
-  it("is refused in one line that names the mistake", async () => {
+describe("an invalid command line", () => {
+  it("is rejected with a one-line error that names the problem", async () => {
     const gap = path.join(dir, "gap.conf");
     const one = path.join(dir, "one.conf");
     await writeFile(gap, "node0ip=a\nnode0port=1\nnode2ip=b\nnode2port=2\n");
@@ -154,7 +151,7 @@ describe("a wrong command line", () => {
     expectRefusal(await ends(run(mainScript, "--bogus", "-f", "one.conf")), 2, "--bogus");
   });
 
-  it("is also one with a port or a data directory in use", async () => {
+  it("is reported when the port or data directory is in use", async () => {
     const [port] = await freePorts(1);
     await writeFile(path.join(dir, "one.conf"), `node0ip=127.0.0.1\nnode0port=${port}\n`);
     const args = ["-f", "one.conf", "-i", "0"];
@@ -170,7 +167,7 @@ describe("a wrong command line", () => {
     expect(await first.exit).toBe(0);
   });
 
-  it("answers --help and --version", async () => {
+  it("supports --help and --version", async () => {
     expect((await runInTerminal(server, ["--version"])).out).toMatch(/^\d+\.\d+\.\d+\n$/);
     const { out } = await ends(run(mprpcScript, "--version"));
     expect(out).toMatch(/^\d+\.\d+\.\d+\n$/);

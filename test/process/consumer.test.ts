@@ -11,14 +11,14 @@ import { patienceMs } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";
 import { hasTool } from "../support/tools.js";
 
-/** A project that has installed only this package: the commands and the generated code work there. */
+/** Verifies that the CLI and generated code work in a project that has installed only this package. */
 
 const execute = promisify(execFile);
 const root = fileURLToPath(new URL("../..", import.meta.url));
 const compiler = path.join(root, "node_modules/typescript/bin/tsc");
 let dir: string;
 
-/** What `npm pack --json` tells. */
+/** Output of `npm pack --json`. */
 interface Packed {
   readonly filename: string;
   readonly unpackedSize: number;
@@ -125,9 +125,7 @@ it("the package has what users need, and no sources, tests or examples", () => {
   const parts = new Set(names.map((name) => name.split("/").slice(0, 2).join("/")));
   const others = [...parts].filter((part) => !/^proto\/\w+\.proto$/.test(part));
   const files = ["CHANGELOG.md", "LICENSE", "README.md", "config/nodes.conf", "package.json"];
-  const folders = "adapters cjs cli clerk config kvserver lib proto raft rpc testing ui".split(
-    " ",
-  );
+  const folders = "adapters cjs cli clerk config kvserver lib proto raft rpc testing ui".split(" ");
   const expected = [...files, ...folders.map((name) => `dist/${name}`)];
   expect(new Set(others)).toEqual(new Set(expected));
   expect(names.filter((name) => /(?<!\.d)\.ts$|\.test\./.test(name))).toEqual([]);
@@ -235,7 +233,7 @@ it("only the generator needs protobufjs-cli", async () => {
   await linkPackage("protobufjs-cli", installed("protobufjs-cli"));
 });
 
-it("only the command for certificates needs their packages, and says so", async () => {
+it("only the cert command needs the certificate packages, and reports them as missing", async () => {
   await expect(mprpc("cert", "init", "certs")).rejects.toMatchObject({
     code: 1,
     stderr:

@@ -9,7 +9,7 @@ import { closeAfterTest } from "../support/fixtures.js";
 
 let cluster: ProcessCluster;
 let clerk: Clerk;
-/** Small, so that a node that was down for a while needs a snapshot. */
+/** Small logs, so that a node needs a snapshot after a short downtime. */
 const smallLogs = ["snapshotLogBytes=200000", "trailingEntries=20", "segmentBytes=65536"];
 
 async function start(options: readonly string[]): Promise<void> {
@@ -19,7 +19,7 @@ async function start(options: readonly string[]): Promise<void> {
   await cluster.leader();
 }
 
-/** Pauses the leader twice, until another node leads; no client may read an old value from it. */
+/** Twice pauses the leader until another node is elected, and asserts that it serves no stale read. */
 async function expectNoStaleRead(): Promise<void> {
   const workload = new Workload(cluster, { clients: 4, keys: 2 });
   for (let round = 0; round < 2; round++) {
@@ -33,7 +33,7 @@ async function expectNoStaleRead(): Promise<void> {
   await workload.finish();
 }
 
-it("serves no stale read under a lease when a paused leader continues", async () => {
+it("serves no stale lease read when a paused leader resumes", async () => {
   await start(["readMode=lease"]);
   closeAfterTest(cluster);
   await expectNoStaleRead();
@@ -43,7 +43,7 @@ describe("a cluster of processes", () => {
   beforeAll(() => start(smallLogs));
   afterAll(() => cluster.close());
 
-  it("keeps every acknowledged write, once, when the leader and then all are killed", async () => {
+  it("applies every acknowledged write exactly once when the leader and then all nodes are killed", async () => {
     const acknowledged: string[] = [];
     const append = async (from: number, to: number): Promise<void> => {
       for (let i = from; i < to; i++) {
@@ -66,9 +66,9 @@ describe("a cluster of processes", () => {
     for (let i = 0; i < 130; i++) expect(await clerk.getString(`key${i}`)).toBe(`${i}`);
   });
 
-  it("serves no stale read when a paused leader continues", expectNoStaleRead);
+  it("serves no stale read when a paused leader resumes", expectNoStaleRead);
 
-  it("sends a snapshot to a follower that needs entries from before the start of the log", async () => {
+  it("sends a snapshot to a follower that needs compacted entries", async () => {
     const away = await cluster.follower();
     await cluster.stop(away, "SIGKILL");
     const workload = new Workload(cluster, { clients: 2, keys: 2 });
@@ -89,7 +89,7 @@ describe("a cluster of processes", () => {
     expect(cluster.processes.get(away)!.output).toContain("snapshot installed");
   });
 
-  it("hands leadership over when the leader is asked to stop", async () => {
+  it("transfers leadership on graceful shutdown", async () => {
     const workload = new Workload(cluster, { clients: 4, keys: 2 });
     await workload.more(101);
     await clerk.put("x", "1");

@@ -1,4 +1,4 @@
-/** Runs the files in deploy/ as far as this machine can, and validates the rest. */
+/** Runs the files in deploy/ where possible on this machine, and validates the rest. */
 import { execFile, spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { chmod, mkdir, readdir, readFile, rm, symlink, writeFile } from "node:fs/promises";
@@ -50,19 +50,19 @@ let dir: string;
 
 beforeEach(() => void (dir = tempDir()));
 
-test("a node that can't start yet stops in good order, also as the first process of a container", async () => {
+test("a node that is still starting shuts down gracefully, even as PID 1 of a container", async () => {
   const cluster = await createProcesses(1);
   const node = await cluster.join(1);
   await eventually("the node tries to join", async () =>
     node.output.includes("join the cluster yet; retrying"),
   );
   node.child.kill("SIGTERM");
-  // The kernel does not end the first process of a container, which must do so itself.
+  // PID 1 has no default signal handlers, so the node must exit explicitly.
   expect(await node.exited).toEqual({ code: 0, signal: null });
 });
 
-test("the manifests have only fields that Kubernetes knows, with values of their types", async () => {
-  // The compiler also reports unknown fields, which a JSON schema of Kubernetes accepts.
+test("the manifests type-check against the Kubernetes API", async () => {
+  // Unlike the Kubernetes JSON schema, the compiler also reports unknown fields.
   const lines = (await manifests()).map(
     (manifest, i) =>
       `import type { I${manifest.kind} as T${i} } from "kubernetes-models/${manifest.apiVersion}/${manifest.kind}";\n` +
@@ -91,12 +91,12 @@ test.runIf(hasTool("systemd-analyze"))("systemd accepts the unit", async () => {
   const unit = path.join(dir, "mprpc.service");
   await writeFile(unit, text.replace("/opt/mprpc/node_modules/.bin/mprpc", mprpcScript));
   const { stdout, stderr } = await run("systemd-analyze", ["verify", "--man=no", unit]);
-  // Other units of this machine may have problems of their own.
+  // Ignore problems in unrelated units on this machine.
   const about = `${stdout}${stderr}`.split("\n").filter((line) => line.includes("mprpc"));
   expect(about).toEqual([]);
 });
 
-/** Runs the command of the StatefulSet in processes. Each pod has an address of its own on this machine. */
+/** Emulates pods by running the StatefulSet's command in local processes, each on its own loopback address. */
 class Pods {
   readonly #pods = new Map<string, { child: ChildProcess; output: string }>();
   readonly #port: number;
@@ -130,7 +130,7 @@ class Pods {
       nodes,
       (await readFile(nodes, "utf8")).replaceAll(clusterPort, `${pods.#port}`),
     );
-    // As Kubernetes mounts them.
+    // Mirror the way Kubernetes mounts secrets.
     for (const file of await readdir(path.join(dir, "secret")))
       await chmod(path.join(dir, "secret", file), 0o440);
     await pods.mprpc("cert", "client", "certs", "me");
@@ -184,7 +184,7 @@ class Pods {
     return (await run("node", [mprpcScript, ...args], { cwd: dir, env: this.#env })).stdout;
   }
 
-  /** Repeats a command until it succeeds and its output fits. */
+  /** Retries a command until it succeeds and its output satisfies `isDone`. */
   async until(isDone: (output: string) => boolean, ...args: string[]): Promise<string> {
     let last = "";
     const more = ["-f", "secret/nodes.conf", "--certs", "certs/me"];
@@ -195,7 +195,7 @@ class Pods {
       } catch (error) {
         last = String(error);
       }
-      // Each attempt starts a process, which would take the time that the nodes need.
+      // Each attempt spawns a process; back off so as not to starve the nodes of CPU.
       await sleep(500);
       return false;
     }).catch((error: unknown) => {
@@ -204,7 +204,7 @@ class Pods {
     });
   }
 
-  /** Resolves when so many voters answer, and have all data. */
+  /** Resolves when `count` voters are reachable and caught up. */
   async voters(count: number): Promise<void> {
     const isDone = (output: string): boolean => {
       const { members } = JSON.parse(output) as Awaited<ReturnType<ClusterMembers["list"]>>;
@@ -218,7 +218,7 @@ class Pods {
 }
 
 test("pods form a cluster, grow it, and find each other at new addresses", async ({ skip }) => {
-  if (process.platform !== "linux") skip("only Linux has more than one address for this machine");
+  if (process.platform !== "linux") skip("only Linux has multiple loopback addresses");
   const pods = await Pods.create();
   try {
     for (const id of [0, 1, 2]) await pods.start(id);

@@ -1,4 +1,4 @@
-/** A node whose disk is full ends at once, says why, and keeps all acknowledged writes. */
+/** A node whose disk is full exits immediately, reports the cause, and keeps all acknowledged writes. */
 import { describe, expect, it } from "vitest";
 import { type Clerk, ClerkError } from "../../clerk/index.js";
 import { exitCodes } from "../../lib/commandLine.js";
@@ -47,8 +47,8 @@ async function expectAll(keys: readonly string[], value: Buffer): Promise<void> 
   for (const key of keys) expect([key, await clerk.get(key)]).toEqual([key, value]);
 }
 
-describe("a node that may write no larger file", () => {
-  it("does not start when it can't make its log", async () => {
+describe("a node with a file size limit", () => {
+  it("fails to start when it can't create its log", async () => {
     await prepare();
     const node = cluster.start(0, [], "ulimit -f 32");
     expect(await node.exited).toEqual({ code: exitCodes.diskFull, signal: null });
@@ -57,7 +57,7 @@ describe("a node that may write no larger file", () => {
     await clerk.put("x", "1");
   });
 
-  it("ends when a write of the log is cut short", async () => {
+  it("exits on a short WAL write", async () => {
     await prepare();
     const node = cluster.start(0, [], limit);
     const small = Buffer.alloc(500, "s");
@@ -73,7 +73,7 @@ describe("a node that may write no larger file", () => {
     await expectAll(keys, small);
   });
 
-  it("ends when its snapshot can't be written", async () => {
+  it("exits when its snapshot can't be written", async () => {
     await prepare("snapshotLogBytes=200000");
     const node = cluster.start(0, [], limit);
     const value = Buffer.alloc(5_000, "v");
@@ -85,7 +85,7 @@ describe("a node that may write no larger file", () => {
   });
 });
 
-it("ends when there is no space for the next segment", async ({ skip }) => {
+it("exits when there is no space for the next segment", async ({ skip }) => {
   await prepare();
   const disks = await mountSmallDisks(cluster, 512);
   if (typeof disks === "string") skip(disks);

@@ -1,4 +1,4 @@
-/** Nodes whose disks get full while they run: real processes, small real file systems. */
+/** Disks that fill up at runtime, with real processes on small real file systems. */
 import { rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { expect, it } from "vitest";
@@ -12,7 +12,7 @@ const KiB = 1024;
 const diskKiB = 4_096;
 const reserveKiB = 1_024;
 const options = [`segmentBytes=${64 * KiB}`, `diskReserveBytes=${reserveKiB * KiB}`];
-/** So little space is left: less than the reserve, and more than the nodes write in the test. */
+/** Leaves less free space than the reserve, but more than the nodes write during the test. */
 const ballast = Buffer.alloc(3_300 * KiB);
 
 let cluster: ProcessCluster;
@@ -27,17 +27,17 @@ async function lowDisks(): Promise<number[]> {
   return all.flatMap(({ id, status }) => (status?.DiskIsLow === true ? [id] : []));
 }
 
-/** How a put fails that surely did not happen. On a busy machine, the last attempt of a put can remain unanswered. */
+/** Returns the error of a definitely rejected put. Retries, because on a busy machine the outcome can be unknown. */
 async function refusal(key: string, value: string): Promise<ClerkError> {
   let failure: unknown;
-  await eventually("a put is refused", async () => {
+  await eventually("a put to be rejected", async () => {
     failure = await clerk.put(key, value, { timeoutMs: 1_500 }).catch((error: unknown) => error);
     return failure instanceof ClerkError && !failure.mayHaveHappened;
   });
   return failure as ClerkError;
 }
 
-it("a leader with a full disk hands over to a node with space; without one, reads still work", async () => {
+it("a leader with a full disk transfers leadership; reads still work when all disks are full", async () => {
   cluster = await createProcesses(3, options);
   const disks = await mountSmallDisks(cluster, diskKiB);
   if (typeof disks === "string") return;
@@ -46,12 +46,15 @@ it("a leader with a full disk hands over to a node with space; without one, read
   await clerk.put("x", "1");
   const first = await cluster.leader();
   await writeFile(ballastOf(first), ballast);
-  await eventually("another leads", async () => (await cluster.leader()) !== first);
+  await eventually("a new leader", async () => (await cluster.leader()) !== first);
   await clerk.put("x", "2");
   expect(await lowDisks()).toEqual([first]);
 
   for (const id of [0, 1, 2]) await writeFile(ballastOf(id), ballast);
-  await eventually("all are low", async () => (await lowDisks()).length === 3);
+  await eventually(
+    "all nodes to report low disk space",
+    async () => (await lowDisks()).length === 3,
+  );
   const failure = await refusal("x", "3");
   expect(failure.message).toMatch(/the disk of node \d is nearly full: .*diskReserveBytes/);
   expect(await clerk.getString("x")).toBe("2");
@@ -64,7 +67,7 @@ it("a leader with a full disk hands over to a node with space; without one, read
   expect(cluster.unexpectedExits).toEqual([]);
 });
 
-it("a node whose log file is on a full disk works on", async () => {
+it("a node keeps running when its log file is on a full disk", async () => {
   cluster = await createProcesses(1);
   clerk = cluster.client;
   const node = cluster.start(0, [], "exec > /dev/full");

@@ -11,11 +11,11 @@ import { runInTerminal } from "../support/terminal.js";
 import { startProcesses } from "../support/fixtures.js";
 import { BackgroundLoad } from "../support/backgroundLoad.js";
 
-/** How operators encrypt a cluster, and exchange its keys: docs/guides/cluster.md. */
+/** Enabling TLS and rotating keys, as described in docs/guides/cluster.md. */
 
 let cluster: ProcessCluster;
 
-/** Restarts the nodes one after the other, each when the one before is up to date again. */
+/** Performs a rolling restart, waiting for each node to catch up. */
 async function restartEach(clerk: Clerk): Promise<void> {
   for (const id of cluster.nodes.keys()) {
     await cluster.stop(id, "SIGTERM");
@@ -33,7 +33,7 @@ function appendTo(clerk: Clerk, key: string): BackgroundLoad {
   return new BackgroundLoad((index) => clerk.append(key, `${index};`), callPauseMs);
 }
 
-test("a plain cluster becomes encrypted node by node, and no call fails", async () => {
+test("a plaintext cluster switches to TLS node by node without a failed call", async () => {
   cluster = await startProcesses(3, ["insecure=true"]);
   const plain = cluster.client;
   await plain.put("x", "1");
@@ -64,7 +64,7 @@ test("a plain cluster becomes encrypted node by node, and no call fails", async 
   expect(late.map(({ status }) => status)).toEqual([null, null, null]);
 });
 
-test("authority, certificates and cluster key are exchanged while the cluster serves", async () => {
+test("the CA, certificates and cluster key can be rotated without downtime", async () => {
   cluster = await startProcesses(3, [], { tls: true });
   const clerk = cluster.clerk();
   const load = appendTo(clerk, "x");
@@ -75,14 +75,14 @@ test("authority, certificates and cluster key are exchanged while the cluster se
   await cluster.runCert("init", "--only-newest");
   await cluster.rotateClusterKey();
 
-  // All connections are made anew, with the new certificates alone.
+  // Force all connections to be reopened with only the new certificates.
   await restartEach(clerk);
   expect(await cluster.clerk().getString("y")).toBe("1");
   const expected = load.marks(await load.stop());
   expect(await clerk.getString("x")).toBe(expected);
 });
 
-test("a node that was removed is shut out, whatever it has kept", async () => {
+test("a removed node is locked out even if it kept its credentials", async () => {
   cluster = await startProcesses(3, [], { tls: true });
   const clerk = cluster.clerk();
   await clerk.put("x", "1");
@@ -94,7 +94,7 @@ test("a node that was removed is shut out, whatever it has kept", async () => {
   expect(await cluster.processes.get(2)!.exited).toEqual({ code: 78, signal: null });
   await clerk.put("x", "2");
 
-  // Its certificate does not help it to join as a new node. A new machine gets one of its own.
+  // Its certificate can't be used to join as a new node. A new machine gets its own certificate.
   const join = async (id: number, name: string) =>
     cluster.join(id, ["--certs", cluster.certs(name)], cluster.nodes.slice(0, 2));
   const thief = await join(3, "node2");
@@ -108,7 +108,7 @@ test("a node that was removed is shut out, whatever it has kept", async () => {
   });
 });
 
-test("a program without a certificate does not learn what clients watch, also on a node's machine", async () => {
+test("watched keys are hidden from a client without a certificate, even on the node's host", async () => {
   cluster = await startProcesses(3, [], { tls: true, admin: true });
   const stopped = new AbortController();
   const events = cluster.clerk().watch("secret plans", { signal: stopped.signal });

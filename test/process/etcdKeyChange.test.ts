@@ -5,7 +5,7 @@ import { eventually } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";
 import { closeAfterTest, createProcesses } from "../support/fixtures.js";
 
-test("clients of etcd can write at every node while the cluster key is exchanged", async () => {
+test("etcd clients can write through every node during cluster key rotation", async () => {
   const cluster = await createProcesses(3);
   const ports = await freePorts(3);
   for (const [id, port] of ports.entries()) cluster.start(id, [], `export KV_ETCD_PORT=${port}`);

@@ -1,8 +1,7 @@
 /*
- * Preloaded into a node: makes one of its calls to the disk fail, when the test says so. The file
- * that FAILING_DISK names then holds `call errno part-of-the-path`; it is gone when that has
- * happened, so a node that tried again would succeed. With an errno of 0 all such calls wait for as
- * long as the file is there, and with one below 0 each takes so many milliseconds longer.
+ * LD_PRELOAD library that injects disk faults into a node. The file named by FAILING_DISK holds `call errno path-
+ * substring` and is deleted once the fault fires, so a retry would succeed. With errno 0, matching calls block while
+ * the file exists; with a negative errno, each is delayed by that many milliseconds.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -34,7 +33,7 @@ static int fails(const char *call, int fd) {
     usleep(-error * 1000);
     return 0;
   }
-  /* Of several threads one takes the order. */
+  /* Only one of several racing threads consumes the fault. */
   if (strstr(path, part) == NULL || unlink(order) != 0) return 0;
   errno = error;
   return 1;

@@ -1,4 +1,4 @@
-/** Lets a system call of a real node fail: see failingDisk.c. */
+/** Injects system call failures into a real node; see failingDisk.c. */
 import { execFile } from "node:child_process";
 import { rename, rm, writeFile } from "node:fs/promises";
 import { constants } from "node:os";
@@ -19,7 +19,7 @@ export class FailingDisk {
     this.#order = order;
   }
 
-  /** One disk for each node, from its next start on. Returns the reason if that is not possible. */
+  /** Returns one disk per node, effective from the node's next start, or the reason why injection is unavailable. */
   static async install({ dir, nodes, shells }: ProcessCluster): Promise<FailingDisk[] | string> {
     if (process.platform !== "linux") return reportMissing(`no LD_PRELOAD on ${process.platform}`);
     const library = path.join(dir, "failingDisk.so");
@@ -40,12 +40,12 @@ export class FailingDisk {
     await this.#give(`${call} ${constants.errno[errno]} ${part}`);
   }
 
-  /** Each `call` on such a file waits until `goOn` is called. */
+  /** Blocks each `call` on a matching file until `goOn` is called. */
   async stall(call: DiskCall, part: string): Promise<void> {
     await this.#give(`${call} 0 ${part}`);
   }
 
-  /** Each `call` on such a file takes `ms` longer until `goOn` is called. */
+  /** Delays each `call` on a matching file by `ms` until `goOn` is called. */
   async slow(call: DiskCall, ms: number, part: string): Promise<void> {
     await this.#give(`${call} -${ms} ${part}`);
   }

@@ -1,6 +1,6 @@
 /**
- * The disk of one node fails. The node must end and say why, the other nodes must keep working without
- * losing an acknowledged write, and the node must work again after a restart.
+ * When one node's disk fails, that node must exit and report the cause, the others must keep serving without losing an
+ * acknowledged write, and the node must recover after a restart.
  */
 import { readFile, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
@@ -13,7 +13,7 @@ import { ProcessCluster, type NodeProcess } from "../support/processCluster.js";
 import { FailingDisk, type DiskCall } from "./failingDisk.js";
 import { BackgroundLoad } from "../support/backgroundLoad.js";
 
-/** Small, so that the nodes often make segments and snapshots. */
+/** Small limits, to force frequent segment rollovers and snapshots. */
 const options = [
   "snapshotLogBytes=200000",
   "trailingEntries=10",
@@ -36,7 +36,7 @@ function startAppender(): BackgroundLoad {
   const key = `marks${++appenders}`;
   return new BackgroundLoad(async (index) => {
     await clerk.append(key, `${index};`);
-    // New keys: with a history of replaced values, a snapshot would wait for much more log.
+    // Use new keys: the history of overwritten values would delay the next snapshot.
     await clerk.put(`filling ${key} ${index}`, filling);
   }, callPauseMs);
 }
@@ -47,7 +47,7 @@ async function expectEnd(node: NodeProcess, code: number, line: RegExp): Promise
   expect(node.errors).toMatch(line);
 }
 
-/** Checks that node `id` works again: with another node paused, the cluster needs its vote. */
+/** Verifies that node `id` has recovered by pausing another node, which makes it necessary for a quorum. */
 async function expectBack(id: number, appender: BackgroundLoad): Promise<void> {
   await appender.more(20);
   cluster.pause((id + 1) % 3);
@@ -98,7 +98,7 @@ describe("a disk that fails", () => {
 
   beforeEach(({ skip }) => {
     skip(disks.length < 3);
-    // Also the nodes that an earlier test has left down because it failed.
+    // Also restart nodes left down by an earlier failed test.
     for (const id of [0, 1, 2])
       if (cluster.processes.get(id)?.child.exitCode !== null) cluster.start(id);
   });
@@ -128,7 +128,7 @@ describe("a disk that fails", () => {
     await expectBack(id, appender);
   });
 
-  test("a leader whose disk stalls gives up leadership, and follows when the disk works again", async () => {
+  test("a leader steps down when its disk stalls, and rejoins as a follower when it recovers", async () => {
     const appender = startAppender();
     const id = await cluster.leader();
     const node = cluster.processes.get(id)!;
@@ -141,7 +141,7 @@ describe("a disk that fails", () => {
   });
 });
 
-describe("a disk that is full", () => {
+describe("a full disk", () => {
   let disks: Tmpfs[] | string;
 
   beforeAll(async () => {
@@ -152,7 +152,7 @@ describe("a disk that is full", () => {
   afterAll(() => cluster.close());
   beforeEach(({ skip }) => skip(typeof disks === "string", disks as string));
 
-  test.each(["follower", "leader"] as const)("of a %s", async (who) => {
+  test.each(["follower", "leader"] as const)("on a %s", async (who) => {
     const appender = startAppender();
     await appender.more(20);
     const id = await cluster[who]();

@@ -8,7 +8,7 @@ import { afterEach, beforeEach, expect, it } from "vitest";
 import { patienceMs } from "../support/eventually.js";
 import { hasTool } from "../support/tools.js";
 
-/** Runs examples/friend as its README says. */
+/** Runs examples/friend as described in its README. */
 
 const execute = promisify(execFile);
 const root = fileURLToPath(new URL("../..", import.meta.url));
@@ -39,7 +39,7 @@ beforeEach(() => startCallee());
 
 afterEach(() => callee.kill("SIGKILL"));
 
-it("the caller prints the friends that the callee knows", async () => {
+it("the caller prints the friend list returned by the callee", async () => {
   expect(await call("1000")).toMatchObject({
     code: 0,
     stdout: "1. Ada\n2. Barbara\n3. Grace\n",
@@ -48,17 +48,17 @@ it("the caller prints the friends that the callee knows", async () => {
   expect(await call("7")).toMatchObject({ code: 1, stderr: "error: there is no user 7\n" });
 });
 
-it("the callee listens where the C++ client connects", async () => {
+it("the callee listens on the address that the C++ client uses", async () => {
   expect(await call("1001", "127.0.1.1")).toMatchObject({ code: 0, stdout: "1. Ada\n" });
 });
 
-it("both take a host", async () => {
+it("caller and callee accept a host argument", async () => {
   callee.kill("SIGKILL");
   await startCallee("127.0.0.1");
   expect(await call("1001", "127.0.0.1")).toMatchObject({ code: 0, stdout: "1. Ada\n" });
 });
 
-it("the callee stops when it is told to, and then the caller says so", async () => {
+it("the callee stops on a signal, after which the caller reports an error", async () => {
   callee.kill("SIGTERM");
   expect(await once(callee, "exit")).toEqual([0, null]);
   const { code, stderr } = await call("1000");
@@ -68,7 +68,7 @@ it("the callee stops when it is told to, and then the caller says so", async () 
 
 const hasPython = hasTool("python3");
 
-it.runIf(hasPython)("a caller in Python gets the same", async () => {
+it.runIf(hasPython)("the Python caller gets the same result", async () => {
   const { stdout } = await execute("python3", ["-B", "friends.py", "1000", port], {
     cwd: path.join(root, "examples/python"),
     timeout: patienceMs,

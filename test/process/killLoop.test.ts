@@ -11,9 +11,9 @@ import { BackgroundLoad } from "../support/backgroundLoad.js";
 const kills = Number(process.env["KILLS"] ?? 6);
 const seed = Number(process.env["KILL_SEED"] ?? 1);
 
-/** Small, so that nodes are often killed while they make or delete segments and snapshots. */
+/** Small limits, so that kills often hit the creation or deletion of segments and snapshots. */
 const options = ["snapshotLogBytes=300000", "trailingEntries=50", "segmentBytes=65536"];
-/** Sometimes the others do so many operations before the killed node is started again. */
+/** Maximum number of operations to run before a killed node is restarted. */
 const maxOperationsWithout = 200;
 const maxPauseMs = 300;
 
@@ -44,7 +44,7 @@ async function victims(prng: Prng, cluster: ProcessCluster): Promise<number[]> {
 }
 
 test(
-  `nothing acknowledged is lost, or done twice, by ${kills} kills (seed ${seed})`,
+  `no acknowledged write is lost or duplicated across ${kills} kills (seed ${seed})`,
   async () => {
     const prng = new Prng(seed);
     const cluster = await startProcesses(3, options);
@@ -74,7 +74,9 @@ test(
     expect(cluster.unexpectedExits).toEqual([]);
     const appends = counts[0]! + counts[1]!;
     expect(appends).toBeGreaterThan(0);
-    console.log(`${killed} kills, ${workload.completed} operations in order, ${appends} appends`);
+    console.log(
+      `${killed} kills, ${workload.completed} linearizable operations, ${appends} appends`,
+    );
   },
   60_000 + kills * 10_000,
 );

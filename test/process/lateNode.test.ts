@@ -23,7 +23,7 @@ async function start(nodeList: MprpcConfig, id: number, clusterKey: ClusterKey):
     dataDir,
     newNode: "join",
     clusterKey,
-    // A failed attempt to connect is repeated after an hour.
+    // A one-hour backoff effectively disables reconnect attempts.
     settings: { ...settings, rpc: { minBackoffMs: 3_600_000, maxBackoffMs: 3_600_000 } },
     log: { ...silentLogger, info: (_fields, message) => logged.push(message) },
     version: "",
@@ -33,13 +33,13 @@ async function start(nodeList: MprpcConfig, id: number, clusterKey: ClusterKey):
 }
 
 /**
- * A node that starts must hear the leader before it campaigns. With C++ nodes in the cluster its
- * pre-vote may succeed, and its candidacy would depose the leader.
+ * A starting node must be contacted by the leader before it campaigns. With C++ nodes in the cluster its pre-vote may
+ * succeed, and its candidacy would depose the leader.
  */
 test.each([
   ["without C++ nodes", ""],
   ["with C++ nodes", "commandCodec=boost\n"],
-])("the others connect to a node as soon as it has started: %s", async (_name, setting) => {
+])("peers connect to a node as soon as it starts: %s", async (_name, setting) => {
   const addresses = (await freePorts(2)).map((port) => ({ host: "127.0.0.1", port }));
   const nodeList = MprpcConfig.parse(formatConfigFile(addresses) + setting, "nodes.conf");
   const clusterKey = await ClusterKey.loadOrCreate(path.join(dataDir, "cluster.key"));

@@ -21,9 +21,9 @@ interface Launched {
 }
 
 /**
- * Starts a cluster of two as a user would, and waits until it is ready.
- * @param command the arguments of the server are added to this command.
- * @param prepare writes files into the folder of the node list; resolves to arguments that name them.
+ * Launches a two-node cluster as a user would, and waits until it is ready.
+ * @param command the server arguments are appended to this command.
+ * @param prepare writes files into the config file's directory; resolves to the arguments that refer to them.
  */
 async function launchTwo(
   command = [process.execPath, mainScript],
@@ -48,7 +48,7 @@ async function launchTwo(
   onTestFinished(async () => {
     const left = [child.pid!, ...nodePids];
     for (const pid of left.filter(isRunning)) process.kill(pid, "SIGKILL");
-    await eventually("all processes are gone", async () => !left.some(isRunning));
+    await eventually("all processes to exit", async () => !left.some(isRunning));
     await rm(dir, { recursive: true });
   });
   expect(nodePids.length).toBe(2);
@@ -59,11 +59,11 @@ describe("a launched cluster", () => {
   test("leaves no node behind when the launcher is killed with -9", async () => {
     const launched = await launchTwo();
     process.kill(launched.pid, "SIGKILL");
-    await eventually("all nodes are gone", async () => !launched.nodePids.some(isRunning));
+    await eventually("all nodes to exit", async () => !launched.nodePids.some(isRunning));
     expect(await launched.ended).toBeNull();
   });
 
-  test("started by npm stops in good order on Ctrl-C, which the terminal sends to all processes", async () => {
+  test("started by npm shuts down gracefully on Ctrl-C, which signals the whole process group", async () => {
     const launched = await launchTwo(["npm", "start", "--"]);
     process.kill(-launched.pid, "SIGINT");
     expect(await launched.ended).toBe(0);
@@ -71,17 +71,17 @@ describe("a launched cluster", () => {
   });
 
   test.each(["SIGTERM", "SIGKILL"] as const)(
-    "that npm start runs ends when npm gets a %s",
+    "started by npm start exits when npm receives %s",
     async (signal) => {
       const launched = await launchTwo(["npm", "start", "--"]);
       process.kill(launched.pid, signal);
-      await eventually("all nodes are gone", async () => !launched.nodePids.some(isRunning));
+      await eventually("all nodes to exit", async () => !launched.nodePids.some(isRunning));
       await launched.ended;
       expect(launched.nodePids.filter(isRunning)).toEqual([]);
     },
   );
 
-  test("is encrypted when there are certificates", async () => {
+  test("uses TLS when certificates are configured", async () => {
     const launched = await launchTwo(undefined, async (dir) => {
       const [nodes, certs] = [path.join(dir, "nodes.conf"), path.join(dir, "certs")];
       await writeConfigWithFreePorts(nodes, 2);
@@ -96,7 +96,7 @@ describe("a launched cluster", () => {
     await clerk.close();
   });
 
-  test("started in the background keeps running when its shell has ended", async () => {
+  test("started in the background keeps running after its shell exits", async () => {
     const inBackground = '"$0" "$@" & sleep 2';
     const launched = await launchTwo(["sh", "-c", inBackground, process.execPath, mainScript]);
     await launched.ended;

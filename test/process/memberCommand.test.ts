@@ -8,7 +8,7 @@ import { runInTerminal } from "../support/terminal.js";
 import { startProcesses } from "../support/fixtures.js";
 import { votersBecome } from "../support/clusterCalls.js";
 
-/** `mprpc member`, while real nodes come and go. */
+/** Tests `mprpc member` while real nodes join and leave. */
 
 let cluster: ProcessCluster;
 let clerk: Clerk;
@@ -17,10 +17,13 @@ beforeEach(async () => {
   cluster = await startProcesses(3);
   clerk = cluster.client;
   await clerk.put("x", "1");
-  await eventually("the log names the members", async () => (await clerk.members.list()).index > 0);
+  await eventually(
+    "the member list to be committed",
+    async () => (await clerk.members.list()).index > 0,
+  );
 });
 
-/** What `mprpc member` prints, if it succeeds. */
+/** Runs `mprpc member`, asserts success and returns its output. */
 async function member(...args: readonly string[]): Promise<string> {
   const { code, out, err } = await runInTerminal(command, args, {
     env: { KV_NODES: cluster.nodes.map(({ host, port }) => `${host}:${port}`).join(",") },
@@ -29,7 +32,7 @@ async function member(...args: readonly string[]): Promise<string> {
   return out;
 }
 
-test("a node takes the place that was kept for it", async () => {
+test("a node joins as the member that was added for it", async () => {
   const address = `127.0.0.1:${(await freePorts(1))[0]}`;
   const out = await member("replace", "2", address);
   expect(out).toContain("The cluster tolerates 1 failure now, and 1 afterwards.\nNode 3 was added");
@@ -41,9 +44,9 @@ test("a node takes the place that was kept for it", async () => {
   );
 });
 
-test("a learner votes when it is promoted, and the command waits for that", async () => {
+test("promoting a learner waits until it is a voter", async () => {
   await cluster.join(3, ["--learner"]);
-  await eventually("the learner answers", async () =>
+  await eventually("the learner to respond", async () =>
     (await clerk.members.list()).members.some(
       ({ id, reachable }) => id === 3 && reachable === true,
     ),

@@ -26,20 +26,25 @@ async function remove(id: number): Promise<void> {
   });
 }
 
-test.each(["a follower", "the leader"])("%s that is removed stops and says why", async (who) => {
-  const leader = await cluster.leader();
-  const removed = who === "the leader" ? leader : (leader + 1) % 3;
-  const node = cluster.processes.get(removed)!;
-  await remove(removed);
-  expect(await node.exited).toEqual({ code: 78, signal: null });
-  expect(node.errors).toContain(`node ${removed} was removed from the cluster: its data directory`);
-  // When it starts again, the others tell it.
-  expect(await cluster.start(removed).exited).toEqual({ code: 78, signal: null });
-  await clerk.put("x", "2");
-  await expect(remove((removed + 1) % 3)).resolves.toBeUndefined();
-});
+test.each(["a follower", "the leader"])(
+  "%s exits and reports the reason when it is removed",
+  async (who) => {
+    const leader = await cluster.leader();
+    const removed = who === "the leader" ? leader : (leader + 1) % 3;
+    const node = cluster.processes.get(removed)!;
+    await remove(removed);
+    expect(await node.exited).toEqual({ code: 78, signal: null });
+    expect(node.errors).toContain(
+      `node ${removed} was removed from the cluster: its data directory`,
+    );
+    // After a restart, it learns of its removal from its peers.
+    expect(await cluster.start(removed).exited).toEqual({ code: 78, signal: null });
+    await clerk.put("x", "2");
+    await expect(remove((removed + 1) % 3)).resolves.toBeUndefined();
+  },
+);
 
-test("a node that joins gets all data, and then votes", async () => {
+test("a joining node catches up and then becomes a voter", async () => {
   const values = Array.from({ length: 200 }, (_, i) => `${i};`);
   const writes = (async () => {
     for (const value of values) await clerk.append("log", value);
@@ -48,11 +53,11 @@ test("a node that joins gets all data, and then votes", async () => {
   await votersBecome(cluster, 0, 1, 2, 3);
   await writes;
   expect(await clerk.getString("log")).toBe(values.join(""));
-  // It finds its place again, also when none of the addresses that it was given leads to a member.
+  // It rejoins with the same identity even if none of its join addresses is reachable.
   const dead = await deadAddress();
   for (const seed of [dead, { ...dead, host: "replaced-long-ago.invalid" }]) {
     await cluster.stop(3, "SIGKILL");
-    await eventually("node 3 is gone", async () => !(await isHeard(3)));
+    await eventually("node 3 to become unreachable", async () => !(await isHeard(3)));
     await cluster.join(3, [], [seed]);
     await eventually("node 3 answers", () => isHeard(3));
   }
@@ -70,9 +75,9 @@ test("a node that joined keeps its port when it is started a second time by mist
   await node.exited;
 });
 
-test("a learner never votes, and one that does not start costs nothing", async () => {
+test("a learner never votes, and does not affect availability if it never starts", async () => {
   const learner = await cluster.join(3, ["--learner"]);
-  await eventually("the learner has all data", async () =>
+  await eventually("the learner to catch up", async () =>
     (await membersAt(cluster.nodes)).members.some(
       ({ id, answers, behind }) => id === 3 && answers && !behind,
     ),
@@ -90,7 +95,7 @@ test("a learner never votes, and one that does not start costs nothing", async (
   expect(await learner.exited).toEqual({ code: 78, signal: null });
 });
 
-test("a new node takes the place of one that is gone for good", async () => {
+test("a new node replaces a permanently failed one", async () => {
   const leader = await cluster.leader();
   const gone = (leader + 1) % 3;
   await cluster.stop(gone, "SIGKILL");
@@ -98,14 +103,14 @@ test("a new node takes the place of one that is gone for good", async () => {
   const node = await cluster.join(3, ["--replace", `${gone}`, "--listen", `${host}:${port}`]);
   await votersBecome(cluster, ...[0, 1, 2, 3].filter((id) => id !== gone));
   expect(node.output).toContain("joined the cluster as node 3");
-  // The old machine comes back, but its address now belongs to another one.
+  // The old machine returns, but its address has been reassigned.
   const list = await readFile(cluster.nodesFile, "utf8");
   const moved = path.join(cluster.dir, "moved.conf");
   await writeFile(moved, list.replace(`${port}`, `${(await deadAddress()).port}`));
   expect(await cluster.start(gone, ["-f", moved]).exited).toEqual({ code: 78, signal: null });
 });
 
-test("nodes that all come back with new addresses find each other, if each knows one", async () => {
+test("nodes that all restart on new addresses rediscover each other from one seed address each", async () => {
   await cluster.stopAll("SIGTERM");
   const ports = await freePorts(3);
   const list = await readFile(cluster.nodesFile, "utf8");
@@ -122,14 +127,14 @@ test("nodes that all come back with new addresses find each other, if each knows
   expect(await cluster.clerk({}, nodes).getString("x")).toBe("1");
 });
 
-test("first members without data begin no new cluster while a later one has the data", async () => {
+test("founding members without data do not bootstrap a new cluster while a later member has the data", async () => {
   await cluster.join(3);
   await votersBecome(cluster, 0, 1, 2, 3);
   for (const id of [0, 1, 2]) await cluster.wipe(id);
   const nodes = [cluster.start(0)];
   await cluster.logs(0, "found an existing cluster: waiting for its leader");
   nodes.push(cluster.start(1), cluster.start(2));
-  await eventually("the others have asked node 0", async () => {
+  await eventually("the other nodes to query node 0", async () => {
     const states = await clerk.status();
     return [0, 1, 2].every((id) => states.find((node) => node.id === id)?.status?.Term === 1);
   });
@@ -142,14 +147,14 @@ test("a single node grows to a cluster", async () => {
   await single.join(2);
   await votersBecome(single, 0, 1, 2);
   expect((await membersAt(single.nodes)).members).toHaveLength(3);
-  // With its old command line, a node without data would begin a new cluster, and serve an empty store.
+  // With its original command line, a node without data would bootstrap a new cluster and serve an empty store.
   await single.wipe(0);
   const forgetful = single.start(0);
   expect(await forgetful.exited).toEqual({ code: 65, signal: null });
   expect(forgetful.errors).toMatch(/node 0 has lost its data.*--join 127.0.0.1:\d+ --replace 0/);
 });
 
-test("a new node with a longer node list does not stop the only node that has data", async () => {
+test("a new node whose config file lists more nodes does not stop the only node with data", async () => {
   const single = await createProcesses(1);
   const writer = single.client;
   const first = single.start(0);
@@ -159,7 +164,7 @@ test("a new node with a longer node list does not stop the only node that has da
   await writeFile(longer, (await readFile(single.nodesFile, "utf8")) + own);
   const second = single.start(1, ["-f", longer]);
   await eventually(
-    "node 0 has answered, or ended",
+    "node 0 to respond or exit",
     async () =>
       /authentication with .* failed/.test(second.output + first.errors) ||
       first.child.exitCode !== null,
@@ -169,13 +174,13 @@ test("a new node with a longer node list does not stop the only node that has da
   expect(await writer.getString("x")).toBe("1");
 });
 
-/** Whether the leader hears from a member. */
+/** Returns true if the leader is in contact with `member`. */
 async function isHeard(member: number): Promise<boolean> {
   const { members: all } = await membersAt(cluster.nodes);
   return all.some(({ id, answers }) => id === member && answers === true);
 }
 
-/** An address at which nobody listens. */
+/** Returns an address with no listener. */
 async function deadAddress(): Promise<Address> {
   return { host: "127.0.0.1", port: (await freePorts(1))[0]! };
 }

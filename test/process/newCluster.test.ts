@@ -26,12 +26,12 @@ async function expectNativeMode(): Promise<void> {
   await events.return?.();
 }
 
-it("a new cluster is native while one of its nodes is missing", async () => {
+it("a new cluster starts in native mode even with one node down", async () => {
   for (const id of [0, 1]) cluster.start(id, ["--new-cluster"]);
   await expectNativeMode();
 });
 
-it("a restored cluster is native while one of its nodes is missing", async () => {
+it("a restored cluster starts in native mode even with one node down", async () => {
   const file = path.join(cluster.dir, "backup");
   const config = ["-f", cluster.nodesFile];
   cluster.startAll();

@@ -1,4 +1,4 @@
-/** Backups of a running cluster, and what becomes of them when something fails meanwhile. */
+/** Online backups, including failures during the backup. */
 import { existsSync } from "node:fs";
 import { readdir, writeFile } from "node:fs/promises";
 import path from "node:path";
@@ -17,10 +17,10 @@ import { createProcesses, startProcesses } from "../support/fixtures.js";
 import { BackgroundLoad } from "../support/backgroundLoad.js";
 import { tempDir } from "../support/tempDir.js";
 
-/** All nodes run, so only a busy machine delays their answers. */
+/** All nodes are up, so a long timeout only guards against a busy machine. */
 const patient = ["--timeout", String(patienceMs)];
 
-/** Puts so many values of 10,000 bytes. */
+/** Puts `count` values of 10,000 bytes each. */
 async function fill(clerk: Clerk, count: number): Promise<void> {
   const keys = Array.from({ length: count }, (_, i) => `filler ${i}`);
   await Promise.all(keys.map((key) => clerk.put(key, Buffer.alloc(10_000, key))));
@@ -31,7 +31,7 @@ function transfer(clerk: Clerk, amount: number): Promise<unknown> {
   return clerk.transaction().put("account a", `${amount}`).put("account b", `${-amount}`).commit();
 }
 
-test("a backup under load is one moment of the store, and a new cluster begins with it", async () => {
+test("a backup under load is a consistent snapshot from which a new cluster can be restored", async () => {
   const old = await startProcesses(3, ["snapshotLogBytes=300000"]);
   const clerk = old.client;
   await fill(clerk, 300);
@@ -58,7 +58,7 @@ test("a backup under load is one moment of the store, and a new cluster begins w
   expect(await second.get("filler 299")).toEqual(Buffer.alloc(10_000, "filler 299"));
 });
 
-test("a backup that is cut off begins again at another node, or leaves nothing", async () => {
+test("an interrupted backup restarts on another node, or leaves no file behind", async () => {
   const cluster = await startProcesses(3);
   const clerk = cluster.client;
   await fill(clerk, 1_000);
@@ -66,7 +66,7 @@ test("a backup that is cut off begins again at another node, or leaves nothing",
   const args = [file, "-f", cluster.nodesFile, ...patient];
   const leader = await cluster.leader();
   const [first, second] = [0, 1, 2].filter((id) => id !== leader) as [number, number];
-  // With the first write, much of the data is still to come.
+  // At the first write, most of the data has not been transferred yet.
   const cutOff = backupCommand({ fs: onFirstWrite(() => cluster.stop(first, "SIGKILL")), now });
   const again = await runInTerminal(cutOff, args);
   expect(again).toMatchObject({ code: 0, out: expect.stringContaining("1000 keys") as string });
@@ -79,7 +79,7 @@ test("a backup that is cut off begins again at another node, or leaves nothing",
   const names = await readdir(cluster.dir);
   expect(names.filter((name) => name.startsWith("store.backup"))).toEqual(["store.backup"]);
 
-  // The last node has no majority any more.
+  // The remaining node has no quorum.
   const refused = await runInTerminal(backup, [other, "-f", cluster.nodesFile]);
   expect(refused).toMatchObject({ code: 1, err: expect.stringContaining("no leader") as string });
   const stale = await runInTerminal(backup, [other, "-f", cluster.nodesFile, "--stale"]);
@@ -88,7 +88,7 @@ test("a backup that is cut off begins again at another node, or leaves nothing",
 
 const now = (): number => performance.now();
 
-/** The disk of this machine, which calls `event` and awaits it before the first write. */
+/** Wraps the real file system to call and await `event` before the first write. */
 function onFirstWrite(event: () => Promise<void>): StorageFs {
   let begun: Promise<void> | undefined;
   return {
@@ -105,7 +105,7 @@ function onFirstWrite(event: () => Promise<void>): StorageFs {
   };
 }
 
-test("a backup on a full disk fails, and leaves nothing", async () => {
+test("a backup to a full disk fails and leaves no file behind", async () => {
   const cluster = await startProcesses(1);
   await fill(cluster.client, 200);
   const folder = path.join(cluster.dir, "small");
@@ -123,7 +123,7 @@ test("a backup on a full disk fails, and leaves nothing", async () => {
   expect(await readdir(folder)).toEqual([]);
 });
 
-test("a node makes the backups that its settings ask for, and keeps the newest", async () => {
+test("a node takes scheduled backups and retains the newest", async () => {
   const folder = tempDir();
   const old = ["node0-20250101T000000Z.backup", "node0-20250102T000000Z.backup", "node7.backup"];
   for (const name of old) await writeFile(path.join(folder, name), "old");
@@ -142,7 +142,7 @@ test("a node makes the backups that its settings ask for, and keeps the newest",
   expect(node!.status!.LastBackupMs).toBeGreaterThan(0);
 });
 
-test("only administrators get a backup", async () => {
+test("only administrators can take a backup", async () => {
   const cluster = await startProcesses(1);
   const login = { user: "root", password: "long and secret" };
   const stdin = Readable.from([Buffer.from(login.password)]);

@@ -1,4 +1,4 @@
-/** More clients connect to a node than it may open files. */
+/** Connects more clients than the node's file descriptor limit allows. */
 import { connect } from "node:net";
 import { expect, it, onTestFinished } from "vitest";
 import { listens } from "../../kvserver/data/listens.js";
@@ -20,8 +20,8 @@ async function callIn(port: number): Promise<void> {
 }
 
 it.each([
-  ["its own port", true, false],
-  ["the port of etcd", false, true],
+  ["the RPC port", true, false],
+  ["the etcd port", false, true],
   ["both ports", true, true],
 ])("the node can still write its log and its snapshots: %s", async (_, atOwn, atEtcd) => {
   const [etcdPort = 0] = await freePorts(1);
@@ -29,7 +29,7 @@ it.each([
   const node = cluster.start(0, [], `ulimit -n ${maxFiles}`);
   const clerk = cluster.client;
   await clerk.put("k", "v");
-  if (atEtcd) await eventually("the port of etcd", async () => listens("127.0.0.1", etcdPort));
+  if (atEtcd) await eventually("the etcd port", async () => listens("127.0.0.1", etcdPort));
   for (let i = 0; i < 2 * maxFiles; i++) {
     if (atOwn) await callIn(cluster.ports[0]!);
     if (atEtcd) await callIn(etcdPort);

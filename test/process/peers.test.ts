@@ -11,7 +11,7 @@ import { MprpcChannel, type MprpcChannelOptions } from "../../rpc/index.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { eventually, patienceMs } from "../support/eventually.js";
 
-/** The errors of a client whose server was killed, was stopped, or sends garbage. */
+/** Client-side errors when the server is killed, is paused, or sends garbage. */
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
 const closers: (() => unknown)[] = [];
@@ -56,7 +56,7 @@ async function startGarbage(
 
 const friends = { userid: 1000 };
 
-it("killed with -9: UNAVAILABLE at once, and again while nothing listens", async () => {
+it("killed with -9: UNAVAILABLE immediately, and for as long as nothing is listening", async () => {
   const { child, port } = await startCallee();
   const stub = connect(port);
   await stub.GetFriendsList(friends);
@@ -67,7 +67,7 @@ it("killed with -9: UNAVAILABLE at once, and again while nothing listens", async
   await expect(stub.GetFriendsList(friends)).rejects.toMatchObject({ code: "UNAVAILABLE" });
 });
 
-it("stopped: DEADLINE_EXCEEDED at the deadline; calls succeed when the server continues", async () => {
+it("paused: DEADLINE_EXCEEDED at the deadline; calls succeed after the server resumes", async () => {
   const { child, port } = await startCallee();
   const stub = connect(port);
   await stub.GetFriendsList(friends);
@@ -79,7 +79,7 @@ it("stopped: DEADLINE_EXCEEDED at the deadline; calls succeed when the server co
   await expect(stub.GetFriendsList(friends)).resolves.toMatchObject({ result: { errcode: 0 } });
 });
 
-it("stopped for longer than the keepalive: UNAVAILABLE before the deadline", async () => {
+it("paused beyond the keepalive timeout: UNAVAILABLE before the deadline", async () => {
   const { child, port } = await startCallee();
   const stub = connect(port, { keepaliveMs: 100, keepaliveTimeoutMs: 100 });
   await stub.GetFriendsList(friends);
@@ -91,11 +91,11 @@ it("stopped for longer than the keepalive: UNAVAILABLE before the deadline", asy
 });
 
 it.each([
-  ["random bytes behind a good mark", Buffer.concat([Buffer.from([0]), Buffer.alloc(64, 0xff)])],
-  ["a header of 4 GiB", Buffer.from([0, 0xff, 0xff, 0xff, 0xff, 0x0f])],
-  ["no message of either revision", Buffer.concat([Buffer.from([0x07]), randomBytes(64)])],
+  ["random bytes after a valid marker", Buffer.concat([Buffer.from([0]), Buffer.alloc(64, 0xff)])],
+  ["a 4 GiB header", Buffer.from([0, 0xff, 0xff, 0xff, 0xff, 0x0f])],
+  ["neither protocol v1 nor v2", Buffer.concat([Buffer.from([0x07]), randomBytes(64)])],
   ["HTTP", Buffer.from("HTTP/1.1 400 Bad Request\r\n\r\n")],
-])("garbage, %s: UNAVAILABLE that says so", async (_name, reply) => {
+])("garbage, %s: UNAVAILABLE with a descriptive message", async (_name, reply) => {
   const stub = connect(await startGarbage(reply));
   await expect(stub.GetFriendsList(friends, { timeoutMs: patienceMs })).rejects.toMatchObject({
     code: "UNAVAILABLE",
@@ -103,13 +103,13 @@ it.each([
   });
 });
 
-/** The header of a reply to the first call of a channel, which promises `size` bytes. */
+/** Builds a reply header for a channel's first call that declares a payload of `size` bytes. */
 function promise(size: number): Buffer {
   const header = new ByteWriter().field(0x08, 1024).field(0x20, size).finish();
   return new ByteWriter().byte(0).bytes(header).finish();
 }
 
-it("a reply of 4 GiB: RESOURCE_EXHAUSTED at once", async () => {
+it("a 4 GiB reply: RESOURCE_EXHAUSTED immediately", async () => {
   const stub = connect(await startGarbage(promise(0xffff_ffff)));
   await expect(stub.GetFriendsList(friends, { timeoutMs: 60_000 })).rejects.toMatchObject({
     code: "RESOURCE_EXHAUSTED",
@@ -126,7 +126,7 @@ it("a reply that arrives very slowly: DEADLINE_EXCEEDED", async () => {
   await expect(call).rejects.toMatchObject({ code: "DEADLINE_EXCEEDED" });
 });
 
-it("stopped before it ever answered: DEADLINE_EXCEEDED; calls succeed when the server continues", async () => {
+it("paused before its first reply: DEADLINE_EXCEEDED; calls succeed after the server resumes", async () => {
   const { child, port } = await startCallee();
   child.kill("SIGSTOP");
   const stub = connect(port);
@@ -134,14 +134,14 @@ it("stopped before it ever answered: DEADLINE_EXCEEDED; calls succeed when the s
     code: "DEADLINE_EXCEEDED",
   });
   child.kill("SIGCONT");
-  // The channel waits before it connects again to a server that has never answered.
-  const reply = await eventually("it serves", () =>
+  // The channel backs off before reconnecting to a server that has never responded.
+  const reply = await eventually("the server to respond", () =>
     stub.GetFriendsList(friends).catch(() => undefined),
   );
   expect(reply).toMatchObject({ result: { errcode: 0 } });
 });
 
-it("half a reply, and then nothing: DEADLINE_EXCEEDED", async () => {
+it("a truncated reply: DEADLINE_EXCEEDED", async () => {
   const stub = connect(await startGarbage(Buffer.from([0, 4, 8])));
   await expect(stub.GetFriendsList(friends, { timeoutMs: 300 })).rejects.toMatchObject({
     code: "DEADLINE_EXCEEDED",

@@ -1,4 +1,4 @@
-/** No load from clients stops the nodes from reaching each other. */
+/** Client load must not starve peer-to-peer traffic. */
 import { connect, type Socket } from "node:net";
 import { expect, it, onTestFinished } from "vitest";
 import type { Clerk } from "../../clerk/index.js";
@@ -22,7 +22,7 @@ async function start(options: readonly string[] = []): Promise<void> {
   await clerk.put("x", "1");
 }
 
-it("two of three nodes replicate a put of the largest size", async () => {
+it("two of three nodes replicate a maximum-size put", async () => {
   await start();
   const leader = await cluster.leader();
   await cluster.stop((leader + 1) % 3, "SIGKILL");
@@ -65,7 +65,7 @@ it("the cluster works while clients keep opening more streams than allowed", asy
   expect(applied).toBeGreaterThan(20);
 });
 
-/** Opens a stream of Health.Watch on each of `count` connections, and again after each refusal. */
+/** Opens a Health.Watch stream on each of `count` connections, and reopens it after each rejection. */
 async function keepWatching(port: number, count: number, onRejected: () => void): Promise<void> {
   const header = { service_name: bytes("Health"), method_name: bytes("Watch"), call_id: 1 };
   const watch = frame(header);

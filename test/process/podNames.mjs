@@ -1,6 +1,6 @@
 /**
- * `node --import` loads this file into each process of a test. The names of pods then lead to the addresses in the file
- * POD_ADDRESSES, as they do in the DNS of a Kubernetes cluster.
+ * Preloaded into each test process with `node --import`. Emulates Kubernetes DNS by resolving pod names from the file
+ * in POD_ADDRESSES.
  */
 import dns from "node:dns";
 import { readFileSync } from "node:fs";

@@ -35,7 +35,7 @@ function snippet(heading: string, language: string): string {
   return section.slice(start, section.indexOf("```", start));
 }
 
-/** All code blocks of `language` in a page, one after the other. */
+/** Concatenates all `language` code blocks of a page. */
 function blocks(page: string, language: string): string {
   const found = page.matchAll(new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\`$`, "gms"));
   return [...found].map(([, block]) => block).join("");
@@ -46,11 +46,11 @@ async function generate(name: string, proto: string): Promise<void> {
   await execute(process.execPath, [mprpcScript, "gen", "--out", "gen", name], { cwd: dir });
 }
 
-/** Compiles files with the options that README.md names. */
+/** Compiles files with the options given in README.md. */
 async function compile(...files: string[]): Promise<void> {
   const [, options] = /^npx tsc (.*?) \S+\.ts/m.exec(readme)!;
   const compiler = path.join(root, "node_modules/typescript/bin/tsc");
-  // A folder above has a tsconfig.json, as a reader may have one.
+  // A parent directory has a tsconfig.json, as a user's project might.
   await execute(process.execPath, [compiler, ...options!.split(" "), ...files], { cwd: dir });
 }
 
@@ -106,7 +106,7 @@ async function callByHand(port: number, words: string): Promise<string> {
   return (await execute(process.execPath, command, { timeout: patienceMs })).stdout;
 }
 
-it("Raft under a state machine of your own", async () => {
+it("Raft with a custom state machine", async () => {
   const [port] = await freePorts(1);
   const page = await readFile(path.join(root, "docs/guides/raft.md"), "utf8");
   const code = blocks(page, "ts").replace("7101", `${port}`);
@@ -114,7 +114,7 @@ it("Raft under a state machine of your own", async () => {
 });
 
 it.each(["rpc", "grpc"])(
-  "docs/guides/%s.md is a program that prints what it says",
+  "the code in docs/guides/%s.md prints the documented output",
   async (name) => {
     const page = await readFile(path.join(root, `docs/guides/${name}.md`), "utf8");
     await generate("shop.proto", blocks(page, "proto"));
@@ -122,7 +122,7 @@ it.each(["rpc", "grpc"])(
   },
 );
 
-it.each(["data-model", "locks"])("docs/guides/%s.md is a program, too", async (name) => {
+it.each(["data-model", "locks"])("the code in docs/guides/%s.md runs", async (name) => {
   await using cluster = await startTestCluster();
   const page = await readFile(path.join(root, `docs/guides/${name}.md`), "utf8");
   const nodes = cluster.nodes.map(({ host, port }) => `${host}:${port}`).join();

@@ -1,4 +1,4 @@
-/** Real processes whose data directories are missing or damaged. */
+/** Real processes whose data directories are missing or corrupt. */
 import { readdir, readFile, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { expect, test } from "vitest";
@@ -29,10 +29,10 @@ async function expectAllWithout(other: number): Promise<void> {
   for (let i = 0; i < 20; i++) expect(await clerk.getString(`key${i}`)).toBe(`${i}`);
 }
 
-test("a node without its data gets all of it back before it votes", async () => {
+test("a node that lost its data catches up fully before it votes", async () => {
   const id = await start();
   await cluster.wipe(id);
-  // With another node down, the two that are left may lack committed entries: neither may lead.
+  // With another node down, the remaining two may lack committed entries, so neither may be elected.
   const other = (id + 1) % 3;
   await cluster.stop(other, "SIGKILL");
   cluster.start(id);
@@ -44,7 +44,7 @@ test("a node without its data gets all of it back before it votes", async () => 
   await expectAllWithout(other);
 });
 
-test("a node with a damaged log refuses to start, and --rebuild brings it back", async () => {
+test("a node with a corrupt log fails to start, and --rebuild recovers it", async () => {
   const id = await start();
   await cluster.stop(id, "SIGKILL");
   const directory = cluster.nodeDir(id);
@@ -63,8 +63,8 @@ test("a node with a damaged log refuses to start, and --rebuild brings it back",
   await expectAllWithout((id + 1) % 3);
 });
 
-// Its node list names no other node, so the old command line alone would begin a new cluster.
-test("--rebuild also brings back the node that was alone in the cluster at first", async () => {
+// Its config file lists no peers, so the original command line alone would bootstrap a new cluster.
+test("--rebuild recovers the founding node of a single-node cluster that has grown", async () => {
   cluster = await startProcesses(1);
   await cluster.join(1);
   await cluster.join(2);
@@ -78,7 +78,7 @@ test("--rebuild also brings back the node that was alone in the cluster at first
   expect(rebuilt.child.exitCode).toBe(null);
 });
 
-test("--rebuild brings back a node that has joined later", async () => {
+test("--rebuild recovers a node that joined later", async () => {
   cluster = await startProcesses(1);
   await cluster.join(1);
   await votersBecome(cluster, 0, 1);
@@ -93,7 +93,7 @@ test("--rebuild brings back a node that has joined later", async () => {
   await votersBecome(cluster, 0, 1, 2);
 });
 
-/** Flags for a program that is killed when it has set its data directory aside. */
+/** Node.js flags that kill the process right after it quarantines its data directory. */
 const killedWhileRebuilding = [
   "--import",
   `data:text/javascript,${encodeURIComponent(`
@@ -105,8 +105,8 @@ const killedWhileRebuilding = [
     };`)}`,
 ];
 
-// Without its directory, node 0 would begin a new cluster, and node 2 would join as another node.
-test("a rebuild that is killed goes on at the next start", async () => {
+// Without a data directory, node 0 would bootstrap a new cluster and node 2 would join under a new id.
+test("an interrupted rebuild resumes on the next start", async () => {
   cluster = await startProcesses(1);
   await cluster.join(1);
   await votersBecome(cluster, 0, 1);
@@ -131,7 +131,7 @@ test("a rebuild that is killed goes on at the next start", async () => {
   expect(await clerk.getString("x")).toBe("1");
 });
 
-test("a node whose data differs from that of the others rebuilds itself", async () => {
+test("a node whose data has diverged rebuilds automatically", async () => {
   cluster = await createProcesses(3);
   const id = 1;
   cluster.nodeFlags = wrongOnce();
@@ -146,7 +146,7 @@ test("a node whose data differs from that of the others rebuilds itself", async 
   await eventually("the node to vote again", async () =>
     /quarantined the data directory.*node can now vote/s.test(wrong.output),
   );
-  await eventually("no difference", async () => {
+  await eventually("the replicas to converge", async () => {
     const nodes = await clerk.status();
     return nodes.every(({ status }) => status?.DifferingNodes.length === 0);
   });

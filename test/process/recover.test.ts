@@ -6,12 +6,12 @@ import { eventually } from "../support/eventually.js";
 import { runInTerminal } from "../support/terminal.js";
 import { startProcesses } from "../support/fixtures.js";
 
-test("a cluster that has lost two of three nodes goes on with new ones", async () => {
+test("a cluster that lost two of three nodes can be recovered with new nodes", async () => {
   const cluster = await startProcesses(3);
   const clerk = cluster.client;
   for (const value of ["1;", "2;", "3;"]) await clerk.append("log", value);
   await clerk.close();
-  await eventually("all nodes have all data", async () =>
+  await eventually("all nodes to catch up", async () =>
     (await membersAt(cluster.nodes)).members.every(({ answers, behind }) => answers && !behind),
   );
   await cluster.stopAll("SIGKILL");
@@ -38,7 +38,7 @@ test("a cluster that has lost two of three nodes goes on with new ones", async (
   await votersBecome({ nodes: seed }, 0, 3, 4);
 });
 
-test("a node that is in no node list goes on alone", async () => {
+test("a node that is not in any config file can be recovered as a single-node cluster", async () => {
   const cluster = await startProcesses(1);
   await cluster.join(1);
   await votersBecome(cluster, 0, 1);

@@ -1,4 +1,4 @@
-/** Replaces all machines of a cluster under load, and lets it grow and shrink. */
+/** Replaces every node of a cluster under load, growing and shrinking it along the way. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, test } from "vitest";
 import type { Clerk } from "../../clerk/index.js";
@@ -12,13 +12,13 @@ const rounds = Number(process.env["MEMBER_ROUNDS"] ?? 1);
 
 let clerk: Clerk;
 
-/** Expects each number of a counter once, in order, until `last` says how far it was counted. */
+/** Watches a counter and expects each value exactly once, in order, up to the final value `last`. */
 async function followCounter(fromRevision: number, last: Promise<number>): Promise<number> {
   let seen = 0;
   let end = Infinity;
   void last.then((count) => (end = count));
   for await (const event of clerk.watch("counter", { fromRevision })) {
-    if (event.type !== "put") throw new Error(`the watch has missed something: ${event.type}`);
+    if (event.type !== "put") throw new Error(`the watch missed events: got ${event.type}`);
     expect(Number(event.value)).toBe(++seen);
     if (seen === end) return seen;
   }

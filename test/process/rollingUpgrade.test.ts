@@ -1,4 +1,4 @@
-/** What docs/upgrading.md promises, with a synthetic next release. */
+/** Verifies the guarantees in docs/upgrading.md against a synthetic next release. */
 import { beforeEach, expect, it } from "vitest";
 import { command as call } from "../../cli/call.js";
 import type { Clerk } from "../../clerk/index.js";
@@ -16,7 +16,7 @@ let cluster: ProcessCluster;
 let clerk: Clerk;
 
 beforeEach(async () => {
-  // So small that nodes also read the snapshots of the other release.
+  // Small logs force nodes to load snapshots written by the other release.
   cluster = await startProcesses(3, ["snapshotLogBytes=30000", "trailingEntries=50"]);
   clerk = cluster.client;
   await clerk.put("before", "1");
@@ -48,7 +48,7 @@ async function raiseVersion() {
   return runInTerminal(call, [`${host}:${port}`, "kvServerRpc.RaiseVersion"]);
 }
 
-it("upgrades under load, and allows a downgrade only until the version rises", async () => {
+it("upgrades under load, and allows a downgrade only until the cluster version is raised", async () => {
   const workload = new Workload(cluster, { clients: 4, keys: 5 });
   async function replace(id: number, binary: number, clusterVersion: number): Promise<void> {
     await install(id, binary);
@@ -74,17 +74,17 @@ it("an operator raises the version while an old node is down, which is then reje
     await install(id, next);
     await waitForVersion(current);
   }
-  // A leader that stops hands over. Only an upgraded leader can raise the version.
+  // A stopping leader transfers leadership. Only an upgraded leader can raise the version.
   while ((await cluster.leader()) === 2) await install(2, current);
   expect((await raiseVersion()).err).toContain("node 2 may be running");
   await cluster.stop(2, "SIGTERM");
-  await eventually("the version rises", async () => (await raiseVersion()).code === 0);
+  await eventually("the version to be raised", async () => (await raiseVersion()).code === 0);
   await waitForVersion(next);
 
   // Its own log ends before the version entry.
   await install(2, current);
   const logsWhy = (id: number): boolean => reason.test(cluster.processes.get(id)!.output);
-  await eventually("both sides log why", async () => logsWhy(2) && [0, 1].some(logsWhy));
+  await eventually("both sides to log the reason", async () => logsWhy(2) && [0, 1].some(logsWhy));
 
   await install(2, next);
   await waitForVersion(next);

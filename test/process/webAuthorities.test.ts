@@ -4,7 +4,7 @@ import { promisify } from "node:util";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { hasOpenssl, TestPki } from "../support/certificates.js";
 
-/** Every owner of a web site has a certificate from an authority that Node.js trusts. */
+/** Anyone can obtain a certificate from a public CA that Node.js trusts, so it must not authenticate clients. */
 
 const run = promisify(execFile);
 const dist = new URL("../../dist/", import.meta.url);
@@ -36,11 +36,11 @@ const script = `
 `;
 
 test.runIf(hasOpenssl)(
-  "a provider without authorities of its own takes nobody's word for a caller",
+  "a provider without a configured CA does not trust client certificates from public CAs",
   async () => {
     const { certPath, keyPath } = pki.server;
     const args = ["--input-type=module", "-e", script, dist.href, certPath, keyPath];
-    // This process trusts the test's authority like those of the web.
+    // Make the child process trust the test CA like a public one.
     const env = { ...process.env, NODE_EXTRA_CA_CERTS: pki.authority.root.certPath };
     const cwd = fileURLToPath(new URL("../..", import.meta.url));
     const { stdout } = await run(process.execPath, args, { env, cwd });

@@ -8,7 +8,7 @@ import { callPauseMs, eventually } from "../support/eventually.js";
 import type { ProcessCluster } from "../support/processCluster.js";
 import { BackgroundLoad } from "../support/backgroundLoad.js";
 
-/** Gives each workload new keys, because a history must begin with missing keys. */
+/** Gives each workload fresh keys, because the checker assumes that keys are initially absent. */
 let workloads = 0;
 
 /** Clerks that put, append and get on a few shared keys, each one call at a time, until `finish`. */

@@ -1,6 +1,6 @@
 import { changedProgram } from "../support/processCluster.js";
 
-/** Flags for a program that once stores a wrong value for the key "key7". */
+/** Node.js flags that make a node store a wrong value for "key7" once. */
 export function wrongOnce(): readonly string[] {
   return changedProgram(`
     const { put } = SkipList.prototype;

@@ -23,9 +23,9 @@ import { closeAfterTest } from "../support/fixtures.js";
 import type { InProcessCluster } from "../support/inProcessCluster.js";
 import { addUser, changeAccess, nodeCredentials, startSecured } from "../support/access.js";
 
-/** Attacks on whole nodes. The attacker has whatever secret the test names. */
+/** End-to-end attacks on nodes. Each test states which secrets the attacker holds. */
 
-/** On a busy machine the process of the nodes may stand still for a second. Attacks that work last far longer. */
+/** On a busy machine the process may stall for a second. A successful attack would last far longer. */
 const electionTimeouts = { minElectionTimeoutMs: 2_000, maxElectionTimeoutMs: 4_000 };
 
 let cluster: InProcessCluster;
@@ -37,9 +37,9 @@ beforeAll(async () => {
 });
 afterAll(() => cluster?.close());
 
-/** The certificate of the node `member` must name `certificateId` from now on. */
+/** Changes the certificate id that node `member` is required to present. */
 async function replaceCertificate(member: number, certificateId: string): Promise<void> {
-  await eventually("the leader takes the change", async () => {
+  await eventually("the leader to accept the change", async () => {
     const { raft } = cluster.node(await cluster.leader());
     const members = raft.members.members.map((each) =>
       each.id === member ? { ...each, certificateId } : each,
@@ -60,14 +60,14 @@ async function voteAs(me: number, certs: string): Promise<string> {
   return stub.RequestVote({ CandidateId: me }).then(() => "answered", codeOf);
 }
 
-/** What a server in the place of the nodes gets from the Clerk. */
+/** Captures what the Clerk sends to a server that impersonates the nodes. */
 async function received(server: Server, sockets: "connection" | "secureConnection") {
   const bytes: Buffer[] = [];
   server.on(sockets, (socket: Socket) => {
     socket.on("error", () => {});
     socket.on("data", (chunk: Buffer) => {
       bytes.push(chunk);
-      // Something that is no TLS.
+      // Respond in plaintext.
       if (sockets === "connection") socket.write("HTTP/1.1 200 OK\r\n\r\n");
     });
   });
@@ -80,19 +80,19 @@ async function received(server: Server, sockets: "connection" | "secureConnectio
     timeoutMs: 1_000,
   });
   onTestFinished(() => clerk.close());
-  // The time may end while the Clerk waits, or while it tries once more.
+  // The deadline may expire during a backoff or during an attempt.
   expect((await failureOf(clerk.get("a/x"))).code).toMatch(/UNREACHABLE|TIMEOUT/);
   return Buffer.concat(bytes);
 }
 
-describe("Raft messages are refused", () => {
-  it("from everybody but the node that they name, also when the cluster key was stolen", async () => {
+describe("Raft messages are rejected", () => {
+  it("from anyone but the claimed sender, even with a stolen cluster key", async () => {
     expect(await voteAs(0, "node0")).toBe("answered");
     for (const certs of ["node2", "root", "stranger", "mallory"])
       expect(`${certs}: ${await voteAs(0, certs)}`).toBe(`${certs}: UNAUTHENTICATED`);
   });
 
-  it("from a node that was replaced, on the connection that it has", async () => {
+  it("from a replaced node, even on an existing connection", async () => {
     const leader = await cluster.leader();
     const follower = (leader + 1) % 3;
     const credentials = await nodeCredentials(cluster, follower, leader);
@@ -110,14 +110,14 @@ describe("Raft messages are refused", () => {
 });
 
 describe("a client", () => {
-  it("is nobody with a certificate of another authority, or of a node", async () => {
+  it("is unauthenticated with a certificate from another CA or with a node certificate", async () => {
     for (const certs of ["mallory", "node0"])
       expect(await failureOf(cluster.clerkAs(certs).get("a/x"))).toMatchObject({
         code: "UNAUTHENTICATED",
       });
   });
 
-  it("can't connect with a chain of certificates of 1 MB", async () => {
+  it("can't connect with a 1 MB certificate chain", async () => {
     const { cert, key } = await cluster.authority!.issueClient("ada");
     const { host, port } = cluster.nodes[0]!;
     const socket = connectTls({
@@ -133,7 +133,7 @@ describe("a client", () => {
     await cluster.clerkAs("ada").put("a/x", "1");
   });
 
-  it("can't connect without TLS, or with an older version of it", async () => {
+  it("can't connect without TLS or with an outdated TLS version", async () => {
     const plain = cluster.clerk({ timeoutMs: 500 });
     expect((await failureOf(plain.get("a/x"))).code).toMatch(/UNREACHABLE|TIMEOUT/);
     const { host, port } = cluster.nodes[0]!;
@@ -151,12 +151,12 @@ describe("a client", () => {
 });
 
 describe("a Clerk with a password sends nothing", () => {
-  it("to a server with the certificate of a user", async () => {
+  it("to a server that presents a user certificate", async () => {
     const credentials = tlsFolder(cluster.certs("ada")).load();
     expect(await received(createTlsServer(credentials), "secureConnection")).toHaveLength(0);
   });
 
-  it("to somebody on the way who answers without TLS", async () => {
+  it("to a man in the middle that responds without TLS", async () => {
     const bytes = await received(createPlainServer(), "connection");
     expect(bytes.length).toBeGreaterThan(0);
     expect(bytes.includes("sesame")).toBe(false);
@@ -171,13 +171,13 @@ function giveRights(): Promise<void> {
   return changeAccess(cluster, { set_user: { name: "ada", roles: ["ada"] } });
 }
 
-describe("rights that are taken away", () => {
-  it("end a watch at each node before its next event", async () => {
+describe("revoked permissions", () => {
+  it("cancel a watch on any node before its next event", async () => {
     const root = cluster.clerkAs("root");
     const { revision: fromRevision } = await root.put("a/x", "1");
     const signal = AbortSignal.timeout(patienceMs);
     const watches = cluster.nodes.map((_, id) => {
-      // A watch begins at a random node.
+      // A watch starts on a random node.
       const environment = { ...realEnvironment, random: () => (id + 0.5) / 3 };
       return cluster
         .clerkAs("ada", { environment })
@@ -191,7 +191,7 @@ describe("rights that are taken away", () => {
     await giveRights();
   });
 
-  it("end a lock", async () => {
+  it("release a lock", async () => {
     const lock = await cluster.clerkAs("ada").namespace("a/").lock("x", { ttlMs: 1_500 });
     await takeRights();
     if (!lock.signal.aborted) await once(lock.signal, "abort");
@@ -199,7 +199,7 @@ describe("rights that are taken away", () => {
     await giveRights();
   });
 
-  it("are gone also when another node begins to lead", async () => {
+  it("stay revoked after a leader change", async () => {
     const ada = cluster.clerkAs("ada");
     for (let round = 0; round < 5; round++) {
       await ada.put("a/x", "allowed");
@@ -214,8 +214,8 @@ describe("rights that are taken away", () => {
   });
 });
 
-describe("hundreds of wrong passwords at once", () => {
-  it("keep out nobody whose password the node knows, and change no leader", async () => {
+describe("hundreds of concurrent logins with wrong passwords", () => {
+  it("neither lock out users with cached credentials nor cause a leader change", async () => {
     const login = { user: "ada", password: "sesame" };
     await changeAccess(cluster, { add_secret: { ...login, id: randomBytes(16) } });
     const leader = await cluster.leader();
@@ -235,7 +235,7 @@ describe("hundreds of wrong passwords at once", () => {
 });
 
 describe("thousands of clients that don't finish their handshake", () => {
-  /** Opens connections. Half of them are silent, and half send the beginning of a ClientHello. */
+  /** Opens connections, half of which stay silent while the rest send a partial ClientHello. */
   const script = `
     const [port, count] = process.argv.slice(1).map(Number);
     let open = 0;
@@ -247,7 +247,7 @@ describe("thousands of clients that don't finish their handshake", () => {
       socket.on("error", () => {});
     }`;
 
-  it("keep nobody out, and change no leader", async () => {
+  it("neither lock out other clients nor cause a leader change", async () => {
     const leader = await cluster.leader();
     const { term } = cluster.node(leader).raft.status();
     const count = Math.min(sampleOf(10_000), platform.maxOpenFiles() - 1_000);

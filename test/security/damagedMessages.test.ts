@@ -1,4 +1,4 @@
-/** Damaged messages of those who want to be somebody: hellos, proofs, logins and changes of users. */
+/** Fuzzes the authentication messages: hellos, proofs, logins and user changes. */
 import path from "node:path";
 import { expect, test } from "vitest";
 import {
@@ -34,7 +34,7 @@ function messageOf<Req>(method: MethodDescriptor<Req>, request: Req): Message {
   return { method, request: Buffer.from(writer.finish()) };
 }
 
-/** What a node with the cluster key sends first. */
+/** Captures the first handshake message of a node that has the cluster key. */
 async function helloOf(keyFile: string): Promise<Message> {
   const key = await ClusterKey.loadOrCreate(keyFile);
   const versions = { clusterVersion: 2, knownVersion: 2 };
@@ -55,7 +55,7 @@ async function helloOf(keyFile: string): Promise<Message> {
   });
 }
 
-/** @param damage the chance that the message is damaged. */
+/** @param damage probability that the message is corrupted. */
 function frameOf({ method, request }: Message, index: number, damage: number, prng: Prng): Buffer {
   const service_name = bytes(method.serviceName);
   const method_name = bytes(method.name);
@@ -63,12 +63,12 @@ function frameOf({ method, request }: Message, index: number, damage: number, pr
   return frame({ service_name, method_name, call_id: index + 1 }, sent);
 }
 
-/** The status of the last call; undefined before its answer. */
+/** Returns the status of the last call, or undefined until its response arrives. */
 function lastStatus({ received }: RawSocket, calls: number): number | undefined {
   return readReplies(received).find(({ call_id }) => call_id === calls)?.status;
 }
 
-test("nobody becomes a node or an administrator by damaged messages, and the node serves on", async () => {
+test("corrupt messages never grant node or admin privileges, and the node keeps serving", async () => {
   const cluster = await startNodes(1);
   const node = cluster.node(0);
   const token = "0123456789abcdef0123456789abcdef";
@@ -109,7 +109,7 @@ test("nobody becomes a node or an administrator by damaged messages, and the nod
         if (!sent.subarray(-message.request.length).equals(message.request)) corrupted++;
         client.send(sent);
       }
-      await until(() => lastStatus(client, messages.length) !== undefined, "the last answer");
+      await until(() => lastStatus(client, messages.length) !== undefined, "the last response");
       statuses.add(lastStatus(client, messages.length)!);
       client.socket.destroy();
     }

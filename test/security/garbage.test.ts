@@ -3,7 +3,7 @@ import { expect, it } from "vitest";
 import { silentLogger } from "../../lib/logger.js";
 import { startNodes } from "../support/fixtures.js";
 
-it("a stranger that sends garbage again and again does not fill the disk with lines of the log", async () => {
+it("log messages about garbage from an unauthenticated client are rate-limited", async () => {
   let lines = 0;
   const log = { ...silentLogger, warn: () => void lines++ };
   const cluster = await startNodes(1, {}, { log });
@@ -15,6 +15,6 @@ it("a stranger that sends garbage again and again does not fill the disk with li
     await new Promise((resolve) => socket.once("close", resolve));
   }
   expect(lines).toBeGreaterThan(0);
-  // One every 5 s, so that a slow machine has some more.
+  // The limit is one line per 5 s, so a slow machine logs a few more.
   expect(lines).toBeLessThan(connections / 4);
 });

@@ -23,8 +23,8 @@ import { steadyLeader, type InProcessCluster } from "../support/inProcessCluster
 import { addUser, changeAccess, nodeCredentials, startSecured } from "../support/access.js";
 
 /**
- * The table in the guide says who may call which method. Here each method of a real node is called in each role,
- * and a method without a row fails the test.
+ * Checks the guide's permission table by calling every method of a real node in every role. A method without a row
+ * fails the test.
  */
 
 const rowPattern = /^\| `([\w.]+)` +\| (\w+) +\| (\w+) +\| (\w+) +\| (\w+) +\|$/gm;
@@ -62,9 +62,9 @@ interface Role {
 
 let cluster: InProcessCluster;
 let leader: number;
-/** The node that has the role "node". */
+/** Id of the peer that plays the "node" role. */
 let other: number;
-/** In the order of the columns. */
+/** In table column order. */
 let roles: readonly Role[];
 
 beforeAll(async () => {
@@ -129,7 +129,7 @@ async function mayCall(
   const options = { timeoutMs: patienceMs };
   try {
     if (name.startsWith("nodeHandshake.")) {
-      // Everybody has stolen the cluster key here.
+      // Every role has the cluster key here, as if it had been stolen.
       const unproved = cluster.connect(leader, { certs: role.certs });
       await (await nodeCredentials(cluster, other, leader)).authenticate(unproved);
     } else if (method.kind === "server_stream") {
@@ -154,14 +154,17 @@ test("the table has a row for each method of a node", async () => {
   expect(rows.map(({ name }) => name).toSorted()).toEqual(offered.toSorted());
 });
 
-test.each(rows)("$name may be called as the table says: $allowed", async ({ name, allowed }) => {
-  for (const [at, expected] of allowed.entries()) {
-    const role = roles[at]!;
-    // A login must not outlast the calls of this method.
-    const channel = cluster.connect(leader, role);
-    const own = await mayCall(channel, role, name, "own");
-    const foreign = await mayCall(channel, role, name, "foreign");
-    const found = own && !foreign ? "roles" : own ? "yes" : "no";
-    expect(`${role.certs}: ${found}`).toBe(`${role.certs}: ${expected}`);
-  }
-});
+test.each(rows)(
+  "$name enforces the documented permissions: $allowed",
+  async ({ name, allowed }) => {
+    for (const [at, expected] of allowed.entries()) {
+      const role = roles[at]!;
+      // Use a new channel, so that a login does not leak into the next test.
+      const channel = cluster.connect(leader, role);
+      const own = await mayCall(channel, role, name, "own");
+      const foreign = await mayCall(channel, role, name, "foreign");
+      const found = own && !foreign ? "roles" : own ? "yes" : "no";
+      expect(`${role.certs}: ${found}`).toBe(`${role.certs}: ${expected}`);
+    }
+  },
+);

@@ -1,4 +1,4 @@
-# The conformance peer, into ../build. Needs g++, protoc and the headers of protobuf and boost.
+# Builds the C++ stand-in into ../build. Requires g++, protoc, and the protobuf and Boost headers.
 OUT := ../build
 PROTO := proto
 CXXFLAGS := -std=c++17 -O1 -g -Wall -Wextra -Wshadow -pthread -isystem $(OUT)
@@ -21,7 +21,7 @@ $(OUT)/%.pb.cc: $(PROTO)/%.proto
 	@mkdir -p $(OUT)
 	protoc -I $(PROTO) --cpp_out=$(OUT) $<
 
-# Made on the way to the objects, and not taken away again.
+# Keep the intermediate generated files.
 .SECONDARY: $(generated)
 
 -include $(objects:.o=.d)

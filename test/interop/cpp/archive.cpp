@@ -12,7 +12,7 @@
 
 namespace {
 
-/** The store as the original nests it: one archive in another. */
+/** The original serializes the store as an archive nested in another archive. */
 struct StoreArchive {
   std::string data;
   std::unordered_map<std::string, int> lastRequestIds;
@@ -56,7 +56,7 @@ std::string write(const T& value) {
   std::ostringstream stream;
   boost::archive::text_oarchive archive(stream);
   archive << value;
-  // Before the archive ends: no newline is at the end then.
+  // Read the stream before the archive's destructor appends a newline.
   return stream.str();
 }
 
@@ -68,7 +68,7 @@ T read(const std::string& text, const char* what) {
     boost::archive::text_iarchive archive(stream);
     archive >> value;
   } catch (const std::exception& error) {
-    abortByRule(std::string("no archive of ") + what + ": " + error.what());
+    abortByRule(std::string("invalid archive for ") + what + ": " + error.what());
   }
   return value;
 }

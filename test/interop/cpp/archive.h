@@ -6,7 +6,7 @@
 #include <unordered_map>
 #include <vector>
 
-// What the original keeps as boost text archives. A reader that throws ends the process, as there.
+// The original's Boost text archives. As in the original, a parse exception terminates the process.
 
 /** A log entry's Command. */
 struct Op {
@@ -27,10 +27,10 @@ struct Store {
 };
 
 std::string writeStore(const Store& store);
-/** Restores each key as its own value, and keeps what was there, as the original does. */
+/** Like the original, restores each key with the key as its value, and keeps existing entries. */
 void readStore(const std::string& archive, Store& store);
 
-/** What the original writes to its state file; only its length matters here. */
+/** Contents of the original's state file; only the length is used here. */
 struct RaftState {
   int term = 0;
   int votedFor = -1;

@@ -1,7 +1,7 @@
 #pragma once
 
 /**
- * Reads archives of ops on stdin, a line of hex each. Prints for each what the real library reads in
- * it, and what it writes for that: operation,key,value,client id,request id,archive.
+ * Reads one hex-encoded op archive per line from stdin. For each, prints the fields decoded by Boost and the re-
+ * encoded archive: operation,key,value,client id,request id,archive.
  */
 void runArchives();

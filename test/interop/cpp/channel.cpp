@@ -13,7 +13,7 @@ constexpr size_t maxReplyBytes = 1024;
 
 std::shared_ptr<Socket> connectTo(const NodeAddress& address) {
   auto socket = std::make_shared<Socket>(::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
-  // Linux chooses this source for every loopback target. Binding makes that so on other kernels, too.
+  // Linux uses this source address for all loopback targets. Bind explicitly to match on other kernels.
   sockaddr_in source{};
   source.sin_family = AF_INET;
   source.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
@@ -45,7 +45,7 @@ bool Channel::call(const std::string& service, const std::string& method,
     drop(socket);
     return false;
   }
-  // No bytes, a FIN, make a message of defaults. What a longer reply has left is read by the next.
+  // A FIN (0 bytes) parses as a default message. The remainder of a longer reply is read by the next call.
   return reply->ParseFromArray(buffer, static_cast<int>(size));
 }
 

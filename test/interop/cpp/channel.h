@@ -8,7 +8,7 @@
 
 #include "nodeList.h"
 
-/** A file descriptor that lives as long as anybody uses it. */
+/** A file descriptor with shared ownership. */
 struct Socket {
   explicit Socket(int descriptor) : fd(descriptor) {}
   ~Socket();
@@ -19,16 +19,15 @@ struct Socket {
 };
 
 /**
- * The original's client: one `send`, then one `recv` of 1,024 bytes, which is the reply, without a
- * time limit. Threads share the socket and may take each other's replies. A reset connection fails
- * the call and is made anew for the next one; one that the other side closed reads as an empty
- * reply, and stays.
+ * The original's client: one `send`, then one 1,024-byte `recv` without a timeout. Threads share the socket and may
+ * receive each other's replies. After a reset the call fails and the next one reconnects; after a FIN the socket is
+ * kept and yields empty replies.
  */
 class Channel {
  public:
   explicit Channel(NodeAddress address) : address_(std::move(address)) {}
 
-  /** False: it failed, and the call may or may not have been run. */
+  /** Returns false on failure, in which case the call may or may not have executed. */
   bool call(const std::string& service, const std::string& method,
             const google::protobuf::Message& args, google::protobuf::Message* reply);
 

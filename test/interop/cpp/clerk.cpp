@@ -13,10 +13,10 @@
 
 namespace {
 
-/** All of the original's clerks have it: its generator is never seeded. */
+/** Shared by all of the original's clerks, because its random generator is never seeded. */
 const char* const sharedClientId = "171463691516816927778469308861804289383";
 
-/** Tries one node after the other for ever, without a pause. */
+/** Retries round-robin indefinitely, without backoff. */
 class Clerk {
  public:
   explicit Clerk(const std::vector<NodeAddress>& nodes) {
@@ -54,7 +54,7 @@ class Clerk {
   int requestId() const { return requestId_; }
 
  private:
-  /** An answer that it does not know, such as an empty one, sends it to the same node again. */
+  /** An unrecognized reply, such as an empty one, causes a retry on the same node. */
   bool settled(const std::string& err) {
     if (err == "OK" || err == "ErrNoKey") return true;
     if (err == "failed" || err == "ErrWrongLeader") node_ = (node_ + 1) % nodes_.size();
@@ -73,7 +73,7 @@ std::string perform(Clerk& clerk, const std::string& line) {
   if (op == "put") clerk.putAppend("Put", key, value);
   else if (op == "append") clerk.putAppend("Append", key, value);
   else if (op == "get") return " " + clerk.get(key);
-  else endByRule("no operation: " + line);
+  else endByRule("unknown operation: " + line);
   return "";
 }
 

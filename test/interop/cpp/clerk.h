@@ -3,7 +3,7 @@
 #include <string>
 
 /**
- * Runs the script on stdin, a line an operation: `put KEY VALUE`, `append KEY VALUE`, `get KEY`.
- * Prints for each its request id, how many milliseconds it took, and the value of a get.
+ * Runs the script on stdin, one operation per line: `put KEY VALUE`, `append KEY VALUE`, `get KEY`. For each, prints
+ * the request id, the latency in milliseconds and, for a get, the value.
  */
 void runClerk(const std::string& listPath);

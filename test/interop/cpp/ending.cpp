@@ -16,7 +16,7 @@ void say(const std::string& rule) {
 void onSigpipe(int) {
   static const char line[] = "peer ended by rule: a send after the other side's FIN (SIGPIPE)\n";
   [[maybe_unused]] const ssize_t written = write(STDERR_FILENO, line, sizeof line - 1);
-  // Its disposition is the default again; the signal is blocked until this handler returns.
+  // The default disposition has been restored; the signal is blocked until this handler returns.
   raise(SIGPIPE);
 }
 
@@ -24,7 +24,7 @@ void onSigpipe(int) {
 
 void endByRule(const std::string& rule) {
   say(rule);
-  // Other threads still use what destructors would take away.
+  // Skip destructors: other threads still use the objects.
   _exit(EXIT_FAILURE);
 }
 

@@ -2,14 +2,14 @@
 
 #include <string>
 
-// Where the original's process ends, this one does too, and says on stderr by which rule: a test
-// can then tell such an end from a crash of the peer itself.
+// The stand-in exits wherever the original does, and prints the reason to stderr so that tests can distinguish an
+// emulated fatal error from a real crash.
 
-/** Where a check of the original's fails: exit code 1. */
+/** Emulates a failed assertion in the original: exit code 1. */
 [[noreturn]] void endByRule(const std::string& rule);
 
-/** Where the original has an exception that nobody catches: SIGABRT. */
+/** Emulates an uncaught exception in the original: SIGABRT. */
 [[noreturn]] void abortByRule(const std::string& rule);
 
-/** SIGPIPE ends the process as ever, but not without a word. */
+/** Prints the reason before SIGPIPE terminates the process. */
 void announceSigpipe();

@@ -36,13 +36,13 @@ void KvService::get(const raftKVRpcProctoc::GetArgs& args, raftKVRpcProctoc::Get
   const auto found = store_.data.find(op.key);
   reply->set_err(found == store_.data.end() ? noKey : ok);
   if (found != store_.data.end()) reply->set_value(found->second);
-  // On this node alone: a read moves the client's last id, and the replicas differ from here on.
+  // A read updates the client's last request id on this node only, so the replicas diverge.
   store_.lastRequestIds[op.clientId] = op.requestId;
 }
 
 KvService::Outcome KvService::await(int index, const Op& op) {
   std::unique_lock<std::mutex> lock(mutex_);
-  // Of two that wait for the same index, only the later one is told.
+  // If two requests wait on the same index, only the later one is notified.
   const auto slot = waiting_[index] = std::make_shared<std::optional<Op>>();
   const bool came = applied_.wait_for(lock, consensusTimeout, [&] { return slot->has_value(); });
   waiting_.erase(index);
@@ -85,6 +85,6 @@ void KvService::run(const Op& op) {
   int& last = store_.lastRequestIds[op.clientId];
   if (op.requestId <= last) return;
   last = op.requestId;
-  // An Append replaces, too.
+  // Append also overwrites the value.
   store_.data[op.key] = op.value;
 }

@@ -19,20 +19,20 @@ class KvService {
                  raftKVRpcProctoc::PutAppendReply* reply);
   void get(const raftKVRpcProctoc::GetArgs& args, raftKVRpcProctoc::GetReply* reply);
   void apply(const Applied& applied);
-  /** Prints all that the store holds, for tests: a line a pair, and then how many. */
+  /** Dumps the store for tests: one line per pair, followed by the count. */
   void tell();
 
  private:
   enum class Outcome { own, other, late };
 
-  /** What came of an entry that was proposed; the waiter is registered only after it. */
+  /** Waits for the outcome of a proposed entry. The waiter is registered only after the proposal. */
   Outcome await(int index, const Op& op);
   void run(const Op& op);
 
   Raft& raft_;
   std::mutex mutex_;
   std::condition_variable applied_;
-  /** By index: what was applied there, while somebody waits for it. */
+  /** Applied operations by log index, kept while a request is waiting on the index. */
   std::map<int, std::shared_ptr<std::optional<Op>>> waiting_;
   Store store_;
 };

@@ -12,12 +12,12 @@ namespace {
 
 const char* const usage =
     "peer node -i ID -f NODES [-l MS] [-p MS] [-s BYTES]\n"
-    "    -l  until the list is read (6000), -p  then for each node from this to the last (1000)\n"
-    "    -s  Raft state of which a tenth makes a snapshot (500); -1: never\n"
+    "    -l  delay before reading NODES (6000), -p  further delay per node from ID to the last (1000)\n"
+    "    -s  snapshot when the Raft state reaches a tenth of BYTES (500); -1: never\n"
     "peer clerk -f NODES    operations on stdin: put KEY VALUE, append KEY VALUE, get KEY\n"
-    "peer archives          archives of ops on stdin, in hex, a line each\n";
+    "peer archives          op archives on stdin, in hex, one per line\n";
 
-/** False: wrong usage. */
+/** Returns false on a usage error. */
 bool readOptions(int argc, char** argv, NodeOptions& options) {
   for (int flag; (flag = getopt(argc, argv, "i:f:l:p:s:")) != -1;) {
     if (flag == '?') return false;

@@ -11,10 +11,10 @@
 
 namespace {
 
-/** The original listens on the address of the host name, which is this one on Debian and Ubuntu. */
+/** The original listens on the host name's address, which is this one on Debian and Ubuntu. */
 const std::string listenIp = "127.0.1.1";
 
-/** Runs `handle` where the arguments parse; otherwise nothing is said. */
+/** Runs `handle` if the arguments parse; otherwise sends no reply. */
 template <class Args, class Reply, class Handle>
 std::string answer(const std::string& bytes, Handle handle) {
   Args args;
@@ -60,15 +60,15 @@ std::vector<std::unique_ptr<Channel>> connectPeers(const std::vector<NodeAddress
 }  // namespace
 
 void runNode(const NodeOptions& options) {
-  // Of all threads, this one alone is to hear that a test asks what the store holds.
+  // Only this thread may receive the signal with which tests request a store dump.
   sigset_t asked;
   sigemptyset(&asked);
   sigaddset(&asked, SIGUSR1);
   pthread_sigmask(SIG_BLOCK, &asked, nullptr);
-  // A dead peer's socket does not end a node; that it ends a clerk is the clerk's own fault.
+  // Nodes survive writes to a dead peer's socket; only clerks die of SIGPIPE.
   std::signal(SIGPIPE, SIG_IGN);
   const auto own = readNodeList(options.listPath);
-  if (options.id >= own.size()) endByRule("the list has no such node");
+  if (options.id >= own.size()) endByRule("the node id is not in the config file");
   if (own[options.id].ip != listenIp) endByRule("a C++ node must be listed at " + listenIp);
   Raft raft(static_cast<int>(options.id), options.maxState);
   KvService kv(raft);

@@ -6,12 +6,12 @@
 struct NodeOptions {
   size_t id = 0;
   std::string listPath;
-  /** From the start until the list is read, and then for each node from this one to the last. */
+  /** Startup delay before the config file is read, and the further delay per node from this one to the last. */
   std::chrono::milliseconds listDelay{6'000};
   std::chrono::milliseconds peerDelay{1'000};
-  /** Bytes of Raft's state of which a tenth makes a snapshot; -1: never. */
+  /** A snapshot is taken when the Raft state reaches a tenth of this size in bytes; -1 disables snapshots. */
   int maxState = 500;
 };
 
-/** Serves at once, and is ready `listDelay + (n - id) * peerDelay` after its start. */
+/** Listens immediately, but is ready only `listDelay + (n - id) * peerDelay` after startup. */
 void runNode(const NodeOptions& options);

@@ -14,7 +14,7 @@ std::string trimmed(const std::string& text) {
   return text.substr(first, text.find_last_not_of(blanks) - first + 1);
 }
 
-/** The first of a repeated key wins; unknown keys do no harm. */
+/** For duplicate keys the first wins; unknown keys are ignored. */
 std::map<std::string, std::string> readKeys(const std::string& path) {
   std::map<std::string, std::string> keys;
   std::ifstream file(path);
@@ -38,7 +38,7 @@ std::vector<NodeAddress> readNodeList(const std::string& path) {
     const auto port = keys.find(node + "port");
     if (ip == keys.end() || port == keys.end()) break;
     const int number = std::stoi(port->second);
-    // The original's ports are signed: with a larger one it does not find the node.
+    // The original stores ports as signed 16-bit integers, so larger ports are unreachable.
     if (number > INT16_MAX) endByRule("port " + port->second + " has more than 15 bits");
     nodes.push_back({ip->second, static_cast<uint16_t>(number)});
   }

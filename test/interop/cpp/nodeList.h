@@ -9,5 +9,5 @@ struct NodeAddress {
   uint16_t port;
 };
 
-/** The nodes of a list, from 0 until the first gap; ends the process when there is none. */
+/** Reads the nodes in a config file, from id 0 up to the first gap. Exits if there are none. */
 std::vector<NodeAddress> readNodeList(const std::string& path);

@@ -36,7 +36,7 @@ bool Raft::start(const std::string& command, int* index) {
 
 bool Raft::wantsSnapshot() {
   const std::lock_guard<std::mutex> lock(mutex_);
-  // A tenth of what was asked for.
+  // The original's threshold is a tenth of the configured size.
   return maxState_ >= 0 && stateBytes_ > static_cast<size_t>(maxState_) / 10;
 }
 
@@ -44,7 +44,7 @@ void Raft::snapshot(int index, const std::string& state) {
   const std::lock_guard<std::mutex> lock(mutex_);
   if (index <= log_.snapshotIndex() || index > commitIndex_) return;
   log_.cut(index, log_.termAt(index));
-  // It reads the file up to the first blank, and a second time nothing.
+  // The original reads the file only up to the first whitespace, and gets nothing on later reads.
   snapshotFile_ = state.substr(0, state.find(' '));
   stateBytes_ = 0;
   announce("snapshot " + std::to_string(index));

@@ -14,26 +14,26 @@
 
 using Clock = std::chrono::steady_clock;
 
-/** What the log brings: a command at its index, or, with index 0, a snapshot. */
+/** A committed command with its index, or a snapshot if the index is 0. */
 struct Applied {
   int index;
   std::string bytes;
 };
 
 /**
- * The original's Raft, with its faults: no PreVote, no no-op, overwriting of entries, commits by
- * counting the answers to one round, everything from nextIndex each time. Nothing is kept on disk,
- * for the original empties its files when it starts.
+ * The original's Raft, including its bugs: no PreVote, no no-op entry, entries overwritten in place, commit by
+ * counting one round's replies, and the whole log from nextIndex resent every round. Nothing is persisted, because the
+ * original truncates its files on startup.
  */
 class Raft {
  public:
-  /** `maxState`: bytes of state of which a tenth makes a snapshot; -1: never. */
+  /** Snapshots when the state reaches a tenth of `maxState` bytes; -1 disables snapshots. */
   Raft(int me, int maxState) : me_(me), maxState_(maxState) {}
 
-  /** From here on it takes part; `apply` is called in order, by one thread. */
+  /** Starts participating in the cluster. `apply` is called in log order from a single thread. */
   void init(std::vector<std::unique_ptr<Channel>> peers, std::function<void(const Applied&)> apply);
 
-  // A request before `init` ends the process.
+  // A request before `init` terminates the process.
   void appendEntries(const raftRpcProctoc::AppendEntriesArgs& args,
                      raftRpcProctoc::AppendEntriesReply* reply);
   void requestVote(const raftRpcProctoc::RequestVoteArgs& args,
@@ -42,7 +42,7 @@ class Raft {
   void installSnapshot(const raftRpcProctoc::InstallSnapshotRequest& args,
                        raftRpcProctoc::InstallSnapshotResponse* reply);
 
-  /** Appends as the leader; false when this node does not lead. */
+  /** Appends a command to the log. Returns false if this node is not the leader. */
   bool start(const std::string& command, int* index);
 
   bool wantsSnapshot();
@@ -79,7 +79,7 @@ class Raft {
   const int me_;
   const int maxState_;
   std::mutex mutex_;
-  /** One each node; null at our own place. */
+  /** One per node; null at this node's own index. */
   std::vector<std::unique_ptr<Channel>> peers_;
   std::function<void(const Applied&)> apply_;
   bool ready_ = false;
@@ -95,9 +95,9 @@ class Raft {
   std::mt19937 random_{std::random_device{}()};
   size_t stateBytes_ = 0;
   std::vector<Applied> snapshotsToApply_;
-  /** What reading the snapshot file gives: its first word once, then nothing. */
+  /** Emulates reading the snapshot file: the first word on the first read, then nothing. */
   std::string snapshotFile_;
 };
 
-/** For tests that read along. */
+/** Prints an event line for the tests to parse. */
 void announce(const std::string& event);

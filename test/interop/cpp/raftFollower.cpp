@@ -4,7 +4,7 @@
 #include "ending.h"
 #include "raft.h"
 
-// What a node answers: Raft's three requests.
+// Handlers for the three Raft RPCs.
 
 namespace {
 
@@ -38,7 +38,7 @@ void Raft::appendEntries(const raftRpcProctoc::AppendEntriesArgs& args,
     reply->set_updatenextindex(log_.lastIndex() + 1);
     return;
   }
-  // Ends the process when the snapshot covers it.
+  // Terminates the process if the index has been compacted.
   if (log_.termAt(prevIndex) != args.prevlogterm()) {
     reply->set_updatenextindex(firstOfConflict(prevIndex));
     return;
@@ -53,7 +53,7 @@ void Raft::appendEntries(const raftRpcProctoc::AppendEntriesArgs& args,
 int Raft::firstOfConflict(int prevIndex) const {
   int index = prevIndex;
   while (index >= log_.snapshotIndex() && log_.termAt(index) == log_.termAt(prevIndex)) index--;
-  // All the same down to the snapshot: what it began with.
+  // If the term is the same back to the snapshot, the initial value is kept.
   return index < log_.snapshotIndex() ? prevIndex : index + 1;
 }
 

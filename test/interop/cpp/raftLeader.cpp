@@ -5,7 +5,7 @@
 #include "ending.h"
 #include "raft.h"
 
-// What a node asks of the others: votes, and as leader everything from nextIndex in each round.
+// Outgoing Raft RPCs: vote requests and replication, which resends everything from nextIndex each round.
 
 using namespace std::chrono_literals;
 
@@ -104,7 +104,7 @@ void Raft::onEntriesAnswered(size_t peer, const raftRpcProctoc::AppendEntriesArg
                              const raftRpcProctoc::AppendEntriesReply& reply,
                              const std::shared_ptr<size_t>& answers) {
   const std::lock_guard<std::mutex> lock(mutex_);
-  // A closed connection reads as 0, a node that was killed says so: neither counts.
+  // Ignore replies from closed connections (AppState 0) and from killed nodes.
   if (reply.appstate() == 0) return;
   if (reply.term() > term_) return becomeFollower(reply.term());
   if (reply.term() < term_ || role_ != Role::leader) return;
@@ -120,7 +120,7 @@ void Raft::onEntriesAnswered(size_t peer, const raftRpcProctoc::AppendEntriesArg
   const int last = args.prevlogindex() + args.entries_size();
   matchIndex_[peer] = std::max(matchIndex_[peer], last);
   nextIndex_[peer] = matchIndex_[peer] + 1;
-  // Answers to this one round are counted, not match indexes.
+  // Commit is based on the replies to this round, not on match indexes.
   if (++*answers < majority()) return;
   *answers = 0;
   if (args.entries_size() > 0 && args.entries(args.entries_size() - 1).logterm() == term_)
@@ -142,7 +142,7 @@ void Raft::sendSnapshot(size_t peer) {
     const std::lock_guard<std::mutex> lock(mutex_);
     if (reply.term() > term_) return becomeFollower(reply.term());
     if (role_ != Role::leader) return;
-    // Any other answer counts as installed, that of a closed connection too.
+    // Any other reply counts as success, even the empty one from a closed connection.
     announce("installed " + std::to_string(args.lastsnapshotincludeindex()) + " at " +
              std::to_string(peer));
     matchIndex_[peer] = args.lastsnapshotincludeindex();

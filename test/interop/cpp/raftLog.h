@@ -9,7 +9,7 @@ struct Entry {
   int index;
 };
 
-/** Entries snapshotIndex + 1 to lastIndex. Asked for others, the original ends its process. */
+/** Entries snapshotIndex + 1 to lastIndex. As in the original, an out-of-range access terminates the process. */
 class RaftLog {
  public:
   int lastIndex() const { return snapshotIndex_ + static_cast<int>(entries_.size()); }
@@ -21,9 +21,9 @@ class RaftLog {
   const std::vector<Entry>& entries() const { return entries_; }
 
   void push(Entry entry) { entries_.push_back(std::move(entry)); }
-  /** An entry that is there in another term is overwritten, and those behind it stay. */
+  /** Overwrites an existing entry of a different term without truncating the entries after it. */
   void overwrite(Entry entry);
-  /** Forgets what the snapshot holds; all of it, when the log does not reach that far. */
+  /** Discards the entries covered by the snapshot, or the whole log if the snapshot is beyond its end. */
   void cut(int snapshotIndex, int snapshotTerm);
 
  private:

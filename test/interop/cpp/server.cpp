@@ -20,11 +20,11 @@
 
 namespace {
 
-/** The most that the original's buffer takes in one read. */
+/** Maximum size of a single read in the original. */
 constexpr size_t maxReadBytes = 66'560;
 constexpr int readers = 4;
 
-/** One thread and its share of the connections. */
+/** A worker thread and the connections assigned to it. */
 class Reader {
  public:
   explicit Reader(const Handler& handler) : handler_(handler) {
@@ -56,7 +56,7 @@ class Reader {
       polled_.push_back({connection, POLLIN, 0});
   }
 
-  /** False: the connection has ended. */
+  /** Returns false if the connection was closed. */
   bool readOnce(int connection) {
     const ssize_t size = recv(connection, buffer_.data(), buffer_.size(), 0);
     if (size <= 0) return false;

@@ -5,7 +5,7 @@
 #include <optional>
 #include <string>
 
-// Revision 1 of the wire: varint32 header size, RpcHeader, arguments. A reply is the bare message.
+// Protocol v1: varint32 header size, RpcHeader, arguments. A reply is the bare message.
 
 struct Request {
   std::string service;
@@ -16,5 +16,5 @@ struct Request {
 std::string requestFrame(const std::string& service, const std::string& method,
                          const google::protobuf::Message& args);
 
-/** The first request of what one read brought; none when it is not all there, or no request. */
+/** Parses the first request in a read buffer. Returns nothing if it is incomplete or malformed. */
 std::optional<Request> firstRequest(const char* data, size_t size);

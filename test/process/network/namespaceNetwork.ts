@@ -89,7 +89,7 @@ export class NamespaceNetwork {
     for (const [from, to] of this.#cuts.splice(0)) this.#route(from, to, macOf(to));
   }
 
-  /** Whether one node can open a TCP connection to another. */
+  /** Returns true if node `from` can open a TCP connection to node `to`. */
   async reaches(from: number, to: number): Promise<boolean> {
     const connect = ["timeout", "2", "bash", "-c", `exec 3<>/dev/tcp/${hostOf(to)}/${port}`];
     const args = ["--net", "--target", `${this.#pids.get(from)}`, ...connect];

@@ -1,4 +1,4 @@
-/** Real nodes whose machines vanish, or reach only some of the others. Run by `network.test.ts`. */
+/** Full and partial network partitions between real nodes. Run by `network.test.ts`. */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { type Clerk, ClerkError } from "../../../clerk/index.js";
 import { command as doctor } from "../../../cli/doctor.js";
@@ -9,7 +9,7 @@ import { Workload } from "../workload.js";
 import { NamespaceNetwork } from "./namespaceNetwork.js";
 import { ProcessCluster } from "../../support/processCluster.js";
 
-/** `npm run soak -- network` sets them. */
+/** Overridden by `npm run soak -- network`. */
 const faults = Number(process.env["NETWORK_FAULTS"] ?? 5);
 const seed = Number(process.env["NETWORK_SEED"] ?? 1);
 const maxFaultMs = 2_500;
@@ -40,7 +40,7 @@ async function expectAllInOrder(): Promise<void> {
   expect(cluster.unexpectedExits).toEqual([]);
 }
 
-it("the test network loses what it is told to", async () => {
+it("the test network drops packets as configured", async () => {
   network.cut(0, 1);
   network.isolate(2);
   const reached = Promise.all([network.reaches(0, 1), network.reaches(2, 0)]);
@@ -52,8 +52,8 @@ it("the test network loses what it is told to", async () => {
   expect(await clerk.getString("x")).toBe("0");
 });
 
-describe("a machine that vanishes without a FIN or a reset", () => {
-  it("had the leader: another node leads, and the old leader follows when it is back", async () => {
+describe("a host that disappears without a FIN or a reset", () => {
+  it("is replaced as leader, and rejoins as a follower", async () => {
     startWorkload();
     for (let round = 0; round < 2; round++) {
       await workload.more(100, "operations");
@@ -70,7 +70,7 @@ describe("a machine that vanishes without a FIN or a reset", () => {
     await expectAllInOrder();
   });
 
-  it("had a node that was killed meanwhile: it comes back with all that it acknowledged", async () => {
+  it("rejoins with all acknowledged writes after its node was killed during the partition", async () => {
     startWorkload();
     await workload.more(100, "operations");
     const gone = await cluster.leader();
@@ -103,34 +103,34 @@ it("doctor reports no fault tolerance while one follower's packets to the other 
   await expectVerdict(0, "Healthy. Tolerates 1 node failure.");
 });
 
-/** Breaks the network at random; returns a description for the report of a failed run. */
+/** Injects a random network fault and returns its description for failure reports. */
 async function strike(prng: Prng): Promise<string> {
   const [a, b, c] = shuffled(prng);
   switch (prng.int(0, 5)) {
     case 0: {
       const gone = await cluster.leader();
       network.isolate(gone);
-      return `leader ${gone} gone`;
+      return `leader ${gone} isolated`;
     }
     case 1:
       network.isolate(a);
-      return `node ${a} gone`;
+      return `node ${a} isolated`;
     case 2:
       network.cut(a, b);
-      return `${a} does not reach ${b}`;
+      return `${a} cannot reach ${b}`;
     case 3:
       network.cut(a, b);
       network.cut(b, a);
-      return `${a} and ${b} only by way of ${c}`;
+      return `${a} and ${b} connected only through ${c}`;
     case 4:
       network.cut(a, b);
       network.cut(b, c);
       network.cut(c, a);
-      return `${a}, ${c}, ${b} in a ring, one way`;
+      return `${a}, ${c}, ${b} in a one-way ring`;
     default:
       network.isolate(a);
       network.isolate(b);
-      return `only ${c} is there`;
+      return `only ${c} is reachable`;
   }
 }
 
@@ -141,7 +141,7 @@ function shuffled(prng: Prng): [number, number, number] {
 }
 
 it(
-  `stays linearizable through ${faults} faults of the network (seed ${seed})`,
+  `stays linearizable across ${faults} network faults (seed ${seed})`,
   async () => {
     const prng = new Prng(seed);
     startWorkload();
@@ -158,7 +158,7 @@ it(
       await workload.more(prng.int(1, 100), `operations after: ${told.join(", ")}`);
     }
     await expectAllInOrder();
-    console.log(`${told.length} faults, ${workload.completed} operations in order`);
+    console.log(`${told.length} faults, ${workload.completed} linearizable operations`);
   },
   60_000 + faults * 15_000,
 );

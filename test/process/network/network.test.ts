@@ -8,7 +8,7 @@ import { reportMissing } from "../../support/tools.js";
 
 const root = path.resolve(path.dirname(fileURLToPath(import.meta.url)), "../../..");
 const vitest = path.join(root, "node_modules/vitest/vitest.mjs");
-/** Tries all that the tests need; the interfaces vanish with the namespace. */
+/** Probes every capability that the tests need. The interfaces are destroyed with the namespace. */
 const attempt =
   "ip link add br0 type bridge && ip link add v0 type veth peer name v1 && " +
   "nsenter --net --target $$ true";
@@ -22,7 +22,7 @@ if (!isPossible) {
 }
 
 it.runIf(isPossible)(
-  "real nodes keep their promises in a network that loses them",
+  "real nodes stay consistent under network partitions",
   async () => {
     const args = ["--net", process.execPath, vitest, "run", "--root", root, "--mode", "netns"];
     const child = spawn("unshare", args, { stdio: ["ignore", "pipe", "pipe"] });
