@@ -17,7 +17,7 @@ export interface LogWrite {
   readonly compactThrough?: number;
 }
 
-/** Is called for each change when it becomes durable. */
+/** Notified of each change when it becomes durable. */
 export interface DiskObserver {
   hardStateWritten(node: number, state: HardState): void;
   entryWritten(node: number, entry: LogEntry): void;

@@ -17,13 +17,13 @@ export function drawFaults(
   chance: number,
   readMode: string,
 ): string[] {
-  // A clock that leaps violates the drift bound that leases rely on.
+  // A clock jump violates the drift bound that leases rely on.
   const allowed = kinds.filter((kind) => readMode !== "lease" || kind !== "clock leap");
   const drawn = allowed.filter(() => prng.chance(chance));
   return drawn.length > 0 ? drawn : [prng.pick(allowed)];
 }
 
-/** Injects faults at random moments, and ends each of them some time later. */
+/** Injects faults at random times and heals each after a random duration. */
 export class Faults {
   /** How many faults of each kind were injected. */
   readonly counts: Record<string, number> = {};
@@ -46,7 +46,7 @@ export class Faults {
     });
   }
 
-  /** Injects no more faults, and ends none: the cluster repairs everything at once. */
+  /** Stops injecting and healing faults; the cluster then heals all of them together. */
   stop(): void {
     this.#isStopped = true;
   }
@@ -55,7 +55,7 @@ export class Faults {
     return this.prng.between(0, this.#cluster.tuning.faults.maxDurationMs);
   }
 
-  /** Ends a fault after a random time. */
+  /** Schedules `end` to heal a fault after a random duration. */
   later(end: () => void): void {
     this.#cluster.clock.after(this.duration(), () => {
       if (!this.#isStopped) end();

@@ -13,7 +13,7 @@ import { DurableState } from "./durableState.js";
 import { Invariants, InvariantViolation, type CoreView, type NodeView } from "./invariants.js";
 import { appendEntries, requestVote, success } from "../raft/core/harness.js";
 
-/* An invariant that can't fail proves nothing: here each of them is broken, by its name. */
+/* Violates each invariant in turn to verify that the checker detects it. */
 
 class FakeLog {
   entries: LogEntry[] = [];
@@ -22,7 +22,7 @@ class FakeLog {
   readonly versions = new ClusterVersions({ index: 0, term: 0 }, 3);
   readonly configurations = new LoggedValue(0, Configuration.of([0, 1, 2]));
 
-  /** Uses a record as soon as it is in the log, as the core does. */
+  /** Adopts a membership entry as soon as it is appended, as the core does. */
   follow(entries: readonly LogEntry[]): void {
     this.configurations.truncate(entries[0]!.index);
     for (const { index, type, command } of entries) {
@@ -60,7 +60,7 @@ class FakeNode implements NodeView {
     this.durable = new DurableState(id, invariants);
   }
 
-  /** In memory and on disk. */
+  /** Sets the term and vote, in memory and on disk. */
   vote(term: number, votedFor: number): void {
     this.term = term;
     this.write({ term, votedFor });
@@ -70,7 +70,7 @@ class FakeNode implements NodeView {
     this.durable.apply({ hardState });
   }
 
-  /** It comes up again with a new disk. */
+  /** Restarts the node with an empty disk. */
   wipe(): void {
     this.#invariants.wiped(this);
     this.durable = new DurableState(this.id, this.#invariants);
@@ -79,7 +79,7 @@ class FakeNode implements NodeView {
     this.core = { term: this.term, role: "follower", log: this.log };
   }
 
-  /** In memory alone. */
+  /** Appends entries in memory only. */
   hear(...entries: LogEntry[]): void {
     const first = entries[0]!.index;
     this.log.entries.length = first - this.log.firstIndex;
@@ -87,7 +87,7 @@ class FakeNode implements NodeView {
     this.log.follow(entries);
   }
 
-  /** In memory and on disk. */
+  /** Appends entries in memory and on disk. */
   append(...entries: LogEntry[]): void {
     this.hear(...entries);
     this.durable.apply({ entries });
@@ -113,7 +113,7 @@ function step(...stepped: FakeNode[]): void {
   for (const node of stepped) invariants.afterStep(node);
 }
 
-/** What the invariants say to `deed`. */
+/** Runs `deed` and returns the violation that it causes. */
 function violation(deed: () => void): string {
   try {
     deed();
@@ -124,7 +124,7 @@ function violation(deed: () => void): string {
   return "";
 }
 
-/** a leads term 1 and has committed two entries, which b holds too. */
+/** Makes a the leader of term 1, with two committed entries replicated to b. */
 function commitTwo(): void {
   a.leads(1);
   b.vote(1, 0);
@@ -140,7 +140,7 @@ beforeEach(() => {
   invariants.watch(nodes);
 });
 
-test("what is right passes", () => {
+test("a valid execution passes", () => {
   commitTwo();
   b.log.commitIndex = 2;
   step(b);
@@ -158,14 +158,14 @@ test("what is right passes", () => {
 });
 
 describe("Election Safety", () => {
-  test("two leaders of one term", () => {
+  test("two leaders in one term", () => {
     a.leads(1);
     step(a);
     b.leads(1);
     expect(violation(() => step(b))).toMatch(/Election Safety: 0 and 1 lead term 1/);
   });
 
-  test("a leader whose own vote is not on its disk", () => {
+  test("a leader whose own vote is not persisted", () => {
     a.term = 1;
     a.role = "leader";
     expect(violation(() => step(a))).toMatch(/by a vote of its own that is not on its disk/);
@@ -182,7 +182,7 @@ describe("Election Safety", () => {
 });
 
 describe("Leader Append-Only", () => {
-  test("a leader cuts its log", () => {
+  test("a leader truncates its log", () => {
     a.leads(1);
     a.append(entry(1, 1), entry(2, 1));
     step(a);
@@ -200,19 +200,19 @@ describe("Leader Append-Only", () => {
 });
 
 describe("Log Matching", () => {
-  test("another command at the same index and term", () => {
+  test("different commands with the same index and term", () => {
     a.append(entry(1, 1, "x"));
     b.append(entry(1, 1, "y"));
     expect(violation(() => step(a, b))).toMatch(/Log Matching/);
   });
 
-  test("the same entry after another one", () => {
+  test("the same entry with different predecessors", () => {
     a.append(entry(1, 1), entry(2, 3));
     b.append(entry(1, 2), entry(2, 3));
     expect(violation(() => step(a, b))).toMatch(/Log Matching/);
   });
 
-  test("an entry that changes behind the log's end", () => {
+  test("an entry modified in the middle of the log", () => {
     a.append(entry(1, 1), entry(2, 1));
     step(a);
     a.log.entries[0] = entry(1, 1, "changed");
@@ -222,14 +222,14 @@ describe("Log Matching", () => {
 });
 
 describe("Leader Completeness", () => {
-  test("a new leader without what is committed", () => {
+  test("a new leader that lacks a committed entry", () => {
     commitTwo();
     c.leads(2);
     c.append(entry(1, 1));
     expect(violation(() => step(c))).toMatch(/Leader Completeness: leader 2 of term 2 lacks 2/);
   });
 
-  test("a commitment that a leader of a newer term already lacks", () => {
+  test("committing an entry that a leader of a newer term lacks", () => {
     c.leads(2);
     step(c);
     expect(violation(commitTwo)).toMatch(/Leader Completeness: leader 2 of term 2 lacks/);
@@ -237,14 +237,14 @@ describe("Leader Completeness", () => {
 });
 
 describe("State Machine Safety", () => {
-  test("another entry committed at the same index", () => {
+  test("different entries committed at the same index", () => {
     commitTwo();
     c.append(entry(1, 1), entry(2, 2));
     c.log.commitIndex = 2;
     expect(violation(() => step(c))).toMatch(/State Machine Safety: node 2 committed 2 of term 2/);
   });
 
-  test("another state at the same index", () => {
+  test("different states at the same index", () => {
     commitTwo();
     b.log.commitIndex = 2;
     step(b);
@@ -263,7 +263,7 @@ describe("State Machine Safety", () => {
     ).toMatch(/State Machine Safety: node 1 differs at 2/);
   });
 
-  test("a state machine that goes back, or ahead of the commit index", () => {
+  test("an applied index that decreases or exceeds the commit index", () => {
     commitTwo();
     invariants.applied(a, 2, 7);
     expect(violation(() => invariants.applied(a, 1, 7))).toMatch(
@@ -274,7 +274,7 @@ describe("State Machine Safety", () => {
     );
   });
 
-  test("not one at a snapshot on its disk, of which its log has not heard yet", () => {
+  test("allows applying a persisted snapshot that the log does not reflect yet", () => {
     commitTwo();
     expect(violation(() => invariants.applied(c, 2, 7))).toMatch(/went from 0 to 2/);
     c.durable.writeSnapshot({ meta: { index: 2, term: 1 }, hash: 7 });
@@ -282,13 +282,13 @@ describe("State Machine Safety", () => {
     expect(violation(() => invariants.applied(c, 3, 7))).toMatch(/went from 2 to 3/);
   });
 
-  test("a snapshot of what was never committed", () => {
+  test("a snapshot of uncommitted entries", () => {
     const image = { meta: { index: 1, term: 1 }, hash: 0 };
     expect(violation(() => invariants.snapshotWritten(0, image))).toMatch(/not committed/);
   });
 });
 
-describe("terms and votes never go back", () => {
+describe("terms and votes never regress", () => {
   test("a term in memory", () => {
     a.term = 2;
     step(a);
@@ -296,7 +296,7 @@ describe("terms and votes never go back", () => {
     expect(violation(() => step(a))).toMatch(/term of node 0 went back from 2 to 1/);
   });
 
-  test("a term behind the disk's, after a restart", () => {
+  test("a term lower than the persisted one after a restart", () => {
     a.vote(3, -1);
     a.term = 2;
     expect(violation(() => step(a))).toMatch(/with 3 on disk/);
@@ -311,14 +311,14 @@ describe("terms and votes never go back", () => {
     expect(violation(() => a.write({ term: 2, votedFor: -1 }))).toMatch(/to term 2, vote -1/);
   });
 
-  test("a request of an older term that changes something", () => {
+  test("a stale-term request that changes state", () => {
     expect(violation(() => invariants.staleRequestServed(a, "x", "y"))).toMatch(
       /a request of an older term/,
     );
   });
 });
 
-describe("nothing leaves a node that is not on its disk", () => {
+describe("state is persisted before it is sent", () => {
   const request = requestVote(2, 0);
   const granted = { type: "RequestVoteReply", term: 2, voteGranted: true, voteState: 3 } as const;
   const append = appendEntries({ term: 1, from: 0, terms: [1] });
@@ -336,7 +336,7 @@ describe("nothing leaves a node that is not on its disk", () => {
     );
   });
 
-  test("a vote for another", () => {
+  test("a vote for another node", () => {
     b.vote(2, -1);
     expect(violation(() => invariants.replyLeaves(b, request, granted))).toMatch(
       /node 1 votes for 0 in term 2/,
@@ -374,7 +374,7 @@ describe("a leader's lease (thesis §6.4.1)", () => {
   const candidate = requestVote(2, 0);
   const granted: Reply = { type: "RequestVoteReply", term: 2, voteGranted: true, voteState: 3 };
 
-  test("a node that answered the leader votes for another within an election timeout", () => {
+  test("a node votes for a candidate within an election timeout of acknowledging the leader", () => {
     invariants.leaseIsUpheld(b, beat, heard, 1_000, 300);
     expect(violation(() => invariants.leaseIsUpheld(b, candidate, granted, 1_299, 300))).toMatch(
       /node 1 votes for 0 in term 2 299.000 ms after it answered a leader/,
@@ -383,13 +383,13 @@ describe("a leader's lease (thesis §6.4.1)", () => {
     invariants.leaseIsUpheld(b, { ...candidate, leadershipTransfer: true }, granted, 1_001, 300);
   });
 
-  test("a refusal to the leader of an older term promises nothing", () => {
+  test("rejecting a stale leader does not extend a lease", () => {
     invariants.leaseIsUpheld(b, beat, { ...heard, term: 2, success: false }, 1_000, 300);
     const votes = (): void => invariants.leaseIsUpheld(b, candidate, granted, 1_001, 300);
     expect(votes).not.toThrow();
   });
 
-  test("a leader reads under its lease while another node leads a newer term", () => {
+  test("a lease read while a newer term has a leader", () => {
     a.leads(1);
     invariants.afterStep(a);
     invariants.leaseIsHeld(a, 1);
@@ -401,8 +401,8 @@ describe("a leader's lease (thesis §6.4.1)", () => {
   });
 });
 
-describe("commitment rests on the disks of a majority", () => {
-  test("an entry committed that one disk holds", () => {
+describe("committed entries are durable on a majority", () => {
+  test("an entry committed with only one durable copy", () => {
     a.leads(1);
     a.append(entry(1, 1));
     b.hear(entry(1, 1));
@@ -412,7 +412,7 @@ describe("commitment rests on the disks of a majority", () => {
     );
   });
 
-  test("a commit index that goes back", () => {
+  test("a commit index that decreases", () => {
     commitTwo();
     a.log.commitIndex = 1;
     expect(violation(() => step(a))).toMatch(/commit index of node 0 went from 2 to 1/);
@@ -423,7 +423,7 @@ describe("commitment rests on the disks of a majority", () => {
     expect(violation(() => step(a))).toMatch(/commit index of node 0 went from 0 to 1/);
   });
 
-  test("a disk that cuts off what is committed", () => {
+  test("truncating a committed entry on disk", () => {
     commitTwo();
     expect(violation(() => b.durable.apply({ entries: [entry(2, 2)] }))).toMatch(
       /2 of term 1 is committed, but only on the disks of \[0\]/,
@@ -432,7 +432,7 @@ describe("commitment rests on the disks of a majority", () => {
 });
 
 describe("nothing that was acknowledged is lost", () => {
-  test("by a disk, over a restart", () => {
+  test("an entry lost across a restart", () => {
     commitTwo();
     const found = new DurableState(1, invariants);
     found.apply({ entries: [entry(1, 1)] });
@@ -442,7 +442,7 @@ describe("nothing that was acknowledged is lost", () => {
     invariants.recovered(b.durable, found, 2);
   });
 
-  test("a snapshot, over a restart", () => {
+  test("a snapshot lost across a restart", () => {
     commitTwo();
     b.durable.writeSnapshot({ meta: { index: 2, term: 1 }, hash: -1 });
     b.durable.apply({ compactThrough: 2 });
@@ -453,21 +453,21 @@ describe("nothing that was acknowledged is lost", () => {
     );
   });
 
-  test("a write that is answered before it is committed", () => {
+  test("a write acknowledged before it is committed", () => {
     commitTwo();
     expect(violation(() => invariants.writeAcknowledged(a, 3))).toMatch(
       /acknowledges a write at 3: 2 is committed/,
     );
   });
 
-  test("a command that is not the one accepted for its place", () => {
+  test("a committed command that differs from the one accepted at its index", () => {
     invariants.proposalAccepted(1, 1, Buffer.from("mine"));
     expect(violation(commitTwo)).toMatch(/is not the command that was accepted/);
   });
 });
 
 describe("a node that lost its disk", () => {
-  test("may have what it forgot, and then vote", () => {
+  test("may vote after recovering its lost entries", () => {
     commitTwo();
     invariants.replyLeaves(b, request, granted);
     b.wipe();
@@ -481,7 +481,7 @@ describe("a node that lost its disk", () => {
     expect(() => invariants.checkAll()).not.toThrow();
   });
 
-  test("votes before it has what it forgot", () => {
+  test("votes before recovering its lost entries", () => {
     commitTwo();
     b.wipe();
     b.append(entry(1, 1));
@@ -490,7 +490,7 @@ describe("a node that lost its disk", () => {
     );
   });
 
-  test("votes for another in a term in which it has voted", () => {
+  test("votes for a second candidate in the same term", () => {
     commitTwo();
     invariants.replyLeaves(b, request, granted);
     b.wipe();
@@ -500,14 +500,14 @@ describe("a node that lost its disk", () => {
     );
   });
 
-  test("votes while it joins", () => {
+  test("votes while joining", () => {
     b.write({ term: 1, votedFor: 0, joining: true });
     expect(violation(() => invariants.replyLeaves(b, request, granted))).toMatch(
       /node 1 votes for 0 in term 1, though it joins/,
     );
   });
 
-  test("counts while it joins", () => {
+  test("counts toward a quorum while joining", () => {
     a.leads(1);
     b.write({ term: 1, votedFor: -1, joining: true });
     for (const node of [a, b]) node.append(entry(1, 1));
@@ -521,13 +521,13 @@ describe("a node that lost its disk", () => {
   const granted: Reply = { type: "RequestVoteReply", term: 1, voteGranted: true, voteState: 0 };
 });
 
-test("a read that misses what was committed when it came", () => {
+test("a read that misses an entry committed before it arrived", () => {
   expect(violation(() => invariants.readConfirmed(0, 1, 2))).toMatch(
     /confirms a read at 1: 2 was committed/,
   );
 });
 
-describe("the version of the cluster", () => {
+describe("the cluster version", () => {
   const raising = versionEntry(2, 1, { version: 2, id: new Uint8Array(16).fill(7) });
 
   function raise(): void {
@@ -540,7 +540,7 @@ describe("the version of the cluster", () => {
     step(a, b);
   }
 
-  test("is raised while a node does not know it", () => {
+  test("is raised beyond what a node supports", () => {
     a.knownVersion = b.knownVersion = 2;
     expect(violation(raise)).toMatch(/the version was raised to 2, but node 2 knows 1/);
     invariants.versions.isForced = true;
@@ -565,7 +565,7 @@ function members(index: number, record: Members): LogEntry {
   return { ...entry(index, 1), type: EntryType.members, command: encodeMembers(record) };
 }
 
-/** a logs this record as the next entry. */
+/** Appends this membership record to the log of node a. */
 function logs(record: Members): string {
   return violation(() => {
     a.append(members(a.log.lastIndex + 1, record));
@@ -573,10 +573,10 @@ function logs(record: Members): string {
   });
 }
 
-describe("the members of the cluster", () => {
+describe("membership", () => {
   const first = membersOf([0, 1, 2]);
 
-  /** All nodes have the first record, and a has committed it. */
+  /** Replicates the initial record to all nodes and commits it on node a. */
   function begin(): void {
     a.leads(1);
     for (const node of nodes) node.append(members(1, first));
@@ -584,7 +584,7 @@ describe("the members of the cluster", () => {
     step(...nodes);
   }
 
-  test("change in two steps", () => {
+  test("a valid two-step change", () => {
     begin();
     expect(logs(membersOf([0, 1], [0, 1, 2]))).toBe("");
     b.append(a.log.entry(2));
@@ -594,18 +594,18 @@ describe("the members of the cluster", () => {
     expect(invariants.members.committed.oldVoters).toEqual([0, 1, 2]);
   });
 
-  test("change while another change is not committed", () => {
+  test("a change while the previous one is uncommitted", () => {
     begin();
     expect(logs(membersOf([0, 1], [0, 1, 2]))).toBe("");
     expect(logs(membersOf([0, 1]))).toMatch(/changes the members at 3, before 2 is committed/);
   });
 
-  test("change without a majority in common", () => {
+  test("a change without overlapping majorities", () => {
     begin();
     expect(logs(membersOf([0, 1]))).toMatch(/the members at 1 and at 2 have no majority in common/);
   });
 
-  test("get an id that was used before", () => {
+  test("a reused member id", () => {
     begin();
     const removed = { ...membersOf([0, 1, 2]), nextId: 5 };
     expect(logs(removed)).toBe("");
@@ -619,12 +619,12 @@ describe("the members of the cluster", () => {
     expect(logs(again)).toMatch(/the id 4 is used again at 3/);
   });
 
-  test("get an id without counting it", () => {
+  test("a new member id that does not advance the next id", () => {
     begin();
     expect(logs({ ...first, nextId: 2 })).toMatch(/the next id at 2 is 2, which is in use/);
   });
 
-  test("differ from the newest record in the log", () => {
+  test("a configuration that differs from the latest record in the log", () => {
     begin();
     expect(logs({ ...first, nextId: 7 })).toBe("");
     b.append(a.log.entry(2));
@@ -632,7 +632,7 @@ describe("the members of the cluster", () => {
     expect(violation(() => step(b))).toMatch(/node 1 uses the members at 1, not those at 2/);
   });
 
-  test("are led by a node without a vote", () => {
+  test("a leader that is not a voter", () => {
     begin();
     expect(logs(membersOf([1, 2], [0, 1, 2]))).toBe("");
     for (const node of [b, c]) node.append(a.log.entry(2));
@@ -641,7 +641,7 @@ describe("the members of the cluster", () => {
     expect(logs(membersOf([1, 2]))).toMatch(/node 0 leads, but has no vote/);
   });
 
-  test("decide with a majority of the new voters alone", () => {
+  test("a joint commit with only a majority of the new voters", () => {
     begin();
     expect(logs(membersOf([0], [0, 1, 2]))).toBe("");
     a.log.commitIndex = 2;
@@ -650,7 +650,7 @@ describe("the members of the cluster", () => {
     );
   });
 
-  test("decide with a majority of the old voters alone", () => {
+  test("a joint commit with only a majority of the old voters", () => {
     begin();
     expect(logs({ ...membersOf([0, 1, 2, 3, 4], [0, 1, 2]), nextId: 5 })).toBe("");
     b.append(a.log.entry(2));
@@ -660,7 +660,7 @@ describe("the members of the cluster", () => {
     );
   });
 
-  test("are missing in a snapshot, or from another time", () => {
+  test("a snapshot with a missing or wrong configuration", () => {
     begin();
     const meta = { index: 1, term: 1 };
     const write = (snapshot: SnapshotMeta): string =>

@@ -12,7 +12,7 @@ import type { DiskObserver, DurableState, SnapshotImage } from "./durableState.j
 import { MemberRules } from "./memberRules.js";
 import { VersionRules } from "./versionRules.js";
 
-/** A rule of Raft was broken. The simulation adds its seed and the newest events. */
+/** A Raft invariant was violated. The simulation adds its seed and the latest events. */
 export class InvariantViolation extends Error {
   override readonly name = "InvariantViolation";
 }
@@ -27,27 +27,27 @@ export interface CoreView extends Pick<RaftCore, "term" | "role"> {
 
 export interface NodeView {
   readonly id: number;
-  /** Null while the node is down; another object after each start. */
+  /** Null while the node is down; a new object after each start. */
   readonly core: CoreView | null;
   readonly durable: DurableState;
-  /** The newest version of the cluster that the node's program knows. */
+  /** Highest cluster version that the node's binary supports. */
   readonly knownVersion: number;
 }
 
-/** Whole logs are compared after so many steps; otherwise only what has changed. */
+/** Interval between full log comparisons; other steps are checked incrementally. */
 const stepsPerFullCheck = 20_000;
 
 type Request = AppendEntries | RequestVote | InstallSnapshot | TimeoutNow;
 
 interface Registered {
   readonly entry: LogEntry;
-  /** Term of the entry in front of it. */
+  /** Term of the preceding entry. */
   readonly prevTerm: number;
 }
 
 interface Committed {
   readonly entry: LogEntry;
-  /** The term of the node that was first seen to have committed it. */
+  /** Term of the first node observed to commit the entry. */
   readonly inTerm: number;
 }
 
@@ -60,19 +60,18 @@ interface Shadow {
   leadsTerm: number;
   appliedIndex: number;
   hardState: HardState;
-  /** What its disk held when it was wiped; null once it votes again. */
+  /** Disk contents at the time of the wipe; null once the node can vote again. */
   forgotten: DurableState | null;
   /** By index, all terms that the disk has ever held. */
   everDurable: number[][];
   votes: Map<number, number>;
-  /** When the node last heard a leader that it accepted, by its own clock. */
+  /** Time of the last accepted leader contact, on the node's own clock. */
   leaderHeardAt: number;
 }
 
 /**
- * The rules that hold in every Raft cluster at every moment (Raft Figure 3, and rules of §5 and
- * §6). Call `afterStep` after each step of a node, and the other methods for the events in their
- * names.
+ * Checks Raft's safety invariants (Figure 3, §5 and §6 of the paper). Call `afterStep` after each step of a node, and
+ * the other methods on the corresponding events.
  */
 export class Invariants implements DiskObserver {
   readonly versions = new VersionRules();
@@ -88,7 +87,7 @@ export class Invariants implements DiskObserver {
   /** By index and term: the commands that leaders have accepted. */
   readonly #accepted: Map<number, Uint8Array>[] = [];
 
-  /** @param nodes All vote at first. Further nodes may be added to the array. */
+  /** @param nodes the initial voters. More nodes may be added to the array later. */
   watch(nodes: readonly NodeView[]): void {
     this.#nodes = nodes;
     this.members.begin(nodes.map(({ id }) => id));
@@ -122,8 +121,8 @@ export class Invariants implements DiskObserver {
   // --- logs
 
   /**
-   * Log Matching: an index and a term name one entry, and with it the entry in front of it; by
-   * induction all before. A leader's log is append-only.
+   * Log Matching: an index and a term identify one entry and its predecessor, and by induction the whole prefix. Also
+   * checks that a leader's log is append-only.
    */
   #logIsKnown(shadow: Shadow, node: NodeView): void {
     const { log, term, role } = node.core!;
@@ -136,13 +135,13 @@ export class Invariants implements DiskObserver {
     for (; index >= Math.max(log.firstIndex, shadow.commitIndex + 1); index--) {
       const entry = log.entry(index);
       const before = shadow.log[index];
-      // Logs change only at their end; `checkAll` looks at the rest now and then.
+      // Logs change only at the tail; `checkAll` periodically verifies the rest.
       if (before !== undefined && isSameEntry(before, entry)) break;
       check(!stillLeads || before === undefined, () => [
         `Leader Append-Only: leader ${node.id} of term ${term} rewrote ${index}`,
       ]);
     }
-    // In the order of the log, because a node may log several records of the members before it is looked at.
+    // Process in log order, because a node may append several membership records between checks.
     while (++index <= last) {
       const entry = log.entry(index);
       this.#register(node, entry, log.term(index - 1));
@@ -247,7 +246,7 @@ export class Invariants implements DiskObserver {
     }
   }
 
-  /** State Machine Safety, seen in the logs. */
+  /** Checks State Machine Safety on the logs. */
   #agreesAt(node: NodeView, index: number): void {
     if (index === 0) return;
     const { log } = node.core!;
@@ -258,7 +257,7 @@ export class Invariants implements DiskObserver {
     ]);
   }
 
-  /** What is committed is on the disks of a majority, and stays there. */
+  /** Checks that a committed entry is durable on a majority. */
   majorityHolds(index: number): void {
     if (index === 0) return;
     const { term } = this.#committed[index]!.entry;
@@ -275,9 +274,8 @@ export class Invariants implements DiskObserver {
   }
 
   /**
-   * Whether no majority can do without `node` that lacks the entry: it has it, and votes. One that
-   * was wiped has no vote either, so that what it had before still stands in the way of a majority
-   * without it; what it has got since does not count.
+   * Whether the node protects the entry in elections, i.e. holds it and can vote. A wiped node cannot vote, so the
+   * entries it held before the wipe still count; those received since do not.
    */
   #vouches({ id, durable }: NodeView, index: number, term: number): boolean {
     const { forgotten } = this.#shadow(id);
@@ -287,29 +285,29 @@ export class Invariants implements DiskObserver {
 
   // --- disks
 
-  /** Its disk is lost, with all that `node.durable` holds; the next one is new. */
+  /** Records the loss of the node's disk, including everything in `node.durable`. */
   wiped({ id, durable }: NodeView): void {
     const shadow = this.#shadow(id);
     if (durable.hardState.joining !== true) shadow.forgotten ??= durable;
     shadow.hardState = newHardState;
     shadow.everDurable = [];
-    // A vote that was forgotten before its candidate has won may be given again: this candidate can't win any more.
+    // A vote lost before its candidate won may be cast again, because that candidate can no longer win.
     for (const [term] of shadow.votes) if (!this.#leaders.has(term)) shadow.votes.delete(term);
-    // The same holds for a candidate that has forgotten its own campaign.
+    // The same applies to a candidate that lost the record of its own candidacy.
     for (const { votes } of this.#shadows.filter(Boolean)) {
       for (const [term, candidate] of votes)
         if (candidate === id && this.#leaders.get(term) !== id) votes.delete(term);
     }
   }
 
-  /** A node that was wiped votes again when it has all that it could help to lose, not before. */
+  /** A wiped node may vote again only after recovering every entry that its vote could put at risk. */
   #votersRemember(shadow: Shadow, { durable }: NodeView): void {
     if (shadow.forgotten === null || durable.hardState.joining === true) return;
     shadow.forgotten = null;
     for (let index = 1; index <= this.commitIndex; index++) this.majorityHolds(index);
   }
 
-  /** Terms and votes never go back on a disk. */
+  /** The persisted term and vote never regress. */
   hardStateWritten(node: number, state: HardState): void {
     const shadow = this.#shadow(node);
     const { term, votedFor } = shadow.hardState;
@@ -327,8 +325,8 @@ export class Invariants implements DiskObserver {
   }
 
   /**
-   * A disk may lose a committed entry that it got from an older leader, while its writes lag behind
-   * its log; never one that the commitment rests on.
+   * A disk that lags behind its in-memory log may drop a committed entry received from an older leader, but never a
+   * copy that counted toward the commit quorum.
    */
   logRewritten(from: number, last: number): void {
     for (let index = from; index <= Math.min(last, this.commitIndex); index++)
@@ -343,16 +341,16 @@ export class Invariants implements DiskObserver {
     this.stateIs(node, meta.index, hash);
   }
 
-  /** A request of an older term changes nothing: not the log, not a role, not even a timer. */
+  /** A stale-term request must not change the log, the role or any timer. */
   staleRequestServed(node: NodeView, before: string, after: string): void {
     check(before === after, () => [
       `a request of an older term took node ${node.id} from ${before} to ${after}`,
     ]);
   }
 
-  // --- what leaves a node
+  // --- outgoing messages
 
-  /** A leader and a candidate speak only of what is on their disk. */
+  /** Leaders and candidates must persist their term and vote before sending requests. */
   requestLeaves(node: NodeView, request: Request): void {
     const { hardState } = node.durable;
     const isPreVote = request.type === "RequestVote" && request.preVote;
@@ -378,9 +376,8 @@ export class Invariants implements DiskObserver {
   }
 
   /**
-   * Thesis §6.4.1: a node that answered a leader helps no other node to an election for
-   * `electionTimeoutMs` of its own clock, not even after a restart. The leader's lease rests on
-   * that. Only a transfer of leadership, which ends the lease, sets it aside.
+   * Thesis §6.4.1: after acknowledging a leader, a node must not vote for `electionTimeoutMs` on its own clock, even
+   * across a restart. Leases depend on this. The only exception is a leadership transfer, which revokes the lease.
    */
   leaseIsUpheld(
     node: NodeView,
@@ -423,8 +420,8 @@ export class Invariants implements DiskObserver {
     const index = request.prevLogIndex + request.entries.length;
     const term = request.entries.at(-1)?.term ?? request.prevLogTerm;
     const wasDurable = this.#shadow(node.id).everDurable[index]?.includes(term) ?? false;
-    // What a newer leader removed again before it was saved need not have been saved: the disk
-    // tells that the node has moved on to that leader.
+    // Entries truncated by a newer leader before they were saved need not be durable, provided the disk shows that the
+    // node now follows that leader.
     const wasOvertaken =
       node.durable.hardState.term > request.term && node.core?.log.term(index) !== term;
     check(index === 0 || wasDurable || wasOvertaken || node.durable.holds(index, term), () => [
@@ -433,8 +430,8 @@ export class Invariants implements DiskObserver {
   }
 
   /**
-   * A process comes up with `found` on its disk, to which all of `promised` was reported durable,
-   * but for entries from `uncertainFrom` on: a write under way may have replaced them.
+   * Checks that the recovered state `found` contains everything in `promised` (reported durable), except entries from
+   * `uncertainFrom` on, which an in-flight write may have replaced.
    */
   recovered(promised: DurableState, found: DurableState, uncertainFrom = Infinity): void {
     const { node } = promised;
@@ -453,8 +450,8 @@ export class Invariants implements DiskObserver {
   // --- state machines and clients
 
   /**
-   * State Machine Safety. A snapshot that has just come may be applied in place of an older one
-   * that was announced, a moment before the core learns of it; `snapshotWritten` saw what it holds.
+   * State Machine Safety. A newly received snapshot may be applied instead of an older announced one just before the
+   * core learns of it; `snapshotWritten` has verified its contents.
    */
   applied(node: NodeView, index: number, hash: number): void {
     const shadow = this.#shadow(node.id);
@@ -467,25 +464,19 @@ export class Invariants implements DiskObserver {
     this.stateIs(node.id, index, hash);
   }
 
-  /**
-   * State Machine Safety: equal states at equal indexes. A negative hash is none: the state was not
-   * looked at there.
-   */
+  /** State Machine Safety: equal states at equal indexes. A negative hash means that the state was not hashed. */
   stateIs(node: number, index: number, hash: number): void {
     if (hash < 0) return;
     const known = (this.#hashes[index] ??= hash);
     check(known === hash, () => [`State Machine Safety: node ${node} differs at ${index}`]);
   }
 
-  /** A leader told a client where its command stands if it is committed in that leader's term. */
+  /** Records the index and term that a leader assigned to a client's command. */
   proposalAccepted(index: number, term: number, command: Uint8Array): void {
     (this.#accepted[index] ??= new Map()).set(term, command);
   }
 
-  /**
-   * A client was told that its write is done, at a node that had applied all up to `index`: that is
-   * committed and on a majority's disks, from where nothing may take it.
-   */
+  /** Checks a write acknowledged at applied index `index`: it must be committed and durable on a majority. */
   writeAcknowledged(node: NodeView, index: number): void {
     this.afterStep(node);
     check(index > 0 && index <= this.commitIndex, () => [
@@ -494,14 +485,14 @@ export class Invariants implements DiskObserver {
     this.majorityHolds(index);
   }
 
-  /** Thesis §6.4: a read sees all that was committed anywhere when it was asked for. */
+  /** Thesis §6.4: a read observes everything committed before it was requested. */
   readConfirmed(node: number, index: number, commitWhenAsked: number): void {
     check(index >= commitWhenAsked, () => [
       `node ${node} confirms a read at ${index}: ${commitWhenAsked} was committed when it came`,
     ]);
   }
 
-  /** Thesis §6.4.1: while a leader of `term` holds its lease nobody leads a newer term. */
+  /** Thesis §6.4.1: no newer term has a leader while the leader of `term` holds its lease. */
   leaseIsHeld({ id }: NodeView, term: number): void {
     const newest = Math.max(...this.#leaders.keys());
     check(newest <= term, () => [
@@ -510,7 +501,7 @@ export class Invariants implements DiskObserver {
     ]);
   }
 
-  /** Everything again that `afterStep` checks in steps: all of all logs. */
+  /** Rechecks all logs in full; `afterStep` checks them only incrementally. */
   checkAll(): void {
     for (const node of this.#nodes) {
       const { core } = node;
@@ -572,8 +563,7 @@ function isSameEntry(a: LogEntry, b: LogEntry): boolean {
 
 function isSameBytes(a: Uint8Array, b: Uint8Array): boolean {
   if (a.length !== b.length) return false;
-  // Node's comparison is far quicker, but for the few bytes of most commands it takes longer to
-  // begin.
+  // `Buffer.compare` is much faster on large inputs, but its call overhead dominates for small commands.
   if (a.length > 256) return Buffer.compare(a, b) === 0;
   for (let at = 0; at < a.length; at++) if (a[at] !== b[at]) return false;
   return true;

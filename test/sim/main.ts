@@ -1,6 +1,6 @@
 /**
- * Runs seeds of whole clusters, or of cores alone. SIGINT or SIGTERM ends it after the run that is
- * under way, with the summary.
+ * Simulator CLI: runs seeds with full servers or bare Raft cores. On SIGINT or SIGTERM it finishes the current run and
+ * prints the summary.
  */
 import { setImmediate } from "node:timers/promises";
 import { parseArgs } from "node:util";
@@ -9,14 +9,14 @@ import { Servers } from "./servers/servers.js";
 import { SimCluster } from "./simCluster.js";
 import { Totals } from "./totals.js";
 
-/** Between two progress lines. */
+/** Interval between progress lines. */
 const progressMs = 5_000;
 const usage = `usage: npm run sim -- [--seed N [--trace] | --seeds FIRST..LAST | --seconds S] [--core]
 
-  --seed N            one run, replayed byte for byte; --trace prints its events
-  --seeds FIRST..LAST many (1..1000)
-  --seconds S         as many as it takes for so much simulated time
-  --core              clusters of cores alone`;
+  --seed N            one deterministic run; --trace prints its events
+  --seeds FIRST..LAST a range of seeds (default: 1..1000)
+  --seconds S         run seeds until S seconds have been simulated
+  --core              simulate only the Raft cores`;
 
 interface Plan {
   readonly first: number;
@@ -36,7 +36,7 @@ function range(text: string): { first: number; last: number } {
 function seconds(text: string): number {
   const value = Number(text);
   if (value > 0) return value;
-  throw new RangeError(`--seconds ${text} is not a number above 0`);
+  throw new RangeError(`--seconds must be a positive number, got ${text}`);
 }
 
 function planOf(args: string[]): Plan | null {
@@ -58,7 +58,7 @@ function planOf(args: string[]): Plan | null {
   return { ...seeds, maxMs, core: values.core, printTrace: values.trace };
 }
 
-/** Ends the process for what can't be run, and for --help. */
+/** Parses the arguments; exits on invalid usage or --help. */
 function planOrEnd(args: string[]): Plan {
   try {
     const plan = planOf(args);
@@ -79,7 +79,7 @@ for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => stopping.
 
 let toldAt = performance.now();
 for (let seed = first; seed <= last && totals.simulatedMs < maxMs; seed++) {
-  // Clusters of cores run without a turn of the event loop, in which a signal would be seen.
+  // Core simulations are synchronous, so yield to the event loop to handle signals.
   await setImmediate();
   if (stopping.signal.aborted) break;
   try {

@@ -5,8 +5,8 @@ import type { ClusterParts, MemberTuning, SimNode } from "./nodeKind.js";
 export const sameMembers: MemberTuning = { maxIntervalMs: Infinity, maxVoters: 7, maxIds: 0 };
 
 /**
- * The operators of a cluster: they add, promote, replace and remove members at any time, start the new nodes,
- * and end some of those that were removed.
+ * Simulates operators, who add, promote, replace and remove members at random, start the new nodes, and stop some of
+ * the removed ones.
  */
 export class MemberChanges {
   isStopped = false;
@@ -29,26 +29,26 @@ export class MemberChanges {
     });
   }
 
-  /** Begins no more changes. */
+  /** Stops initiating changes. */
   stop(): void {
     this.isStopped = true;
   }
 
-  /** Whether nobody waits for a change any more. */
+  /** True if no change is pending. */
   get isComplete(): boolean {
     const { members, oldVoters } = this.#cluster.invariants.members.committed;
     return oldVoters.length === 0 && members.every(({ becomesVoter }) => becomesVoter !== true);
   }
 
-  /** Starts those members that have never run. */
+  /** Starts the members that have never run. */
   startAll(): void {
     for (const { id } of this.#cluster.invariants.members.committed.members) this.#startMember(id);
   }
 
-  /** Whether those that are left can still elect a leader, also after the changes that are under way. */
+  /** Whether the remaining nodes could still elect a leader, including after pending changes. */
   mayLoseDisk(lost: SimNode): boolean {
     const { committed, inUse } = this.#cluster.invariants.members;
-    // Nobody replaces the disk of a node that was removed.
+    // The disk of a removed node is never replaced.
     if (!committed.members.some(({ id }) => id === lost.id)) return false;
     return inUse
       .flatMap(({ members, oldVoters }) => [
@@ -69,7 +69,7 @@ export class MemberChanges {
     return able.length * 2 > voters.length;
   }
 
-  /** A new node starts once its id is committed. A removed one may go on running, as if nobody had told it. */
+  /** Starts a new node once its id is committed. A removed node may keep running, unaware of its removal. */
   #manageNodes(): void {
     const prng = this.#prng;
     const { members } = this.#cluster.invariants.members.committed;
@@ -84,7 +84,7 @@ export class MemberChanges {
   #startMember(id: number): void {
     const { nodes, kind, operatorPrng, invariants } = this.#cluster;
     if (nodes.some((node) => node.id === id)) return;
-    // What the cluster tells a node that joins, or nothing.
+    // A joining node receives either the committed membership or none.
     const told = { ...invariants.members.committed, index: 0 };
     const record = this.#prng.chance(0.7) ? told : firstMembers([]);
     const node = kind.createNode(id, operatorPrng.fork(), record, !this.#prng.chance(0.5));
@@ -104,14 +104,14 @@ export class MemberChanges {
     if (this.#prng.chance(0.2)) this.#crashSoon(leader);
   }
 
-  /** Often between the two records of a change. */
+  /** Crashes the leader shortly, often during joint consensus. */
   #crashSoon(leader: SimNode): void {
     const { clock } = this.#cluster;
     clock.after(this.#prng.between(0, 50), () => leader.crash());
     clock.after(this.#prng.between(50, 500), () => leader.start());
   }
 
-  /** No operator removes those without whom nobody can be elected. */
+  /** Operators never remove members that are needed for a quorum. */
   #staysAlive({ members }: Members): boolean {
     const voters = votersOf(members, false);
     const { tuning, kind } = this.#cluster;
@@ -155,7 +155,7 @@ export class MemberChanges {
     return { ...member, addresses: this.#cluster.kind.getAddresses(member.id) };
   }
 
-  /** Learners become voters at once, although they may lack most of the log, and voters become learners. */
+  /** Toggles the role: promotes a learner immediately, however far behind it is, or demotes a voter. */
   #withRole(member: Member): Member {
     const { id, addresses } = member;
     const role = this.#prng.chance(0.7) ? "voter" : "learner";
@@ -163,7 +163,7 @@ export class MemberChanges {
   }
 }
 
-/** The members that do not leave by themselves, now or when another one takes their place. */
+/** Returns the ids of the members that are neither leaving nor being replaced. */
 export function stayingIn(members: readonly Member[]): number[] {
   const isReplaced = (id: number): boolean => members.some(({ replaces }) => replaces === id);
   return members

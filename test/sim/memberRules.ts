@@ -8,7 +8,7 @@ import {
   type SnapshotMeta,
 } from "../../raft/core/index.js";
 
-/** The part of a `NodeView` that matters here. */
+/** The subset of `NodeView` used here. */
 interface Node {
   readonly id: number;
   readonly core: {
@@ -26,38 +26,38 @@ interface Logged {
   readonly record: Members;
 }
 
-/** What has happened in a run. */
+/** Membership statistics of a run. */
 export interface MemberCounts {
-  /** Records of the members that were committed. A change of voters takes two. */
+  /** Committed membership records. A voter change needs two. */
   changes: number;
   /** Members that were removed. */
   removals: number;
-  /** Leaders that crashed while the voters changed. */
+  /** Leader crashes during joint consensus. */
   jointCrashes: number;
 }
 
-/** The rules for the members of a cluster (Raft §6). Most methods return what is wrong, or null. */
+/** Membership invariants (Raft §6). Most methods return a violation message, or null. */
 export class MemberRules {
   readonly counts: MemberCounts = { changes: 0, removals: 0, jointCrashes: 0 };
   #first: Members = firstMembers([]);
-  /** All records that leaders have logged, in the order of their indexes. */
+  /** All membership records appended by leaders, in index order. */
   readonly #logged: Logged[] = [];
-  /** Those of them that are committed. */
+  /** The committed subset of `#logged`. */
   readonly #committed: Logged[] = [];
-  /** What each node used after its last step. */
+  /** Each node's configuration after its last step. */
   readonly #used = new Map<number, Members>();
 
-  /** The cluster begins with these voters. */
+  /** Sets the initial voters. */
   begin(ids: readonly number[]): void {
     this.#first = firstMembers(ids.map((id) => ({ id, addresses: [] })));
   }
 
-  /** The newest committed members. */
+  /** The latest committed configuration. */
   get committed(): Members {
     return this.#committed.at(-1)?.record ?? this.#first;
   }
 
-  /** The newest committed members, and all that may follow them. */
+  /** The latest committed configuration and all its possible successors. */
   get inUse(): Members[] {
     const { committed } = this;
     const later = this.#logged.filter(({ index }) => index > committed.index);
@@ -65,14 +65,14 @@ export class MemberRules {
   }
 
   /**
-   * Whether `nodes` have a majority of the voters. While the voters change, that is one of the new voters: the
-   * next record, which only they have to agree to, may be in use already.
+   * Whether `nodes` include a majority of the voters. During joint consensus only the new voters count, because the
+   * final configuration may already be in use.
    */
   isMajority(nodes: ReadonlySet<number>): boolean {
     return isMajority(votersOf(this.committed), nodes);
   }
 
-  /** The leader `node` has logged `entry`, after the entries of its log up to there. */
+  /** Checks an `entry` that the leader `node` has just appended. */
   logs(entry: LogEntry, node: Node): string | null {
     if (entry.type !== EntryType.members) return null;
     const { index, term } = entry;
@@ -89,9 +89,9 @@ export class MemberRules {
   }
 
   /**
-   * The leader `node` commits the entry `index`, which these nodes have on their disks. It may have logged the next
-   * members in the same step. They decide only about entries after the record of the last members, because that had
-   * to be committed first.
+   * Checks that `holders`, which have entry `index` on disk, form a quorum for the leader's commit. The leader may have
+   * appended the next configuration in the same step; that applies only to entries after the previous membership
+   * record, which had to commit first.
    */
   commits({ id, core }: Node, index: number, holders: ReadonlySet<number>): string | null {
     const used = this.#used.get(id) ?? this.#first;
@@ -101,7 +101,7 @@ export class MemberRules {
     return `node ${id} commits what no majority of the old or of the new voters has`;
   }
 
-  /** `entry` is committed. */
+  /** Records that `entry` is committed. */
   nowCommitted({ index, term, type }: LogEntry): void {
     if (type !== EntryType.members) return;
     const logged = this.#logged.find((other) => other.index === index && other.term === term)!;
@@ -113,7 +113,9 @@ export class MemberRules {
     this.counts.removals += gone.length;
   }
 
-  /** A node uses the newest record in its log, and leads only as a voter, or until it has left. */
+  /**
+   * Checks that a node uses the latest record in its log, and is leader only as a voter or until its removal commits.
+   */
   differs(node: Node): string | null {
     const { log, role } = node.core!;
     const { record } = log.configurations.newest.value;
@@ -126,20 +128,20 @@ export class MemberRules {
     return `node ${node.id} leads, but has no vote`;
   }
 
-  /** Counts leaders that crash while the voters change. */
+  /** Counts leader crashes during joint consensus. */
   crashes({ core }: Node): void {
     if (core?.role === "leader" && core.log.configurations.newest.value.isJoint)
       this.counts.jointCrashes++;
   }
 
-  /** A snapshot names the members as of its last entry. */
+  /** Checks that a snapshot carries the configuration as of its last entry. */
   snapshotDiffers({ index, members }: SnapshotMeta): string | null {
     const known = this.#committed.findLast((record) => record.index <= index)?.record;
     if (JSON.stringify(known) === JSON.stringify(members)) return null;
     return `a snapshot of ${index} has the members at ${members?.index}, not those at ${known?.index}`;
   }
 
-  /** The newest record of the log `log`, up to `last`. All that was compacted is committed. */
+  /** Returns the latest record in `log` up to `last`. Compacted entries are known to be committed. */
   #newestIn(log: NonNullable<Node["core"]>["log"], last: number): Members {
     const isIn = (logged: Logged): boolean =>
       logged.index < log.firstIndex
@@ -165,7 +167,7 @@ function haveDecided(record: Members, nodes: ReadonlySet<number>): boolean {
   );
 }
 
-/** Names the sets of nodes of which a majority must agree. */
+/** Returns a key for each voter set whose majority is required. */
 function majoritiesOf(record: Members): string[] {
   const sets = [votersOf(record), record.oldVoters].filter((voters) => voters.length > 0);
   return sets.map((voters) => voters.toSorted((a, b) => a - b).join(" "));

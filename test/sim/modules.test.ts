@@ -8,7 +8,7 @@ import { SimRpc } from "./core/simRpc.js";
 import { Trace } from "./trace.js";
 import { VirtualClock } from "../support/virtualClock.js";
 
-/* A simulation proves nothing if the world that it simulates is kinder than it says. */
+/* Verifies that the simulated clock, network and disk inject the faults that they claim to. */
 
 function runAll(clock: VirtualClock): void {
   while (clock.step());
@@ -20,12 +20,12 @@ function words(seed: number): number[] {
 }
 
 describe("Prng", () => {
-  test("a seed gives one stream, another seed another", () => {
+  test("the stream is determined by the seed", () => {
     expect(words(1)).toEqual(words(1));
     expect(words(1)).not.toEqual(words(2));
   });
 
-  test("what a fork draws does not shift its parent", () => {
+  test("drawing from a fork does not affect its parent", () => {
     const [a, b] = [new Prng(5), new Prng(5)];
     const fork = a.fork();
     b.fork();
@@ -42,7 +42,7 @@ describe("Prng", () => {
 });
 
 describe("VirtualClock", () => {
-  test("events come in the order of their times, and of asking at one time", () => {
+  test("events run in time order, with ties in scheduling order", () => {
     const clock = new VirtualClock();
     const prng = new Prng(1);
     const seen: { at: number; order: number }[] = [];
@@ -55,7 +55,7 @@ describe("VirtualClock", () => {
     expect(seen).toHaveLength(500);
   });
 
-  test("a cancelled event does not come, and time stands at the end of the wait", () => {
+  test("a cancelled event does not run, and time advances to the end of the wait", () => {
     const clock = new VirtualClock();
     clock.after(5, () => expect.unreachable())();
     expect(clock.step(10)).toBe(false);
@@ -73,7 +73,7 @@ function deliveries(tuning: Partial<typeof calmNetwork>): number[] {
 }
 
 describe("SimNetwork", () => {
-  test("keeps the order where it promises to, and only there", () => {
+  test("preserves order only when configured to", () => {
     const inOrder = Array.from({ length: 200 }, (_, at) => at);
     expect(deliveries({ inOrder: true })).toEqual(inOrder);
     const reordered = deliveries({ inOrder: false });
@@ -81,13 +81,13 @@ describe("SimNetwork", () => {
     expect(reordered.sort((a, b) => a - b)).toEqual(inOrder);
   });
 
-  test("loses and duplicates as often as asked", () => {
+  test("drops and duplicates messages at the configured rates", () => {
     expect(deliveries({ lossChance: 1 })).toEqual([]);
     expect(deliveries({ duplicateChance: 1 })).toHaveLength(400);
     expect(deliveries({ lossChance: 0.5 }).length).toBeLessThan(150);
   });
 
-  test("a blocked way swallows one direction, what is on it included", () => {
+  test("a blocked link drops messages in one direction, including those in flight", () => {
     const clock = new VirtualClock();
     const network = new SimNetwork(clock, new Prng(1), 2, calmNetwork);
     const seen: string[] = [];
@@ -128,12 +128,12 @@ function answers(options: { lossChance?: number; repeatsReplies?: boolean }): un
 }
 
 describe("SimRpc", () => {
-  test("a call ends once: with its reply, or with null after its time", () => {
+  test("a call completes once: with its reply, or with null on timeout", () => {
     expect(answers({})).toEqual(["reply"]);
     expect(answers({ lossChance: 1 })).toEqual([null]);
   });
 
-  test("asked for, it hands over each reply to each copy of the request", () => {
+  test("optionally delivers the replies to every duplicate of a request", () => {
     expect(answers({ repeatsReplies: true })).toEqual(["reply", "reply", "reply", "reply"]);
   });
 });
@@ -161,7 +161,7 @@ function entries(first: number, last: number, term = 1): LogEntry[] {
 }
 
 describe("SimDisk", () => {
-  test("writes become durable in order, later than asked, and are reported then", () => {
+  test("writes become durable asynchronously and in order, and are then reported", () => {
     const { clock, disk: written, state } = disk(1);
     const reported: number[] = [];
     for (let index = 1; index <= 20; index++)
@@ -174,7 +174,7 @@ describe("SimDisk", () => {
     expect(reported).toEqual(entries(1, 20).map(({ index }) => index));
   });
 
-  test("a crash keeps any prefix of what was under way, and reports none of it", () => {
+  test("a crash keeps an arbitrary prefix of the in-flight writes, and reports none of them", () => {
     const kept = new Set<number>();
     for (let seed = 1; seed <= 300; seed++) {
       const { clock, disk: written, state } = disk(seed);
@@ -187,7 +187,7 @@ describe("SimDisk", () => {
     expect([...kept].sort((a, b) => a - b)).toEqual([0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
   });
 
-  test("a torn write may keep the term without the entries, never the other way", () => {
+  test("a torn write may keep the term without the entries, but never the reverse", () => {
     const outcomes = new Set<string>();
     for (let seed = 1; seed <= 300; seed++) {
       const { disk: written, state } = disk(seed);
@@ -198,7 +198,7 @@ describe("SimDisk", () => {
     expect([...outcomes].sort()).toEqual(["0 0", "4 0", "4 1"]);
   });
 
-  test("entries truncate what they conflict with", () => {
+  test("new entries truncate conflicting ones", () => {
     const { clock, disk: written, state } = disk(1);
     written.append({ entries: entries(1, 5) }, () => {});
     written.append({ entries: entries(3, 3, 2) }, () => {});
@@ -206,7 +206,7 @@ describe("SimDisk", () => {
     expect([state.lastIndex, state.term(2), state.term(3)]).toEqual([3, 1, 2]);
   });
 
-  test("a log that does not hold its snapshot's last entry is dropped at the start", () => {
+  test("a log that lacks its snapshot's last entry is discarded on recovery", () => {
     const { state } = disk(1);
     state.apply({ entries: entries(1, 6, 1) });
     state.writeSnapshot({ meta: { index: 4, term: 1 }, hash: 0 });
@@ -217,7 +217,7 @@ describe("SimDisk", () => {
 });
 
 describe("Trace", () => {
-  test("tells the newest events, and differs with every detail", () => {
+  test("prints the latest events, and its hash covers every detail", () => {
     const [a, b] = [new Trace(), new Trace()];
     for (let at = 0; at < 1000; at++) {
       a.add(at, "event", at / 3);

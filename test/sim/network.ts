@@ -1,7 +1,7 @@
 import type { Prng } from "../support/prng.js";
 import type { VirtualClock } from "../support/virtualClock.js";
 
-/** How badly the network behaves. Each chance is that of one message. */
+/** Network fault parameters. Probabilities are per message. */
 export interface NetworkTuning {
   readonly minDelayMs: number;
   readonly maxDelayMs: number;
@@ -40,10 +40,10 @@ export const lateNetwork: NetworkTuning = {
   maxSlowMs: 2_400,
 };
 
-/** Carries messages between numbered places. A message is a closure that delivers it. */
+/** Delivers messages between numbered endpoints. A message is a closure that runs on delivery. */
 export class SimNetwork {
   tuning: NetworkTuning;
-  /** How many messages were lost by chance. */
+  /** Number of randomly dropped messages. */
   lostCount = 0;
   /** Endpoints that can neither send nor receive. */
   readonly disconnected = new Set<number>();
@@ -63,7 +63,7 @@ export class SimNetwork {
     this.#lastArrival = Array.from({ length: size * size }, () => 0);
   }
 
-  /** Calls `deliver` later: never, once or twice. Returns how often. */
+  /** Schedules `deliver` zero, one or two times, and returns that count. */
   send(from: number, to: number, deliver: () => void): number {
     if (this.#prng.chance(this.tuning.lossChance)) {
       this.lostCount++;
@@ -84,16 +84,14 @@ export class SimNetwork {
     return this.#blocked[from * this.#size + to] ?? false;
   }
 
-  /** Nothing passes between `group` and the others, in either direction. */
+  /** Partitions `group` from the other endpoints, in both directions. */
   split(group: ReadonlySet<number>): void {
     for (let from = 0; from < this.#size; from++)
       for (let to = 0; to < this.#size; to++)
         if (group.has(from) !== group.has(to)) this.block(from, to);
   }
 
-  /**
-   * Blocks both directions between each pair of the first `nodes` places for which `isCut` is true.
-   */
+  /** Blocks both directions between each pair of the first `nodes` endpoints for which `isCut` returns true. */
   cutLinks(nodes: number, isCut: () => boolean): void {
     for (let one = 0; one < nodes; one++)
       for (let other = 0; other < one; other++) {
@@ -108,14 +106,14 @@ export class SimNetwork {
     this.disconnected.clear();
   }
 
-  /** A message is also lost if the direction is blocked while the message is on its way. */
+  /** A message is also lost if the link is blocked while it is in flight. */
   #carry(from: number, to: number, deliver: () => void): void {
     this.#clock.after(this.#delayInOrder(from, to), () => {
       if (!this.isBlocked(from, to)) deliver();
     });
   }
 
-  /** The delay of one message, without regard to the order. */
+  /** Draws a message delay, ignoring ordering constraints. */
   delay(): number {
     const { minDelayMs, maxDelayMs, slowChance, maxSlowMs } = this.tuning;
     const delay = this.#prng.between(minDelayMs, maxDelayMs);

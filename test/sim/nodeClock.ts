@@ -4,7 +4,7 @@ import type { VirtualClock } from "../support/virtualClock.js";
 export class NodeClock {
   readonly #clock: VirtualClock;
   #rate: number;
-  /** The time that the clock showed when the rate last changed, and the simulated time then. */
+  /** The clock's reading and the simulated time at the last rate change. */
   #shown: number;
   #since: number;
 
@@ -36,7 +36,7 @@ export class NodeClock {
   }
 }
 
-/** How much faster the fastest clock may be than the slowest, in millionths. */
+/** Returns the maximum relative drift between the fastest and slowest clocks, in ppm. */
 export function tightBoundPpm(maxClockDrift: number): number {
   return 1_000_000 * ((1 + maxClockDrift) / (1 - maxClockDrift) - 1);
 }

@@ -6,7 +6,7 @@ import type { Invariants, NodeView } from "./invariants.js";
 import type { NetworkTuning, SimNetwork } from "./network.js";
 import type { Trace } from "./trace.js";
 
-/** How often faults begin, how long they last, and which there are. */
+/** Frequency, duration and kinds of faults. */
 export interface FaultTuning {
   readonly maxIntervalMs: number;
   readonly maxDurationMs: number;
@@ -23,7 +23,7 @@ export interface MemberTuning {
   /** Infinity: the members never change. */
   readonly maxIntervalMs: number;
   readonly maxVoters: number;
-  /** The ids of all members are below this, or those of the first members. */
+  /** Exclusive upper bound on the ids of added members. */
   readonly maxIds: number;
 }
 
@@ -59,11 +59,11 @@ export interface SimNode extends NodeView {
   retire(): void;
 }
 
-/** Everything that depends on what a node is. The constructor adds the initial nodes to the cluster. */
+/** The node-specific part of a simulation. The constructor adds the initial nodes to the cluster. */
 export interface NodeKind<Node> {
   /** The command that replays a run, without its seed. */
   readonly replayCommand: string;
-  /** A run with more events is in an endless loop. */
+  /** A run that exceeds this many events is considered livelocked. */
   readonly maxEvents: number;
   /** Set if the nodes use promises, which must settle between two events. */
   readonly asyncHooks?: {
@@ -74,9 +74,9 @@ export interface NodeKind<Node> {
   };
   /** The network endpoints of the clients. */
   readonly clientEndpoints: readonly number[];
-  /** Is merged into the result of a run. */
+  /** Counters merged into the run's result. */
   readonly counters: object;
-  /** Creates the node of a new member, which knows `members` and may vote at once if `isNew`. */
+  /** Creates the node for a new member, initialized with `members`. If `isNew`, it may vote immediately. */
   createNode(id: number, prng: Prng, members: Members, isNew: boolean): Node;
   getAddresses(id: number): readonly string[];
   /** Whether all clients would still find the cluster if it had only these members. */

@@ -19,7 +19,7 @@ const resolved = Promise.resolve();
 
 export interface RunResult {
   readonly seed: number;
-  /** Equal for equal runs. */
+  /** Identical for identical runs. */
   readonly traceHash: string;
   readonly events: number;
   readonly simulatedMs: number;
@@ -51,7 +51,7 @@ export class SimCluster<
   readonly faults: Faults;
   readonly memberChanges: MemberChanges;
   readonly prng: Prng;
-  /** For the choices of operators and scenarios, which must not shift the other random numbers. */
+  /** Separate stream for operators and scenarios, so that their draws don't perturb the others. */
   readonly operatorPrng: Prng;
   #events = 0;
 
@@ -136,7 +136,7 @@ export class SimCluster<
 
   // --- time
 
-  /** Runs until `isDone`, but at most for `ms`. Returns whether `isDone`. Not with `asyncHooks`. */
+  /** Runs until `isDone` or for at most `ms`, and returns the result of `isDone`. Incompatible with `asyncHooks`. */
   runFor(ms: number, isDone = (): boolean => false): boolean {
     const deadline = this.clock.now + ms;
     while (!isDone()) if (!this.#step(deadline)) return isDone();

@@ -1,6 +1,4 @@
-/**
- *     npm run bench -- sim   how many seconds of a usual cluster are simulated in one real second
- */
+/** `npm run bench -- sim`: measures simulated seconds per real second for a typical cluster. */
 import { calmNetwork } from "./network.js";
 import { Servers } from "./servers/servers.js";
 import { SimCluster } from "./simCluster.js";
@@ -31,7 +29,7 @@ const usual: Partial<ServerTuning> = {
   client: { ...plainClients, appendChance: 0.2 },
 };
 
-/** Simulated seconds in one second of real time, and in one second of processor time. */
+/** Simulated seconds per wall-clock second and per CPU second. */
 interface Rates {
   readonly real: number;
   readonly processor: number;
@@ -54,7 +52,7 @@ async function measure(seed: number): Promise<Rates> {
 }
 
 function told({ real, processor }: Rates): string {
-  return `${real.toFixed(0)} a real s, ${processor.toFixed(0)} a processor s`;
+  return `${real.toFixed(0)} per real s, ${processor.toFixed(0)} per CPU s`;
 }
 
 function median(values: readonly number[]): number {

@@ -39,7 +39,7 @@ export class Totals {
     const simulated = this.simulatedMs / 1_000;
     return (
       `${this.#seeds} seeds, ${simulated.toFixed(0)} simulated s ` +
-      `(${(simulated / this.#realSeconds).toFixed(0)} a real s), ` +
+      `(${(simulated / this.#realSeconds).toFixed(0)} per real s), ` +
       `${this.#committed} entries committed, ${this.failedSeeds.length} violations`
     );
   }
@@ -53,13 +53,13 @@ export class Totals {
     return [
       `seeds              ${this.#seeds}`,
       `simulated          ${simulated.toFixed(0)} s`,
-      `real               ${this.#realSeconds.toFixed(0)} s (${processor.toFixed(0)} s of processor)`,
-      `simulated a real s ${(simulated / this.#realSeconds).toFixed(0)} s`,
-      `client operations  ${this.#operations}, ${this.#answered} answered`,
+      `real               ${this.#realSeconds.toFixed(0)} s (${processor.toFixed(0)} s CPU)`,
+      `simulated / real s ${(simulated / this.#realSeconds).toFixed(0)} s`,
+      `client operations  ${this.#operations}, ${this.#answered} completed`,
       `entries committed  ${this.#committed}`,
       `locks held         ${this.#locked}`,
       `member records     ${this.#members.changes} committed, ${this.#members.removals} members removed`,
-      `joint crashes      ${this.#members.jointCrashes} leaders crashed while the voters changed`,
+      `joint crashes      ${this.#members.jointCrashes} leaders crashed during joint consensus`,
       `events             ${this.#events}`,
       `faults             ${struck}`,
       ...faults.map(([kind, count]) => `  ${kind.padEnd(16)} ${count}`),

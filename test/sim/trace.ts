@@ -1,9 +1,9 @@
-/** The newest events that a failed run prints. */
+/** Number of recent events that a failed run prints. */
 const maxKeptEvents = 200;
 
 type Part = number | string | boolean;
 
-/** A hash over all events, and the newest events in full. Runs with equal hashes were equal. */
+/** Keeps a hash of all events and the most recent events in full. Equal hashes indicate identical runs. */
 export class Trace {
   #state = 0x811c9dc5;
   #events = 0;
@@ -30,13 +30,13 @@ export class Trace {
     return this.#events;
   }
 
-  /** The newest events, one a line, the oldest first. */
+  /** Formats the most recent events, one per line, oldest first. */
   tail(): string {
     const oldest = this.#events % maxKeptEvents;
     return [...this.#kept.slice(oldest), ...this.#kept.slice(0, oldest)].map(format).join("\n");
   }
 
-  /** FNV-1a; a number enters with its fraction, in thousandths. */
+  /** FNV-1a. Numbers are hashed to three decimal places. */
   #mix(part: Part): void {
     if (typeof part === "string") {
       for (let at = 0; at < part.length; at++) this.#mixWord(part.charCodeAt(at));

@@ -1,7 +1,7 @@
 import { clusterVersionOf } from "../../raft/core/clusterVersions.js";
 import type { ClusterVersion, LogEntry, RaftCore } from "../../raft/core/index.js";
 
-/** The part of a `NodeView` that matters here. */
+/** The subset of `NodeView` used here. */
 interface Node {
   readonly id: number;
   readonly knownVersion: number;
@@ -13,16 +13,16 @@ interface Raising {
   readonly version: ClusterVersion;
 }
 
-/** The rules for the version of the cluster. The methods return what is wrong, or null. */
+/** Cluster version invariants. Methods return a violation message, or null. */
 export class VersionRules {
-  /** An operator has raised the version without the nodes that were gone. */
+  /** Set when an operator has forced a version upgrade while nodes were down. */
   isForced = false;
   readonly #committed: Raising[] = [];
 
-  /** A leader has logged `entry`. It must not raise the version past what a node's program knows. */
+  /** Checks that a leader's `entry` does not raise the version beyond what any node supports. */
   logged(entry: LogEntry, nodes: readonly Node[]): string | null {
     const raised = clusterVersionOf(entry);
-    // The first leader of a cluster does not wait for the members that it has not heard from.
+    // A cluster's first leader does not wait for members that it has not contacted.
     if (raised === undefined || this.isForced || entry.index === 1) return null;
     const old = nodes.find(({ knownVersion }) => knownVersion < raised.version);
     if (old === undefined) return null;
@@ -34,7 +34,7 @@ export class VersionRules {
     if (version !== undefined) this.#committed.push({ index: entry.index, version });
   }
 
-  /** All nodes have the same version at the same index, also after a restart and from a snapshot. */
+  /** Checks that all nodes have the same version at the same index, including after a restart or snapshot. */
   differs({ id, core }: Node): string | null {
     const { commitIndex, versions } = core!.log;
     const version = versions.at(commitIndex);

@@ -1,7 +1,7 @@
 import type { LogEntry } from "../../../raft/core/index.js";
 import type { SnapshotImage } from "../durableState.js";
 
-/** A state machine that is only a hash over the applied commands, to compare nodes. */
+/** A minimal state machine for comparing nodes: a running hash of the applied commands. */
 export class ChainMachine {
   index = 0;
   hash = 0;

@@ -22,10 +22,10 @@ import { SimDisk } from "./simDisk.js";
 import type { Served, SimRpc } from "./simRpc.js";
 import { deliverReply, deliverRequest } from "../../raft/core/harness.js";
 
-/** The newest version of the cluster that any program knows. */
+/** Highest cluster version that any simulated binary supports. */
 export const newestProgram = 4;
 
-/** What the disk of a node holds that may have lost its data, or has just been added. */
+/** Initial hard state of a node that was just added or may have lost its data. */
 export const newDirectory: HardState = { term: 0, votedFor: -1, joining: true };
 
 type Cluster = SimCluster<CoreNode, CoreTuning, NodeKind<CoreNode> & { readonly rpc: SimRpc }>;
@@ -33,7 +33,7 @@ type CoreRequest = OutgoingRequest["request"];
 
 interface PendingReply {
   readonly request: CoreRequest | InstallSnapshot;
-  /** When the request came, by the clock of this node. */
+  /** Arrival time of the request, on this node's clock. */
   readonly servedAt: number;
   readonly respond: (reply: Reply) => void;
 }
@@ -46,7 +46,7 @@ interface PendingSave {
 
 interface PendingRead {
   readonly round: number;
-  /** The highest commit index of any node when the client asked for the read. */
+  /** Highest commit index of any node at the time the read was requested. */
   readonly commitWhenAsked: number;
 }
 
@@ -60,14 +60,14 @@ export class CoreNode implements SimNode {
   disk: SimDisk;
   readonly clock: NodeClock;
   core: RaftCore | null = null;
-  /** What the node's program knows; `update` installs a newer one. */
+  /** Highest cluster version that the node's binary supports; raised by `update`. */
   knownVersion: number;
   machine = new ChainMachine();
-  /** Since the start of the run. */
+  /** Number of reads confirmed since the start of the run. */
   readsConfirmed = 0;
-  /** Counts until the log names the members. */
+  /** Initial configuration, used until the log contains a membership entry. */
   configuration: Configuration;
-  /** True when the process has ended for good. */
+  /** True once the node has been stopped permanently. */
   isGone = false;
   readonly #cluster: Cluster;
   readonly #prng: Prng;
@@ -80,7 +80,7 @@ export class CoreNode implements SimNode {
   #replies = new Map<number, PendingReply>();
   #replyTokens = 0;
   #snapshots: CoreSnapshots;
-  /** How many snapshots of a leader have replaced this node's log. */
+  /** Number of snapshots installed from a leader. */
   installedSnapshots = 0;
 
   constructor(id: number, cluster: Cluster, prng: Prng, configuration: Configuration) {
@@ -97,7 +97,7 @@ export class CoreNode implements SimNode {
     this.#snapshots = new CoreSnapshots(this, cluster, 0);
   }
 
-  // --- up and down
+  // --- lifecycle
 
   start(): void {
     if (this.core !== null || this.isGone) return;
@@ -148,7 +148,7 @@ export class CoreNode implements SimNode {
     return this.durable.hardState.joining === true;
   }
 
-  /** The disk is lost with all that it held, and the next process begins with an empty one. */
+  /** Simulates disk loss: the next process starts with an empty disk. */
   wipe(): void {
     const { clock, tuning, invariants } = this.#cluster;
     this.crash();
@@ -157,12 +157,12 @@ export class CoreNode implements SimNode {
     this.durable = new DurableState(this.id, invariants);
     this.durable.hardState = newDirectory;
     this.disk = new SimDisk(this.durable, clock, this.#prng.fork(), tuning.disk);
-    // A node that knows no others would begin a cluster of its own.
+    // A node without known peers would bootstrap its own cluster.
     if (this.configuration.decidingWithout(this.id).length === 0)
       this.configuration = new Configuration({ ...invariants.members.committed, index: 0 });
   }
 
-  /** Restarts the node with the newest program. */
+  /** Restarts the node with the newest binary. */
   update(): void {
     if (this.knownVersion === newestProgram) return;
     this.crash();
@@ -171,7 +171,7 @@ export class CoreNode implements SimNode {
     this.start();
   }
 
-  /** An operator raises the version of the cluster without the nodes that are gone. */
+  /** Simulates an operator forcing a cluster version upgrade while nodes are down. */
   forceVersion(): void {
     this.input("force version", (core) => {
       const before = core.log.lastIndex;
@@ -180,7 +180,7 @@ export class CoreNode implements SimNode {
     });
   }
 
-  /** Changes the rate of the clock, within the conditions of the run. */
+  /** Changes the clock rate, within the run's drift limit. */
   drift(): void {
     this.clock.runAt(1 + this.#prng.between(-1, 1) * this.#cluster.tuning.node.maxClockDrift);
   }
@@ -233,8 +233,7 @@ export class CoreNode implements SimNode {
       if (lease === null) return this.#readByRound(core, commitWhenAsked);
       const { maxLeaseReadMs } = this.#cluster.tuning.node;
       if (maxLeaseReadMs === 0) return this.#readUnderLease(core, lease, commitWhenAsked);
-      // The state machine may be behind, so the value is read some time after the check of the
-      // lease.
+      // The state machine may lag, so the value is read some time after the lease check.
       const later = (): Served =>
         this.input("read value", () => this.#readUnderLease(core, lease, commitWhenAsked));
       this.#cluster.clock.after(this.#prng.between(0, maxLeaseReadMs), this.inThisLife(later));
@@ -261,9 +260,9 @@ export class CoreNode implements SimNode {
     this.input("transfer", (core) => core.transferLeadership(target));
   }
 
-  // --- one turn
+  // --- one tick
 
-  /** Passes an input to the core, or keeps it while the node is paused. */
+  /** Passes an input to the core, or queues it while the node is paused. */
   input(what: string, apply: (core: RaftCore) => void, ...details: number[]): Served {
     const { core } = this;
     if (core === null) return "down";
@@ -302,7 +301,7 @@ export class CoreNode implements SimNode {
     );
   }
 
-  /** Carries out everything that the core asks for. */
+  /** Processes all pending output of the core. */
   drain(): void {
     const { core } = this;
     if (core === null) return;
@@ -359,7 +358,7 @@ export class CoreNode implements SimNode {
     this.#restore(this.#snapshots.take(snapshot));
   }
 
-  /** Messages may depend on a save that is still under way, so they wait for the last one. */
+  /** Messages may depend on an in-flight save, so they are held until the last one completes. */
   #afterLastSave(requests: readonly OutgoingRequest[], replies: readonly OutgoingReply[]): void {
     const last = this.#saves.at(-1);
     if (last !== undefined) {
@@ -404,7 +403,7 @@ export class CoreNode implements SimNode {
       },
       done: (reply) => {
         if (this.core !== core) return;
-        // The real nodes tell it in the handshake of a connection.
+        // Real nodes exchange their versions in the connection handshake.
         if (reply !== null) core!.memberKnows(to, knownVersion);
         this.input(reply?.type ?? "failed", () => deliverReply(core!, out, reply));
       },
@@ -431,7 +430,7 @@ export class CoreNode implements SimNode {
 
   #answer({ replyTo, reply }: OutgoingReply): void {
     const pending = this.#replies.get(replyTo);
-    if (pending === undefined) throw new Error(`node ${this.id} answers ${replyTo} twice`);
+    if (pending === undefined) throw new Error(`node ${this.id} replied to ${replyTo} twice`);
     this.#replies.delete(replyTo);
     const { invariants, tuning } = this.#cluster;
     invariants.replyLeaves(this, pending.request, reply);
@@ -448,7 +447,7 @@ export class CoreNode implements SimNode {
     pending.respond(reply);
   }
 
-  /** A chunk of a snapshot arrives: see `CoreSnapshots`. */
+  /** Handles an incoming snapshot chunk; see `CoreSnapshots`. */
   serveChunk(...chunk: Parameters<CoreSnapshots["serveChunk"]>): Served {
     return this.#snapshots.serveChunk(...chunk);
   }
@@ -490,7 +489,7 @@ function extentOf(request: CoreRequest): number[] {
   return request.type === "RequestVote" ? [request.lastLogIndex, request.lastLogTerm] : [];
 }
 
-/** Everything that a request could change. */
+/** Formats all state that a request could change. */
 function describe({ role, term, currentLeader, nextDeadline, log }: RaftCore): string {
   return [role, term, currentLeader, nextDeadline, log.lastIndex, log.commitIndex].join(" ");
 }

@@ -11,7 +11,7 @@ import type { DurableState, SnapshotImage } from "../durableState.js";
 import type { SimDisk } from "./simDisk.js";
 import type { Served, SimRpc } from "./simRpc.js";
 
-/** What `CoreSnapshots` uses of a `CoreNode`. */
+/** The subset of `CoreNode` that `CoreSnapshots` uses. */
 export interface SnapshotNode {
   readonly id: number;
   readonly core: RaftCore | null;
@@ -35,11 +35,11 @@ interface Transfer {
   readonly to: number;
   readonly term: number;
   readonly image: SnapshotImage;
-  /** The core that began the transfer, which ends with a restart of the node. */
+  /** The core that started the transfer. A node restart aborts the transfer. */
   readonly core: RaftCore;
 }
 
-/** The transfer fails after so many attempts to send a chunk. */
+/** Number of attempts to send a chunk before the transfer fails. */
 const maxChunkAttempts = 3;
 
 /** The snapshots that a node takes, sends and receives until its next restart. */
@@ -49,7 +49,7 @@ export class CoreSnapshots {
   #newestIndex: number;
   #isTaking = false;
   #received: SnapshotImage | null = null;
-  /** "follower/term" of the transfers whose end was not reported to the core. */
+  /** "follower/term" keys of the transfers whose completion has not been reported to the core. */
   readonly #underWay = new Set<string>();
 
   constructor(node: SnapshotNode, world: SnapshotWorld, newestIndex: number) {
@@ -78,7 +78,9 @@ export class CoreSnapshots {
   take(meta: SnapshotMeta): SnapshotImage {
     const image = this.#received;
     if (image === null || image.meta.index !== meta.index)
-      throw new Error(`node ${this.#node.id} takes a snapshot of ${meta.index} that never came`);
+      throw new Error(
+        `node ${this.#node.id} installs a snapshot at ${meta.index} that it never received`,
+      );
     this.#newestIndex = Math.max(this.#newestIndex, meta.index);
     return image;
   }
@@ -89,7 +91,7 @@ export class CoreSnapshots {
     if (core === null || image === null)
       throw new Error(`node ${this.#node.id} has no snapshot to send`);
     const name = `${to}/${term}`;
-    if (this.#underWay.has(name)) throw new Error(`two snapshot transfers to ${name} at a time`);
+    if (this.#underWay.has(name)) throw new Error(`concurrent snapshot transfers to ${name}`);
     this.#underWay.add(name);
     this.#node.event("send snapshot", to, image.meta.index);
     this.#sendChunk({ to, term, image, core }, 1, 1);
@@ -129,7 +131,7 @@ export class CoreSnapshots {
     });
   }
 
-  /** @param whole the snapshot, which comes with the last chunk. */
+  /** @param whole the complete snapshot, delivered with the last chunk. */
   serveChunk(
     request: InstallSnapshot,
     whole: SnapshotImage | null,

@@ -37,20 +37,20 @@ export interface NodeTuning {
   readonly maxUncommittedBytes: number;
   readonly readMode: "readIndex" | "lease";
   readonly maxLeaseClockDriftPpm: number;
-  /** The longest time between the check of a lease and the read of the value. */
+  /** Maximum delay between the lease check and reading the value. */
   readonly maxLeaseReadMs: number;
   /** Clocks run at a rate of 1 plus or minus this. */
   readonly maxClockDrift: number;
-  /** How long a node may gather inputs before it acts. */
+  /** Maximum time for which a node batches inputs before processing them. */
   readonly maxTickMs: number;
-  /** The chance that a node acts at once. */
+  /** Probability that a node processes an input immediately. */
   readonly promptTurnChance: number;
   readonly maxTimerLateMs: number;
   /** Entries applied between two snapshots. */
   readonly snapshotEntries: number;
   readonly trailingEntries: number;
   readonly snapshotChunks: number;
-  /** The chance that a durable save is reported only with the next one. */
+  /** Probability that the completion of a save is reported only together with the next one. */
   readonly lateReportChance: number;
 }
 
@@ -61,20 +61,20 @@ export interface WorkloadTuning {
   readonly readChance: number;
 }
 
-/** The conditions of one run. Each run has others, because some mixes of faults hide bugs. */
+/** Parameters of one run. They are randomized per run, because some fault combinations mask bugs. */
 export interface CoreTuning extends ClusterTuning {
   /**
-   * The version of the cluster that the program of each node knows at the beginning, in the order of the
-   * nodes; further nodes have the newest program. Each node is updated during the run.
+   * By node: the highest cluster version that its initial binary supports. Unlisted nodes run the newest binary. Every
+   * node is upgraded during the run.
    */
   readonly programs: readonly number[];
-  /** An operator may raise the version although a node is gone. */
+  /** Whether an operator may force a version upgrade while a node is down. */
   readonly versionIsForced: boolean;
   readonly node: NodeTuning;
   readonly rpc: RpcTuning;
   readonly disk: DiskTuning;
   readonly workload: WorkloadTuning;
-  /** Is called for each request that a core sends. */
+  /** Called for each request that a core sends. */
   readonly onRequest?: ((out: OutgoingRequest) => void) | undefined;
 }
 
@@ -87,7 +87,7 @@ export const calmDisk: DiskTuning = {
 
 /** For scenarios: a cluster in a data centre, with the defaults of `raft/options.ts`. */
 export const steadyTuning: Omit<CoreTuning, "nodes"> = {
-  // Scenarios count the entries of the log, so that no raising of the version must be among them.
+  // Scenarios count log entries, so avoid version upgrade entries.
   programs: Array.from({ length: 7 }, () => 1),
   versionIsForced: false,
   members: sameMembers,
@@ -121,8 +121,8 @@ export const steadyTuning: Omit<CoreTuning, "nodes"> = {
 };
 
 /**
- * Tests leases: many messages take as long as an election, so that there are candidates of several
- * terms when a leader is elected, and new leaders are soon cut off.
+ * Stresses leases: message delays approach the election timeout, so candidates of several terms overlap, and new
+ * leaders are soon partitioned.
  */
 export const leaseTuning: Partial<CoreTuning> = {
   nodes: 3,
@@ -170,7 +170,7 @@ export const leaseTuning: Partial<CoreTuning> = {
   workload: { maxIntervalMs: 10, maxBatch: 1, maxCommandBytes: 8, readChance: 0.7 },
 };
 
-/** Tests changes of the members: there are many, and leaders often crash in the middle of one. */
+/** Stresses membership changes: they are frequent, and leaders often crash mid-change. */
 export const memberTuning: Partial<CoreTuning> = {
   programs: [],
   members: { maxIntervalMs: 300, maxVoters: 7, maxIds: 40 },
@@ -215,9 +215,8 @@ function drawNode(prng: Prng): NodeTuning {
   const heartbeatMs = prng.pick([10, 25, 50]);
   const beatsPerTimeout = prng.pick([2, 4, 12]);
   const minElectionTimeoutMs = heartbeatMs * beatsPerTimeout;
-  // Only lease reads need clocks for safety, but a leader stays in office only if its heartbeats
-  // are
-  // faster than the timeouts of its followers.
+  // Only lease reads rely on clocks for safety, but a leader is stable only if its heartbeat interval is shorter than
+  // its followers' timeouts.
   const maxClockDrift = prng.pick([0, 0.01, 0.1, beatsPerTimeout > 4 ? 0.5 : 0.1]);
   return {
     heartbeatMs,

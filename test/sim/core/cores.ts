@@ -102,7 +102,7 @@ export class Cores implements NodeKind<CoreNode> {
     const prng = this.#prng;
     clock.after(prng.between(0, tuning.workload.maxIntervalMs), () => {
       if (this.#isStopped) return;
-      // Mostly a node that believes it is the leader, which may be a deposed one.
+      // Prefer a node that considers itself the leader, which may be a deposed one.
       const leaders = nodes.filter(({ core }) => core?.role === "leader");
       const node = prng.pick(leaders.length > 0 && prng.chance(0.9) ? leaders : nodes);
       const { lastIndex = 0, commitIndex = 0 } = node.core?.log ?? {};
@@ -119,8 +119,8 @@ export class Cores implements NodeKind<CoreNode> {
   }
 
   /**
-   * There is a leader, new commands are committed, membership changes complete, every member
-   * applies all entries, and every read is answered.
+   * Checks that a leader is elected, new commands commit, membership changes complete, every member applies all
+   * entries, and every read completes.
    */
   checkRecovery(): Promise<void> {
     const cluster = this.#cluster;
@@ -133,7 +133,7 @@ export class Cores implements NodeKind<CoreNode> {
     return cluster.mustReach("no recovery", this.#recoveryMs, () => {
       const { leader } = cluster;
       if (leader === undefined) return false;
-      // The old entries must be committed without the help of a new one.
+      // Existing entries must commit without a new proposal.
       const { lastIndex, commitIndex } = leader.core!.log;
       if ((proposed === 0 || proposed > lastIndex) && commitIndex === lastIndex)
         proposed = this.propose(leader);

@@ -3,7 +3,7 @@ import { startCores, type CoreCluster } from "./cores.js";
 import type { CoreNode } from "./coreNode.js";
 import { steadyTuning } from "./coreTuning.js";
 
-/* Tests availability, which invariants can't check. In each scenario one fault lasts. */
+/* Tests availability, which invariants can't check. Each scenario has one persistent fault. */
 
 const { maxElectionTimeoutMs } = steadyTuning.node;
 
@@ -49,7 +49,7 @@ describe.each([1, 2, 3, 4, 5])("seed %s", (seed) => {
     expect(cluster.leader).not.toBe(leader);
   });
 
-  test("a node that was cut off for long returns without an election", () => {
+  test("a node rejoins after a long partition without triggering an election", () => {
     const { cluster, leader } = settled(seed, 3);
     const { term } = leader.core!;
     const other = cluster.nodes.find((node) => node !== leader)!;
@@ -79,7 +79,7 @@ describe.each([1, 2, 3, 4, 5])("seed %s", (seed) => {
   });
 
   test.each([1, 3])(
-    "%s nodes serve though each sync takes longer than an election timeout",
+    "%s nodes stay available when each fsync exceeds the election timeout",
     (size) => {
       const { cluster, leader } = settled(seed, size);
       const syncMs = 1.5 * maxElectionTimeoutMs;
@@ -92,7 +92,7 @@ describe.each([1, 2, 3, 4, 5])("seed %s", (seed) => {
     },
   );
 
-  test("a steady load is committed though the followers' disks take longer than a request may", () => {
+  test("a steady load commits when follower fsyncs exceed the request timeout", () => {
     const { cluster, leader } = settled(seed, 3);
     const syncMs = 1.5 * steadyTuning.rpc.timeoutMs;
     const slow = { minSyncMs: syncMs, maxSyncMs: syncMs, groupCommitChance: 1 };
@@ -106,7 +106,7 @@ describe.each([1, 2, 3, 4, 5])("seed %s", (seed) => {
     expect(commits(cluster, 4 * syncMs)).toBe(true);
   });
 
-  test("leadership moves without a pause of an election timeout", () => {
+  test("a leadership transfer completes in less than an election timeout", () => {
     const { cluster, leader } = settled(seed, 3);
     const target = cluster.nodes.find((node) => node !== leader)!;
     leader.transfer(target.id);

@@ -4,14 +4,14 @@ import { Cores } from "./cores.js";
 import { leaseTuning, memberTuning, type CoreTuning } from "./coreTuning.js";
 import { sampleOf } from "../../support/thorough.js";
 
-/** `npm run sim -- --core` runs more. */
+/** Use `npm run sim -- --core` to run more seeds. */
 const maxSeeds = sampleOf(100);
 const seedsPerTest = 10;
 
 const run = (seed: number, tuning?: Partial<CoreTuning>) =>
   new SimCluster(Cores, seed, tuning).run();
 
-describe("clusters of cores under faults keep Raft's invariants, and recover", () => {
+describe("Raft cores under faults preserve the invariants and recover", () => {
   for (let first = 1; first <= maxSeeds; first += seedsPerTest) {
     const last = first + seedsPerTest - 1;
     test(`seeds ${first} to ${last}`, async () => {
@@ -22,7 +22,7 @@ describe("clusters of cores under faults keep Raft's invariants, and recover", (
   }
 });
 
-/** Most bugs of leases show within the first ten seeds. */
+/** Most lease bugs surface within the first ten seeds. */
 const maxLeaseSeeds = sampleOf(50);
 
 test("no other leader is elected during a lease", async () => {
@@ -35,7 +35,7 @@ test("no other leader is elected during a lease", async () => {
 /** Only one run in three has a crash in a joint configuration, so a small sample may have too few. */
 const maxMemberSeeds = Math.max(25, sampleOf(50));
 
-test("members come and go while leaders crash, and no committed entry is lost", async () => {
+test("no committed entry is lost when leaders crash during membership changes", async () => {
   let removals = 0;
   let jointCrashes = 0;
   for (let seed = 1; seed <= maxMemberSeeds; seed++) {

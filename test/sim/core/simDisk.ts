@@ -17,8 +17,8 @@ interface Queued {
 }
 
 /**
- * The disk of a core. Writes become durable one after the other, and `done` is called some time
- * later. A crash keeps any number of the queued writes, and may keep only a part of the last one.
+ * Simulated disk for a core. Writes become durable in order, and `done` is called after a delay. A crash preserves an
+ * arbitrary prefix of the queued writes, the last of which may be torn.
  */
 export class SimDisk {
   readonly state: DurableState;

@@ -4,7 +4,7 @@ import type { VirtualClock } from "../../support/virtualClock.js";
 
 export interface RpcTuning {
   readonly timeoutMs: number;
-  /** The chance that a call fails at once when the other node is down. */
+  /** Probability that a call to a stopped node fails immediately instead of timing out. */
   readonly refusalChance: number;
   /**
    * Delivers every reply that arrives, also a second reply to a duplicated request and a reply
@@ -20,11 +20,11 @@ export interface SimCall<R> {
   readonly to: number;
   /** Runs at the receiver each time the request arrives. */
   readonly serve: (respond: (reply: R) => void) => Served;
-  /** Gets the reply, or null after the timeout. Is called once, unless `mayRepeat`. */
+  /** Receives the reply, or null on timeout. Called once, unless `mayRepeat` is set. */
   readonly done: (reply: R | null) => void;
-  /** `RpcTuning.repeatsReplies` applies. */
+  /** Whether `RpcTuning.repeatsReplies` applies to this call. */
   readonly mayRepeat: boolean;
-  /** The connection was refused. */
+  /** Called if the connection is refused. */
   readonly refused?: () => void;
 }
 

@@ -12,7 +12,7 @@ import type { ServerWorld, SimServer } from "./simServer.js";
 
 type Change = mprpc.access.v1.ChangeRequest.$Properties;
 
-/** The user of all other clients. It may read and write everything. */
+/** The user for all other clients, with full read and write access. */
 export const ordinaryUser = "client";
 export const watchedUser = "watched";
 const watchedRole = "watched";
@@ -25,16 +25,16 @@ interface Client {
   get(key: string): Promise<string | undefined>;
 }
 
-/** What the watched user may do with its key. */
+/** The watched user's permissions on its key. */
 interface Rights {
   readonly read: boolean;
   readonly write: boolean;
 }
 
 /**
- * An administrator gives and takes the rights of one user, who reads and writes all the time. An answer must fit
- * to the rights that were in force at some moment between the request and the answer. A change is in force at
- * the latest when the administrator hears that it is done.
+ * An administrator grants and revokes the permissions of a user who continuously reads and writes. Each response must
+ * be consistent with the permissions in effect at some point between request and response. A change must be in effect
+ * by the time it is acknowledged.
  */
 export class AccessWork {
   readonly #world: ServerWorld;
@@ -42,12 +42,12 @@ export class AccessWork {
   /** The client of the watched user. */
   readonly #client: Client;
   readonly #prng: Prng;
-  /** By revision of the users. */
+  /** Indexed by auth revision. */
   readonly #rights: Rights[] = [{ read: true, write: true }];
-  /** By number of a change: the revision that it has made. */
+  /** Maps each change number to the auth revision that it produced. */
   readonly #revisions = new Map<number, number>();
   #changes = 0;
-  /** The newest revision that the administrator knows to be in force. */
+  /** Latest auth revision acknowledged to the administrator. */
   #inForce = 0;
   #isStopped = false;
 
@@ -67,7 +67,7 @@ export class AccessWork {
     this.#isStopped = true;
   }
 
-  /** A server has applied an entry or a snapshot. */
+  /** Called after a server applies an entry or a snapshot. */
   applied({ access }: KvStateMachine): void {
     if (access.revision < this.#rights.length) return;
     const document = decodeDocument(access.document);
@@ -102,13 +102,13 @@ export class AccessWork {
 
   async #setRights(grants: mprpc.access.v1.Grant.$Properties[]): Promise<void> {
     const change = ++this.#changes;
-    // A prefix without rights numbers the change.
+    // Encode the change number in a prefix that grants no permissions.
     const number = { prefix: Buffer.from(String(change)) };
     await this.#change({ set_role: { name: watchedRole, grants: [...grants, number] } });
     this.#inForce = Math.max(this.#inForce, this.#revisions.get(change) ?? 0);
   }
 
-  /** Asks one server after the other until one has made the change. */
+  /** Tries each server in turn until one applies the change. */
   async #change(change: Change): Promise<void> {
     for (let at = 0; !this.#isStopped; at++) {
       const members = this.#world.members();
@@ -159,7 +159,7 @@ export class AccessWork {
     }
   }
 
-  /** Null: there was no answer. */
+  /** Returns null if there was no response. */
   async #attempt(task: () => Promise<unknown>): Promise<boolean | null> {
     try {
       await task();

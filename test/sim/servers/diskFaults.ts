@@ -3,10 +3,10 @@ import type { Prng } from "../../support/prng.js";
 import type { VirtualClock } from "../../support/virtualClock.js";
 import type { DiskTuning } from "./serverTuning.js";
 
-/** A slow disk takes so many times longer for a sync. */
+/** Factor by which a slow disk's fsync latency increases. */
 const slowFactor = 20;
 
-/** The current faults of one disk, beside its usual delays and errors. */
+/** The active faults of one disk, in addition to its baseline latency and error rate. */
 export class DiskFaults {
   tuning: DiskTuning;
   readonly #clock: VirtualClock;
@@ -23,7 +23,7 @@ export class DiskFaults {
     this.tuning = tuning;
   }
 
-  /** No sync ends in the next `ms`. */
+  /** Blocks all fsyncs for the next `ms`. */
   stall(ms: number): void {
     this.#stalledUntil = this.#clock.now + ms;
   }

@@ -4,9 +4,9 @@ import { sameMembers } from "../memberChanges.js";
 import { SimCluster } from "../simCluster.js";
 import { Servers } from "./servers.js";
 
-/* Each kind of fault alone: it must occur several times, and the cluster must recover. */
+/* Tests each fault kind in isolation: it must occur several times, and the cluster must recover. */
 
-describe("a cluster of whole servers survives", () => {
+describe("a cluster of full servers survives", () => {
   test.each(faultKinds)("%s", async (kind) => {
     let count = 0;
     for (let seed = 1; count <= 3; seed++) {

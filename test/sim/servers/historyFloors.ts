@@ -1,22 +1,22 @@
 import type { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 
-/** What all servers together say about the floor at an index. */
+/** Bounds on the history floor at an index, across all servers. */
 interface Bounds {
   least: number;
   most: number;
 }
 
 /**
- * How far back the histories of all servers reach. They are equal at equal indexes, but for a server that
- * began with a snapshot without history: that one knows nothing older until it has caught up.
+ * Checks that all servers have the same history floor (oldest retained revision) at the same index. The exception is a
+ * server restored from a snapshot without history, whose floor is higher until compaction catches up.
  */
 export class HistoryFloors {
   /** By index. */
   readonly #floors: Bounds[] = [];
-  /** By state machine: its floor at the beginning. */
+  /** Initial floor of each state machine. */
   readonly #begins = new WeakMap<KvStateMachine, number>();
 
-  /** Call this first after a state machine was made or restored, then after any of its commands. */
+  /** Call after a state machine is created or restored, and then after any of its commands. */
   check(node: number, index: number, machine: KvStateMachine): void {
     const { floor } = machine.data;
     if (!this.#begins.has(machine)) this.#begins.set(machine, floor);
@@ -25,7 +25,7 @@ export class HistoryFloors {
     if (floor > this.#begins.get(machine)!) known.least = Math.max(known.least, floor);
     if (known.least <= known.most) return;
     throw new Error(
-      `node ${node} remembers all from ${floor} on at ${index}, others from ${known.least} or ${known.most}`,
+      `node ${node} has history floor ${floor} at index ${index}, others have ${known.least} or ${known.most}`,
     );
   }
 }

@@ -2,7 +2,7 @@ import { clerkLimits } from "../../../clerk/options.js";
 import { rpcDefaults } from "../../../rpc/options.js";
 import type { Prng } from "../../support/prng.js";
 
-/** The smallest large value. */
+/** Minimum size of a large value. */
 const minBytes = 1024;
 
 /** The keys of large values, which are put and read, but never appended to. */
@@ -12,7 +12,7 @@ export function isLargeKey(key: Uint8Array): boolean {
   return name.test(Buffer.from(key).toString("latin1"));
 }
 
-/** Mostly any size, and sometimes one so near the limit that the server may refuse it. */
+/** Draws a random size, occasionally so close to the limit that the server may reject it. */
 export function drawLargeBytes(prng: Prng): number {
   const { maxRequestBytes } = rpcDefaults;
   if (prng.chance(0.2)) return maxRequestBytes - prng.int(0, clerkLimits.requestOverheadBytes);
@@ -32,6 +32,6 @@ export function summaryOf(value: Uint8Array): Buffer {
   const bytes = Buffer.from(value.buffer, value.byteOffset, value.length);
   const token = bytes.toString("latin1", 0, bytes.indexOf(";") + 1);
   if (token === "" || !largeValue(token, bytes.length).equals(bytes))
-    throw new Error(`a value of ${bytes.length} bytes that begins with ${token} holds other bytes`);
+    throw new Error(`corrupt ${bytes.length}-byte value with token ${token}`);
   return Buffer.from(`${token}${bytes.length}`);
 }

@@ -9,13 +9,12 @@ import { Servers } from "./servers.js";
 import { calmDisk, plainClients } from "./serverTuning.js";
 
 /*
- * Reads under leases (thesis §6.4.1). Leaders are cut off together with some clients until the
- * other nodes have elected another leader, and clocks run at very different rates. A leader that
- * trusts its clock for too long returns old values to those clients.
+ * Lease reads (thesis §6.4.1). Leaders are partitioned together with some clients until a new leader is elected, under
+ * heavy clock drift. A leader that overestimates its lease serves stale reads to those clients.
  */
 
 const maxDrift = 0.8;
-/** Earlier seeds show no old value. */
+/** Lower seeds produce no stale read. */
 const firstSeed = 3;
 const maxSeeds = 20;
 const drawTo = join(tmpdir(), `lease-test-${process.pid}`);
@@ -23,7 +22,7 @@ const drawTo = join(tmpdir(), `lease-test-${process.pid}`);
 async function verdict(seed: number, maxLeaseClockDriftPpm: number): Promise<string> {
   const cluster = new SimCluster(Servers, seed, {
     drawTo,
-    // Only the history of the clients decides.
+    // Rely only on the linearizability check of the client history.
     checksReads: false,
     nodes: 3,
     oldPrograms: 0,
@@ -64,7 +63,7 @@ async function verdict(seed: number, maxLeaseClockDriftPpm: number): Promise<str
   }
 }
 
-test("lease reads are linearizable if the clocks keep to the bound, and else the test notices", async () => {
+test("lease reads are linearizable within the clock drift bound, and stale reads are detected beyond it", async () => {
   for (let seed = firstSeed; seed <= maxSeeds; seed++) {
     const unbounded = await verdict(seed, 0);
     if (unbounded === "legal") continue;
@@ -72,5 +71,5 @@ test("lease reads are linearizable if the clocks keep to the bound, and else the
     expect(await verdict(seed, tightBoundPpm(maxDrift))).toBe("legal");
     return;
   }
-  expect.unreachable("no seed shows an old value");
+  expect.unreachable("no seed produced a stale read");
 });

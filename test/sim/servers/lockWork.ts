@@ -5,23 +5,23 @@ import type { Prng } from "../../support/prng.js";
 const name = "shared";
 const maxTtlMs = 3_000;
 const maxHoldMs = 300;
-/** A client that waits for longer gives up. */
+/** Maximum time that a client waits for the lock. */
 const maxPatienceMs = 5_000;
 
-/** What the holders of one lock have done, in a simulated cluster. */
+/** Checks mutual exclusion among the holders of one lock. */
 export class LockReferee {
   readonly writes: FencedWrite[] = [];
-  /** How often a client got the lock. */
+  /** Number of lock acquisitions. */
   turns = 0;
   readonly #clocksAreGood: boolean;
   #holders: readonly Lock[] = [];
 
-  /** @param clocksAreGood if not, the signals of locks may come too late, and only the writes exclude each other. */
+  /** @param clocksAreGood if false, lock signals may abort late, and only the fenced writes are mutually exclusive. */
   constructor(clocksAreGood: boolean) {
     this.#clocksAreGood = clocksAreGood;
   }
 
-  /** Says what is wrong if another client still believes that it holds the lock. */
+  /** Returns a violation message if another client still believes that it holds the lock. */
   acquired(lock: Lock): string | null {
     this.turns++;
     this.#holders = this.#holders.filter(({ signal }) => !signal.aborted);
@@ -41,7 +41,7 @@ export interface LockWorkWorld {
   readonly failed: (error: Error) => void;
 }
 
-/** One client that gets a lock, writes under it, and releases it, again and again. */
+/** A client that repeatedly acquires a lock, writes under it, and releases it. */
 export class LockWork {
   readonly #world: LockWorkWorld;
   #isStopped = true;
@@ -57,7 +57,7 @@ export class LockWork {
     if (!this.#isRunning) this.#run().catch(this.#world.failed);
   }
 
-  /** The client releases the lock, or no longer waits for it. */
+  /** Releases the lock, or stops waiting for it. */
   stop(): void {
     this.#isStopped = true;
     this.#waiting.abort();
@@ -97,7 +97,7 @@ export class LockWork {
     }
   }
 
-  /** Writes even after the signal of the lock was aborted, as a process that was paused would. */
+  /** Writes even after the lock's signal has aborted, as a paused process would. */
   async #write(lock: Lock): Promise<void> {
     const { clerk, referee } = this.#world;
     const write = clerk.transaction().holding(lock).put("fenced", `${lock.token}`);

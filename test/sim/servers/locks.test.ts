@@ -11,7 +11,7 @@ import { sampleOf } from "../../support/thorough.js";
 
 const seeds = [1, 2, 3, 4].slice(0, sampleOf(4));
 
-describe("a lock has one holder at a time, whatever happens to the servers", () => {
+describe("a lock has at most one holder under any server fault", () => {
   test.each(seeds)("seed %i", async (seed) => {
     const cluster = new SimCluster(Servers, seed, {
       nodes: 3,
@@ -21,7 +21,7 @@ describe("a lock has one holder at a time, whatever happens to the servers", () 
       kv: {},
       links: null,
       steady: null,
-      // Within the limit up to which the Clerk trusts the clocks of the servers.
+      // Within the clock drift that the Clerk tolerates.
       maxClockDrift: 0.01,
       faults: { maxIntervalMs: 2_000, maxDurationMs: 500, minStableMs: 500, kinds: faultKinds },
       client: { ...plainClients, clients: 5, maxThinkMs: 500, storeChance: 0.1, locks: true },

@@ -7,7 +7,7 @@ import { sampleOf } from "../../support/thorough.js";
 const seeds = Array.from({ length: sampleOf(15) }, (_, at) => at + 1);
 const members: MemberTuning = { maxIntervalMs: 300, maxVoters: 5, maxIds: 12 };
 
-test("servers join, move and leave while clients work", async () => {
+test("servers join, change address and leave under client load", async () => {
   let removals = 0;
   for (const seed of seeds) {
     const tuning = { members, nodes: 3, oldPrograms: 0, links: null, kv: {} };

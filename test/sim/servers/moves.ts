@@ -21,7 +21,7 @@ export function startMoves(cluster: SimCluster<SimServer>): void {
       const mayMove = inUse.every((record) =>
         kind.canClientsReach(stayingIn(record.members).filter((id) => id !== server.id)),
       );
-      // Clients can't learn an address before the log names the members.
+      // Clients can't discover addresses until the log contains a membership entry.
       if (committed.index > 0 && mayMove) server.move();
       moveLater();
     });

@@ -15,7 +15,7 @@ export type ClusterWithClients = SimCluster<
   NodeKind<SimServer> & { readonly clients: readonly SimClient[]; fail(error: Error): void }
 >;
 
-/** All membership changes and moves complete. Then the removed nodes are stopped. */
+/** Waits for all membership and address changes to complete, then stops the removed nodes. */
 export async function checkMembersSettle(cluster: ClusterWithClients): Promise<void> {
   const { memberChanges, invariants, nodes } = cluster;
   await cluster.mustReach("the membership doesn't settle", maxRecoveryMs, () => {
@@ -32,7 +32,7 @@ export async function checkMembersSettle(cluster: ClusterWithClients): Promise<v
   for (const server of nodes) if (!members.includes(server)) server.retire();
 }
 
-/** A majority must serve while a minority is down. When that is back, all must serve and vote. */
+/** Checks that a majority serves while a minority is down, and that all nodes serve and vote once it returns. */
 export async function checkServesAgain(cluster: ClusterWithClients): Promise<void> {
   const down = drawMinority(cluster);
   for (const server of down) server.holdDown();
@@ -68,8 +68,8 @@ function drawMinority(cluster: ClusterWithClients): SimServer[] {
 }
 
 /**
- * Waits until each client is served, and all `servers` have applied everything and are healthy. An
- * idle client may have a dead connection to a node that was upgraded, and finds out here.
+ * Waits until each client is served and all `servers` are healthy and caught up. This also flushes out idle clients'
+ * dead connections to upgraded nodes.
  */
 async function checkServes(
   cluster: ClusterWithClients,
@@ -85,7 +85,7 @@ async function checkServes(
     );
   };
   for (const client of kind.clients) probe(client);
-  // The version rises only while all servers run.
+  // The cluster version is raised only while all servers are up.
   const isComplete = servers.length === cluster.members.length;
   const version = tuning.kv.commandCodec === "boost" || !isComplete ? 1 : newestProgram;
   const isCurrent = (server: SimServer): boolean =>

@@ -6,8 +6,8 @@ import { isTooLarge, type SimClient } from "./simClient.js";
 import type { SimServer } from "./simServer.js";
 
 /*
- * Whole servers with the real RPC layer over links with a limited rate. Each scenario once stopped
- * a simulated cluster, or lost a write.
+ * Regression scenarios for full servers with the real RPC layer over bandwidth-limited links. Each once stalled a
+ * simulated cluster or lost a write.
  */
 
 const seeds = [1];
@@ -19,7 +19,7 @@ async function settledLeader(cluster: ServerCluster): Promise<SimServer> {
   return waitForLeader(cluster);
 }
 
-/** Puts the largest value that the servers take. */
+/** Puts the largest value that the servers accept. */
 async function putLargest(client: SimClient): Promise<void> {
   for (let bytes = rpcDefaults.maxRequestBytes; ; bytes -= 5) {
     try {
@@ -31,7 +31,7 @@ async function putLargest(client: SimClient): Promise<void> {
 }
 
 describe.each(seeds)("seed %s", (seed) => {
-  test("the largest value that a server takes does not stop a cluster with a node down", async () => {
+  test("a maximum-size value does not stall a cluster with one node down", async () => {
     await runScenario(
       seed,
       { clients: 1, links: createLinks(1_000, 0.2), maxMs },

@@ -35,7 +35,7 @@ import { watchedService } from "./watchedService.js";
 const clusterKey = await newClusterKey();
 const directory = "/data";
 
-/** What a process needs of the simulation. */
+/** The simulation facilities that a process depends on. */
 export interface ProcessWorld {
   readonly clock: VirtualClock;
   readonly network: SimNetwork;
@@ -49,7 +49,7 @@ export interface ProcessWorld {
   readonly readsAreWatched: boolean;
 }
 
-/** What a process needs of its server, and of others. */
+/** A process's view of its own server and of its peers. */
 export interface ProcessHost extends NodeView {
   readonly clock: NodeClock;
   readonly diskFaults: DiskFaults;
@@ -63,21 +63,21 @@ export interface ServerProcessConfig {
   readonly world: ProcessWorld;
   readonly prng: Prng;
   readonly fs: StorageFs;
-  /** The members that the node knows of at first; undefined: those of a node list without addresses. */
+  /** Initial membership; undefined means that of a config file without addresses. */
   readonly told: Members | undefined;
-  /** The server is a member of the new cluster. */
+  /** Whether the server is a founding member. */
   readonly isFirst: boolean;
-  /** Otherwise a server with a new disk joins the cluster, as any node does. */
+  /** If false, a server with an empty disk starts as a joining node. */
   readonly newDiskVotes: boolean;
-  /** The disk was read. Returns what the process uses. */
+  /** Called after disk recovery. Returns the persister for the process to use. */
   readonly recovered: (persister: WalPersister) => WatchedPersister;
-  /** Something happened in the process. */
+  /** Called after any activity in the process. */
   readonly touched: () => void;
   readonly applied: (index: number, machine: KvStateMachine) => void;
   readonly failed: (error: Error) => void;
 }
 
-/** One process of a server, from its start to its end. It runs the real code of a node. */
+/** One incarnation of a server, from start to exit, running the real node code. */
 export class ServerProcess implements SimProcess {
   readonly place: number;
   readonly #config: ServerProcessConfig;
@@ -86,7 +86,7 @@ export class ServerProcess implements SimProcess {
   #kvServer: KvServer | null = null;
   #services: readonly RpcService[] = [];
   #handshake: NodeHandshake | null = null;
-  /** Streaming calls over messages. */
+  /** Streaming calls over `SimChannel`. */
   readonly #streams: SimStream[] = [];
   #hasEnded = false;
   #isPaused = false;
@@ -97,7 +97,7 @@ export class ServerProcess implements SimProcess {
     this.#config = config;
   }
 
-  /** Null until the disk was read. */
+  /** Null until disk recovery has completed. */
   get persister(): WatchedPersister | null {
     return this.#persister;
   }
@@ -133,7 +133,7 @@ export class ServerProcess implements SimProcess {
     this.#config.touched();
   }
 
-  /** Runs `task` now, or after the pause, unless the process has ended. */
+  /** Runs `task` now, or on resume if paused. Does nothing once the process has exited. */
   run(task: () => void): void {
     if (this.#hasEnded) return;
     if (this.#isPaused) {
@@ -166,7 +166,7 @@ export class ServerProcess implements SimProcess {
     this.#persister = persister;
     const withCppNodes = tuning.kv.commandCodec === "boost";
     const raft = new Raft({
-      // The settings refuse lease reads with commandCodec=boost.
+      // Lease reads are not allowed with commandCodec=boost.
       options: withCppNodes ? { ...tuning.raft, readMode: "readIndex" } : tuning.raft,
       peerPolicy: withCppNodes ? new CppPolicy() : undefined,
       knownVersion: withCppNodes ? 1 : server.knownVersion,
@@ -233,7 +233,7 @@ export class ServerProcess implements SimProcess {
         let isCanceled = false;
         const cancel = clock.after(server.clock.lasts(ms), () =>
           this.run(() => {
-            // A pause may lie between the time of the timer and this task.
+            // The timer may have been canceled while the process was paused.
             if (!isCanceled) task();
           }),
         );
@@ -293,7 +293,7 @@ export class ServerProcess implements SimProcess {
         listener: (method, request, respond) => {
           const other = server(to);
           if (other === undefined) return false;
-          // Otherwise nodes tell it in the handshake of their connection, as they do their addresses.
+          // With real sockets, nodes exchange versions and addresses in the connection handshake.
           this.#raft?.memberKnows(other.id, other.knownVersion);
           return other.serve(method, request, respond, identity);
         },

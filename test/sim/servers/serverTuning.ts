@@ -9,7 +9,7 @@ import type { ClusterTuning, MemberTuning } from "../nodeKind.js";
 import type { Prng } from "../../support/prng.js";
 import type { LinkTuning } from "../sockets/simTcp.js";
 
-/** The newest version of the cluster that any program knows. */
+/** Highest cluster version that any simulated binary supports. */
 export const newestProgram = 3;
 
 const KiB = 1024;
@@ -50,7 +50,7 @@ export interface DiskTuning {
   readonly waitChance: number;
   /** The chance that a write or a sync fails. */
   readonly failureChance: number;
-  /** The chance that a crash keeps a sector or a change of a name that was not synced. */
+  /** Probability that an unsynced sector or directory entry survives a crash. */
   readonly keepChance: number;
 }
 
@@ -80,13 +80,13 @@ export interface SteadyTuning {
   readonly followerDownMs: number;
 }
 
-/** The conditions of one run. Each run has others, because some mixes of faults hide bugs. */
+/** Parameters of one run. They are randomized per run, because some fault combinations mask bugs. */
 export interface ServerTuning extends ClusterTuning {
-  /** So many nodes begin with an old program, and are updated during the run. */
+  /** Number of nodes that start with an old binary and are upgraded during the run. */
   readonly oldPrograms: number;
   readonly raft: Partial<RaftOptions>;
   readonly kv: Partial<KvOptions>;
-  /** In place of `replicated.maxHistoryBytes`. */
+  /** Overrides `replicated.maxHistoryBytes`. */
   readonly maxHistoryBytes: number;
   readonly segmentBytes: number;
   /** Whether new nodes start as with `--new-cluster`. A node that lost its disk always joins. */
@@ -103,14 +103,14 @@ export interface ServerTuning extends ClusterTuning {
   readonly maxTickMs: number;
   /** The chance that a minority of the servers stays down for a while after the faults. */
   readonly minorityLostChance: number;
-  /** Whether there are users, whose rights change: see `AccessWork`. Not with `links`. */
+  /** Enables users with changing permissions (see `AccessWork`). Incompatible with `links`. */
   readonly users: boolean;
-  /** A last phase without faults, or null. */
+  /** A final fault-free phase, or null. */
   readonly steady: SteadyTuning | null;
   readonly client: ClientTuning;
   /** False: only the clients' history reveals stale reads. By default a stale read fails the run at once. */
   readonly checksReads?: boolean;
-  /** The folder for the drawing of a history that is not linearizable. */
+  /** Output directory for the visualization of a non-linearizable history. */
   readonly drawTo?: string;
 }
 
@@ -136,9 +136,9 @@ export const calmDisk: DiskTuning = {
   keepChance: 1,
 };
 
-/** The share of runs with links. */
+/** Fraction of runs that use `links`. */
 const linkedChance = 0.25;
-/** The share of the others in which the members change. */
+/** Fraction of the remaining runs that have membership changes. */
 const membersChance = 0.5;
 
 export function drawTuning(prng: Prng): ServerTuning {
@@ -146,7 +146,7 @@ export function drawTuning(prng: Prng): ServerTuning {
   if (prng.chance(linkedChance)) return { ...tuning, ...drawLinked(prng, tuning) };
   const maxHistoryBytes = prng.pick([1_000, 4_000, tuning.maxHistoryBytes]);
   const users = prng.chance(0.5);
-  // C++ nodes refuse all changes.
+  // Membership changes are not supported in C++-compatible mode.
   const areFixed = tuning.kv.commandCodec === "boost" || !prng.chance(membersChance);
   return { ...tuning, maxHistoryBytes, users, members: areFixed ? sameMembers : drawMembers(prng) };
 }

@@ -33,7 +33,7 @@ import { checkSteadyLoad } from "./steadyLoad.js";
 
 /** A watcher notices that its server has crashed after 10 or 20 seconds of silence. */
 const maxWatcherMs = 60_000;
-/** The share of the slowest link that all clients use together. */
+/** Fraction of the slowest link's bandwidth that all clients use in total. */
 const loadShare = 0.25;
 /** Limits the load so that the simulation stays fast. */
 const maxLoadBytesPerMs = 500;
@@ -45,14 +45,14 @@ const lowDiskDurations = 4;
 const maxOperationsToCrash = 20;
 const { maxHistoryBytes } = replicated;
 
-/** Sets the limit for all nodes. It is not a setting, because all replicas must compact alike. */
+/** Sets the limit for all nodes. It is not a setting, because all replicas must compact identically. */
 function setMaxHistoryBytes(bytes: number): void {
   (replicated as { maxHistoryBytes: number }).maxHistoryBytes = bytes;
 }
 
 export type ServerCluster = SimCluster<SimServer, ServerTuning, Servers>;
 
-/** The nodes are whole servers, and the clients are real Clerks whose history must be linearizable. */
+/** Simulates full servers and real Clerks, whose history must be linearizable. */
 export class Servers implements NodeKind<SimServer> {
   static readonly drawTuning = drawTuning;
   readonly replayCommand = "npm run sim --";

@@ -9,7 +9,7 @@ import { encoded, SimChannel, type Respond } from "./simChannel.js";
 
 type Answer = (respond: Respond) => void;
 
-/** How a call ends if the server answers each copy of the request with `answer`. */
+/** Returns the outcome of a call when the server responds to each copy of the request with `answer`. */
 function outcome(duplicateChance: number, answer: Answer): { status: RpcStatus; heard: number } {
   const clock = new VirtualClock();
   const network = new SimNetwork(clock, new Prng(1), 2, { ...calmNetwork, duplicateChance });
@@ -44,7 +44,7 @@ function replying(err: string): Answer {
 }
 
 describe("SimChannel", () => {
-  test("passes a refusal on", () => {
+  test("propagates a rejection", () => {
     expect(outcome(0, refuse)).toEqual({ status: RpcStatus.RESOURCE_EXHAUSTED, heard: 1 });
     expect(outcome(0, replying("no"))).toEqual({ status: RpcStatus.OK, heard: 1 });
   });
@@ -54,7 +54,7 @@ describe("SimChannel", () => {
     expect(outcome(1, replying("no"))).toEqual({ status: RpcStatus.UNAVAILABLE, heard: 2 });
   });
 
-  test("passes the reply of an executed copy on", () => {
+  test("propagates the reply of an executed copy", () => {
     expect(outcome(1, replying("OK"))).toEqual({ status: RpcStatus.OK, heard: 2 });
   });
 });

@@ -8,7 +8,7 @@ import { RpcStatus } from "../../../rpc/api/status.js";
 import type { SimNetwork } from "../network.js";
 import type { VirtualClock } from "../../support/virtualClock.js";
 
-/** Answers a request with an encoded reply, or with a status if `reply` is null. */
+/** Responds with an encoded reply, or with a status if `reply` is null. */
 export type Respond = (reply: Uint8Array | null, status: RpcStatus, text: string) => void;
 
 /** Receives requests; returns false if the process is down. */
@@ -17,18 +17,18 @@ export type Listener = (method: MethodDescriptor, request: Uint8Array, respond: 
 export interface SimChannelOptions {
   readonly clock: VirtualClock;
   readonly network: SimNetwork;
-  /** The places of client and server in the network. */
+  /** Network endpoints of the client and the server. */
   readonly from: number;
   readonly to: number;
   readonly listener: Listener;
-  /** Runs a task in the process of the client, unless that has ended. */
+  /** Runs a task in the client's process, unless it has exited. */
   readonly inClient: (task: () => void) => void;
-  /** Starts a streaming call. Without it there are no streams. */
+  /** Starts a streaming call. If omitted, streams are unsupported. */
   readonly callStream?: (call: StreamCall) => StreamFlow;
   readonly timeoutMs: number;
-  /** Another number after each restart of the server, which ends a connection. */
+  /** Returns the server's incarnation number. A change means that the connection was lost. */
   readonly lifeOfServer?: () => number;
-  /** Whether `reply` says that the request was not executed. */
+  /** Whether `reply` indicates that the request was not executed. */
   readonly isRefusal?: (reply: unknown) => boolean;
 }
 
@@ -42,7 +42,7 @@ export interface StreamCall {
 
 const writer = new ByteWriter();
 
-/** Encodes `message` into new memory. */
+/** Encodes `message` into a new buffer. */
 export function encoded<T>(codec: MethodDescriptor<T>["request"], message: T): Uint8Array {
   writer.reset();
   codec.encode(message, writer);
@@ -57,18 +57,18 @@ export class SimChannel implements PeerChannel, ServerChannel {
   onConnectionLost: () => void = () => {};
   onConnectFailed: () => void = () => {};
   onConnected: () => void = () => {};
-  /** The server is down. */
+  /** Called when the connection is refused because the server is down. */
   onRefused: () => void = () => {};
   readonly #options: SimChannelOptions;
   #isClosed = false;
-  /** The process that has replied last; null: none since the last refusal. */
+  /** Incarnation of the server that replied last; null if none has since the last refused connection. */
   #life: number | undefined | null = null;
 
   constructor(options: SimChannelOptions) {
     this.#options = options;
   }
 
-  /** A TCP connection ends with the server's process. */
+  /** The connection is lost when the server process exits. */
   get revision(): 2 | undefined {
     return this.#life === this.#options.lifeOfServer?.() ? 2 : undefined;
   }
@@ -96,14 +96,14 @@ export class SimChannel implements PeerChannel, ServerChannel {
       end(() => fail(RpcStatus.DEADLINE_EXCEEDED, "no reply in time")),
     );
     const respond: Respond = (reply, status, text) => {
-      // The reply of an earlier process may arrive late. It says nothing about the one that runs now.
+      // Ignore late replies from an earlier incarnation when tracking the connection.
       const life = this.#options.lifeOfServer?.();
       network.send(to, from, () =>
         end(() => {
           if (life !== this.#life) this.onConnected();
           this.#life = life;
           const answer = reply === null ? null : method.response.decode(reply);
-          // One copy of the request was refused, but another one may have been executed.
+          // One copy of the request was rejected, but another may have been executed.
           if (copies > 1 && (answer === null || isRefusal?.(answer) === true))
             fail(RpcStatus.UNAVAILABLE, text);
           else if (answer === null) fail(status, text);

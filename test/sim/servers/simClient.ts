@@ -45,24 +45,24 @@ export function isTooLarge(error: unknown): boolean {
 }
 
 /**
- * The operation itself was wrong, not the cluster. NOT_SUPPORTED: a Clerk that has sent nothing since a node
- * crashed does not know yet that a new program runs there.
+ * Whether the error is attributable to the operation rather than the cluster. NOT_SUPPORTED is expected from a Clerk
+ * that has not contacted a node since it was upgraded.
  */
 function isRightful(error: ClerkError, { tuning }: ServerWorld): boolean {
   if (error.code === "NOT_SUPPORTED") return tuning.oldPrograms > 0;
   return isTooLarge(error) || ["LEASE_EXPIRED", "LEASE_NOT_FOUND"].includes(error.code);
 }
 
-/** A read at any node comes with so many of the operations. */
+/** Probability that an operation is accompanied by a read from an arbitrary node. */
 const nearReadChance = 0.1;
 const maxNearReadAgeMs = 1_000;
 
-/** The process of a client never ends. */
+/** Client processes never exit. */
 const inClient = (task: () => void): void => task();
 
-/** A real Clerk that does one random operation after the other. */
+/** A real Clerk that runs random operations sequentially. */
 export class SimClient {
-  /** Answered operations. */
+  /** Number of operations that received a response. */
   answered = 0;
   readonly #name: string;
   readonly #principal: UserPrincipal;
@@ -72,27 +72,24 @@ export class SimClient {
   readonly #process: SimProcess;
   readonly #clerk: Clerk;
   readonly #nodes: ServerNode[] = [];
-  /** For each node that the Clerk has ever known: the server that it reaches there. */
+  /** For each node that the Clerk has ever known, resolves its address to the current server. */
   readonly #known: (() => SimServer | undefined)[] = [];
   readonly #store: StoreWork;
   readonly #locks: LockWork | null;
   #isStopped = false;
   #starts = 0;
-  /** How many operations are under way: a probe may come beside another one. */
+  /** Number of operations in flight. A probe may overlap another operation. */
   #running = 0;
   #pendingOperations = 0;
-  /**
-   * Bytes of the last operation. The client pauses for as long as its share of the links needs for
-   * them.
-   */
+  /** Size of the last operation, used to throttle the client to its share of the link bandwidth. */
   #bytesMoved = 0;
   /** Every operation must succeed within this time. */
   #maxResponseMs = Infinity;
   #values = 0;
 
   /**
-   * @param place in the network; the clients come after the servers.
-   * @param user as which the client has logged in.
+   * @param place network endpoint; clients are numbered after the servers.
+   * @param user the user that the client is logged in as.
    */
   constructor(
     place: number,
@@ -141,10 +138,7 @@ export class SimClient {
     };
   }
 
-  /**
-   * The limit of the Clerk is higher than that of the servers, so that these decide what is too
-   * large.
-   */
+  /** The Clerk's size limit exceeds the servers', so that the server-side check is exercised. */
   #overSockets(): ClerkSettings {
     const { requestOverheadBytes } = clerkLimits;
     return {
@@ -164,7 +158,7 @@ export class SimClient {
         const address = (): ClerkNode =>
           addresses().find(({ host }) => serverAt(host) !== undefined) ?? addresses()[0]!;
         const server = (): SimServer | undefined => serverAt(address().host);
-        // Nobody listens there if no server has the address.
+        // If no server has the address, use an endpoint without a listener.
         const to = (): number => server()?.id ?? from;
         const channel: SimChannel = new SimChannel({
           clock,
@@ -211,7 +205,7 @@ export class SimClient {
     this.#process.run(() => this.#locks?.start());
   }
 
-  /** @param start Operations of an earlier start end, which may still be pausing. */
+  /** @param start generation number, which terminates loops left over from an earlier `start`. */
   #goOn(start: number): void {
     const thinkMs = this.#prng.between(0, this.#world.tuning.client.maxThinkMs);
     this.#world.clock.after(thinkMs + this.#bytesMoved / this.#world.clientBytesPerMs, () => {
@@ -231,7 +225,7 @@ export class SimClient {
     return this.#attempt("store", () => this.#store.operate());
   }
 
-  /** Asks any node. The recorder notes the answer, which the client does not wait for: the node may be down. */
+  /** Reads from an arbitrary node and records the response, without waiting for it: the node may be down. */
   #readAnywhere(): void {
     const maxAgeMs = this.#prng.chance(0.5) ? this.#prng.int(1, maxNearReadAgeMs) : 0;
     const request = { reads: [{ key: this.#key() }], anyNode: true, maxAgeMs };
@@ -259,9 +253,9 @@ export class SimClient {
     return this.#attempt("end lease", () => this.#store.endLease());
   }
 
-  /** The store has changed. A lease that this client holds must not have ended. */
+  /** Checks that these store changes did not expire a lease that this client holds. */
   changed(changes: readonly LoggedChange[]): void {
-    // Not at once, because a server is running now.
+    // Deferred, because server code is currently executing.
     this.#world.clock.after(0, () =>
       this.#process.run(() => {
         const violation = this.#store.violationIn(changes);
@@ -274,7 +268,7 @@ export class SimClient {
     return this.#clerk.close();
   }
 
-  /** One write, to see whether the cluster serves. */
+  /** Issues one write to check that the cluster is available. */
   probe(): Promise<boolean> {
     return this.#operate({
       client: this.#name,
@@ -284,7 +278,7 @@ export class SimClient {
     });
   }
 
-  /** For scenarios, as `put` and `append`; they throw ClerkError if the operation failed. */
+  /** `get`, `put` and `append` are for scripted scenarios. They throw ClerkError on failure. */
   get(key: string): Promise<string | undefined> {
     return this.#perform({ client: this.#name, kind: "get", key: Buffer.from(key) }).then(
       (value) => (value === undefined ? value : Buffer.from(value).toString()),
@@ -301,12 +295,12 @@ export class SimClient {
     await this.#perform({ ...call, kind: "append" });
   }
 
-  /** From now on the run fails if an operation fails or takes longer. */
+  /** From now on, the run fails if an operation fails or exceeds `ms`. */
   mustAnswerWithin(ms: number): void {
     this.#maxResponseMs = ms;
   }
 
-  /** Whether an operation is under way. */
+  /** Whether an operation is in flight. */
   get isWaiting(): boolean {
     return this.#running > 0;
   }
@@ -364,7 +358,7 @@ export class SimClient {
     }
   }
 
-  /** Does the operation and records it. @throws ClerkError */
+  /** Executes and records the operation. @throws ClerkError */
   async #perform(call: OperationCall): Promise<Uint8Array | undefined> {
     const { trace, clock } = this.#world;
     trace.add(clock.now, this.#name, call.kind);
@@ -401,7 +395,7 @@ export class SimClient {
     return Buffer.from(`k${this.#prng.int(1, this.#world.tuning.client.keys)}`);
   }
 
-  /** Each value is unique. */
+  /** Generates a unique value. */
   #value(): Uint8Array {
     return Buffer.from(
       this.#token().padEnd(this.#prng.int(0, this.#world.tuning.client.maxValueBytes), "-"),

@@ -18,7 +18,7 @@ import type { SimStream } from "./simStream.js";
 import { stateHash } from "./stateHash.js";
 import { WatchedPersister } from "./watchedPersister.js";
 
-/** What the servers of a simulation share. */
+/** State shared by all servers in a simulation. */
 export interface ServerWorld extends ProcessWorld {
   readonly trace: Trace;
   readonly floors: HistoryFloors;
@@ -26,36 +26,36 @@ export interface ServerWorld extends ProcessWorld {
   readonly server: (id: number) => SimServer | undefined;
   /** The servers of all members. */
   readonly members: () => readonly SimServer[];
-  /** The server with this address now. */
+  /** Returns the server that currently has this address. */
   readonly serverAt: (host: string) => SimServer | undefined;
-  /** Call this when something happened at a server; its invariants are checked after the event. */
+  /** Call after any activity on a server, so that its invariants are checked after the event. */
   readonly touched: (server: SimServer) => void;
   /** Call this after each entry and each snapshot that a server has applied. */
   readonly applied: (machine: KvStateMachine) => void;
   readonly referee: LockReferee;
   /** Records the calls of all clients to the service `KeyValue`. */
   readonly calls: CallRecorder;
-  /** The share of one client in the slowest link. */
+  /** Each client's share of the slowest link's bandwidth. */
   readonly clientBytesPerMs: number;
   /** How long a crashed server stays down. */
   readonly downMs: () => number;
-  /** Ends the run. */
+  /** Fails the run. */
   readonly failed: (error: Error) => void;
 }
 
-/** The whole state is hashed after so many entries. */
+/** Number of entries between full state hashes. */
 const indexesPerHash = 16;
 /** A server that could not open its disk tries again after this time. */
 const reopenMs = 50;
 
-/** A whole node with all its real code; only network, disk, clock and chance are simulated. */
+/** A full node running the real code, with a simulated network, disk, clock and random source. */
 export class SimServer implements ProcessHost {
-  /** What the node's program knows; `update` installs a newer one. */
+  /** Highest cluster version that the node's binary supports; raised by `update`. */
   knownVersion: number;
-  /** How often the server has started. */
+  /** Number of times the server has started. */
   starts = 0;
   readonly id: number;
-  /** The name of its machine; another one after each `move`. */
+  /** Host name; changed by each `move`. */
   host: string;
   readonly clock: NodeClock;
   readonly diskFaults: DiskFaults;
@@ -67,19 +67,19 @@ export class SimServer implements ProcessHost {
   #lastPersister: WatchedPersister | null = null;
   #isHeldDown = false;
   #operationsToCrash = 0;
-  /** Not after the server has lost its disk, because it may have forgotten something. */
+  /** False after a disk loss, since the server may have lost votes or entries. */
   #newDiskVotes: boolean;
   /** The disk is new, and nothing was recovered from it yet. */
   #isBlank = true;
   /** The disk has had a fault since the process started. */
   #diskFailed = false;
 
-  /** The members that the node knows of at first; undefined: those of a node list without addresses. */
+  /** Initial membership; undefined means that of a config file without addresses. */
   #told: Members | undefined;
   readonly #isFirst: boolean;
   #moves = 0;
 
-  /** @param joins how a node begins that was no member of the new cluster. */
+  /** @param joins initial state for a node that is not a founding member. */
   constructor(
     id: number,
     world: ServerWorld,
@@ -105,7 +105,7 @@ export class SimServer implements ProcessHost {
     this.#disk.freeBytes = () => this.diskFaults.freeBytes();
   }
 
-  // --- up and down
+  // --- lifecycle
 
   get core(): ProcessHost["core"] {
     const raft = this.#process?.raft;
@@ -123,7 +123,7 @@ export class SimServer implements ProcessHost {
   }
   #appliedIndex = 0;
   #machine: KvStateMachine | null = null;
-  /** The memory was damaged, and the server has not rebuilt itself yet. */
+  /** True from memory corruption until the server has rebuilt. */
   #isDamaged = false;
 
   /** Whether the server has no vote, because its disk is new and the cluster may be old. */
@@ -170,7 +170,7 @@ export class SimServer implements ProcessHost {
     });
   }
 
-  /** The power fails: the disk keeps what was synced, and perhaps more. */
+  /** Simulates a power failure: synced data survives, and unsynced data may. */
   crash(): void {
     if (this.#process === null) return;
     this.event("crash");
@@ -187,7 +187,7 @@ export class SimServer implements ProcessHost {
     this.#world.clock.after(this.#world.downMs(), () => this.start());
   }
 
-  /** Restarts the server with the newest program. */
+  /** Restarts the server with the newest binary. */
   update(): void {
     if (this.knownVersion === newestProgram) return;
     this.event("update");
@@ -195,7 +195,7 @@ export class SimServer implements ProcessHost {
     this.crash();
   }
 
-  /** The power fails, and the disk is lost. */
+  /** Simulates a power failure with loss of the disk. */
   wipe(): void {
     this.event("wipe");
     this.#isDamaged = false;
@@ -234,7 +234,7 @@ export class SimServer implements ProcessHost {
     this.holdDown();
   }
 
-  /** The server comes back with another address. */
+  /** Restarts the server on a new address. */
   move(): void {
     this.host = `${addressOf(this.id)}-${++this.#moves}`;
     this.event("move", this.#moves);
@@ -260,7 +260,7 @@ export class SimServer implements ProcessHost {
     this.start();
   }
 
-  /** Changes the rate of the clock, within the conditions of the run. */
+  /** Changes the clock rate, within the run's drift limit. */
   drift(): void {
     this.clock.runAt(1 + this.#prng.between(-1, 1) * this.#world.tuning.maxClockDrift);
   }
@@ -281,12 +281,12 @@ export class SimServer implements ProcessHost {
     return this.#isDamaged;
   }
 
-  /** The nodes whose data differs, as far as this server knows. */
+  /** The nodes that this server considers diverged. */
   get differing(): readonly number[] {
     return this.#process?.kvServer?.status.DifferingNodes ?? [];
   }
 
-  // --- what the process does
+  // --- request handling
 
   /** Receives a request. Returns false if the server is down. */
   serve(...request: Parameters<ServerProcess["serve"]>): boolean {
@@ -314,7 +314,7 @@ export class SimServer implements ProcessHost {
     }
   }
 
-  /** How many leases there are, with those of single keys. */
+  /** Number of leases, including per-key TTL leases. */
   get leases(): number {
     const { sharedCount = 0, privateCount = 0 } = this.#machine?.leases ?? {};
     return sharedCount + privateCount;
@@ -344,7 +344,7 @@ export class SimServer implements ProcessHost {
     return error;
   }
 
-  /** All that was promised is there again. */
+  /** Checks that everything reported as durable was recovered. */
   #checkRecovered({ recovered }: WalPersister): void {
     const { hardState, snapshot, entries } = recovered;
     const next = new DurableState(this.id, this.#world.invariants);

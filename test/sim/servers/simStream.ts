@@ -18,7 +18,7 @@ type Run = (task: () => void) => void;
 export interface SimStreamOptions {
   readonly clock: VirtualClock;
   readonly network: SimNetwork;
-  /** The places of client and server in the network. */
+  /** Network endpoints of the client and the server. */
   readonly from: number;
   readonly to: number;
   readonly principal?: Principal | undefined;
@@ -28,9 +28,9 @@ export interface SimStreamOptions {
   readonly open: (stream: SimStream) => boolean;
 }
 
-/** What the server may send before the client has taken something. */
+/** Initial flow-control window. */
 const windowBytes = 64 * 1024;
-/** How long both ends take to notice that their connection is lost. */
+/** Time for both sides to detect a lost connection. */
 const lostMs = 500;
 
 /**
@@ -41,9 +41,9 @@ export class SimStream implements StreamFlow, StreamOutput {
   readonly #options: SimStreamOptions;
   readonly #call: StreamCall;
   readonly #request: Uint8Array;
-  /** By place: when the newest message arrives there, */
+  /** By endpoint: arrival time of the latest message. */
   readonly #arrivals = new Map<number, number>();
-  /** and what is on its way to it. */
+  /** By endpoint: messages in flight to it. */
   readonly #travelling = new Map<number, (() => void)[]>();
   #credit = windowBytes;
   /** This field and the next three belong to the server's side of the stream. */
@@ -52,7 +52,7 @@ export class SimStream implements StreamFlow, StreamOutput {
   #source: StreamSource | null = null;
   #inServer: Run = () => {};
   #hasEnded = false;
-  /** A message was lost, so that none after it may arrive. */
+  /** Set once a message is lost; no later message may be delivered. */
   #isBroken = false;
 
   constructor(options: SimStreamOptions, call: StreamCall) {
@@ -150,7 +150,7 @@ export class SimStream implements StreamFlow, StreamOutput {
 
   // --- the connection
 
-  /** The process of the server has ended, or the network has lost the connection. */
+  /** Breaks the stream after a server exit or a lost connection. */
   break(): void {
     if (this.#isBroken) return;
     this.#isBroken = true;
@@ -169,7 +169,7 @@ export class SimStream implements StreamFlow, StreamOutput {
     this.#travelling.set(to, travelling);
     travelling.push(deliver);
     clock.after(arrivesAt - clock.now, () => {
-      // Each arrival takes the oldest message, which keeps their order in spite of rounding.
+      // Always deliver the oldest message, so that rounding of arrival times cannot reorder them.
       const oldest = travelling.shift()!;
       if (network.isBlocked(to === server ? from : server, to)) this.break();
       else if (!this.#isBroken) oldest();

@@ -9,7 +9,7 @@ const retryMs = 100;
 /** Runs a task in the process of the client, `ms` from now. */
 type After = (ms: number, task: () => void) => void;
 
-/** Watches all keys with a Clerk, from the moment on at which the cluster offers watches. */
+/** Watches all keys with a Clerk, as soon as the cluster supports watches. */
 export class SimWatcher {
   readonly #clerk: Clerk;
   readonly #after: After;
@@ -23,7 +23,7 @@ export class SimWatcher {
     this.#previous = previous;
   }
 
-  /** The last revision of which it has seen a change, or 0. */
+  /** Revision of the last observed change, or 0. */
   get revision(): number {
     return this.#events.at(-1)?.revision ?? 0;
   }
@@ -47,11 +47,11 @@ export class SimWatcher {
     }
   }
 
-  /** @throws HistoryError if it has not seen exactly the changes of the log. */
+  /** @throws HistoryError if the observed events differ from the changes in `log`. */
   check(log: ChangeLog): void {
     const ranges = [prefixRange(new Uint8Array(0))];
     const { missing } = checkWatcher(log, { ranges, previous: this.#previous }, this.#events);
-    if (missing > 0) throw new Error(`a watcher lacks ${missing} changes`);
+    if (missing > 0) throw new Error(`a watcher missed ${missing} changes`);
   }
 
   end(): void {

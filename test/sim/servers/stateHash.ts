@@ -29,7 +29,7 @@ export function stateHash(machine: KvStateMachine): number {
   return hash.value;
 }
 
-/** Only so many bytes of a key or value enter the hash. */
+/** Maximum number of bytes hashed per key or value. */
 const maxHashedBytes = 4_096;
 
 /** FNV-1a, over 32-bit words and single bytes. */

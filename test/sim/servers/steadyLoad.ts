@@ -4,7 +4,7 @@ import { maxRecoveryMs, type ClusterWithClients } from "./recovery.js";
 
 /** An operation must succeed within this time, plus the time that the links need. */
 const maxSteadyMs = 2_000;
-/** No TCP segment is delayed for longer. */
+/** Maximum delay of a TCP segment. */
 const maxDelayMs = 1_500;
 /** This many requests of the maximum size may be ahead of an operation on a link. */
 const maxLargestRequests = 6;

@@ -17,20 +17,20 @@ const works = [
   "lease",
 ] as const;
 
-/** In transactions, "otherwise" and reads come beside these. */
+/** Write steps of a transaction; "otherwise" branches and reads are added separately. */
 const steps = ["put", "put", "put with a lease", "append", "delete"] as const;
 
 const maxTtlMs = 3_000;
 
 /**
- * Uses everything that the store can do beyond plain puts, appends and gets. All clients share a few keys, so that
- * their transactions and ranges meet.
+ * Exercises the store features beyond put, append and get. All clients share a few keys, so that their transactions and
+ * ranges conflict.
  */
 export class StoreWork {
   readonly #clerk: Clerk;
   readonly #prng: Prng;
   readonly #keys: number;
-  /** A key that no other client uses. It lives as long as `#lease`. */
+  /** A key private to this client, attached to `#lease`. */
   readonly #ownKey: string;
   #lease: Lease | null = null;
   /** Whether `#ownKey` was put with `#lease`. */
@@ -44,7 +44,7 @@ export class StoreWork {
     this.#ownKey = `own/${name}`;
   }
 
-  /** One operation. @throws ClerkError */
+  /** Runs one random operation. @throws ClerkError */
   async operate(): Promise<void> {
     const prng = this.#prng;
     const clerk = this.#clerk;
@@ -73,7 +73,7 @@ export class StoreWork {
     }
   }
 
-  /** Ends the lease, if the client has one. */
+  /** Revokes the client's lease, if any. */
   async endLease(): Promise<void> {
     const lease = this.#lease;
     this.#lease = null;
@@ -81,13 +81,13 @@ export class StoreWork {
     await lease?.end();
   }
 
-  /** Says what is wrong if these changes end a lease that this client holds. */
+  /** Returns a violation message if these changes expire a lease that this client holds. */
   violationIn(changes: readonly LoggedChange[]): string | null {
     const isGone = changes.some(
       ({ key, now }) => now === undefined && Buffer.from(key).toString() === this.#ownKey,
     );
     if (!isGone || !this.#ownsKey || this.#lease?.signal.aborted !== false) return null;
-    return `the lease of ${this.#ownKey} has ended, though its owner holds it`;
+    return `the lease of ${this.#ownKey} expired while its owner still held it`;
   }
 
   async #takeLease(): Promise<void> {
@@ -97,7 +97,7 @@ export class StoreWork {
     this.#ownsKey = this.#lease === lease;
   }
 
-  /** Several keys, and perhaps a check that holds now and then. */
+  /** Runs a multi-key transaction, optionally with a condition that only sometimes holds. */
   async #transact(): Promise<void> {
     const prng = this.#prng;
     const transaction = this.#clerk.transaction();
@@ -118,7 +118,7 @@ export class StoreWork {
     await transaction.otherwise((others) => others.read(this.#key())).commit();
   }
 
-  /** Changes two keys only if the first one is as it was read. */
+  /** Updates two keys if the first is unchanged since it was read. */
   async #swap(): Promise<void> {
     const [key, other] = [this.#key(), "swapped"];
     const entry = await this.#clerk.getEntry(key);

@@ -15,7 +15,7 @@ function batch(term: number, ...indexes: number[]): SaveBatch {
   return { hardState: null, entries };
 }
 
-test("a compaction waits for the writes that were under way before it", async () => {
+test("a compaction waits for earlier in-flight writes", async () => {
   const done: (() => void)[] = [];
   const inner: Pick<Persister, "save" | "compact"> = {
     save: (_, onDurable) => done.push(onDurable),

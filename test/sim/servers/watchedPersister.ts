@@ -9,12 +9,12 @@ import type {
 } from "../../../raft/persister/persister.js";
 import type { DurableState, LogWrite } from "../durableState.js";
 
-/** Wraps the real persister, and records what that has reported as durable. */
+/** Wraps the real persister and records what it reports as durable. */
 export class WatchedPersister implements Persister {
-  /** All that was reported as durable. */
+  /** The state reported as durable so far. */
   readonly promised: DurableState;
   readonly #inner: Persister;
-  /** Writes under way, in order. */
+  /** In-flight writes, in order. */
   #pending: LogWrite[] = [];
 
   constructor(inner: Persister, promised: DurableState) {
@@ -70,7 +70,7 @@ export class WatchedPersister implements Persister {
     this.#inner.onSpace = handler;
   }
 
-  /** The first index that a write under way may have changed on the disk. */
+  /** Lowest index that an in-flight write may have changed on disk. */
   get firstUncertain(): number {
     return Math.min(
       ...this.#pending.map(({ reset, entries }) =>
@@ -129,12 +129,12 @@ export class WatchedPersister implements Persister {
     return this.#inner.close();
   }
 
-  /** `write` is durable, and so are all writes before it. */
+  /** Marks `write` and all earlier writes as durable. */
   #settle(write: LogWrite): void {
     const last = this.#pending.indexOf(write);
     for (const done of this.#pending.splice(0, last + 1)) this.promised.apply(done);
   }
 }
 
-/** The state of the snapshot was not hashed. */
+/** Sentinel for a snapshot whose state was not hashed. */
 export const unknownHash = -1;

@@ -5,14 +5,14 @@ import { VirtualClock } from "../../support/virtualClock.js";
 import { SimTcp, type LinkTuning, type SimProcess, type SimSocket } from "./simTcp.js";
 
 const latencyMs = 5;
-/** 1,000 bytes a ms. */
+/** 1,000 bytes per ms. */
 const mbits = 8;
 
 function process(place: number): SimProcess {
   return { place, run: (task) => task() };
 }
 
-/** Two machines, of which 1 listens. */
+/** Two machines; machine 1 is the listener. */
 class Pair {
   readonly clock = new VirtualClock();
   readonly network = new SimNetwork(this.clock, new Prng(1), 2, {
@@ -22,7 +22,7 @@ class Pair {
   });
   readonly tcp: SimTcp;
   readonly accepted: SimSocket[] = [];
-  /** When bytes arrived, and how many had by then, of each connection. */
+  /** Per connection: arrival times with cumulative byte counts. */
   readonly arrivals: [ms: number, bytes: number][][] = [];
 
   constructor(tuning: Partial<LinkTuning> = {}) {
@@ -31,7 +31,7 @@ class Pair {
     this.tcp.listen(process(1), (socket) => this.#accept(socket));
   }
 
-  /** A connection from machine 0, once it is there. */
+  /** Connects from machine 0 and resolves once the connection is established. */
   async connect(): Promise<SimSocket> {
     const socket = this.tcp.connect(process(0), 1);
     socket.on("error", () => {});
@@ -55,7 +55,7 @@ class Pair {
 }
 
 describe("a simulated connection", () => {
-  test("takes its bytes' time and the latency of the link", async () => {
+  test("delivers after the transmission time plus the link latency", async () => {
     const pair = new Pair();
     const socket = await pair.connect();
     const begunAt = pair.clock.now;
@@ -66,7 +66,7 @@ describe("a simulated connection", () => {
     expect(bytes).toBe(1_000_000);
   });
 
-  test("delivers nothing after a lost segment that its sender no longer repeats", async () => {
+  test("delivers nothing after a lost segment that is never retransmitted", async () => {
     const pair = new Pair();
     const socket = await pair.connect();
     const isLost = vi.spyOn(pair.tcp, "isLost").mockReturnValue(true);
@@ -91,7 +91,7 @@ describe("a simulated connection", () => {
     expect(pair.arrivals[0]!.at(-1)![0] - begunAt).toBeGreaterThan(1_000);
   });
 
-  test("takes no more than its buffers hold until the other side reads", async () => {
+  test("applies backpressure when its buffers are full", async () => {
     const pair = new Pair({ maxSocketBytes: 10_000 });
     const socket = await pair.connect();
     pair.accepted[0]!.pause();
@@ -105,7 +105,7 @@ describe("a simulated connection", () => {
     expect([socket.writableLength, pair.arrivals[0]!.at(-1)![1]]).toEqual([0, 15_000]);
   });
 
-  test("sends again, in order, what a partition has swallowed", async () => {
+  test("retransmits in order after a partition heals", async () => {
     const pair = new Pair();
     const socket = await pair.connect();
     pair.network.split(new Set([0]));
@@ -117,7 +117,7 @@ describe("a simulated connection", () => {
     expect(pair.arrivals[0]!.map(([, bytes]) => bytes)).toEqual([3, 7]);
   });
 
-  test("ends with a reset when the other process ends, and without power not before it is sent to", async () => {
+  test("is reset when the peer process exits, but after a power failure only on the next send", async () => {
     for (const powerOff of [false, true]) {
       const pair = new Pair();
       const socket = await pair.connect();
@@ -131,7 +131,7 @@ describe("a simulated connection", () => {
     }
   });
 
-  test("is refused where nobody listens", async () => {
+  test("is refused when nothing is listening", async () => {
     const pair = new Pair();
     pair.tcp.stopListening(1);
     const socket = pair.tcp.connect(process(0), 1);

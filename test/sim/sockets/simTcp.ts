@@ -5,27 +5,27 @@ import type { VirtualClock } from "../../support/virtualClock.js";
 
 /** A simulated process. Its code runs only inside `run`, which may delay or drop a task. */
 export interface SimProcess {
-  /** The place of its machine in the network. */
+  /** Network endpoint of the process's machine. */
   readonly place: number;
   run(task: () => void): void;
 }
 
 /** Each direction between two machines is a link with its own rate. */
 export interface LinkTuning {
-  /** The range of rates. Their logarithms are uniformly distributed. */
+  /** Bandwidth range; rates are drawn log-uniformly. */
   readonly minMbits: number;
   readonly maxMbits: number;
   /** The latency of a link, to which the delays of `NetworkTuning` are added. */
   readonly latencyMs: number;
-  /** The buffers of both kernels for one direction of a connection. */
+  /** Combined send and receive buffer size for one direction of a connection. */
   readonly maxSocketBytes: number;
 }
 
 /** The largest `data` event, as in Node. */
 const maxSegmentBytes = 64 * 1024;
-/** How long one connection may use a link before the next one has its turn. */
+/** Time slice for which one connection may use a link. */
 const tickMs = 4;
-/** TCP repeats a lost segment after this time, and doubles it for each further attempt. */
+/** Initial retransmission timeout; doubles with each attempt. */
 const resendMs = 200;
 const synResendMs = 1_000;
 const bytesPerMbitMs = 125;
@@ -42,15 +42,14 @@ type Segment = Uint8Array | "end";
 
 interface Write {
   readonly bytes: Uint8Array;
-  /** Bytes that the kernel has taken. */
+  /** Bytes accepted by the kernel. */
   taken: number;
   readonly written: (error?: Error | null) => void;
 }
 
 /**
- * TCP between the machines of a `SimNetwork`, with its partitions, delays and losses: a lost
- * segment is sent again and delays everything after it. Connections between two machines take turns
- * on the link.
+ * Simulates TCP over a `SimNetwork`, with its partitions, delays and losses. A lost segment is retransmitted and causes
+ * head-of-line blocking. Connections between two machines share the link round-robin.
  */
 export class SimTcp {
   readonly clock: VirtualClock;
@@ -88,8 +87,8 @@ export class SimTcp {
   }
 
   /**
-   * The rate of the slowest connection between the first `machines`, in bytes a ms. It is limited
-   * by the link, and by the buffers of the kernels.
+   * Returns the throughput of the slowest connection among the first `machines`, in bytes per ms, as limited by the
+   * link and the socket buffers.
    */
   slowestOf(machines: number): number {
     let slowest = this.tuning.maxSocketBytes / this.tuning.latencyMs;
@@ -115,9 +114,8 @@ export class SimTcp {
   }
 
   /**
-   * The process on this machine has ended. The kernel closes its connections, unless the power
-   * failed: then other machines are not notified, and what they send is lost until the machine is
-   * back.
+   * Handles the exit of this machine's process. The kernel closes its connections, except on power failure: then peers
+   * are not notified, and their data is lost until the machine is back.
    */
   processEnded(place: number, powerOff: boolean): void {
     this.stopListening(place);
@@ -131,7 +129,7 @@ export class SimTcp {
     this.#dark.delete(place);
   }
 
-  /** One end is closed; its data may still be on the way. */
+  /** Called when one side closes; its data may still be in flight. */
   closed(socket: SimSocket): void {
     if (socket.peer?.destroyed === false) return;
     this.#sockets.delete(socket);
@@ -177,7 +175,7 @@ export class SimTcp {
   }
 }
 
-/** One direction between two machines. Connections take turns to send. */
+/** One direction between two machines, shared round-robin by their connections. */
 class Link {
   readonly bytesPerMs: number;
   readonly #segmentBytes: number;
@@ -192,7 +190,7 @@ class Link {
     this.#segmentBytes = Math.min(maxSegmentBytes, Math.ceil(tickMs * bytesPerMs));
   }
 
-  /** Adds a socket with data to send. Further calls before its turn have no effect. */
+  /** Queues a socket that has data to send. Does nothing if it is already queued. */
   add(socket: SimSocket): void {
     this.#standInLine(socket);
     if (!this.#isPlanned) this.#serve();
@@ -236,30 +234,30 @@ class Link {
 export class SimSocket extends EventEmitter {
   destroyed = false;
   writableEnded = false;
-  /** Bytes written that the kernel has not taken yet. */
+  /** Bytes written but not yet accepted by the kernel. */
   writableLength = 0;
   /** The other end of the connection, once there is one. */
   peer: SimSocket | null = null;
   readonly process: SimProcess;
   readonly to: number;
-  /** Whether the socket waits for its turn on the link. */
+  /** Whether the socket is queued on the link. */
   isInLine = false;
-  /** When the newest segment arrives at the other end. Later ones arrive after it. */
+  /** Arrival time of the latest segment at the peer. Later segments arrive after it. */
   arrivedAt = 0;
   readonly #tcp: SimTcp;
-  /** Writes that the kernel has not taken completely. */
+  /** Writes not yet fully accepted by the kernel. */
   #writes: Write[] = [];
   /** Segments that the kernel has not sent yet. */
   #queue: Segment[] = [];
-  /** Bytes in the kernels that the other end has not read yet. */
+  /** Bytes in the socket buffers that the peer has not read yet. */
   #kernelBytes = 0;
-  /** Segments on their way. */
+  /** Segments in flight. */
   readonly #travelling: Segment[] = [];
-  /** A lost segment that is sent again, and the segments after it. */
+  /** A lost segment awaiting retransmission, and the segments after it. */
   #resending: Segment[] = [];
   /** Segments that have arrived but were not read yet. */
   #unread: Segment[] = [];
-  /** A segment was lost and will never be repeated, so TCP delivers none of those behind it. */
+  /** Set when a lost segment will never be retransmitted, which blocks all later ones. */
   #hasGap = false;
   #isReading = true;
   #closesWhenWritten = false;
@@ -376,11 +374,11 @@ export class SimSocket extends EventEmitter {
     const { clock } = this.#tcp;
     this.#travelling.push(segment);
     this.arrivedAt = Math.max(this.arrivedAt, clock.now + transmissionMs + this.#tcp.latency());
-    // Each arrival takes the oldest segment, which keeps their order in spite of rounding.
+    // Always deliver the oldest segment, so that rounding of arrival times cannot reorder them.
     clock.after(this.arrivedAt - clock.now, () => this.#segmentArrives(this.#travelling.shift()!));
   }
 
-  /** The process of this end has ended. */
+  /** Called when the owning process exits. */
   vanish(tellsPeer: boolean): void {
     if (tellsPeer && !this.destroyed) this.#sendReset();
     this.destroyed = true;
@@ -430,7 +428,7 @@ export class SimSocket extends EventEmitter {
       peer.process.run(() => peer.#arrived(segment));
       return;
     }
-    // The other end is closed, so its kernel answers with a reset.
+    // The peer is closed, so its kernel responds with a reset.
     if (segment !== "end") this.#tcp.clock.after(this.#tcp.latency(), () => this.#reset());
   }
 
@@ -453,7 +451,7 @@ export class SimSocket extends EventEmitter {
     }
   }
 
-  /** The other end has read `bytes`; after the latency there is room for more data. */
+  /** Reopens the send window, after the link latency, once the peer has read `bytes`. */
   #wasRead(bytes: number): void {
     this.#kernelBytes -= bytes;
     if (this.#writes.length === 0) return;

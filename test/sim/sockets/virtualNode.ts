@@ -60,7 +60,7 @@ export class VirtualNode {
     this.#prng = prng;
   }
 
-  /** From now on code runs in `process`. */
+  /** Makes `process` the current process. */
   enter(process: SimProcess): void {
     this.#running = process;
   }
@@ -120,7 +120,7 @@ export class VirtualNode {
   }
 
   get #process(): SimProcess {
-    if (this.#running === null) throw new Error("no process of the simulation runs");
+    if (this.#running === null) throw new Error("no simulated process is running");
     return this.#running;
   }
 

@@ -11,7 +11,7 @@ export interface AppendsOptions {
   readonly unreliable?: boolean;
   /** All servers restart at the end of each round. */
   readonly crashes?: boolean;
-  /** The servers are split at random while the clients write. */
+  /** The servers are partitioned at random while the clients write. */
   readonly partitions?: boolean;
   readonly snapshotLogBytes?: number;
   /** Clients share their keys. */
@@ -20,15 +20,15 @@ export interface AppendsOptions {
 
 const rounds = isThorough ? 2 : 1;
 const roundMs = 3_000;
-/** The longest pause between two operations of a client. Pauses keep the check of the history fast. */
+/** Maximum delay between a client's operations. Delays keep the linearizability check fast. */
 const maxPauseMs = 150;
-/** The fewest writes of a client in a round. */
+/** Minimum number of writes per client and round. */
 const minWrites = 3;
 const randomKeyCount = 10;
-/** The log may be so many times as long as `snapshotLogBytes`, as in the course. */
+/** Maximum log size as a multiple of `snapshotLogBytes`, as in MIT 6.5840. */
 export const logBytesFactor = 8;
 
-/** Clients write, and read what they wrote, while servers fail. */
+/** Clients write and read back their writes under fault injection. */
 export async function checkAppends(options: AppendsOptions): Promise<void> {
   const { seed, clients, servers: nodes = 5, unreliable = false, snapshotLogBytes } = options;
   await runScenario(seed, { nodes, clients, unreliable, snapshotLogBytes }, async (cluster) => {
@@ -50,7 +50,7 @@ export async function checkAppends(options: AppendsOptions): Promise<void> {
   });
 }
 
-/** Splits the servers again and again for a round. The first split deposes the leader; the others are random. */
+/** Repartitions the servers for one round. The first partition deposes the leader; the rest are random. */
 async function partition(cluster: ServerCluster): Promise<void> {
   // Nodes that have not been admitted yet could not elect another leader.
   do await cluster.sleep(2 * maxPauseMs);
@@ -66,7 +66,7 @@ async function partition(cluster: ServerCluster): Promise<void> {
   }
 }
 
-/** Restarts all servers while requests are under way. */
+/** Restarts all servers with requests in flight. */
 async function restart(cluster: ServerCluster): Promise<void> {
   while (!cluster.kind.clients.some((client) => client.hasPendingOperation))
     await cluster.sleep(0.5);
@@ -75,7 +75,7 @@ async function restart(cluster: ServerCluster): Promise<void> {
   for (const server of cluster.nodes) server.letUp();
 }
 
-/** One round of one client. */
+/** Runs one client for one round. */
 async function write(
   cluster: ServerCluster,
   client: number,
@@ -108,7 +108,7 @@ async function write(
 }
 
 function mustEqual(found: string | undefined, expected: string): void {
-  if (found !== expected) throw new Error(`a client finds ${found}, not ${expected}`);
+  if (found !== expected) throw new Error(`a client read ${found}, expected ${expected}`);
 }
 
 async function checkLogs(cluster: ServerCluster, snapshotLogBytes: number): Promise<void> {
@@ -117,5 +117,5 @@ async function checkLogs(cluster: ServerCluster, snapshotLogBytes: number): Prom
     throw new Error("no server has taken a snapshot");
   const logBytes = Math.max(...cluster.nodes.map((server) => server.logBytes));
   if (logBytes > logBytesFactor * snapshotLogBytes)
-    throw new Error(`a log of ${logBytes} bytes, though snapshots come every ${snapshotLogBytes}`);
+    throw new Error(`the log has ${logBytes} bytes, but snapshotLogBytes is ${snapshotLogBytes}`);
 }

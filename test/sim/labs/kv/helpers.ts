@@ -1,4 +1,4 @@
-/** The operations of the course's KV lab. */
+/** Helpers for the tests ported from the MIT 6.5840 KV lab. */
 import { raftDefaults } from "../../../../raft/options.js";
 import { sameMembers } from "../../memberChanges.js";
 import { calmNetwork, unreliableNetwork } from "../../network.js";
@@ -73,7 +73,7 @@ export async function runScenario(
   }
 }
 
-/** Links of one rate, over which the nodes use the real RPC layer. */
+/** Creates uniform-bandwidth links, over which the nodes use the real RPC layer. */
 export function createLinks(mbits: number, latencyMs: number): LinkTuning {
   return { minMbits: mbits, maxMbits: mbits, latencyMs, maxSocketBytes: 4 * 1024 * 1024 };
 }
@@ -91,7 +91,7 @@ export async function waitForApplied(
   const { clock, nodes, invariants } = cluster;
   const deadline = clock.now + maxMs;
   while (nodes.some(({ lastApplied }) => lastApplied < invariants.commitIndex)) {
-    if (clock.now > deadline) throw new Error("a server does not catch up");
+    if (clock.now > deadline) throw new Error("a server did not catch up");
     await cluster.sleep(raftDefaults.heartbeatMs);
   }
 }

@@ -4,7 +4,7 @@ import { electionMs, seedsOf } from "../seeds.js";
 import { checkAppends, type AppendsOptions } from "./appends.js";
 import { confine, runScenario, waitForLeader } from "./helpers.js";
 
-/* The KV lab of MIT 6.5840, part A: without snapshots. Each test has its name there. */
+/* The KV lab of MIT 6.5840, part A: without snapshots. Titles start with the lab's test names. */
 
 describe.each(seedsOf(1))("seed %s", (seed) => {
   test("TestSpeed4A: an operation takes a fraction of a heartbeat", async () => {
@@ -24,7 +24,7 @@ describe.each(seedsOf(1))("seed %s", (seed) => {
     });
   });
 
-  test("TestUnreliableOneKey4A: appends of many to one key, each once and in order", async () => {
+  test("TestUnreliableOneKey4A: concurrent appends to one key apply exactly once and in order", async () => {
     await runScenario(seed, { clients: 5, unreliable: true }, async (cluster) => {
       const appends = 10;
       const [first] = cluster.kind.clients;
@@ -42,7 +42,7 @@ describe.each(seedsOf(1))("seed %s", (seed) => {
     });
   });
 
-  test("TestOnePartition4A: the majority serves, the minority waits until it is over", async () => {
+  test("TestOnePartition4A: the majority makes progress, the minority blocks until the partition heals", async () => {
     await runScenario(
       seed,
       { nodes: 5, clients: 4 },
@@ -79,22 +79,19 @@ describe.each(seedsOf(1))("seed %s", (seed) => {
   test.each<[string, Omit<AppendsOptions, "seed">]>([
     ["TestBasic4A: one client", { clients: 1 }],
     ["TestConcurrent4A: many clients", { clients: 5 }],
+    ["TestUnreliable4A: many clients, 10% message loss", { clients: 5, unreliable: true }],
     [
-      "TestUnreliable4A: many clients, though a tenth of all is lost",
-      { clients: 5, unreliable: true },
-    ],
-    [
-      "TestManyPartitionsOneClient4A: one client under ever new partitions",
+      "TestManyPartitionsOneClient4A: one client, repeated partitions",
       { clients: 1, partitions: true },
     ],
     [
-      "TestManyPartitionsManyClients4A: many clients under ever new partitions",
+      "TestManyPartitionsManyClients4A: many clients, repeated partitions",
       { clients: 5, partitions: true },
     ],
     ["TestPersistOneClient4A: one client, and all servers crash", { clients: 1, crashes: true }],
     ["TestPersistConcurrent4A: many clients, and all servers crash", { clients: 5, crashes: true }],
     [
-      "TestPersistConcurrentUnreliable4A: and a tenth of all is lost",
+      "TestPersistConcurrentUnreliable4A: many clients, crashes, 10% message loss",
       { clients: 5, crashes: true, unreliable: true },
     ],
     [
@@ -102,7 +99,7 @@ describe.each(seedsOf(1))("seed %s", (seed) => {
       { clients: 5, crashes: true, partitions: true },
     ],
     [
-      "TestPersistPartitionUnreliable4A: and a tenth of all is lost",
+      "TestPersistPartitionUnreliable4A: partitions, crashes, 10% message loss",
       { clients: 5, crashes: true, partitions: true, unreliable: true },
     ],
     [

@@ -5,12 +5,12 @@ import { electionMs, seedsOf } from "../seeds.js";
 import { checkAppends, logBytesFactor, type AppendsOptions } from "./appends.js";
 import { confine, runScenario, waitForApplied } from "./helpers.js";
 
-/* The KV lab of MIT 6.5840, part B: with snapshots. Each test has its name there. */
+/* The KV lab of MIT 6.5840, part B: with snapshots. Titles start with the lab's test names. */
 
 const snapshotLogBytes = 1_000;
 
 describe.each(seedsOf(1))("seed %s", (seed) => {
-  test("TestSnapshotRPC4B: a server that missed the log gets the snapshot", async () => {
+  test("TestSnapshotRPC4B: a lagging server receives a snapshot", async () => {
     await runScenario(seed, { clients: 2, snapshotLogBytes }, async (cluster, [clerk, other]) => {
       await clerk!.put("a", "A");
       const [apart, ...both] = cluster.nodes;
@@ -24,7 +24,7 @@ describe.each(seedsOf(1))("seed %s", (seed) => {
         expect(logBytes).toBeLessThan(logBytesFactor * snapshotLogBytes);
       }
 
-      // The one that was apart and one of the two: what it lacks comes from nowhere else.
+      // Form a majority that includes the lagging server, which forces it to catch up.
       const pair = [apart!, both[0]!];
       cluster.partition(pair);
       confine(cluster, 1, pair);
@@ -52,7 +52,7 @@ describe.each(seedsOf(1))("seed %s", (seed) => {
         expect(await clerk!.get("x")).toBe("1");
       }
       await cluster.sleep(electionMs);
-      // Unlike the course's store, this one keeps its latest changes.
+      // Unlike the lab's store, this one retains recent history.
       const historyBytes = 400 * (versionHeadBytes + "x0".length);
       for (const { logBytes, snapshotBytes } of cluster.nodes) {
         expect(logBytes).toBeLessThan(logBytesFactor * snapshotLogBytes + historyBytes);
@@ -78,16 +78,13 @@ describe.each(seedsOf(1))("seed %s", (seed) => {
       { clients: 1, crashes: true },
     ],
     ["TestSnapshotRecoverManyClients4B: many clients", { clients: 10, crashes: true }],
+    ["TestSnapshotUnreliable4B: many clients, 10% message loss", { clients: 5, unreliable: true }],
     [
-      "TestSnapshotUnreliable4B: many clients, though a tenth of all is lost",
-      { clients: 5, unreliable: true },
-    ],
-    [
-      "TestSnapshotUnreliableRecover4B: and all servers crash",
+      "TestSnapshotUnreliableRecover4B: crashes, 10% message loss",
       { clients: 5, unreliable: true, crashes: true },
     ],
     [
-      "TestSnapshotUnreliableRecoverConcurrentPartition4B: under ever new partitions",
+      "TestSnapshotUnreliableRecoverConcurrentPartition4B: crashes, message loss, repeated partitions",
       { unreliable: true, crashes: true, partitions: true, clients: 5 },
     ],
     [

@@ -31,7 +31,7 @@ async function measure(cluster: ServerCluster, action: () => Promise<unknown>): 
   return cluster.clock.now - start;
 }
 
-/** All clients write, out of step with each other. Each write must wait for a sync, and the leader must stay. */
+/** Runs staggered writes from all clients. Each write must wait for an fsync, and the leader must not change. */
 async function expectStableWrites(cluster: ServerCluster, minSyncMs: number): Promise<void> {
   const leader = await waitForLeader(cluster);
   const { term } = leader.core!;
@@ -72,7 +72,8 @@ describe.each(seeds)("seed %s", (seed) => {
         slowDown(others.slice(0, slow), min, max);
         const electionMs = await measure(cluster, () => waitForLeader(cluster));
         expect(electionMs).toBeGreaterThan(min);
-        // A sync that is under way, the candidate's vote, and the other votes. Uneven disks may need a second election.
+        // Three fsyncs: one in flight, the candidate's vote, and the other votes. Uneven disks may need a second
+        // election.
         const maxElectionMs = 3 * max + 2 * raftDefaults.maxElectionTimeoutMs;
         expect(electionMs).toBeLessThan((min === max ? 1 : 2) * maxElectionMs);
         await expectStableWrites(cluster, min);

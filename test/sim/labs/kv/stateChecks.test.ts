@@ -4,8 +4,8 @@ import type { ServerCluster } from "../../servers/servers.js";
 import type { SimServer } from "../../servers/simServer.js";
 
 /*
- * Servers whose memory loses a bit. All other runs of whole servers show that there is no false alarm: there, a server
- * that stops because its data differs ends the run.
+ * Injects bit flips into server memory. The other server simulations cover false positives, since they fail if a server
+ * stops on divergence.
  */
 
 /** All servers compare their data within this time. */
@@ -24,7 +24,7 @@ async function play(
 }
 
 test.each(["the leader", "a follower"])(
-  "%s whose memory was damaged stops, and rebuilds itself from the others",
+  "%s with corrupt memory stops and rebuilds from its peers",
   (who) =>
     play(async (cluster, leader) => {
       const [client] = cluster.kind.clients;
@@ -45,7 +45,7 @@ test.each(["the leader", "a follower"])(
     }),
 );
 
-test("without a majority that agrees nothing changes, and all servers say so", () =>
+test("without an agreeing majority, no server rebuilds and all report the divergence", () =>
   play(async (cluster) => {
     const [first, second] = cluster.nodes;
     first!.damage("b", 3);

@@ -15,9 +15,9 @@ import {
   waitUntil,
 } from "./helpers.js";
 
-/* The Raft lab of MIT 6.5840, part B: the log. Each test has its name there. */
+/* The Raft lab of MIT 6.5840, part B: log replication. Titles start with the lab's test names. */
 
-/** Heartbeats to two followers in `ms`, at most. */
+/** Maximum number of heartbeats sent to two followers in `ms`. */
 function beats(ms: number): number {
   return 2 * (ms / steadyTuning.node.heartbeatMs + 2);
 }
@@ -36,7 +36,7 @@ function startMetered(seed: number) {
 }
 
 describe.each(seedsOf(2))("seed %s", (seed) => {
-  test("TestBasicAgree3B: commands take their places in order, none before it is proposed", () => {
+  test("TestBasicAgree3B: commands commit at consecutive indexes, none before it is proposed", () => {
     const cluster = startLab(3, seed);
     const first = agree(cluster, 3);
     for (let index = first + 1; index <= first + 3; index++) {
@@ -45,7 +45,7 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
     }
   });
 
-  test("TestRPCBytes3B: each command travels once to each follower", () => {
+  test("TestRPCBytes3B: each command is sent once to each follower", () => {
     const { cluster, meter } = startMetered(seed);
     agree(cluster, 3);
     const before = meter.bytes;
@@ -56,7 +56,7 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
     expect(sent).toBeLessThan(2 * commands * commandBytes + 10_000);
   });
 
-  test("TestFollowerFailure3B: one lost follower of two is no matter, both are", () => {
+  test("TestFollowerFailure3B: commits continue with one of two followers down, but not with both", () => {
     const cluster = startLab(3, seed);
     agree(cluster, 3);
     cluster.disconnect(nodeAfter(cluster, waitForLeader(cluster), 1));
@@ -71,7 +71,7 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
     expect(countApplied(cluster, index)).toBe(0);
   });
 
-  test("TestLeaderFailure3B: the others go on without it, a second one is too many", () => {
+  test("TestLeaderFailure3B: commits continue after one leader failure, but not after two", () => {
     const cluster = startLab(3, seed);
     agree(cluster, 3);
     cluster.disconnect(waitForLeader(cluster));
@@ -87,7 +87,7 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
     for (const index of indexes) expect(countApplied(cluster, index)).toBe(0);
   });
 
-  test("TestFailAgree3B: a follower that comes back gets what it missed", () => {
+  test("TestFailAgree3B: a reconnected follower catches up", () => {
     const cluster = startLab(3, seed);
     agree(cluster, 3, "once");
     const lost = nodeAfter(cluster, waitForLeader(cluster), 1);
@@ -103,7 +103,7 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
     agree(cluster, 3);
   });
 
-  test("TestFailNoAgree3B: nothing is committed without a majority, and all goes on with it", () => {
+  test("TestFailNoAgree3B: nothing commits without a majority, and commits resume once it is restored", () => {
     const cluster = startLab(5, seed);
     agree(cluster, 5, "once");
     const leader = waitForLeader(cluster);
@@ -115,14 +115,14 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
     expect(countApplied(cluster, index)).toBe(0);
 
     cluster.connect(...lost);
-    // The lost may have elected one of themselves, who never heard of that command.
+    // The disconnected nodes may have elected a leader that lacks that command.
     const next = propose(cluster, waitForLeader(cluster));
     expect(next).toBeGreaterThanOrEqual(index);
     expect(next).toBeLessThanOrEqual(index + 2);
     agree(cluster, 5);
   });
 
-  test("TestConcurrentStarts3B: commands of one moment are all agreed on", () => {
+  test("TestConcurrentStarts3B: concurrent proposals all commit", () => {
     const cluster = startLab(3, seed);
     const leader = waitForLeader(cluster);
     const { term } = leader.core!;
@@ -138,7 +138,7 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
     expect(new Set(indexes).size).toBe(5);
   });
 
-  test("TestRejoin3B: a leader that comes back gives up what nobody else has", () => {
+  test("TestRejoin3B: a deposed leader discards its uncommitted entries on rejoining", () => {
     const cluster = startLab(3, seed);
     agree(cluster, 3);
     const first = waitForLeader(cluster);
@@ -157,7 +157,7 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
     );
   });
 
-  test("TestBackup3B: long divergent logs become one within moments", () => {
+  test("TestBackup3B: long divergent logs converge quickly", () => {
     const cluster = startLab(5, seed);
     agree(cluster, 5);
     const first = waitForLeader(cluster);
@@ -186,11 +186,11 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
     expect(cluster.clock.now - before).toBeLessThan(2 * electionMs);
   });
 
-  test("TestCount3B: requests are no more than elections, commands and heartbeats need", () => {
+  test("TestCount3B: RPC counts stay within what elections, commands and heartbeats need", () => {
     const { cluster, meter } = startMetered(seed);
     const leader = waitForLeader(cluster);
     expect(meter.requests).toBeGreaterThan(0);
-    // A pre-vote, a vote and a no-op, by two candidates; heartbeats since.
+    // Allow a pre-vote, a vote and a no-op from each of two candidates, plus heartbeats.
     expect(meter.requests).toBeLessThan(2 * 6 + beats(cluster.clock.now));
 
     const since = { requests: meter.requests, now: cluster.clock.now };

@@ -2,7 +2,7 @@ import { describe, expect, test } from "vitest";
 import { electionMs, seedsOf } from "../seeds.js";
 import { getCommonTerm, nodeAfter, startLab, waitForLeader } from "./helpers.js";
 
-/* The Raft lab of MIT 6.5840, part A: elections. Each test has its name there. */
+/* The Raft lab of MIT 6.5840, part A: elections. Titles start with the lab's test names. */
 
 describe.each(seedsOf(2))("seed %s", (seed) => {
   test("TestInitialElection3A: one leader, and no election while nothing fails", () => {
@@ -34,7 +34,7 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
     expect(waitForLeader(cluster)).toBe(third);
   });
 
-  test("TestManyElections3A: a majority of seven, whichever, always has a leader", () => {
+  test("TestManyElections3A: any majority of seven nodes elects a leader", () => {
     const cluster = startLab(7, seed);
     waitForLeader(cluster);
     for (let round = 0; round < 10; round++) {

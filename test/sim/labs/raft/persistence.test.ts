@@ -15,15 +15,15 @@ import {
 import type { CoreCluster } from "../../core/cores.js";
 import { calmNetwork, lateNetwork } from "../../network.js";
 
-/* The Raft lab of MIT 6.5840, part C: crashes and bad networks. Each test has its name there. */
+/* The Raft lab of MIT 6.5840, part C: persistence and unreliable networks. Titles start with the lab's test names. */
 
-/** Crashes or losses of a leader in one run of Figure 8. */
+/** Number of leader crashes or disconnects per Figure 8 run. */
 const figure8Rounds = 400;
-/** Entries travel one by one, so that many a leader is lost between an older term's and its own. */
+/** Replicate one entry at a time, so that leaders often fail between an older term's entry and their own. */
 const oneByOne = { maxAppendEntries: 1, maxInflightAppends: 1 };
 
 describe.each(seedsOf(2))("seed %s", (seed) => {
-  test("TestPersist13C: what was agreed on outlives the crash of all, and of each", () => {
+  test("TestPersist13C: committed entries survive full-cluster and single-node crashes", () => {
     const cluster = startLab(3, seed);
     agree(cluster, 3);
     cluster.crash(...cluster.nodes);
@@ -39,7 +39,7 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
     cluster.crash(second);
     const index = agree(cluster, 2);
     cluster.restart(second);
-    waitUntil(cluster, "the restarted leader has all", () => second.machine.index >= index);
+    waitUntil(cluster, "the restarted leader to catch up", () => second.machine.index >= index);
 
     const third = nodeAfter(cluster, waitForLeader(cluster), 1);
     cluster.crash(third);
@@ -48,7 +48,7 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
     agree(cluster, 3);
   });
 
-  test("TestPersist23C: the agreement moves from majority to majority over crashes", () => {
+  test("TestPersist23C: committed entries carry over between majorities across crashes", () => {
     const cluster = startLab(5, seed);
     for (let round = 0; round < 5; round++) {
       agree(cluster, 5);
@@ -66,7 +66,7 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
     agree(cluster, 5);
   });
 
-  test("TestPersist33C: a follower that was apart and a restarted leader make a majority", () => {
+  test("TestPersist33C: a partitioned follower and a restarted leader form a majority", () => {
     const cluster = startLab(3, seed);
     agree(cluster, 3);
     const leader = waitForLeader(cluster);
@@ -81,7 +81,7 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
     agree(cluster, 3);
   });
 
-  test("TestFigure83C: leaders crash before, while and after they commit", () => {
+  test("TestFigure83C: leaders crash before, during and after a commit", () => {
     const cluster = startLab(5, seed, oneByOne);
     agree(cluster, 1);
     for (let round = 0; round < figure8Rounds; round++) {
@@ -98,7 +98,7 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
     expect(getCommonTerm(cluster), "leaders were replaced").toBeGreaterThan(5);
   });
 
-  test("TestUnreliableAgree3C: many commands at a time, though a tenth of all is lost", () => {
+  test("TestUnreliableAgree3C: concurrent proposals with 10% message loss", () => {
     const cluster = startLab(5, seed, { unreliable: true });
     for (let round = 0; round < 50; round++) {
       const commands = Array.from({ length: 5 }, () => cluster.kind.createCommand());
@@ -130,18 +130,18 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
     expect(cluster.network.lostCount).toBeGreaterThan(0);
   });
 
-  test("TestReliableChurn3C: servers come and go under clients, who lose nothing", () => {
+  test("TestReliableChurn3C: no committed command is lost under server churn", () => {
     expect(churn(startLab(5, seed))).toBeGreaterThan(20);
   });
 
-  test("TestUnreliableChurn3C: the same, though a tenth of all is lost", () => {
+  test("TestUnreliableChurn3C: server churn with 10% message loss", () => {
     const cluster = startLab(5, seed, { unreliable: true });
     expect(churn(cluster)).toBeGreaterThan(20);
     expect(cluster.network.lostCount).toBeGreaterThan(0);
   });
 });
 
-/** Proposes at each server that runs; returns the last one that took it. */
+/** Proposes on every running server; returns the last one that accepted. */
 function proposeEverywhere(cluster: CoreCluster): CoreNode | undefined {
   return cluster.nodes.filter((node) => propose(cluster, node) > 0).at(-1);
 }

@@ -2,14 +2,14 @@ import { describe, expect, test } from "vitest";
 import { electionMs, seedsOf } from "../seeds.js";
 import { agree, nodeAfter, propose, startLab, waitForLeader } from "./helpers.js";
 
-/* The Raft lab of MIT 6.5840, part D: snapshots. Each test has its name there. */
+/* The Raft lab of MIT 6.5840, part D: snapshots. Titles start with the lab's test names. */
 
 const snapshotEntries = 10;
 const rounds = 30;
 
 type Loss = "none" | "disconnect" | "crash";
 
-/** Again and again a server misses more than the log keeps, and catches up by a snapshot. */
+/** Repeatedly lets a server fall behind the compacted log and catch up from a snapshot. */
 function checkCatchingUp(seed: number, loss: Loss, unreliable: boolean): void {
   const cluster = startLab(3, seed, { snapshotEntries, unreliable });
   agree(cluster, 3);
@@ -44,13 +44,9 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
   test.each<[string, Loss, boolean]>([
     ["TestSnapshotBasic3D: the log stays short", "none", false],
     ["TestSnapshotInstall3D: a server that was cut off gets the snapshot", "disconnect", false],
-    [
-      "TestSnapshotInstallUnreliable3D: the same, though a tenth of all is lost",
-      "disconnect",
-      true,
-    ],
+    ["TestSnapshotInstallUnreliable3D: disconnects with 10% message loss", "disconnect", true],
     ["TestSnapshotInstallCrash3D: a server that crashed gets the snapshot", "crash", false],
-    ["TestSnapshotInstallUnCrash3D: the same, though a tenth of all is lost", "crash", true],
+    ["TestSnapshotInstallUnCrash3D: crashes with 10% message loss", "crash", true],
   ])("%s", (_name, loss, unreliable) => checkCatchingUp(seed, loss, unreliable));
 
   test("TestSnapshotAllCrash3D: all servers start from their snapshots", () => {
@@ -67,7 +63,7 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
     }
   });
 
-  test("TestSnapshotInit3D: a second start still knows the snapshot of the first", () => {
+  test("TestSnapshotInit3D: the snapshot survives a second restart", () => {
     const cluster = startLab(3, seed, { snapshotEntries });
     for (let done = 0; done < snapshotEntries + 2; done++) agree(cluster, 3);
     cluster.runFor(electionMs);
@@ -78,7 +74,7 @@ describe.each(seedsOf(2))("seed %s", (seed) => {
       cluster.restart(...cluster.nodes);
       for (const { core, id } of cluster.nodes)
         expect(core!.log.firstIndex).toBeGreaterThanOrEqual(bases[id]!);
-      // One command puts something in the log; the state behind it is checked at every index.
+      // Append one command after the snapshot; the state is verified at every index.
       agree(cluster, 3);
     }
   });
