@@ -1,7 +1,7 @@
 import session, { type SessionData } from "express-session";
 import { json, type Clerk, type Key, type Namespace } from "../clerk/index.js";
 import { deleteAll } from "../clerk/deleteAll.js";
-import { checkOptions, checkWhole } from "../clerk/errors.js";
+import { checkOptions, checkInteger } from "../clerk/errors.js";
 import type { OptionNames } from "../lib/optionNames.js";
 
 export interface ClerkStoreOptions {
@@ -11,7 +11,7 @@ export interface ClerkStoreOptions {
   readonly ttlMs?: number | undefined;
 }
 
-type Done = (error?: unknown) => void;
+type Callback = (error?: unknown) => void;
 type Sessions = Record<string, SessionData>;
 
 const optionNames: OptionNames<ClerkStoreOptions> = { prefix: true, ttlMs: true };
@@ -34,50 +34,50 @@ export class ClerkStore extends session.Store {
     super();
     checkOptions("ClerkStore", options, optionNames);
     const { prefix = "session/", ttlMs = dayMs } = options;
-    checkWhole(ttlMs, 1, "ttlMs");
+    checkInteger(ttlMs, 1, "ttlMs");
     this.#sessions = clerk.namespace(prefix).withCodec(json<SessionData>());
     this.#ttlMs = ttlMs;
   }
 
   override get(id: string, done: (error: unknown, found?: SessionData | null) => void): void {
-    answer(this.#sessions.get(id), (error, found) =>
-      done(error, found && this.#ttlOf(found) > 0 ? found : null),
+    toCallback(this.#sessions.get(id), (error, found) =>
+      done(error, found && this.#getTtlMs(found) > 0 ? found : null),
     );
   }
 
-  override set(id: string, data: SessionData, done?: Done): void {
-    const ttlMs = this.#ttlOf(data);
-    if (ttlMs > 0) return answer(this.#sessions.put(id, data, { ttlMs }), done);
+  override set(id: string, data: SessionData, done?: Callback): void {
+    const ttlMs = this.#getTtlMs(data);
+    if (ttlMs > 0) return toCallback(this.#sessions.put(id, data, { ttlMs }), done);
     // The application has expired the cookie on purpose.
     if ((data.cookie.originalMaxAge ?? 0) <= 0) return this.destroy(id, done);
     // This request's copy of the cookie has expired, but other requests may have renewed the session.
-    answer(
+    toCallback(
       this.#sessions.update(id, (stored) => stored && { ...data, cookie: stored.cookie }),
       done,
     );
   }
 
   /** Updates only the cookie, which preserves session data saved by concurrent requests. */
-  override touch(id: string, data: SessionData, done?: Done): void {
-    const ttlMs = this.#ttlOf(data);
+  override touch(id: string, data: SessionData, done?: Callback): void {
+    const ttlMs = this.#getTtlMs(data);
     if (ttlMs <= 0) this.destroy(id, done);
-    else answer(this.#renew(id, data, ttlMs), done);
+    else toCallback(this.#renew(id, data, ttlMs), done);
   }
 
-  override destroy(id: string, done?: Done): void {
-    answer(this.#sessions.delete(id), done);
+  override destroy(id: string, done?: Callback): void {
+    toCallback(this.#sessions.delete(id), done);
   }
 
-  override clear(done?: Done): void {
-    answer(deleteAll(this.#sessions, { prefix: "" }), done);
+  override clear(done?: Callback): void {
+    toCallback(deleteAll(this.#sessions, { prefix: "" }), done);
   }
 
   override length(done: (error: unknown, length?: number) => void): void {
-    answer(this.#sessions.count({ prefix: "" }), done);
+    toCallback(this.#sessions.count({ prefix: "" }), done);
   }
 
   override all(done: (error: unknown, sessions?: Sessions) => void): void {
-    answer(this.#readAll(), done);
+    toCallback(this.#readAll(), done);
   }
 
   async #renew(id: string, { cookie }: SessionData, ttlMs: number): Promise<void> {
@@ -94,12 +94,12 @@ export class ClerkStore extends session.Store {
   /** Omits malformed sessions; `get` reports them. */
   async #readAll(): Promise<Sessions> {
     const entries = await this.#sessions.list({ prefix: "" }).toArray();
-    const live = entries.filter((entry) => !entry.error && this.#ttlOf(entry.value) > 0);
+    const live = entries.filter((entry) => !entry.error && this.#getTtlMs(entry.value) > 0);
     return Object.fromEntries(live.map(({ key, value }) => [key, value]));
   }
 
   /** Remaining TTL in ms; zero or negative once the cookie has expired, even if the key still exists. */
-  #ttlOf(data: Partial<SessionData> | null): number {
+  #getTtlMs(data: Partial<SessionData> | null): number {
     const expires = data?.cookie?.expires;
     // The expiry date of a session that was read from JSON is a string.
     return expires ? new Date(expires).getTime() - Date.now() : this.#ttlMs;
@@ -107,7 +107,7 @@ export class ClerkStore extends session.Store {
 }
 
 /** Calls `done` outside the promise chain, so that an exception it throws is not swallowed. */
-function answer<Result>(
+function toCallback<Result>(
   result: Promise<Result>,
   done: ((error: unknown, result?: Result) => void) | undefined,
 ): void {

@@ -13,7 +13,7 @@ import type * as RpcModule from "mprpc-raft/rpc";
 import type * as ServicesModule from "mprpc-raft/rpc/services";
 import type * as ClerkModule from "mprpc-raft/clerk";
 import { eventually } from "./kv/processes.js";
-import { keyOf, strideOf } from "./kv/keys.js";
+import { formatKey, findStride } from "./kv/keys.js";
 import { markdownTable } from "./markdown.js";
 import { median } from "./median.js";
 import { orUsage } from "./usage.js";
@@ -47,10 +47,10 @@ const values = orUsage(help, () => {
   if (parsed.values.with === "" && !parsed.values.help) throw new Error("--with is missing");
   return parsed;
 });
-const works = values.work.split(",");
+const workloads = values.work.split(",");
 const value = Buffer.alloc(Number(values.value), 7);
 const keys = 10_000;
-const stride = strideOf(keys);
+const stride = findStride(keys);
 const tickMs = 30;
 const warmUpMs = 1_000;
 /** Time that V8 needs to finish optimizing a fresh node under puts and gets. */
@@ -72,15 +72,15 @@ async function start(checkout: string, isWatched = false): Promise<Side> {
     part("rpc/services/index.js")
   )) as typeof ServicesModule;
 
-  const folder = await mkdtemp(path.join(tmpdir(), "compare-"));
-  const nodesFile = path.join(folder, "nodes.conf");
-  const args = ["-n", "3", "-f", nodesFile, "--data-dir", folder, "--log-level", "error"];
+  const directory = await mkdtemp(path.join(tmpdir(), "compare-"));
+  const nodesFile = path.join(directory, "nodes.conf");
+  const args = ["-n", "3", "-f", nodesFile, "--data-dir", directory, "--log-level", "error"];
   const launcher = spawn(process.execPath, [part("kvserver/main.js"), ...args], {
     stdio: ["ignore", "ignore", "inherit"],
   });
   // Retry until the launcher has written the config file.
   const clerk = await eventually(async () => new Clerk(nodesFile));
-  await inFlight(16, keys, (n) => clerk.put(keyOf(n), value));
+  await inFlight(16, keys, (n) => clerk.put(formatKey(n), value));
   // The watch fails when the Clerk is closed.
   if (isWatched) takeAll(clerk.watch({ prefix: "" })).catch(() => {});
 
@@ -90,8 +90,8 @@ async function start(checkout: string, isWatched = false): Promise<Side> {
   const health = new Health_Stub(channel);
   return {
     calls: {
-      put: (n) => clerk.put(keyOf((n * stride) % keys), value),
-      get: (n) => clerk.get(keyOf((n * stride) % keys)),
+      put: (n) => clerk.put(formatKey((n * stride) % keys), value),
+      get: (n) => clerk.get(formatKey((n * stride) % keys)),
       rpc: () => health.Check({}),
     },
     async stop() {
@@ -100,7 +100,7 @@ async function start(checkout: string, isWatched = false): Promise<Side> {
       await provider.close();
       launcher.kill("SIGTERM");
       await once(launcher, "exit");
-      await rm(folder, { recursive: true, force: true });
+      await rm(directory, { recursive: true, force: true });
     },
   };
 }
@@ -143,12 +143,12 @@ async function compare(ours: Call, other: Call, count: number): Promise<number> 
   return median(ratios);
 }
 
-const results = new Map<string, number[]>(works.map((work) => [work, []]));
+const results = new Map<string, number[]>(workloads.map((work) => [work, []]));
 for (let i = 0; i < Number(values.starts); i++) {
   const [ours, other] = [await start(".", values.watch), await start(values.with)];
   for (const name of ["put", "get"])
     await Promise.all([ours, other].map(({ calls }) => rate(calls[name]!, 256, nodesWarmUpMs / 2)));
-  for (const work of works) {
+  for (const work of workloads) {
     const [name = "", count] = work.split(":");
     const call = ours.calls[name];
     if (call === undefined) throw new Error(`--work ${work}: must be put, get or rpc`);

@@ -35,7 +35,7 @@ const { signal } = values;
 const rounds = Number(values.rounds);
 const writers = Number(values.writers);
 /** Fault-free period before and after each fault. */
-const calmMs = 2_000;
+const baselineMs = 2_000;
 /** A gap that starts later than this after a fault has another cause, such as a disk stall. */
 const beginsWithinMs = 100;
 
@@ -81,12 +81,12 @@ function longestGap(from: number): number {
 
 interface Round {
   /** Baseline: the longest gap without a fault. */
-  readonly calm: number;
+  readonly baseline: number;
   readonly gap: number;
 }
 
 /** Stops a node and returns a function that restores it. */
-function end(node: number): () => Promise<void> {
+function stopNode(node: number): () => Promise<void> {
   if (signal === "SIGSTOP") {
     cluster.pause(node);
     return async () => cluster.resume(node);
@@ -102,18 +102,18 @@ function end(node: number): () => Promise<void> {
   };
 }
 
-async function endLeader(): Promise<Round> {
+async function stopLeader(): Promise<Round> {
   const begin = performance.now();
-  await sleep(calmMs);
-  const calm = longestGap(begin);
+  await sleep(baselineMs);
+  const baseline = longestGap(begin);
   const leader = await cluster.leader();
   const endedAt = performance.now();
-  const revive = end(leader);
-  await sleep(calmMs);
+  const revive = stopNode(leader);
+  await sleep(baselineMs);
   const gap = longestGap(endedAt);
   await revive();
-  await sleep(calmMs);
-  return { calm, gap };
+  await sleep(baselineMs);
+  return { baseline, gap };
 }
 
 function range(gaps: readonly number[]): string {
@@ -124,9 +124,9 @@ function range(gaps: readonly number[]): string {
 const writing = Promise.all(Array.from({ length: writers }, (_, id) => write(id)));
 const results: Round[] = [];
 for (let round = 1; round <= rounds; round++) {
-  const result = await endLeader();
+  const result = await stopLeader();
   results.push(result);
-  const shown = `${result.gap.toFixed(1)} ms, baseline ${result.calm.toFixed(1)} ms`;
+  const shown = `${result.gap.toFixed(1)} ms, baseline ${result.baseline.toFixed(1)} ms`;
   process.stderr.write(`round ${round} of ${rounds}: ${shown}\n`);
 }
 load.running = false;
@@ -141,7 +141,7 @@ console.log(
 console.log(
   `  leader stopped by ${signal}, ${rounds} times: ${range(results.map((one) => one.gap))}`,
 );
-console.log(`  baseline without faults: ${range(results.map((one) => one.calm))}`);
+console.log(`  baseline without faults: ${range(results.map((one) => one.baseline))}`);
 console.log(`  ${acknowledgedAt.length} acknowledged appends, each applied exactly once`);
 await clerk.close();
 await cluster.close();

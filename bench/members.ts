@@ -24,7 +24,7 @@ const values = orUsage(help, () =>
   }),
 );
 /** Duration of the baseline period without membership changes. */
-const calmMs = 3_000;
+const baselineMs = 3_000;
 
 const cluster = await ProcessCluster.create(3);
 cluster.startAll();
@@ -32,19 +32,19 @@ const clerk = cluster.client;
 await clerk.put("warm", "up");
 const appenders = new Appenders(clerk, Number(values.writers));
 
-const calm: number[] = [];
+const baseline: number[] = [];
 const pauses: number[] = [];
 for (let round = 1; round <= Number(values.rounds); round++) {
   for (const id of await settledVoters(cluster)) {
-    const calmFrom = performance.now();
-    await new Promise((resolve) => setTimeout(resolve, calmMs));
-    calm.push(appenders.longestPause(calmFrom));
+    const baselineFrom = performance.now();
+    await new Promise((resolve) => setTimeout(resolve, baselineMs));
+    baseline.push(appenders.longestPause(baselineFrom));
     const from = performance.now();
     await replaceNode(cluster, id);
     pauses.push(appenders.longestPause(from));
     const seconds = ((performance.now() - from) / 1_000).toFixed(1);
     process.stderr.write(
-      `round ${round}: node ${id} replaced in ${seconds} s, longest pause ${pauses.at(-1)!.toFixed(1)} ms, baseline ${calm.at(-1)!.toFixed(1)} ms\n`,
+      `round ${round}: node ${id} replaced in ${seconds} s, longest pause ${pauses.at(-1)!.toFixed(1)} ms, baseline ${baseline.at(-1)!.toFixed(1)} ms\n`,
     );
   }
 }
@@ -57,6 +57,6 @@ function range(times: readonly number[]): string {
 
 console.log(`longest gap between acknowledged writes (${values.writers} writers)`);
 console.log(`  while a node is replaced, ${pauses.length} times: ${range(pauses)}`);
-console.log(`  baseline without changes: ${range(calm)}`);
+console.log(`  baseline without changes: ${range(baseline)}`);
 console.log(`  ${appenders.acknowledgedAt.length} acknowledged appends, each applied exactly once`);
 await cluster.close();

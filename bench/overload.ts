@@ -43,7 +43,7 @@ const sampleMs = 10_000;
 const samplesOfMinute = 6;
 const callTimeoutMs = 30_000;
 /** Delay before a rejected write is retried. */
-const refusedPauseMs = 20;
+const retryDelayMs = 20;
 const MiB = 1024 * 1024;
 
 const cluster = await ProcessCluster.create(3);
@@ -54,7 +54,7 @@ const states = await clerk.status();
 const leader = states.findIndex(({ status }) => status?.Role === "leader");
 const address = cluster.nodes[leader]!;
 
-const counts = { done: 0, refused: 0, other: 0 };
+const counts = { done: 0, rejected: 0, other: 0 };
 /** Write counts for all other outcomes. */
 const others = new Map<string, number>();
 const load = { running: true };
@@ -73,9 +73,9 @@ async function put(stub: kvServerRpc_Stub, key: string): Promise<void> {
     else countOther(outcome);
   } catch (error) {
     if (!(error instanceof RpcError)) throw error;
-    if (error.status === RpcStatus.RESOURCE_EXHAUSTED) counts.refused++;
+    if (error.status === RpcStatus.RESOURCE_EXHAUSTED) counts.rejected++;
     else countOther(error.message);
-    await new Promise((resolve) => setTimeout(resolve, refusedPauseMs));
+    await new Promise((resolve) => setTimeout(resolve, retryDelayMs));
   }
 }
 
@@ -96,7 +96,7 @@ interface Sample {
   readonly memory: readonly number[];
   /** Cumulative since the start. */
   readonly done: number;
-  readonly refused: number;
+  readonly rejected: number;
 }
 
 const samples: Sample[] = [];
@@ -110,7 +110,7 @@ while (performance.now() - startedAt < seconds * 1000) {
   const pids = [...cluster.processes.values()].map(({ child }) => child.pid!);
   const memory = pids.map((pid) => residentBytes(pid) / MiB);
   const at = (performance.now() - startedAt) / 1000;
-  samples.push({ seconds: at, memory, done: counts.done, refused: counts.refused });
+  samples.push({ seconds: at, memory, done: counts.done, rejected: counts.rejected });
   const shown = memory.map((size) => size.toFixed(0));
   process.stderr.write(`${at.toFixed(0)} s: ${shown.join(", ")} MiB; ${JSON.stringify(counts)}\n`);
 }
@@ -130,11 +130,11 @@ const names = cluster.nodes.map((_, id) => (id === leader ? "leader" : `node ${i
 /** Returns one row per minute: final memory use, and the rates of served and rejected writes. */
 function minutes(): string[][] {
   const rows: string[][] = [];
-  let before: Sample = { seconds: 0, memory: [], done: 0, refused: 0 };
+  let before: Sample = { seconds: 0, memory: [], done: 0, rejected: 0 };
   for (let i = samplesOfMinute - 1; i < samples.length; i += samplesOfMinute) {
     const sample = samples[i]!;
     const time = sample.seconds - before.seconds;
-    const rates = [(sample.done - before.done) / time, (sample.refused - before.refused) / time];
+    const rates = [(sample.done - before.done) / time, (sample.rejected - before.rejected) / time];
     const figures = [...sample.memory, ...rates].map((figure) => figure.toFixed(0));
     rows.push([`${rows.length + 1}`, ...figures]);
     before = sample;
@@ -150,7 +150,7 @@ const rows = cluster.nodes.map((_, id) => {
 console.log(
   `${callers} writes of ${value.length} B in flight for ${values.minutes} min: ` +
     `${(counts.done / seconds).toFixed(0)}/s served, ` +
-    `${(counts.refused / seconds).toFixed(0)}/s rejected with RESOURCE_EXHAUSTED, ` +
+    `${(counts.rejected / seconds).toFixed(0)}/s rejected with RESOURCE_EXHAUSTED, ` +
     `${counts.other} other outcomes; concurrent gets: median ${median(gets).toFixed(0)} ms; ` +
     `term ${states[leader]!.status?.Term} before, ${after[leader]!.status?.Term} after\n`,
 );

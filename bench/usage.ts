@@ -1,4 +1,4 @@
-import { messageOf } from "../lib/errors.js";
+import { getErrorMessage } from "../lib/errors.js";
 interface Helpful {
   readonly values: { readonly help?: boolean | undefined };
 }
@@ -11,7 +11,7 @@ export function orUsage<T extends Helpful>(help: string, parse: () => T): T["val
     console.log(help);
     return process.exit(0);
   } catch (error) {
-    console.error(`${messageOf(error)}\n\n${help}`);
+    console.error(`${getErrorMessage(error)}\n\n${help}`);
     return process.exit(2);
   }
 }

@@ -3,7 +3,7 @@ import { MprpcConfig } from "../config/mprpcConfig.js";
 import { formatAddress, parseAddress } from "../lib/address.js";
 import { setAsyncDispose } from "../lib/asyncDispose.js";
 import { noBytes } from "../lib/bytes.js";
-import { messageOf, shown } from "../lib/errors.js";
+import { getErrorMessage, formatValue } from "../lib/errors.js";
 import { realEnvironment, type ClerkEnvironment } from "../lib/environment.js";
 import { toOptionNames, type OptionNames } from "../lib/optionNames.js";
 import { probeTimeoutMs } from "../proto/limits.js";
@@ -16,7 +16,7 @@ import type { ServerNode } from "./calls/serverNode.js";
 import { bytes } from "./codecs.js";
 import { checkOptions, invalidArgument, ClerkError } from "./errors.js";
 import { channelSecurity, mayConnect, type Security } from "./login.js";
-import { Leases } from "./locks/leases.js";
+import { LeaseManager } from "./locks/leases.js";
 import { ClusterMembers } from "./members.js";
 import { Namespace } from "./namespace.js";
 import { NodeChannels } from "./nodeChannels.js";
@@ -38,11 +38,11 @@ export type ClerkNodes = Addresses | { readonly nodes: Addresses } | string;
 type Addresses = readonly (ClerkNode | string)[];
 
 /** Omitted or undefined options take their default values. */
-type Given<Options> = { readonly [Name in keyof Options]?: Options[Name] | undefined };
+type Overrides<Options> = { readonly [Name in keyof Options]?: Options[Name] | undefined };
 
-export interface ClerkSettings extends Given<ClerkOptions>, Security {
+export interface ClerkSettings extends Overrides<ClerkOptions>, Security {
   /** RPC channel options. `maxRequestBytes` also limits the combined size of a key and its value. */
-  readonly rpc?: Given<RpcOptions> | undefined;
+  readonly rpc?: Overrides<RpcOptions> | undefined;
   /**
    * Creates the stub for one node. Default: a `RaftServerRpcUtil` over TCP. `node` is the node's first address, and
    * `addresses` returns all of its currently known addresses.
@@ -112,7 +112,7 @@ export class Clerk extends Namespace {
   /** Lists and changes the cluster's members. */
   readonly members: ClusterMembers;
   readonly #calls: Calls;
-  readonly #leases: Leases;
+  readonly #leases: LeaseManager;
 
   static {
     setAsyncDispose(this.prototype, function () {
@@ -128,10 +128,10 @@ export class Clerk extends Namespace {
   constructor(nodes: ClerkNodes, settings: ClerkSettings = {}) {
     checkOptions("Clerk", settings, settingNames);
     checkOptions("rpc", settings.rpc, rpcOptionNames);
-    const { rpc: given, environment = realEnvironment } = settings;
-    const options = clerkOptionsOf(settings);
+    const { rpc: overrides, environment = realEnvironment } = settings;
+    const options = resolveClerkOptions(settings);
     const { minBackoffMs, maxBackoffMs } = options;
-    const rpc = channelOptionsOf({ minBackoffMs, maxBackoffMs }, given);
+    const rpc = resolveChannelOptions({ minBackoffMs, maxBackoffMs }, overrides);
     const addresses = listNodes(nodes);
     const security = channelSecurity(settings, addresses);
     const { connect = (_node, _rpc, all) => connectOverTcp(all, { ...rpc, ...security }) } =
@@ -142,7 +142,7 @@ export class Clerk extends Namespace {
       (address) => mayConnect(settings, address),
     );
     const calls = new Calls(table, options, rpc, environment);
-    const leases = new Leases(calls);
+    const leases = new LeaseManager(calls);
     super(calls, leases, new Updates(calls), new View(noBytes, bytes));
     this.members = new ClusterMembers(calls);
     this.#calls = calls;
@@ -165,15 +165,15 @@ export class Clerk extends Namespace {
       throw new ClerkError("INVALID_ARGUMENT", `node ${id} is not a member of the cluster`);
     }
     const statuses = new Map<KnownNode, Promise<NodeStatus>>();
-    const askAll = (): Promise<NodeStatus>[] =>
+    const queryAll = (): Promise<NodeStatus>[] =>
       table.all.map((node) => {
         const status = statuses.get(node) ?? this.#nodeStatus(node, timeoutMs, probe);
         statuses.set(node, status);
         return status;
       });
-    void askAll();
+    void queryAll();
     await learnMembers();
-    return Promise.all(askAll());
+    return Promise.all(queryAll());
   }
 
   /**
@@ -237,23 +237,23 @@ function toClerkNode(address: ClerkNode | string): ClerkNode {
   if (typeof address !== "object" || address === null) {
     const parsed = typeof address === "string" ? parseAddress(address.trim()) : null;
     if (parsed !== null) return parsed;
-    throw invalidArgument(`${shown(address)} is not a valid address: use HOST:PORT`);
+    throw invalidArgument(`${formatValue(address)} is not a valid address: use HOST:PORT`);
   }
   const { host, port } = address;
   const hasHost = typeof host === "string" && host !== "";
   if (hasHost && Number.isInteger(port) && port > 0 && port < 65_536) return address;
-  throw invalidArgument(`${host}:${shown(port)} is not a valid address`);
+  throw invalidArgument(`${host}:${formatValue(port)} is not a valid address`);
 }
 
-function clerkOptionsOf(given: Given<ClerkOptions>): ClerkOptions {
+function resolveClerkOptions(overrides: Overrides<ClerkOptions>): ClerkOptions {
   const options: Record<keyof ClerkOptions, number> = { ...clerkDefaults };
   for (const name of Object.keys(clerkDefaults) as (keyof ClerkOptions)[]) {
-    const value = given[name];
+    const value = overrides[name];
     if (value === undefined) continue;
     if (typeof value !== "number" || !(value > 0)) {
       throw new ClerkError(
         "INVALID_ARGUMENT",
-        `${name} must be greater than 0, not ${shown(value)}`,
+        `${name} must be greater than 0, not ${formatValue(value)}`,
       );
     }
     options[name] = value;
@@ -261,14 +261,14 @@ function clerkOptionsOf(given: Given<ClerkOptions>): ClerkOptions {
   return options;
 }
 
-function channelOptionsOf(
+function resolveChannelOptions(
   defaults: Partial<RpcOptions>,
-  given: Given<RpcOptions> = {},
+  overrides: Overrides<RpcOptions> = {},
 ): RpcOptions {
-  const named = Object.entries(given).filter(([, value]) => value !== undefined);
+  const named = Object.entries(overrides).filter(([, value]) => value !== undefined);
   try {
     return resolveRpcOptions({ ...defaults, ...Object.fromEntries(named) });
   } catch (error) {
-    throw new ClerkError("INVALID_ARGUMENT", messageOf(error), { cause: error });
+    throw new ClerkError("INVALID_ARGUMENT", getErrorMessage(error), { cause: error });
   }
 }

@@ -1,13 +1,13 @@
 import { replicated } from "../proto/limits.js";
 import { ClerkError } from "./errors.js";
-import type { Deleted, Namespace } from "./namespace.js";
+import type { DeleteResult, Namespace } from "./namespace.js";
 import type { Key, KeyRange } from "./view.js";
 
 /** Deletes a key or a range, in batches if it exceeds the per-write key limit. */
 export async function deleteAll(
   keys: Pick<Namespace<never, unknown>, "delete" | "list">,
   target: Key | KeyRange,
-): Promise<Deleted> {
+): Promise<DeleteResult> {
   return keys.delete(target).catch((error: unknown) => {
     if (error instanceof ClerkError && error.code === "TOO_MANY_KEYS")
       return deleteInSteps(keys, target);
@@ -18,7 +18,7 @@ export async function deleteAll(
 async function deleteInSteps(
   keys: Pick<Namespace<never, unknown>, "delete" | "list">,
   target: Key | KeyRange,
-): Promise<Deleted> {
+): Promise<DeleteResult> {
   // Leave headroom for keys that other clients add between listing a batch and deleting it.
   const limit = replicated.maxKeysPerWrite / 2;
   let deleted = { count: 0, revision: 0 };

@@ -1,4 +1,4 @@
-import { shown } from "../lib/errors.js";
+import { formatValue } from "../lib/errors.js";
 import { checkOptionNames } from "../lib/optionNames.js";
 
 /** Error codes of the Clerk, with their message prefixes. The codes are stable. */
@@ -86,9 +86,9 @@ export function isTemporary(error: unknown): boolean {
 }
 
 /** @throws ClerkError INVALID_ARGUMENT unless `value` is a safe integer of at least `min`. */
-export function checkWhole(value: number, min: number, name: string): void {
+export function checkInteger(value: number, min: number, name: string): void {
   if (Number.isSafeInteger(value) && value >= min) return;
-  const problem = `${name} must be an integer of at least ${min}, not ${shown(value)}`;
+  const problem = `${name} must be an integer of at least ${min}, not ${formatValue(value)}`;
   throw new ClerkError("INVALID_ARGUMENT", problem);
 }
 

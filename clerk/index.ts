@@ -1,7 +1,7 @@
 export { isBrief } from "../proto/status.js";
 export type { CallOptions } from "./calls/call.js";
 export type { ItemStream } from "./calls/itemStream.js";
-export type { Member, Members } from "./calls/members.js";
+export type { ClusterMember, MemberList } from "./calls/members.js";
 export type { ClerkNode } from "./calls/nodeTable.js";
 export type { PeerStatus, ServerNode, ServerStatus } from "./calls/serverNode.js";
 export {
@@ -21,11 +21,11 @@ export { Lock, type Held, type LockOptions } from "./locks/lock.js";
 export type { AddOptions, ClusterMembers, RemoveOptions } from "./members.js";
 export {
   Namespace,
-  type Deleted,
+  type DeleteResult,
   type ListOptions,
   type PutOptions,
   type ReadOptions,
-  type Written,
+  type WriteResult,
 } from "./namespace.js";
 export { clerkDefaults, type ClerkOptions } from "./options.js";
 export { RaftServerRpcUtil } from "./raftServerRpcUtil.js";

@@ -12,9 +12,9 @@ import {
 import type { Init } from "../proto/keyValueCodecs.js";
 import type { CallOptions } from "./calls/call.js";
 import type { Calls } from "./calls/calls.js";
-import { ReadCall, wholeReply } from "./calls/requests.js";
+import { ReadCall, rawReply } from "./calls/requests.js";
 import type { ItemSource } from "./calls/itemStream.js";
-import { checkWhole } from "./errors.js";
+import { checkInteger } from "./errors.js";
 import type { Key, KeyRange, View } from "./view.js";
 
 /** Controls which node serves a read, and how stale the result may be. */
@@ -30,9 +30,9 @@ export interface ReadSource {
   readonly maxAgeMs?: number | undefined;
 }
 
-export function sourceOf({ nearest = false, maxAgeMs }: ReadSource): Partial<ReadRequest> {
+export function toReadSource({ nearest = false, maxAgeMs }: ReadSource): Partial<ReadRequest> {
   if (maxAgeMs === undefined) return { anyNode: nearest };
-  checkWhole(maxAgeMs, 0, "maxAgeMs");
+  checkInteger(maxAgeMs, 0, "maxAgeMs");
   return { anyNode: true, maxAgeMs };
 }
 
@@ -49,23 +49,23 @@ export const readSettingNames: OptionNames<ReadSettings> = { limit: true, revers
 export type RangeToRead = Range & Init<Omit<RangeRead, keyof Range>>;
 
 /** A revision and the id of the history that it belongs to; see `WatchRequest`. */
-export interface Moment {
+export interface HistoryPosition {
   readonly revision: number;
   readonly history: Uint8Array;
 }
 
 /** Fetches the store's current revision. `range` is needed only because a read requires one. */
-export function newestRevision(
+export function fetchCurrentRevision(
   calls: Calls,
   range: Range,
   options: CallOptions & ReadSource,
-): Promise<Moment> {
+): Promise<HistoryPosition> {
   const reads = [{ ...range, limit: 1, keysOnly: true }];
-  const request = { reads, ...sourceOf(options) };
-  return calls.run(() => new ReadCall("watch", request, momentOf, options));
+  const request = { reads, ...toReadSource(options) };
+  return calls.run(() => new ReadCall("watch", request, toHistoryPosition, options));
 }
 
-function momentOf({ revision, history = noBytes }: KvReply): Moment {
+function toHistoryPosition({ revision, history = noBytes }: KvReply): HistoryPosition {
   return { revision, history: Uint8Array.from(history) };
 }
 
@@ -75,13 +75,13 @@ export async function readState(
   ranges: readonly RangeToRead[],
   options: (CallOptions & ReadSource) | undefined,
   at = 0,
-): Promise<Moment & { entries: KvEntry[] }> {
+): Promise<HistoryPosition & { entries: KvEntry[] }> {
   let revision = at;
   let history: Uint8Array | undefined;
   let entries: KvEntry[] = [];
   for (const range of ranges) {
     const pages = new Pages(calls, range, revision, options);
-    entries = entries.concat(await allOf(pages));
+    entries = entries.concat(await readAllPages(pages));
     revision = pages.revision;
     history ??= pages.history;
   }
@@ -96,11 +96,11 @@ export async function readRest(
   revision: number,
   options: CallOptions | undefined,
 ): Promise<KvEntry[]> {
-  const rest = more ? restOf(read, entries) : null;
-  return rest === null ? [] : allOf(new Pages(calls, rest, revision, options));
+  const rest = more ? getRemainingRange(read, entries) : null;
+  return rest === null ? [] : readAllPages(new Pages(calls, rest, revision, options));
 }
 
-async function allOf(pages: Pages): Promise<KvEntry[]> {
+async function readAllPages(pages: Pages): Promise<KvEntry[]> {
   const entries: KvEntry[] = [];
   for (let page = await pages.next(); page !== null; page = await pages.next())
     for (const entry of page) entries.push(entry);
@@ -130,7 +130,7 @@ export class Pages implements ItemSource<KvEntry> {
   ) {
     this.#calls = calls;
     this.#options = options;
-    this.#source = sourceOf(options ?? {});
+    this.#source = toReadSource(options ?? {});
     this.#revision = revision;
     this.#read = read;
     this.#next = this.#page();
@@ -155,12 +155,12 @@ export class Pages implements ItemSource<KvEntry> {
     if (this.#next === null) return null;
     const reply = await this.#next;
     const { revision, results, ageMs } = reply;
-    this.#history ??= momentOf(reply).history;
+    this.#history ??= toHistoryPosition(reply).history;
     // Later pages are read at the same revision, so only the first page's age matters.
     if (this.#options?.maxAgeMs !== undefined) this.#ageMs ??= ageMs;
     this.#revision = revision;
     const { entries, more } = results[0] ?? { entries: [], more: false };
-    const rest = more ? restOf(this.#read, entries) : null;
+    const rest = more ? getRemainingRange(this.#read, entries) : null;
     this.#next = null;
     if (rest !== null) {
       this.#read = rest;
@@ -177,7 +177,7 @@ export class Pages implements ItemSource<KvEntry> {
 
   #page(): Promise<KvReply> {
     const request = { reads: [this.#read], revision: this.#revision, ...this.#source };
-    const page = this.#calls.run(() => new ReadCall("list", request, wholeReply, this.#options));
+    const page = this.#calls.run(() => new ReadCall("list", request, rawReply, this.#options));
     // Avoid an unhandled rejection if the caller stops iterating. Otherwise `next` rethrows the error.
     page.catch(() => {});
     return page;
@@ -185,7 +185,10 @@ export class Pages implements ItemSource<KvEntry> {
 }
 
 /** Returns the range that remains after `entries`, or null if the limit has been reached. */
-export function restOf(read: RangeToRead, entries: readonly KvEntry[]): RangeToRead | null {
+export function getRemainingRange(
+  read: RangeToRead,
+  entries: readonly KvEntry[],
+): RangeToRead | null {
   const last = entries.at(-1);
   // Earlier reads in the transaction filled the reply, so the whole range remains.
   if (last === undefined) return read;
@@ -204,7 +207,7 @@ export function rangeRead(
   target: Key | KeyRange,
   { limit, reverse }: ReadSettings,
 ): RangeToRead {
-  if (limit !== undefined) checkWhole(limit, 1, "limit");
+  if (limit !== undefined) checkInteger(limit, 1, "limit");
   const { key, end } = view.range(target);
   return { key, end, limit, reverse };
 }

@@ -1,12 +1,12 @@
 /** TLS and authentication settings for a Clerk's connections. */
 import { isLoopbackHost } from "../lib/loopback.js";
-import { messageOf } from "../lib/errors.js";
+import { getErrorMessage } from "../lib/errors.js";
 import type { OptionNames } from "../lib/optionNames.js";
 import { AccessMethods } from "../proto/index.js";
 import type { ChannelCredentials } from "../rpc/api/authentication.js";
 import { callUnary } from "../rpc/api/stub.js";
 import type { MprpcChannelOptions } from "../rpc/mprpcChannel.js";
-import { clientTlsOf, tlsFolder } from "../rpc/tls/tlsFolder.js";
+import { createClientTlsOptions, tlsDirectory } from "../rpc/tls/tlsDirectory.js";
 import { clientTlsOptionNames, type ClientTlsOptions } from "../rpc/tls/tlsOptions.js";
 import { checkOptions, ClerkError } from "./errors.js";
 
@@ -44,7 +44,7 @@ export function channelSecurity(
   if (typeof tls !== "string") checkOptions("tls", tls, clientTlsOptionNames);
   if (login !== undefined && tls === undefined) mustBeLoopback(nodes);
   return {
-    ...(tls !== undefined && { tls: typeof tls === "string" ? ofFolder(tls) : tls }),
+    ...(tls !== undefined && { tls: typeof tls === "string" ? loadTlsDirectory(tls) : tls }),
     ...(login !== undefined && { credentials: loginCredentials(login) }),
   };
 }
@@ -72,12 +72,12 @@ export function loginCredentials({ user, password }: Login): ChannelCredentials 
   };
 }
 
-function ofFolder(folder: string): ClientTlsOptions {
+function loadTlsDirectory(directory: string): ClientTlsOptions {
   try {
     // Fail early. Otherwise every call would retry the connection until its deadline.
-    tlsFolder(folder).load();
+    tlsDirectory(directory).load();
   } catch (error) {
-    throw new ClerkError("INVALID_ARGUMENT", `tls: ${messageOf(error)}`, { cause: error });
+    throw new ClerkError("INVALID_ARGUMENT", `tls: ${getErrorMessage(error)}`, { cause: error });
   }
-  return clientTlsOf(folder);
+  return createClientTlsOptions(directory);
 }

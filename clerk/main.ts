@@ -2,7 +2,7 @@
 /** The Clerk test program, the counterpart of the original's `callerMain`. */
 import {
   checkOperands,
-  complain,
+  printError,
   exitCodes,
   parseInteger,
   runProcess,
@@ -56,7 +56,7 @@ const command: Command<typeof flags> = {
         const actual = await clerk.getString(key);
         if (actual !== expected) {
           const got = actual === undefined ? "no value" : JSON.stringify(actual);
-          complain(terminal, `mismatch: put ${key}="${expected}", but get returned ${got}`);
+          printError(terminal, `mismatch: put ${key}="${expected}", but get returned ${got}`);
           return exitCodes.failed;
         }
         await terminal.writeOut(`put ${key}=${expected}, get returned ${actual}\n`);

@@ -7,17 +7,17 @@ import type { MethodDescriptor } from "../rpc/api/service.js";
 import { RpcStatus } from "../rpc/api/status.js";
 import { callOptionNames, Call, type CallOptions, type NodeReply } from "./calls/call.js";
 import { checkTimeout, type Calls } from "./calls/calls.js";
-import { readMembers, type Member, type Members } from "./calls/members.js";
+import { readMembers, type ClusterMember, type MemberList } from "./calls/members.js";
 import type { KnownNode } from "./calls/nodeTable.js";
-import { remedyFor } from "./calls/outcome.js";
+import { getRemedy } from "./calls/outcome.js";
 import type { Attempt, AttemptFailure, ServerNode } from "./calls/serverNode.js";
-import { checkOptions, checkWhole, ClerkError, type ClerkErrorCode } from "./errors.js";
+import { checkOptions, checkInteger, ClerkError, type ClerkErrorCode } from "./errors.js";
 
 /** Longer than the leader waits for a previous membership change to complete. */
 const maxChangeMs = 10_000;
 
 /** Statuses with which a node permanently rejects a membership change. */
-const refusals: ReadonlyMap<RpcStatus, ClerkErrorCode> = new Map([
+const permanentErrors: ReadonlyMap<RpcStatus, ClerkErrorCode> = new Map([
   [RpcStatus.INVALID_ARGUMENT, "REJECTED"],
   [RpcStatus.NOT_FOUND, "REJECTED"],
   [RpcStatus.FAILED_PRECONDITION, "REJECTED"],
@@ -53,21 +53,21 @@ export class ClusterMembers {
   }
 
   /** Returns the leader's member list or, if there is no leader, the newest list among the reachable nodes. */
-  async list(options: Pick<CallOptions, "timeoutMs"> = {}): Promise<Members> {
+  async list(options: Pick<CallOptions, "timeoutMs"> = {}): Promise<MemberList> {
     checkOptions("members.list", options, listOptionNames);
     const { table, options: defaults } = this.#calls;
     const timeoutMs = checkTimeout(options.timeoutMs ?? defaults.attemptTimeoutMs);
-    const asked = new Set<KnownNode>();
-    const questions: Promise<Members>[] = [];
+    const queried = new Set<KnownNode>();
+    const requests: Promise<MemberList>[] = [];
     for (;;) {
       // Responses may reveal additional members, so loop until all have been queried.
-      const nodes = table.all.filter((node) => !asked.has(node));
-      if (nodes.length === 0) return withoutLeader(await Promise.allSettled(questions));
+      const nodes = table.all.filter((node) => !queried.has(node));
+      if (nodes.length === 0) return withoutLeader(await Promise.allSettled(requests));
       for (const node of nodes) {
-        asked.add(node);
-        questions.push(this.#ask(node, timeoutMs));
+        queried.add(node);
+        requests.push(this.#queryNode(node, timeoutMs));
       }
-      const leader = await Promise.any(questions.map(mustLead)).catch(() => null);
+      const leader = await Promise.any(requests.map(requireLeader)).catch(() => null);
       if (leader !== null) return leader;
     }
   }
@@ -76,23 +76,26 @@ export class ClusterMembers {
    * Adds a member, which may join later from one of these addresses. It does not count toward the quorum until it has
    * caught up, so this is safe even if the node never starts.
    */
-  async add(addresses: string | readonly string[], options: AddOptions = {}): Promise<Member> {
+  async add(
+    addresses: string | readonly string[],
+    options: AddOptions = {},
+  ): Promise<ClusterMember> {
     checkOptions("members.add", options, addOptionNames);
     const { learner = false } = options;
     return this.#add(addresses, { stays_learner: learner }, options);
   }
 
   /** Promotes a learner to voter once it has caught up. */
-  async promote(id: number, options?: CallOptions): Promise<Members> {
+  async promote(id: number, options?: CallOptions): Promise<MemberList> {
     checkOptions("members.promote", options, callOptionNames);
-    checkWhole(id, 0, "the node id");
+    checkInteger(id, 0, "the node id");
     return this.#change(ClusterMethods.PromoteMember, () => ({ id }), readMembers, options);
   }
 
-  async remove(id: number, options: RemoveOptions = {}): Promise<Members> {
+  async remove(id: number, options: RemoveOptions = {}): Promise<MemberList> {
     checkOptions("members.remove", options, removeOptionNames);
     // On the wire, a missing id would mean node 0.
-    checkWhole(id, 0, "the node id");
+    checkInteger(id, 0, "the node id");
     const { force = false } = options;
     return this.#change(ClusterMethods.RemoveMember, () => ({ id, force }), readMembers, options);
   }
@@ -105,9 +108,9 @@ export class ClusterMembers {
     id: number,
     by: number | string | readonly string[],
     options?: CallOptions,
-  ): Promise<Member> {
+  ): Promise<ClusterMember> {
     checkOptions("members.replace", options, callOptionNames);
-    checkWhole(id, 0, "the node id");
+    checkInteger(id, 0, "the node id");
     const addresses = typeof by === "number" ? await this.#learnerAddresses(by, id) : by;
     return this.#add(addresses, { replaces: id + 1 }, options);
   }
@@ -129,7 +132,7 @@ export class ClusterMembers {
     given: string | readonly string[],
     request: mprpc.cluster.v1.AddMemberRequest.$Properties,
     options: CallOptions | undefined,
-  ): Promise<Member> {
+  ): Promise<ClusterMember> {
     const addresses = typeof given === "string" ? [given] : [...given];
     return this.#change(
       ClusterMethods.AddMember,
@@ -142,24 +145,24 @@ export class ClusterMembers {
   #change<Request, Reply, Result>(
     method: MethodDescriptor<Request, Reply>,
     request: () => Request,
-    resultOf: (reply: Reply) => Result,
+    toResult: (reply: Reply) => Result,
     options: CallOptions | undefined,
   ): Promise<Result> {
     return this.#calls.run(() => {
       if (this.#calls.leader.stub.call === undefined) throw notSupported();
-      return new ChangeCall(method, request(), resultOf, options);
+      return new ChangeCall(method, request(), toResult, options);
     });
   }
 
-  #ask(node: KnownNode, timeoutMs: number): Promise<Members> {
+  #queryNode(node: KnownNode, timeoutMs: number): Promise<MemberList> {
     const { stub } = node;
     return new Promise((resolve, reject) => {
       if (this.#calls.closing.aborted) throw new ClerkError("CLOSED", "can't list the members");
-      if (stub.call === undefined || stub.revision === 1) throw notSupported();
+      if (stub.call === undefined || stub.protocolVersion === 1) throw notSupported();
       stub.call(ClusterMethods.ListMembers, {}, timeoutMs, (reply, failure) => {
-        if (reply === null) return reject(failureOf(stub, failure!));
+        if (reply === null) return reject(toClerkError(stub, failure!));
         const members = readMembers(reply);
-        this.#calls.named(node, members);
+        this.#calls.updateMembers(node, members);
         resolve(members);
       });
     });
@@ -169,7 +172,7 @@ export class ClusterMembers {
 /** `reply` is null if the node rejected the change. */
 export interface ChangeReply<Reply> extends NodeReply {
   readonly reply: Reply | null;
-  readonly refusal: ClerkError | null;
+  readonly rejection: ClerkError | null;
 }
 
 /** A change that is retried on each node until the leader responds. The change must be idempotent. */
@@ -180,12 +183,12 @@ export class ChangeCall<Request, Reply, Result> extends Call<Result> {
   constructor(
     method: MethodDescriptor<Request, Reply>,
     request: Request,
-    resultOf: (reply: Reply) => Result,
+    toResult: (reply: Reply) => Result,
     options: CallOptions | undefined,
   ) {
-    const read = ({ reply, refusal }: ChangeReply<Reply>): Result => {
-      if (reply === null) throw refusal!;
-      return resultOf(reply);
+    const read = ({ reply, rejection }: ChangeReply<Reply>): Result => {
+      if (reply === null) throw rejection!;
+      return toResult(reply);
     };
     super(method.name, 0, read, options);
     this.#method = method;
@@ -204,27 +207,27 @@ export class ChangeCall<Request, Reply, Result> extends Call<Result> {
   override send(node: ServerNode, timeoutMs: number): Attempt {
     const done = this.done!;
     return node.call!(this.#method, this.#request, timeoutMs + maxChangeMs, (reply, failure) => {
-      const code = failure === null ? undefined : refusals.get(failure.status);
+      const code = failure === null ? undefined : permanentErrors.get(failure.status);
       if (reply === null && code === undefined) return done(null, failure);
-      const refusal = code === undefined ? null : new ClerkError(code, failure!.text);
-      const answer: ChangeReply<Reply> = { outcome: Outcome.ok, leader: 0, reply, refusal };
-      return done(answer, null);
+      const rejection = code === undefined ? null : new ClerkError(code, failure!.text);
+      const response: ChangeReply<Reply> = { outcome: Outcome.ok, leader: 0, reply, rejection };
+      return done(response, null);
     });
   }
 }
 
-async function mustLead(answer: Promise<Members>): Promise<Members> {
-  const members = await answer;
-  if (members.leader === members.answeredBy) return members;
+async function requireLeader(response: Promise<MemberList>): Promise<MemberList> {
+  const members = await response;
+  if (members.leader === members.reportedBy) return members;
   throw new Error("this node is not the leader");
 }
 
 /** Returns the newest member list among the responses. @throws the first error if no node responded. */
-function withoutLeader(answers: readonly PromiseSettledResult<Members>[]): Members {
-  const given = answers.flatMap((each) => (each.status === "fulfilled" ? each.value : []));
+function withoutLeader(responses: readonly PromiseSettledResult<MemberList>[]): MemberList {
+  const given = responses.flatMap((each) => (each.status === "fulfilled" ? each.value : []));
   const [newest] = given.sort((a, b) => b.index - a.index);
-  if (newest === undefined) throw answers.find((each) => each.status === "rejected")?.reason;
-  const up = new Set(given.map(({ answeredBy }) => answeredBy));
+  if (newest === undefined) throw responses.find((each) => each.status === "rejected")?.reason;
+  const up = new Set(given.map(({ reportedBy: answeredBy }) => answeredBy));
   const members = newest.members.map((member) => ({ ...member, reachable: up.has(member.id) }));
   return { ...newest, leader: undefined, members };
 }
@@ -234,8 +237,8 @@ function checkAddress(address: string): string {
   throw new ClerkError("INVALID_ARGUMENT", `${address} is not of the form HOST:PORT`);
 }
 
-function failureOf({ address }: ServerNode, failure: AttemptFailure): ClerkError {
-  const remedy = remedyFor(failure);
+function toClerkError({ address }: ServerNode, failure: AttemptFailure): ClerkError {
+  const remedy = getRemedy(failure);
   const code = remedy === "nextNode" || remedy === "wait" ? "UNREACHABLE" : remedy;
   return new ClerkError(code, `${address}: ${failure.text}`);
 }

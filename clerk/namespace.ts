@@ -1,4 +1,4 @@
-import { latin1Of } from "../lib/bytes.js";
+import { toLatin1 } from "../lib/bytes.js";
 import type { OptionNames } from "../lib/optionNames.js";
 import {
   OperationKind,
@@ -11,20 +11,20 @@ import type { Calls } from "./calls/calls.js";
 import { ItemStream, type ItemSource } from "./calls/itemStream.js";
 import { GetCall, ReadCall, WriteCall } from "./calls/requests.js";
 import type { ValueCodec } from "./codecs.js";
-import { checkOptions, checkWhole, ClerkError } from "./errors.js";
+import { checkOptions, checkInteger, ClerkError } from "./errors.js";
 import {
   readSettingNames,
   Pages,
   rangeRead,
-  sourceOf,
+  toReadSource,
   type ReadSettings,
   type ReadSource,
 } from "./list.js";
 import { Election } from "./locks/election.js";
 import type { Lease, LeaseOptions } from "./locks/lease.js";
-import type { Leases } from "./locks/leases.js";
+import type { LeaseManager } from "./locks/leases.js";
 import { lock, tryLock, type Lock, type LockOptions } from "./locks/lock.js";
-import { Queue } from "./locks/queue.js";
+import { WaitQueue } from "./locks/waitQueue.js";
 import {
   putSettingNames,
   addOperation,
@@ -45,12 +45,12 @@ import {
 } from "./watch/watchEvents.js";
 
 /** The result of a write. */
-export interface Written {
+export interface WriteResult {
   /** The store's revision after the write. */
   readonly revision: number;
 }
 
-export interface Deleted extends Written {
+export interface DeleteResult extends WriteResult {
   /** Number of keys deleted. */
   readonly count: number;
 }
@@ -94,12 +94,12 @@ const listOptionNames: OptionNames<ListOptions> = {
  */
 export class Namespace<In = string | Uint8Array, Out = Buffer> {
   readonly #calls: Calls;
-  readonly #leases: Leases;
+  readonly #leases: LeaseManager;
   readonly #updates: Updates;
   readonly #view: View<In, Out>;
 
   /** Internal; use `Clerk.namespace`. */
-  constructor(calls: Calls, leases: Leases, updates: Updates, view: View<In, Out>) {
+  constructor(calls: Calls, leases: LeaseManager, updates: Updates, view: View<In, Out>) {
     this.#calls = calls;
     this.#leases = leases;
     this.#updates = updates;
@@ -119,11 +119,11 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   // --- writing
 
   /** Sets `key` to `value`. Without `ttlMs`, `lease` or `keepTtl`, the key never expires. */
-  put(key: Key, value: In, options?: PutOptions): Promise<Written> {
+  put(key: Key, value: In, options?: PutOptions): Promise<WriteResult> {
     return this.#calls.run(() => {
       checkOptions("put", options, putOptionNames);
       const operations = [putOperation(this.#view, key, value, options)];
-      return new WriteCall("put", { operations }, writtenOf, options);
+      return new WriteCall("put", { operations }, toWriteResult, options);
     });
   }
 
@@ -136,11 +136,11 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   }
 
   /** Appends bytes to the value of `key`; a missing key counts as empty. */
-  append(key: Key, tail: Key, options?: CallOptions): Promise<Written> {
+  append(key: Key, tail: Key, options?: CallOptions): Promise<WriteResult> {
     return this.#calls.run(() => {
       checkOptions("append", options, callOptionNames);
       const operations = [appendOperation(this.#view, key, tail)];
-      return new WriteCall("append", { operations }, writtenOf, options);
+      return new WriteCall("append", { operations }, toWriteResult, options);
     });
   }
 
@@ -154,7 +154,7 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
       checkOptions("add", options, callOptionNames);
       const addition = addOperation(this.#view, key, amount);
       const read = { kind: OperationKind.read, read: { key: addition.key } };
-      return new WriteCall("add", { operations: [addition, read] }, sumOf, options);
+      return new WriteCall("add", { operations: [addition, read] }, getSum, options);
     });
   }
 
@@ -187,11 +187,11 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
   }
 
   /** Deletes a key, or all keys in a range. */
-  delete(target: Key | KeyRange, options?: CallOptions): Promise<Deleted> {
+  delete(target: Key | KeyRange, options?: CallOptions): Promise<DeleteResult> {
     return this.#calls.run(() => {
       checkOptions("delete", options, callOptionNames);
       const operations = [deleteOperation(this.#view, target)];
-      return new WriteCall("delete", { operations }, deletedOf, options);
+      return new WriteCall("delete", { operations }, toDeleteResult, options);
     });
   }
 
@@ -204,12 +204,12 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
 
   /** Performs a linearizable read of `key`. Returns `undefined` if the key does not exist. */
   get(key: Key, options?: ReadOptions): Promise<Out | undefined> {
-    return this.#getValue("get", key, (found) => this.#valueOf(key, found), options);
+    return this.#getValue("get", key, (found) => this.#decodeValue(key, found), options);
   }
 
   /** Like `get`, but decodes the value as UTF-8 regardless of the codec. */
   getString(key: Key, options?: ReadOptions): Promise<string | undefined> {
-    return this.#getValue("getString", key, textOf, options);
+    return this.#getValue("getString", key, toText, options);
   }
 
   /** Reads `key` with its revisions and TTL. Returns `undefined` if the key does not exist. */
@@ -231,8 +231,8 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
       checkOptions("count", options, readOptionNames);
       const { key, end } = this.#view.range(target);
       const reads = [{ key, end, countOnly: true }];
-      const request = { reads, revision: checkRevision(options), ...sourceOf(options) };
-      return new ReadCall("count", request, countOf, options);
+      const request = { reads, revision: checkRevision(options), ...toReadSource(options) };
+      return new ReadCall("count", request, getCount, options);
     });
   }
 
@@ -260,7 +260,7 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
     const pages = new Pages(this.#calls, read, revision, options);
     const view = this.#view;
     return keysOnly
-      ? new ItemStream(mapped(pages, (entry) => view.entryOf(entry, undefined, pages.ageMs)))
+      ? new ItemStream(mapped(pages, (entry) => view.toEntry(entry, undefined, pages.ageMs)))
       : new ItemStream(mapped(pages, (entry) => view.streamedEntry(entry, pages.ageMs)));
   }
 
@@ -335,36 +335,36 @@ export class Namespace<In = string | Uint8Array, Out = Buffer> {
 
   // --- helpers
 
-  #queue(kind: string, name: string): Queue {
-    return new Queue(this.#calls, this.#leases, this.#view.key(queuePrefix(kind, name)));
+  #queue(kind: string, name: string): WaitQueue {
+    return new WaitQueue(this.#calls, this.#leases, this.#view.key(queuePrefix(kind, name)));
   }
 
   #getValue<Result>(
     name: "get" | "getString",
     key: Key,
-    resultOf: (found: Found) => Result,
+    toResult: (found: Found) => Result,
     options: ReadOptions | undefined,
   ): Promise<Result> {
     return this.#calls.run(() => {
       checkOptions(name, options, readOptionNames);
       return options === undefined || isPlain(options)
-        ? new GetCall(this.#view.key(key), resultOf, options)
-        : this.#read(key, (entry) => resultOf(entry ?? {}), options);
+        ? new GetCall(this.#view.key(key), toResult, options)
+        : this.#read(key, (entry) => toResult(entry ?? {}), options);
     });
   }
 
   #read<Result>(
     key: Key,
-    resultOf: (entry: StoredEntry | undefined, ageMs: number | undefined) => Result,
+    toResult: (entry: StoredEntry | undefined, ageMs: number | undefined) => Result,
     options: ReadOptions,
   ): ReadCall<Result> {
     const reads = [{ key: this.#view.key(key) }];
-    const request = { reads, revision: checkRevision(options), ...sourceOf(options) };
-    const read = ({ results, ageMs }: KvReply): Result => resultOf(results[0]?.entries[0], ageMs);
+    const request = { reads, revision: checkRevision(options), ...toReadSource(options) };
+    const read = ({ results, ageMs }: KvReply): Result => toResult(results[0]?.entries[0], ageMs);
     return new ReadCall("get", request, read, options);
   }
 
-  #valueOf(key: Key, { value }: Found): Out | undefined {
+  #decodeValue(key: Key, { value }: Found): Out | undefined {
     return value === undefined ? undefined : this.#view.decode(key, value);
   }
 }
@@ -380,7 +380,7 @@ interface Found {
 }
 
 function checkRevision({ revision }: ReadOptions): number | undefined {
-  if (revision !== undefined) checkWhole(revision, 0, "revision");
+  if (revision !== undefined) checkInteger(revision, 0, "revision");
   return revision;
 }
 
@@ -397,7 +397,7 @@ interface WithValues {
   readonly keysOnly?: false | undefined;
 }
 
-function writtenOf({ revision }: KvReply): Written {
+function toWriteResult({ revision }: KvReply): WriteResult {
   return { revision };
 }
 
@@ -405,28 +405,28 @@ function isOk({ outcome }: KvReply): boolean {
   return outcome === Outcome.ok;
 }
 
-function textOf({ value }: Found): string | undefined {
+function toText({ value }: Found): string | undefined {
   if (value === undefined) return undefined;
   return Buffer.from(value.buffer, value.byteOffset, value.length).toString("utf8");
 }
 
-function countOf(reply: KvReply): number {
+function getCount(reply: KvReply): number {
   return reply.results[0]?.count ?? 0;
 }
 
-function deletedOf(reply: KvReply): Deleted {
-  if (reply.results.length === 0) throw resultGone("delete");
-  return { revision: reply.revision, count: countOf(reply) };
+function toDeleteResult(reply: KvReply): DeleteResult {
+  if (reply.results.length === 0) throw resultCompacted("delete");
+  return { revision: reply.revision, count: getCount(reply) };
 }
 
-function sumOf(reply: KvReply): number {
+function getSum(reply: KvReply): number {
   const entry = reply.results[1]?.entries[0];
-  if (entry === undefined) throw resultGone("add");
-  return Number(latin1Of(entry.value));
+  if (entry === undefined) throw resultCompacted("add");
+  return Number(toLatin1(entry.value));
 }
 
 /** Occurs only if the reply was lost and its revision was compacted before the retry. */
-function resultGone(name: string): ClerkError {
+function resultCompacted(name: string): ClerkError {
   const explanation = `the ${name} was applied, but its result is no longer available`;
   return new ClerkError("COMPACTED", explanation, { mayHaveHappened: true });
 }

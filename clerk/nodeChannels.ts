@@ -31,12 +31,12 @@ export class NodeChannels implements ServerChannel {
     this.#connect = connect;
     // With a limit of 0, no connection could ever accept a stream.
     this.#maxStreams = Math.max(1, maxStreams);
-    this.#first = connectionOf(first);
+    this.#first = createConnection(first);
     this.#all = [this.#first];
   }
 
-  get revision(): 1 | 2 | undefined {
-    return this.#first.channel.revision;
+  get protocolVersion(): 1 | 2 | undefined {
+    return this.#first.channel.protocolVersion;
   }
 
   set onConnected(onConnected: () => void) {
@@ -58,7 +58,7 @@ export class NodeChannels implements ServerChannel {
     request: Req,
     sink: StreamSink<Res>,
   ): StreamFlow {
-    const connection = this.#withRoom();
+    const connection = this.#pickConnection();
     connection.streams++;
     return connection.calls.callStream(method, controller, request, {
       onMessage: (message, cost) => sink.onMessage(message, cost),
@@ -75,15 +75,15 @@ export class NodeChannels implements ServerChannel {
     for (const { channel } of this.#all) channel.close();
   }
 
-  #withRoom(): Connection {
+  #pickConnection(): Connection {
     const found = this.#all.find(({ streams }) => streams < this.#maxStreams);
     if (found !== undefined) return found;
-    const connection = connectionOf(this.#connect());
+    const connection = createConnection(this.#connect());
     this.#all.push(connection);
     return connection;
   }
 }
 
-function connectionOf(channel: NodeChannel): Connection {
+function createConnection(channel: NodeChannel): Connection {
   return { channel, calls: traceChannel(channel), streams: 0 };
 }

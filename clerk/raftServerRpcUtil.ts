@@ -26,7 +26,7 @@ import type {
   AttemptDone,
   GetRequest,
   PutAppendRequest,
-  Revision,
+  ProtocolVersion,
   ServerNode,
   ServerReply,
   WatchStream,
@@ -35,7 +35,7 @@ import type {
 /** The subset of `MprpcChannel` that `RaftServerRpcUtil` depends on. */
 export interface ServerChannel extends Pick<RpcChannel, "callMethod" | "callStream"> {
   /** The node's protocol version; undefined until the first reply on each connection. */
-  readonly revision: 1 | 2 | undefined;
+  readonly protocolVersion: 1 | 2 | undefined;
   /** Called once per connection, before its first reply. */
   onConnected: () => void;
   close(): void;
@@ -45,7 +45,7 @@ export interface ServerChannel extends Pick<RpcChannel, "callMethod" | "callStre
 export class RaftServerRpcUtil implements ServerNode {
   readonly #address: string | (() => string);
   readonly #channel: ServerChannel;
-  refusesSessions = false;
+  rejectsSessions = false;
 
   /** @param address `host:port`; a function for a channel with several addresses. */
   constructor(address: string | (() => string), channel: ServerChannel) {
@@ -53,7 +53,7 @@ export class RaftServerRpcUtil implements ServerNode {
     this.#channel = channel;
     // The node may have been upgraded or reconfigured since the previous connection.
     channel.onConnected = () => {
-      this.refusesSessions = false;
+      this.rejectsSessions = false;
     };
   }
 
@@ -61,8 +61,8 @@ export class RaftServerRpcUtil implements ServerNode {
     return typeof this.#address === "string" ? this.#address : this.#address();
   }
 
-  get revision(): Revision {
-    return this.#channel.revision ?? 0;
+  get protocolVersion(): ProtocolVersion {
+    return this.#channel.protocolVersion ?? 0;
   }
 
   write(request: Init<WriteRequest>, timeoutMs: number, done: AttemptDone<KvReply>): Attempt {
@@ -98,7 +98,7 @@ export class RaftServerRpcUtil implements ServerNode {
 
   openSession(ClientId: Uint8Array, timeoutMs: number, done: AttemptDone<ServerReply>): Attempt {
     return this.call(kvServerRpcMethods.OpenSession, { ClientId }, timeoutMs, (reply, failure) => {
-      this.refusesSessions = failure?.status === RpcStatus.UNIMPLEMENTED;
+      this.rejectsSessions = failure?.status === RpcStatus.UNIMPLEMENTED;
       done(reply, failure);
     });
   }

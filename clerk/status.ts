@@ -13,7 +13,7 @@ export async function fetchStatus(
 ): Promise<Omit<NodeStatus, "id">> {
   const sentMs = Date.now();
   const [status, failure] =
-    node.revision === 1
+    node.protocolVersion === 1
       ? [null, null]
       : await new Promise<[ServerStatus | null, AttemptFailure | null]>((resolve) => {
           node.status(timeoutMs, (...result) => resolve(result), probe);
@@ -21,7 +21,7 @@ export async function fetchStatus(
   const { address } = node;
   if (status !== null) return { address, status, problem: null, ...measureClock(status, sentMs) };
   // A C++ node ignores unknown methods, so it looks like a paused process.
-  const isIgnored = failure?.status === RpcStatus.DEADLINE_EXCEEDED && node.revision !== 2;
+  const isIgnored = failure?.status === RpcStatus.DEADLINE_EXCEEDED && node.protocolVersion !== 2;
   const cppRole = probe && (failure === null || isIgnored) ? await probeCppRole(node) : undefined;
   if (cppRole !== undefined)
     return { address, status, problem: "C++ node: responds, but reports no status", cppRole };
@@ -34,7 +34,7 @@ function probeCppRole(node: ServerNode): Promise<NodeStatus["cppRole"]> {
   const request = new V1Reads().next(Buffer.from("mprpc-probe"));
   return new Promise((resolve) => {
     node.get(request, probeTimeoutMs, (reply) => {
-      if (reply === null || node.revision !== 1) resolve(undefined);
+      if (reply === null || node.protocolVersion !== 1) resolve(undefined);
       else resolve(readErr(reply.Err) === Err.wrongLeader ? "follower" : "leader");
     });
   });

@@ -15,8 +15,8 @@ import {
 import type { Init } from "../proto/keyValueCodecs.js";
 import { callOptionNames, type Call, type CallOptions } from "./calls/call.js";
 import type { Calls } from "./calls/calls.js";
-import { ReadCall, WriteCall, wholeReply } from "./calls/requests.js";
-import { checkOptions, checkWhole, ClerkError } from "./errors.js";
+import { ReadCall, WriteCall, rawReply } from "./calls/requests.js";
+import { checkOptions, checkInteger, ClerkError } from "./errors.js";
 import {
   readSettingNames,
   rangeRead,
@@ -137,7 +137,7 @@ export class Transaction<
     if (!Object.hasOwn(targets, field) || !Object.hasOwn(relations, relation))
       throw new ClerkError("INVALID_ARGUMENT", `unsupported comparison: ${field} ${relation}`);
     const { key, end } = this.#view.range(target);
-    const { number, value } = this.#operandOf(field, operand);
+    const { number, value } = this.#encodeOperand(field, operand);
     const how = relations[relation];
     this.#compares.push({ key, end, target: targets[field], relation: how, number, value });
     return this;
@@ -214,7 +214,7 @@ export class Transaction<
       : this.#otherwise;
     const hasReads = steps !== null && steps.#operations.some(isRead);
     const reads = hasReads
-      ? await steps.#readsOf(reply, this.#calls.timeUntil(call!.deadline, options))
+      ? await steps.#collectReads(reply, this.#calls.withDeadline(call!.deadline, options))
       : [];
     const result = { ok, revision: reply.revision, reads };
     return result as unknown as TransactionResult<Reads, OtherwiseReads>;
@@ -225,10 +225,10 @@ export class Transaction<
     return this;
   }
 
-  #operandOf(field: Field, operand: unknown): { number?: number; value?: Uint8Array } {
+  #encodeOperand(field: Field, operand: unknown): { number?: number; value?: Uint8Array } {
     if (field === "value") return { value: this.#view.encode(operand as In) };
     if (field === "lease") return { value: operand as Uint8Array };
-    checkWhole(operand as number, 0, field);
+    checkInteger(operand as number, 0, field);
     return { number: operand as number };
   }
 
@@ -239,17 +239,17 @@ export class Transaction<
     const operations = this.#operations;
     if (this.#compares.length === 0 && operations.length > 0 && operations.every(isRead)) {
       const reads = operations.map(({ read }) => read!);
-      return new ReadCall("transaction", { reads }, wholeReply, options);
+      return new ReadCall("transaction", { reads }, rawReply, options);
     }
     const steps = {
       compares: this.#compares,
       operations: inOrder(operations),
       otherwise: inOrder(this.#otherwise === null ? [] : this.#otherwise.#operations),
     };
-    return new WriteCall("transaction", steps, wholeReply, options);
+    return new WriteCall("transaction", steps, rawReply, options);
   }
 
-  async #readsOf(reply: KvReply, options: CallOptions | undefined): Promise<unknown[]> {
+  async #collectReads(reply: KvReply, options: CallOptions | undefined): Promise<unknown[]> {
     const operations = inOrder(this.#operations);
     const isChanged = hasChanged(operations, reply);
     try {
@@ -271,7 +271,7 @@ export class Transaction<
     for (const [index, { read, previous }] of operations.entries()) {
       if (read === undefined) continue;
       const result = reply.results[index];
-      if (result === undefined) throw readsGone();
+      if (result === undefined) throw readsCompacted();
       const revision = previous === true ? before : reply.revision;
       const rest = await readRest(this.#calls, read, result, revision, options);
       const entries = [...result.entries, ...rest].map((entry) => this.#view.entry(entry));
@@ -296,7 +296,7 @@ export function putOperation<In>(
   const kind = OperationKind.put;
   if (settings === undefined) return { kind, key: view.key(key), value: view.encode(value) };
   const { ttlMs, lease, keepTtl: keepLease } = settings;
-  if (ttlMs !== undefined) checkWhole(ttlMs, 1, "ttlMs");
+  if (ttlMs !== undefined) checkInteger(ttlMs, 1, "ttlMs");
   if (Number(ttlMs !== undefined) + Number(lease !== undefined) + Number(keepLease === true) > 1)
     throw new ClerkError("INVALID_ARGUMENT", "ttlMs, lease and keepTtl are mutually exclusive");
   const kept = { ttlMs, lease: lease === undefined ? undefined : leaseId(lease), keepLease };
@@ -316,7 +316,7 @@ export function touchSteps(
   key: Key,
   ttlMs: number,
 ): { readonly compares: Init<Compare>[]; readonly operations: Operation[] } {
-  checkWhole(ttlMs, 1, "ttlMs");
+  checkInteger(ttlMs, 1, "ttlMs");
   const bytes = view.key(key);
   return {
     compares: [existence(bytes)],
@@ -329,7 +329,7 @@ export function appendOperation(view: View<never, unknown>, key: Key, tail: Key)
 }
 
 export function addOperation(view: View<never, unknown>, key: Key, amount: number): Operation {
-  checkWhole(amount, -Number.MAX_SAFE_INTEGER, "the amount");
+  checkInteger(amount, -Number.MAX_SAFE_INTEGER, "the amount");
   return { kind: OperationKind.add, key: view.key(key), number: amount };
 }
 
@@ -368,7 +368,7 @@ function afterWriting(error: unknown): unknown {
 }
 
 /** Occurs only if the reply was lost and its revision was compacted before the retry. */
-function readsGone(): ClerkError {
+function readsCompacted(): ClerkError {
   const explanation = "the transaction was applied, but its read results are no longer available";
   return new ClerkError("COMPACTED", explanation, { mayHaveHappened: true });
 }

@@ -1,4 +1,4 @@
-import { latin1Of, noBytes } from "../lib/bytes.js";
+import { toLatin1, noBytes } from "../lib/bytes.js";
 import type { CallOptions } from "./calls/call.js";
 import type { Calls } from "./calls/calls.js";
 import { bytes } from "./codecs.js";
@@ -7,16 +7,16 @@ import { Transaction } from "./transaction.js";
 import { View, type KeyValue } from "./view.js";
 
 /** Computes the new value from the current one. Returning undefined leaves the key unchanged. */
-type Change = (value: Uint8Array | undefined) => Uint8Array | undefined;
+type UpdateFunction = (value: Uint8Array | undefined) => Uint8Array | undefined;
 
 interface Update {
-  readonly change: Change;
+  readonly change: UpdateFunction;
   readonly resolve: () => void;
   readonly reject: (error: unknown) => void;
 }
 
 /** Last observed state of a key. For a missing key, `revision` is null and `value` is undefined. */
-interface Seen {
+interface KeyState {
   readonly revision: number | null;
   readonly value: Uint8Array | undefined;
 }
@@ -44,46 +44,47 @@ export class Updates {
   }
 
   /** Updates with options are not batched, because each has its own deadline and signal. */
-  update(key: Uint8Array, change: Change, options: CallOptions | undefined): Promise<void> {
+  update(key: Uint8Array, change: UpdateFunction, options: CallOptions | undefined): Promise<void> {
     return new Promise((resolve, reject) => {
       const update = { change, resolve, reject };
       if (options === undefined) this.#join(key, update);
-      else void this.#carryOut(key, [update], null, options);
+      else void this.#applyBatch(key, [update], null, options);
     });
   }
 
   #join(key: Uint8Array, update: Update): void {
-    const name = latin1Of(key);
+    const name = toLatin1(key);
     const waiting = this.#waiting.get(name);
     if (waiting === undefined) {
       this.#waiting.set(name, [update]);
-      void this.#carryOutAll(Uint8Array.from(key), name);
+      void this.#drain(Uint8Array.from(key), name);
     } else if (waiting.length < this.#calls.options.maxQueuedCalls) waiting.push(update);
     else throw new ClerkError("QUEUE_FULL", "too many updates of this key are queued");
   }
 
-  async #carryOutAll(key: Uint8Array, name: string): Promise<void> {
-    for (let seen: Seen | null = null; ;) {
+  async #drain(key: Uint8Array, name: string): Promise<void> {
+    for (let seen: KeyState | null = null; ;) {
       // Yield to the event loop, so that follow-up updates issued by the application join the next batch.
       await new Promise<void>((resolve) => this.#calls.environment.setTimer(0, resolve));
       const updates = this.#waiting.get(name)!;
       if (updates.length === 0) break;
       this.#waiting.set(name, []);
-      seen = await this.#carryOut(key, updates, seen, {});
+      seen = await this.#applyBatch(key, updates, seen, {});
     }
     this.#waiting.delete(name);
   }
 
   /** Applies a batch and returns the key's resulting state, or null if it is unknown. Never rejects. */
-  async #carryOut(
+  async #applyBatch(
     key: Uint8Array,
     updates: readonly Update[],
-    before: Seen | null,
+    before: KeyState | null,
     options: CallOptions,
-  ): Promise<Seen | null> {
+  ): Promise<KeyState | null> {
     try {
-      const sharing = this.#calls.sharedTime(options);
-      let seen = before ?? seenIn((await this.#transaction().read(key).commit(sharing)).reads[0]);
+      const sharing = this.#calls.withSharedDeadline(options);
+      let seen =
+        before ?? toKeyState((await this.#transaction().read(key).commit(sharing)).reads[0]);
       for (;;) {
         const { value, errors } = applyChanges(seen.value, updates);
         const transaction = this.#transaction().check(key, seen.revision);
@@ -100,13 +101,13 @@ export class Updates {
           }
           return seen;
         }
-        seen = seenIn(reads[0]);
+        seen = toKeyState(reads[0]);
       }
     } catch (error) {
       if (isAboutValue(error)) {
-        if (updates.length > 1) return this.#carryOutHalves(key, updates, options);
+        if (updates.length > 1) return this.#bisectBatch(key, updates, options);
         // The rejected value may have been computed from a stale one.
-        if (before !== null) return this.#carryOut(key, updates, null, options);
+        if (before !== null) return this.#applyBatch(key, updates, null, options);
       }
       for (const { reject } of updates) reject(error);
       return null;
@@ -114,14 +115,14 @@ export class Updates {
   }
 
   /** Bisects the batch, so that one rejected value does not fail the other updates. */
-  async #carryOutHalves(
+  async #bisectBatch(
     key: Uint8Array,
     updates: readonly Update[],
     options: CallOptions,
-  ): Promise<Seen | null> {
+  ): Promise<KeyState | null> {
     const half = updates.length >> 1;
-    const seen = await this.#carryOut(key, updates.slice(0, half), null, options);
-    return this.#carryOut(key, updates.slice(half), seen, options);
+    const seen = await this.#applyBatch(key, updates.slice(0, half), null, options);
+    return this.#applyBatch(key, updates.slice(half), seen, options);
   }
 
   #transaction(): Transaction<string | Uint8Array, Buffer> {
@@ -134,7 +135,7 @@ function isAboutValue(error: unknown): boolean {
   return error instanceof ClerkError && !error.mayHaveHappened && valueErrors.has(error.code);
 }
 
-function seenIn(entry: KeyValue<Buffer> | undefined): Seen {
+function toKeyState(entry: KeyValue<Buffer> | undefined): KeyState {
   return { revision: entry?.revision ?? null, value: entry?.value };
 }
 

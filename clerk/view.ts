@@ -1,6 +1,6 @@
 import { isUint8Array } from "node:util/types";
 import { equalBytes, noBytes } from "../lib/bytes.js";
-import { messageOf, shown } from "../lib/errors.js";
+import { getErrorMessage, formatValue } from "../lib/errors.js";
 import {
   endOfKeys,
   prefixRange,
@@ -110,7 +110,7 @@ export class View<In, Out> {
       return toBytes(this.#codec.encode(value), "value");
     } catch (error) {
       if (error instanceof ClerkError) throw error;
-      throw new ClerkError("INVALID_ARGUMENT", `the codec failed: ${messageOf(error)}`, {
+      throw new ClerkError("INVALID_ARGUMENT", `the codec failed: ${getErrorMessage(error)}`, {
         cause: error,
       });
     }
@@ -137,19 +137,19 @@ export class View<In, Out> {
   /** Like `entry`, but defers a decoding error until the value is accessed. */
   streamedEntry(stored: StoredEntry, ageMs?: number): KeyValue<Out> {
     try {
-      return this.entryOf(stored, this.#codec.decode(ownBytes(stored.value)), ageMs);
+      return this.toEntry(stored, this.#codec.decode(ownBytes(stored.value)), ageMs);
     } catch (cause) {
-      const entry = this.entryOf(stored, undefined, ageMs);
+      const entry = this.toEntry(stored, undefined, ageMs);
       return withError(entry, this.#undecodable(entry.keyBytes, cause));
     }
   }
 
   #undecodable(key: Key, cause: unknown): ClerkError {
-    const explanation = `key ${shown(Buffer.from(this.key(key)).toString())}: ${messageOf(cause)}`;
+    const explanation = `key ${formatValue(Buffer.from(this.key(key)).toString())}: ${getErrorMessage(cause)}`;
     return new ClerkError("UNDECODABLE", explanation, { cause, key: Buffer.from(key).toString() });
   }
 
-  entryOf<Value>(stored: StoredEntry, value: Value, ageMs?: number): KeyValue<Value> {
+  toEntry<Value>(stored: StoredEntry, value: Value, ageMs?: number): KeyValue<Value> {
     const { length } = this.#prefix;
     const keyBytes = pooledCopy(length === 0 ? stored.key : stored.key.subarray(length));
     const entry = {
@@ -181,7 +181,7 @@ export function withError<Fields extends object>(
 }
 
 export function toBytes(data: Key, name: string): Uint8Array {
-  if (typeof data === "string") return utf8Of(data);
+  if (typeof data === "string") return encodeUtf8(data);
   if (isUint8Array(data)) return data;
   throw new ClerkError("INVALID_ARGUMENT", `${name} must be a string or a Uint8Array`);
 }
@@ -189,7 +189,7 @@ export function toBytes(data: Key, name: string): Uint8Array {
 /** Up to this length, a JavaScript loop encodes ASCII faster than the native encoder: 3 times for a typical key. */
 const maxShortText = 64;
 
-function utf8Of(text: string): Buffer {
+function encodeUtf8(text: string): Buffer {
   if (text.length > maxShortText) return Buffer.from(text, "utf8");
   const bytes = Buffer.allocUnsafe(text.length);
   for (let i = 0; i < text.length; i++) {

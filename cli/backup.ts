@@ -1,9 +1,9 @@
 /** `mprpc backup`: online backup of a running cluster. */
-import type { Member, Members } from "../clerk/calls/members.js";
-import { Interrupted, type DataWorld } from "../kvserver/data/world.js";
+import type { ClusterMember, MemberList } from "../clerk/calls/members.js";
+import { Interrupted, type DataContext } from "../kvserver/data/context.js";
 import {
   describeBackup,
-  mustBeFree,
+  checkOutputFile,
   writeBackup,
   type BackupSource,
 } from "../kvserver/data/writeBackup.js";
@@ -15,13 +15,13 @@ import {
   type Values,
 } from "../lib/commandLine.js";
 import { crc32c } from "../lib/crc32c.js";
-import { messageOf } from "../lib/errors.js";
+import { getErrorMessage } from "../lib/errors.js";
 import { Maintenance_Stub, mprpc } from "../proto/index.js";
 import { RpcError, RpcStatus } from "../rpc/api/status.js";
 import type { MessageStream } from "../rpc/client/messageStream.js";
 import type { MprpcChannel } from "../rpc/mprpcChannel.js";
-import { dataWorldOf, exitCodeOf } from "./data.js";
-import { channelsTo, clusterFlags, clusterHelp, timeoutOf, withClerk } from "./openClerk.js";
+import { createDataContext, getExitCode } from "./data.js";
+import { channelsTo, clusterFlags, clusterHelp, parseTimeout, withClerk } from "./openClerk.js";
 
 const help = `Usage: mprpc backup FILE [options]
 
@@ -57,7 +57,7 @@ const flags = {
 const windowBytes = 1024 * 1024;
 
 /** Statuses after which the backup is retried on another node. */
-const elsewhere: ReadonlySet<RpcStatus> = new Set([
+const failoverStatuses: ReadonlySet<RpcStatus> = new Set([
   RpcStatus.UNAVAILABLE,
   RpcStatus.DEADLINE_EXCEEDED,
 ]);
@@ -65,30 +65,32 @@ const elsewhere: ReadonlySet<RpcStatus> = new Set([
 export const command = backupCommand();
 
 /** @param machine file system and clock; tests inject their own. */
-export function backupCommand(machine?: Pick<DataWorld, "fs" | "now">): Command<typeof flags> {
+export function backupCommand(machine?: Pick<DataContext, "fs" | "now">): Command<typeof flags> {
   return {
     help,
     flags,
-    exitCodeOf,
+    getExitCode: getExitCode,
     async run(values, operands, terminal) {
       checkOperands("backup", ["FILE"], operands);
       const [file = ""] = operands;
-      const world = dataWorldOf(terminal, machine);
-      await mustBeFree({ file, force: values.force === true }, world);
+      const context = createDataContext(terminal, machine);
+      await checkOutputFile({ file, force: values.force === true }, context);
       const members = await withClerk(values, terminal, {}, (clerk) =>
-        clerk.members.list(timeoutOf(values)),
+        clerk.members.list(parseTimeout(values)),
       );
       const channelTo = await channelsTo(values, terminal, { streamWindowBytes: windowBytes });
       const nodes = sources(members, values);
       for (const [at, node] of nodes.entries()) {
         try {
-          await world.writeOut(await backUp(node, channelTo(node), file, values, world));
+          await context.writeOut(await backUp(node, channelTo(node), file, values, context));
           return exitCodes.done;
         } catch (error) {
-          if (world.signal.aborted) throw new Interrupted();
-          const isLast = !(error instanceof RpcError) || !elsewhere.has(error.status);
+          if (context.signal.aborted) throw new Interrupted();
+          const isLast = !(error instanceof RpcError) || !failoverStatuses.has(error.status);
           if (isLast || at === nodes.length - 1) throw error;
-          world.writeErr(`mprpc: node ${node.id}: ${messageOf(error)}; trying another node\n`);
+          context.writeErr(
+            `mprpc: node ${node.id}: ${getErrorMessage(error)}; trying another node\n`,
+          );
         }
       }
       throw new Error("the cluster has no nodes");
@@ -97,31 +99,34 @@ export function backupCommand(machine?: Pick<DataWorld, "fs" | "now">): Command<
 }
 
 /** Returns the nodes to try, reachable ones first. Learners precede followers, and the leader comes last. */
-function sources({ leader, members }: Members, { node }: Values<typeof flags>): readonly Member[] {
+function sources(
+  { leader, members }: MemberList,
+  { node }: Values<typeof flags>,
+): readonly ClusterMember[] {
   if (node !== undefined) {
     const id = parseInteger("--node", node, 0, 2 ** 31 - 1);
     const named = members.filter((member) => member.id === id);
     if (named.length === 0) throw new Error(`node ${id} is not a member of the cluster`);
     return named;
   }
-  const rank = ({ id, role, reachable }: Member): number =>
+  const rank = ({ id, role, reachable }: ClusterMember): number =>
     (reachable === true ? 0 : 10) + (id === leader ? 2 : role === "learner" ? 0 : 1);
   return members.toSorted((a, b) => rank(a) - rank(b));
 }
 
 /** Returns the summary to print. */
 async function backUp(
-  { id }: Member,
+  { id }: ClusterMember,
   channel: MprpcChannel,
   file: string,
   { stale = false }: Values<typeof flags>,
-  world: DataWorld,
+  context: DataContext,
 ): Promise<string> {
   try {
-    const { signal } = world;
+    const { signal } = context;
     const stream = new Maintenance_Stub(channel).Backup({ allow_stale: stale }, { signal });
-    const source = await sourceOf(stream, `node ${id}`);
-    const summary = await writeBackup(source, file, world);
+    const source = await toBackupSource(stream, `node ${id}`);
+    const summary = await writeBackup(source, file, context);
     return `${describeBackup(file, source.meta, summary).trimEnd()}, from node ${id}\n`;
   } finally {
     channel.close();
@@ -130,7 +135,7 @@ async function backUp(
 
 const { BackupStart } = mprpc.maintenance.v1;
 
-async function sourceOf(
+async function toBackupSource(
   stream: MessageStream<mprpc.maintenance.v1.BackupPart>,
   name: string,
 ): Promise<BackupSource> {

@@ -8,7 +8,7 @@ import {
   type Command,
   type Terminal,
 } from "../lib/commandLine.js";
-import { messageOf } from "../lib/errors.js";
+import { getErrorMessage } from "../lib/errors.js";
 import { clusterFlags, clusterHelp, withClerk } from "./openClerk.js";
 
 const help = `Usage: mprpc bench [options]
@@ -45,13 +45,13 @@ export function benchCommand(settings: ClerkSettings): Command<typeof flags> {
     flags,
     run(values, operands, terminal) {
       checkOperands("bench", [], operands);
-      const numberOf = (name: "count" | "concurrency" | "value-bytes" | "key-count", min = 1) =>
+      const parseFlag = (name: "count" | "concurrency" | "value-bytes" | "key-count", min = 1) =>
         parseInteger(`--${name}`, values[name], min, 1_000_000_000);
       const plan: Plan = {
-        count: numberOf("count"),
-        concurrency: numberOf("concurrency"),
-        valueBytes: numberOf("value-bytes", 0),
-        keyCount: numberOf("key-count"),
+        count: parseFlag("count"),
+        concurrency: parseFlag("concurrency"),
+        valueBytes: parseFlag("value-bytes", 0),
+        keyCount: parseFlag("key-count"),
       };
       const clerkSettings = { ...settings, maxCallsInFlight: plan.concurrency };
       return withClerk(values, terminal, clerkSettings, (clerk) => bench(clerk, plan, terminal));
@@ -101,7 +101,7 @@ async function measure(
   let done = 0;
   let failures = 0;
   let firstFailure: string | null = null;
-  const callInTurn = async (): Promise<void> => {
+  const runWorker = async (): Promise<void> => {
     while (started < plan.count) {
       const startedAt = performance.now();
       try {
@@ -109,14 +109,14 @@ async function measure(
         latency.record(Math.max(1, Math.round((performance.now() - startedAt) * 1_000)));
       } catch (error) {
         failures++;
-        firstFailure ??= messageOf(error);
+        firstFailure ??= getErrorMessage(error);
       }
       progress.update(`${name}: ${++done} of ${plan.count}`);
     }
   };
   const startedAt = performance.now();
   const inFlight = Math.min(plan.concurrency, plan.count);
-  await Promise.all(Array.from({ length: inFlight }, callInTurn));
+  await Promise.all(Array.from({ length: inFlight }, runWorker));
   const seconds = (performance.now() - startedAt) / 1_000;
   return { name, seconds, failures, firstFailure, latency };
 }

@@ -1,9 +1,9 @@
 /** `mprpc call`: lists, describes and calls the services of a running server. */
 import type protobuf from "protobufjs";
 import { parseAddress } from "../lib/address.js";
-import { messageOf } from "../lib/errors.js";
+import { getErrorMessage } from "../lib/errors.js";
 import {
-  complain,
+  printError,
   exitCodes,
   inputLines,
   parseInteger,
@@ -14,18 +14,24 @@ import {
   type Values,
 } from "../lib/commandLine.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
-import { declarationOf, findDeclared, signaturesOf } from "../rpc/call/describe.js";
-import { findMethod, findService, findType, jsonOf, splitPath } from "../rpc/call/dynamicMethod.js";
+import { formatDeclaration, findDeclared, formatSignatures } from "../rpc/call/describe.js";
+import {
+  findMethod,
+  findService,
+  findType,
+  decodeToJson,
+  splitPath,
+} from "../rpc/call/dynamicMethod.js";
 import { fromFiles, fromReflection, type SchemaSource } from "../rpc/call/schemas.js";
 import { SchemaError } from "../rpc/gen/schema.js";
 import { callUnary } from "../rpc/api/stub.js";
 import { callServerStream } from "../rpc/client/messageStream.js";
-import { requestsOf } from "../rpc/client/requestSource.js";
+import { toRequestSource } from "../rpc/client/requestSource.js";
 import {
   MprpcChannel,
   MprpcController,
   RpcError,
-  clientTlsOf,
+  createClientTlsOptions,
   streamsReplies,
   streamsRequests,
   TlsFiles,
@@ -126,8 +132,8 @@ export const command: Command<typeof flags> = {
       if (!(error instanceof RpcError)) throw error;
       // The call was aborted because a line of standard input was not valid JSON.
       if (error.cause instanceof UsageError) throw error.cause;
-      complain(terminal, `${error.code}: ${error.message}`);
-      for (const detail of caller.details) complain(terminal, `detail: ${detail}`);
+      printError(terminal, `${error.code}: ${error.message}`);
+      for (const detail of caller.details) printError(terminal, `detail: ${detail}`);
       return statusExitCode + error.status;
     } finally {
       channel.close();
@@ -171,8 +177,8 @@ class Caller {
       for (const service of await schemas.list()) await this.#print(service);
       return;
     }
-    const service = findService((await schemas.schemaOf(name)).root, name);
-    for (const line of signaturesOf(service)) await this.#print(line);
+    const service = findService((await schemas.getSchema(name)).root, name);
+    for (const line of formatSignatures(service)) await this.#print(line);
   }
 
   async describe(name: string | undefined): Promise<void> {
@@ -180,22 +186,22 @@ class Caller {
     if (name === undefined) {
       for (const service of await schemas.list())
         await this.#print(
-          declarationOf(findService((await schemas.schemaOf(service)).root, service)),
+          formatDeclaration(findService((await schemas.getSchema(service)).root, service)),
         );
       return;
     }
     for (const service of await schemas.list()) {
-      const found = findDeclared((await schemas.schemaOf(service)).root, name);
-      if (found !== null) return await this.#print(declarationOf(found));
+      const found = findDeclared((await schemas.getSchema(service)).root, name);
+      if (found !== null) return await this.#print(formatDeclaration(found));
     }
     throw new SchemaError(`${name} is not declared in any of the server's schemas`);
   }
 
   async call(path: string, argument: string): Promise<void> {
-    const schema = await this.#schemas.schemaOf(splitPath(path).service);
+    const schema = await this.#schemas.getSchema(splitPath(path).service);
     const method = findMethod(schema, path);
     const request = streamsRequests(method)
-      ? requestsOf(argument === "-" ? this.#requests() : [parseJson(argument)])
+      ? toRequestSource(argument === "-" ? this.#requests() : [parseJson(argument)])
       : await this.#request(argument);
     const controller = new MprpcController(this.#options);
     try {
@@ -207,7 +213,7 @@ class Caller {
         await this.#print(printableJson(reply));
       }
     } finally {
-      this.details = controller.details.map((detail) => textOf(schema.root, detail));
+      this.details = controller.details.map((detail) => formatDetail(schema.root, detail));
       if (this.#flags.verbose) this.#showMetadata(controller);
     }
   }
@@ -226,7 +232,7 @@ class Caller {
     const show = (kind: string, metadata: Metadata): void => {
       for (const { key, value } of metadata) {
         const text = printableJson(Buffer.from(value).toString());
-        complain(this.#terminal, `${kind}: ${key}=${text}`);
+        printError(this.#terminal, `${kind}: ${key}=${text}`);
       }
     };
     show("metadata", replyMetadata);
@@ -240,10 +246,10 @@ class Caller {
 }
 
 /** Formats an error detail as JSON if the schema declares its type, otherwise as base64. */
-function textOf(root: protobuf.Root, { type, value }: ErrorDetail): string {
+function formatDetail(root: protobuf.Root, { type, value }: ErrorDetail): string {
   const known = findType(root, type);
   try {
-    if (known !== null) return `${type} ${printableJson(jsonOf(known, value))}`;
+    if (known !== null) return `${type} ${printableJson(decodeToJson(known, value))}`;
   } catch {
     // The detail does not decode as its declared type, so fall back to base64.
   }
@@ -254,7 +260,7 @@ function parseJson(text: string): unknown {
   try {
     return JSON.parse(text);
   } catch (error) {
-    throw new UsageError(`the request is not valid JSON: ${messageOf(error)}`);
+    throw new UsageError(`the request is not valid JSON: ${getErrorMessage(error)}`);
   }
 }
 
@@ -274,7 +280,7 @@ function readMetadata(text: string): Metadata[number] {
 
 function readTls(values: CallFlags): ClientTlsOptions | undefined {
   const { tls, insecure, ca, cert, key, servername, certs } = values;
-  if (certs !== undefined) return clientTlsOf(certs);
+  if (certs !== undefined) return createClientTlsOptions(certs);
   if ((cert === undefined) !== (key === undefined))
     throw new UsageError("--cert and --key must be used together");
   const named = [ca, cert, servername].some((value) => value !== undefined);

@@ -8,8 +8,8 @@ import { parseNodeId } from "../kvserver/process/serverCommand.js";
 import { parseHost } from "../lib/address.js";
 import { exitCodes, UsageError, type Command, type Values } from "../lib/commandLine.js";
 import { optionalImport } from "../lib/errors.js";
-import type * as certificates from "./cert/authority.js";
-import { write, writeAuthority, writeIdentity } from "./cert/identityFolder.js";
+import type * as certificates from "./cert/certificateAuthority.js";
+import { write, writeCa, writeIdentity } from "./cert/identityDirectory.js";
 import { findSubcommand } from "./subcommands.js";
 
 const help = `Usage: mprpc cert COMMAND ...
@@ -59,9 +59,9 @@ const flags = {
 /** Names are also used as directory names, and must not collide with `node0`, `node1` and so on. */
 const ownName = /^(?!node[0-9]+$)[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$/;
 
-interface Given {
-  readonly Authority: typeof certificates.Authority;
-  readonly folder: string;
+interface CertContext {
+  readonly CertificateAuthority: typeof certificates.CertificateAuthority;
+  readonly directory: string;
   readonly name: string;
   readonly values: Values<typeof flags>;
 }
@@ -79,43 +79,44 @@ export const command: Command<typeof flags> = {
   subcommands,
   async run(values, operands, terminal) {
     const { run } = findSubcommand("cert", subcommands, operands, values);
-    const [, folder = "", name = ""] = operands;
+    const [, directory = "", name = ""] = operands;
     // Imported lazily, because servers and clients are installed without these optional packages.
     const packages = ["@peculiar/x509", "reflect-metadata"];
-    const loading = import("./cert/authority.js");
-    const { Authority } = await optionalImport(loading, "this command", packages);
-    await terminal.writeOut(`${await run({ Authority, folder, name, values })}\n`);
+    const loading = import("./cert/certificateAuthority.js");
+    const { CertificateAuthority } = await optionalImport(loading, "this command", packages);
+    await terminal.writeOut(`${await run({ CertificateAuthority, directory, name, values })}\n`);
     return exitCodes.done;
   },
 };
 
-async function init({ Authority, folder, values }: Given): Promise<string> {
-  const file = join(folder, "ca.crt");
+async function init({ CertificateAuthority, directory, values }: CertContext): Promise<string> {
+  const file = join(directory, "ca.crt");
   if (values["only-newest"] === true) {
-    const { newest } = await Authority.load(folder);
-    await write(folder, "ca.crt", newest);
-    await giveToAll(folder, newest);
-    return `${file} now contains only the newest CA. Deploy the directories in ${folder} to their nodes and users`;
+    const { newest } = await CertificateAuthority.load(directory);
+    await write(directory, "ca.crt", newest);
+    await distributeCa(directory, newest);
+    return `${file} now contains only the newest CA. Deploy the directories in ${directory} to their nodes and users`;
   }
   if (values.add === true) {
-    const authority = await Authority.create(undefined, await readFile(file, "latin1"));
-    await writeAuthority(folder, authority);
-    await giveToAll(folder, authority.ca);
-    return `${file} now contains both the new and the old CA. Deploy the directories in ${folder} to their nodes and users before you renew the certificates`;
+    const authority = await CertificateAuthority.create(undefined, await readFile(file, "latin1"));
+    await writeCa(directory, authority);
+    await distributeCa(directory, authority.ca);
+    return `${file} now contains both the new and the old CA. Deploy the directories in ${directory} to their nodes and users before you renew the certificates`;
   }
   if (existsSync(file)) throw new Error(`${file} already exists; use --add to rotate the CA`);
-  await writeAuthority(folder, await Authority.create());
-  return `Created ${file} and ca.key. Next: mprpc cert node ${folder} -f NODES`;
+  await writeCa(directory, await CertificateAuthority.create());
+  return `Created ${file} and ca.key. Next: mprpc cert node ${directory} -f NODES`;
 }
 
 /** Updates `ca.crt` in every node and user subdirectory. */
-async function giveToAll(folder: string, ca: string): Promise<void> {
-  for (const name of await readdir(folder))
-    if (existsSync(join(folder, name, "tls.crt"))) await write(join(folder, name), "ca.crt", ca);
+async function distributeCa(directory: string, ca: string): Promise<void> {
+  for (const name of await readdir(directory))
+    if (existsSync(join(directory, name, "tls.crt")))
+      await write(join(directory, name), "ca.crt", ca);
 }
 
-async function issueNodes(given: Given): Promise<string> {
-  const { Authority, folder, values } = given;
+async function issueNodes(given: CertContext): Promise<string> {
+  const { CertificateAuthority, directory, values } = given;
   if (values.new !== undefined) return issueNewNode({ ...given, name: values.new });
   if (values.host !== undefined)
     throw new UsageError(
@@ -124,14 +125,16 @@ async function issueNodes(given: Given): Promise<string> {
   if (values.file === undefined)
     throw new UsageError("-f FILE is missing: specify the config file");
   const only = parseNodeId(values.id);
-  const nodeList = MprpcConfig.loadFile(values.file);
-  if (only !== null) nodeList.mustHave(only);
-  const authority = await Authority.load(folder);
+  const config = MprpcConfig.loadFile(values.file);
+  if (only !== null) config.requireNode(only);
+  const authority = await CertificateAuthority.load(directory);
   const written: string[] = [];
-  for (const { id, nodeId, host } of nodeList.nodes) {
+  for (const { id, nodeId, host } of config.nodes) {
     if (only !== null && id !== only) continue;
-    const own = join(folder, `node${id}`);
-    const issued = await authority.issueNode(nodeId ?? (await newIdOf(id, values.file)), { host });
+    const own = join(directory, `node${id}`);
+    const issued = await authority.issueNode(nodeId ?? (await assignNodeId(id, values.file)), {
+      host,
+    });
     await writeIdentity(own, authority.ca, issued);
     written.push(own);
   }
@@ -139,12 +142,17 @@ async function issueNodes(given: Given): Promise<string> {
 }
 
 /** On renewal, keeps the node id of the existing certificate, and its host unless `--host` is given. */
-async function issueNewNode({ Authority, folder, name, values }: Given): Promise<string> {
+async function issueNewNode({
+  CertificateAuthority,
+  directory,
+  name,
+  values,
+}: CertContext): Promise<string> {
   const given = values.host === undefined ? undefined : parseHost(values.host);
   if (given === null)
     throw new UsageError(`--host ${values.host} is not a valid host name or IP address`);
-  const authority = await Authority.load(folder);
-  const own = folderOf(folder, name);
+  const authority = await CertificateAuthority.load(directory);
+  const own = getIdentityDirectory(directory, name);
   const old = await readFile(join(own, "tls.crt")).catch(() => null);
   const names = old === null ? "" : (new X509Certificate(old).subjectAltName ?? "");
   const [id] = /[0-9a-f]{32}/.exec(names) ?? [randomBytes(16).toString("hex")];
@@ -156,7 +164,7 @@ async function issueNewNode({ Authority, folder, name, values }: Given): Promise
 }
 
 /** Generates an id for a node and appends it to the config file. */
-async function newIdOf(node: number, configPath: string): Promise<string> {
+async function assignNodeId(node: number, configPath: string): Promise<string> {
   const id = randomBytes(16).toString("hex");
   const text = await readFile(configPath, "latin1");
   await appendFile(configPath, `${text.endsWith("\n") ? "" : "\n"}node${node}id=${id}\n`);
@@ -164,15 +172,19 @@ async function newIdOf(node: number, configPath: string): Promise<string> {
 }
 
 /** Returns the certificate directory of a user, or of a node that is not in the config file. */
-function folderOf(folder: string, name: string): string {
-  if (ownName.test(name)) return join(folder, name);
+function getIdentityDirectory(directory: string, name: string): string {
+  if (ownName.test(name)) return join(directory, name);
   const allowed = "use at most 64 letters, digits and . _ @ -; names like node1 are reserved";
   throw new UsageError(`invalid name ${JSON.stringify(name)}: ${allowed}`);
 }
 
-async function issueClient({ Authority, folder, name }: Given): Promise<string> {
-  const authority = await Authority.load(folder);
-  const own = folderOf(folder, name);
+async function issueClient({
+  CertificateAuthority,
+  directory,
+  name,
+}: CertContext): Promise<string> {
+  const authority = await CertificateAuthority.load(directory);
+  const own = getIdentityDirectory(directory, name);
   await writeIdentity(own, authority.ca, await authority.issueClient(name));
   return `Created ${own}. Give it to the user, who passes it with --certs`;
 }

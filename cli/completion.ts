@@ -15,14 +15,18 @@ Prints a completion script for bash, zsh or fish. To install it:
 Exit codes: 0 success; 2 usage error.
 `;
 
-interface Completed {
+interface CommandInfo {
   readonly name: string;
   readonly about: string;
   readonly subcommands: readonly string[];
   readonly flags: Command["flags"];
 }
 
-const shells: Readonly<Record<string, (all: readonly Completed[]) => string>> = { bash, zsh, fish };
+const shells: Readonly<Record<string, (all: readonly CommandInfo[]) => string>> = {
+  bash,
+  zsh,
+  fish,
+};
 
 export const command: Command = {
   help,
@@ -33,7 +37,7 @@ export const command: Command = {
     const [name = ""] = operands;
     const script = Object.hasOwn(shells, name) ? shells[name] : undefined;
     if (script === undefined) throw new UsageError(`SHELL must be bash, zsh or fish, not ${name}`);
-    const all: Completed[] = [];
+    const all: CommandInfo[] = [];
     for (const [each, about] of Object.entries(commands)) {
       const { flags, subcommands = {} } = await loadCommand(each);
       all.push({ name: each, about, flags, subcommands: Object.keys(subcommands) });
@@ -43,14 +47,14 @@ export const command: Command = {
   },
 };
 
-function optionsOf({ flags }: Completed): string {
+function formatOptions({ flags }: CommandInfo): string {
   return [...Object.keys(flags), "help"].map((flag) => `--${flag}`).join(" ");
 }
 
-function bash(all: readonly Completed[]): string {
+function bash(all: readonly CommandInfo[]): string {
   const cases = all.map((each) => {
     const names = each.subcommands.join(" ");
-    return `    ${each.name}) names="${names}"; options="${optionsOf(each)}" ;;\n`;
+    return `    ${each.name}) names="${names}"; options="${formatOptions(each)}" ;;\n`;
   });
   return `_mprpc() {
   local names= options= word="\${COMP_WORDS[COMP_CWORD]}"
@@ -67,11 +71,11 @@ complete -o default -F _mprpc mprpc
 `;
 }
 
-function zsh(all: readonly Completed[]): string {
+function zsh(all: readonly CommandInfo[]): string {
   const names = all.map(({ name, about }) => `    '${name}:${about}'\n`);
   const cases = all.map(
     (each) =>
-      `    ${each.name}) names=(${each.subcommands.join(" ")}); options=(${optionsOf(each)}) ;;\n`,
+      `    ${each.name}) names=(${each.subcommands.join(" ")}); options=(${formatOptions(each)}) ;;\n`,
   );
   return `#compdef mprpc
 _mprpc() {
@@ -89,7 +93,7 @@ compdef _mprpc mprpc
 `;
 }
 
-function fish(all: readonly Completed[]): string {
+function fish(all: readonly CommandInfo[]): string {
   const lines = all.flatMap(({ name, about, subcommands, flags }) => {
     const after = `complete -c mprpc -n "__fish_seen_subcommand_from ${name}"`;
     return [

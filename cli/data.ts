@@ -7,8 +7,8 @@ import { importState } from "../kvserver/data/importState.js";
 import { list } from "../kvserver/data/list.js";
 import { recover } from "../kvserver/data/recover.js";
 import { verify } from "../kvserver/data/verify.js";
-import { Interrupted, type DataWorld } from "../kvserver/data/world.js";
-import { dataDirOf, parseNodeId } from "../kvserver/process/serverCommand.js";
+import { Interrupted, type DataContext } from "../kvserver/data/context.js";
+import { resolveDataDir, parseNodeId } from "../kvserver/process/serverCommand.js";
 import { storageExitCode } from "../kvserver/process/storageExitCode.js";
 import {
   confirm,
@@ -89,16 +89,16 @@ const machine = { fs: nodeFs, now: () => performance.now() };
 
 export const command = dataCommand(machine);
 
-/** @param world file system and clock; tests inject their own. */
-export function dataCommand(world: Pick<DataWorld, "fs" | "now">): Command<typeof flags> {
+/** @param context file system and clock; tests inject their own. */
+export function dataCommand(context: Pick<DataContext, "fs" | "now">): Command<typeof flags> {
   return {
     help,
     flags,
     subcommands: commands,
-    exitCodeOf,
+    getExitCode: getExitCode,
     async run(values, operands, terminal) {
       findSubcommand("data", commands, operands, values);
-      const whole = dataWorldOf(terminal, world);
+      const whole = createDataContext(terminal, context);
       try {
         const [name, ...directories] = operands;
         return name === "recover"
@@ -112,12 +112,12 @@ export function dataCommand(world: Pick<DataWorld, "fs" | "now">): Command<typeo
 }
 
 /** Creates the context for a file operation that Ctrl-C can interrupt. */
-export function dataWorldOf(
+export function createDataContext(
   terminal: Terminal,
-  world: Pick<DataWorld, "fs" | "now"> = machine,
-): DataWorld {
+  context: Pick<DataContext, "fs" | "now"> = machine,
+): DataContext {
   return {
-    ...world,
+    ...context,
     signal: terminal.interrupted(),
     env: terminal.env,
     stderrIsTty: terminal.stderrIsTty,
@@ -129,50 +129,50 @@ export function dataWorldOf(
 function runOne(
   [name, first = "", second = ""]: readonly string[],
   values: Values<typeof flags>,
-  world: DataWorld,
+  context: DataContext,
 ): Promise<number> {
   const json = values.json === true;
-  if (name === "list") return list(first, json, world);
-  if (name === "verify") return verify(first, json, world);
+  if (name === "list") return list(first, json, context);
+  if (name === "verify") return verify(first, json, context);
   if (name === "dump") {
     const { from, to, keys = false, state = false } = values;
     if (state && (from !== undefined || to !== undefined))
       throw new UsageError(
         "--state can't be combined with --from or --to: a snapshot has no log entries",
       );
-    const range = { from: indexOf("--from", from) ?? 0, to: indexOf("--to", to) ?? Infinity };
-    return dump({ directory: first, ...range, keysOnly: keys, state }, world);
+    const range = { from: parseIndex("--from", from) ?? 0, to: parseIndex("--to", to) ?? Infinity };
+    return dump({ directory: first, ...range, keysOnly: keys, state }, context);
   }
   if (name === "export") {
     const { "through-log": throughLog = false, force = false } = values;
-    return exportState({ directory: first, file: second, throughLog, force }, world);
+    return exportState({ directory: first, file: second, throughLog, force }, context);
   }
   const { file: configPath } = values;
   if (configPath === undefined) throw new UsageError("-f FILE is missing: specify the config file");
   const nodeId = parseNodeId(values.id);
-  const dataDir = dataDirOf(values["data-dir"], world.env);
-  return importState({ file: first, configPath, nodeId, dataDir }, world);
+  const dataDir = resolveDataDir(values["data-dir"], context.env);
+  return importState({ file: first, configPath, nodeId, dataDir }, context);
 }
 
 function recoverFrom(
   directories: readonly string[],
   values: Values<typeof flags>,
-  world: DataWorld,
+  context: DataContext,
   terminal: Terminal,
 ): Promise<number> {
   const { to: dataDir } = values;
   if (dataDir === undefined) throw new UsageError("--to NEW is missing: specify a new directory");
   const ask = (question: string): Promise<boolean> => confirm(terminal, question, values);
-  return recover({ directories, dataDir, confirm: ask }, world);
+  return recover({ directories, dataDir, confirm: ask }, context);
 }
 
-function indexOf(flag: string, text: string | undefined): number | undefined {
+function parseIndex(flag: string, text: string | undefined): number | undefined {
   return text === undefined ? undefined : parseInteger(flag, text, 0, Number.MAX_SAFE_INTEGER);
 }
 
 /** Maps storage and backup errors to exit codes. */
-export function exitCodeOf(error: unknown): number {
+export function getExitCode(error: unknown): number {
   if (error instanceof Interrupted) return exitCodes.interrupted;
-  if (error instanceof BackupError) return exitCodes.damaged;
+  if (error instanceof BackupError) return exitCodes.corrupt;
   return storageExitCode(error);
 }

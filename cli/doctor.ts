@@ -4,7 +4,7 @@ import type { Finding } from "../kvserver/admin/api/types.js";
 import { diagnose, type Verdict } from "../kvserver/admin/diagnosis.js";
 import { checkOperands, exitCodes, type Command } from "../lib/commandLine.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
-import { clusterFlags, clusterHelp, timeoutOf, withClerk } from "./openClerk.js";
+import { clusterFlags, clusterHelp, parseTimeout, withClerk } from "./openClerk.js";
 
 const help = `Usage: mprpc doctor [options]
 
@@ -39,7 +39,7 @@ export function doctorCommand(settings: ClerkSettings): Command<typeof flags> {
       checkOperands("doctor", [], operands);
       return withClerk(values, terminal, settings, async (clerk) => {
         const verdict = diagnose(
-          await clerk.status({ ...timeoutOf(values), probe: true }),
+          await clerk.status({ ...parseTimeout(values), probe: true }),
           Date.now(),
         );
         const text = values.json === true ? `${printableJson(verdict)}\n` : report(verdict);
@@ -55,8 +55,8 @@ function report({ sentence, findings }: Verdict): string {
   return [`${sentence}\n`, ...findings.map(paragraph)].join("\n");
 }
 
-function paragraph({ severity, what, why, doNext }: Finding): string {
-  return `${severity}: ${what}\n${wrapped("Why: ", why)}${wrapped("Do:  ", doNext)}`;
+function paragraph({ severity, what, why, remedy }: Finding): string {
+  return `${severity}: ${what}\n${wrapped("Why: ", why)}${wrapped("Do:  ", remedy)}`;
 }
 
 /** Wraps `text` at 80 columns, with a hanging indent. */

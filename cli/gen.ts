@@ -53,9 +53,9 @@ export const command: Command<typeof flags> = {
   },
 };
 
-function writeModule(folder: string, name: string, module: Module): void {
-  replaceFile(join(folder, `${name}.js`), module.js);
-  replaceFile(join(folder, `${name}.d.ts`), module.dts);
+function writeModule(directory: string, name: string, module: Module): void {
+  replaceFile(join(directory, `${name}.js`), module.js);
+  replaceFile(join(directory, `${name}.d.ts`), module.dts);
 }
 
 /** Replaces the file atomically, so that concurrent readers never see partial contents. */

@@ -2,10 +2,10 @@
 import type { ClerkSettings } from "../clerk/index.js";
 import { UsageError, type Command } from "../lib/commandLine.js";
 import { add, append, count, del, get, list, put, txn, watch } from "./kv/data.js";
-import type { KvSubcommand } from "./kv/given.js";
+import type { KvSubcommand } from "./kv/context.js";
 import { campaign, holdLease, holdLock } from "./kv/hold.js";
-import { bytesOf } from "./kv/notation.js";
-import { clusterFlags, clusterHelp, exitCodeOf, withClerk } from "./openClerk.js";
+import { parseBytes } from "./kv/notation.js";
+import { clusterFlags, clusterHelp, getExitCode, withClerk } from "./openClerk.js";
 import { findSubcommand } from "./subcommands.js";
 
 const help = `Usage: mprpc kv COMMAND [options]
@@ -122,12 +122,12 @@ export function kvCommand(settings: ClerkSettings): Command<typeof flags> {
     help,
     flags,
     subcommands,
-    exitCodeOf,
+    getExitCode,
     run(values, operands, terminal) {
       if (values.hex === true && values.escaped === true)
         throw new UsageError("--hex and --escaped are mutually exclusive");
       const subcommand = findSubcommand("kv", subcommands, operands, values, commonFlags);
-      const prefix = bytesOf(values.namespace ?? "", values);
+      const prefix = parseBytes(values.namespace ?? "", values);
       return withClerk(values, terminal, settings, (clerk) =>
         subcommand.run({
           clerk: clerk.namespace(prefix),

@@ -1,6 +1,6 @@
 #!/usr/bin/env node
 /** Entry point of `mprpc`: loads and runs the requested command. */
-import { complain, exitCodes, runProcess } from "../lib/commandLine.js";
+import { printError, exitCodes, runProcess } from "../lib/commandLine.js";
 import { packageVersion } from "../lib/version.js";
 import { commands, loadCommand } from "./commands.js";
 
@@ -20,6 +20,6 @@ if (Object.hasOwn(commands, name)) {
   process.stdout.write(`${packageVersion()}\n`);
 } else {
   const message = `unknown command ${JSON.stringify(name)} (see mprpc --help)`;
-  complain({ writeErr: (text) => process.stderr.write(text) }, message);
+  printError({ writeErr: (text) => process.stderr.write(text) }, message);
   process.exitCode = exitCodes.usage;
 }

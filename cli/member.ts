@@ -1,6 +1,6 @@
 /** `mprpc member`: lists and changes cluster membership. */
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Member, Members } from "../clerk/calls/members.js";
+import type { ClusterMember, MemberList } from "../clerk/calls/members.js";
 import type { Clerk, ClerkSettings } from "../clerk/clerk.js";
 import { clerkDefaults } from "../clerk/options.js";
 import {
@@ -13,8 +13,14 @@ import {
 } from "../lib/commandLine.js";
 import { ClerkError } from "../clerk/errors.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
-import { fetchClusterState, forecast, summaryOf, type Change } from "./member/forecast.js";
-import { certsOf, clusterFlags, clusterHelp, timeoutOf, withClerk } from "./openClerk.js";
+import { fetchClusterState, forecast, summarize, type PlannedChange } from "./member/forecast.js";
+import {
+  getCertsDirectory,
+  clusterFlags,
+  clusterHelp,
+  parseTimeout,
+  withClerk,
+} from "./openClerk.js";
 import { findSubcommand } from "./subcommands.js";
 import { formatTable } from "../lib/table.js";
 
@@ -60,7 +66,7 @@ const flags = {
 const pollMs = 100;
 const clearLine = "\r\x1b[K";
 
-interface Given {
+interface MemberContext {
   readonly clerk: Clerk;
   readonly operands: readonly string[];
   readonly values: Values<typeof flags>;
@@ -94,17 +100,17 @@ export function memberCommand(settings: ClerkSettings): Command<typeof flags> {
   };
 }
 
-async function list({ clerk, values, terminal }: Given): Promise<number> {
-  const state = await fetchClusterState(clerk, timeoutOf(values));
+async function list({ clerk, values, terminal }: MemberContext): Promise<number> {
+  const state = await fetchClusterState(clerk, parseTimeout(values));
   const members = state.list;
-  const text = `${summaryOf(state)}\n${formatMembers(members)}`;
+  const text = `${summarize(state)}\n${formatMembers(members)}`;
   await terminal.writeOut(
     values.json === true ? `${printableJson(members)}\n` : escapeControls(text, "\n"),
   );
   return exitCodes.done;
 }
 
-function formatMembers({ leader, members }: Members): string {
+function formatMembers({ leader, members }: MemberList): string {
   const rows = members.map(({ id, role, addresses, reachable, behind }) => [
     String(id),
     role,
@@ -112,53 +118,55 @@ function formatMembers({ leader, members }: Members): string {
     reachable === true ? "yes" : "no",
     behind === undefined ? "" : String(behind),
   ]);
-  const notes = members.map((member) => (member.id === leader ? "leader" : planOf(member)));
+  const notes = members.map((member) =>
+    member.id === leader ? "leader" : describePendingChange(member),
+  );
   return formatTable(["id", "role", "address", "reachable", "lag"], rows, notes);
 }
 
-function planOf({ becomesVoter, replaces }: Member): string | null {
+function describePendingChange({ becomesVoter, replaces }: ClusterMember): string | null {
   if (replaces !== undefined) return `will replace node ${replaces}`;
   return becomesVoter ? "will be promoted once it has caught up" : null;
 }
 
-async function add(given: Given): Promise<number> {
-  const { clerk, operands, values } = given;
+async function add(context: MemberContext): Promise<number> {
+  const { clerk, operands, values } = context;
   const [address = ""] = operands;
   const { learner = false } = values;
-  return change(given, learner ? {} : { adds: "new" }, async () => {
+  return change(context, learner ? {} : { adds: "new" }, async () => {
     const { id } = await clerk.members.add(address, { learner });
     return id;
   });
 }
 
-async function promote(given: Given): Promise<number> {
-  const id = idOf(given.operands[0]);
-  return change(given, { adds: id }, async () => {
-    await given.clerk.members.promote(id);
+async function promote(context: MemberContext): Promise<number> {
+  const id = parseMemberId(context.operands[0]);
+  return change(context, { adds: id }, async () => {
+    await context.clerk.members.promote(id);
     return id;
   });
 }
 
-async function remove(given: Given): Promise<number> {
-  const { clerk, operands, values } = given;
-  const id = idOf(operands[0]);
-  return change(given, { removes: id }, async () => {
+async function remove(context: MemberContext): Promise<number> {
+  const { clerk, operands, values } = context;
+  const id = parseMemberId(operands[0]);
+  return change(context, { removes: id }, async () => {
     await clerk.members.remove(id, { force: values.force });
     return null;
   });
 }
 
-async function replace(given: Given): Promise<number> {
-  const [old, by = ""] = given.operands;
-  const id = idOf(old);
-  const learner = /^[0-9]+$/.test(by) ? idOf(by) : undefined;
-  return change(given, { adds: learner ?? "new", removes: id }, async () => {
-    const member = await given.clerk.members.replace(id, learner ?? by);
+async function replace(context: MemberContext): Promise<number> {
+  const [old, by = ""] = context.operands;
+  const id = parseMemberId(old);
+  const learner = /^[0-9]+$/.test(by) ? parseMemberId(by) : undefined;
+  return change(context, { adds: learner ?? "new", removes: id }, async () => {
+    const member = await context.clerk.members.replace(id, learner ?? by);
     return member.id;
   });
 }
 
-function idOf(text = ""): number {
+function parseMemberId(text = ""): number {
   return parseInteger("ID", text, 0, 2 ** 31 - 1);
 }
 
@@ -167,12 +175,12 @@ function idOf(text = ""): number {
  * @param make applies the change and resolves to the id of the added or promoted node, if any.
  */
 async function change(
-  given: Given,
-  planned: Change,
+  context: MemberContext,
+  planned: PlannedChange,
   make: () => Promise<number | null>,
 ): Promise<number> {
-  const { clerk, values, terminal } = given;
-  const now = await fetchClusterState(clerk, timeoutOf(values));
+  const { clerk, values, terminal } = context;
+  const now = await fetchClusterState(clerk, parseTimeout(values));
   const { removes: id } = planned;
   if (id !== undefined && now.list.members.every((member) => member.id !== id))
     throw new ClerkError(
@@ -185,7 +193,7 @@ async function change(
     await terminal.writeOut("Nothing was changed.\n");
     return exitCodes.failed;
   }
-  const result = await completion(given, await make());
+  const result = await completion(context, await make());
   if (terminal.stderrIsTty) terminal.writeErr(clearLine);
   await terminal.writeOut(escapeControls(result, "\n"));
   return exitCodes.done;
@@ -195,23 +203,23 @@ async function change(
  * Waits for the membership change to complete, and returns the message to print.
  * @throws Error if the cluster has no leader for longer than the timeout.
  */
-async function completion(given: Given, id: number | null): Promise<string> {
-  const { clerk, values, terminal } = given;
-  const { timeoutMs = clerkDefaults.timeoutMs } = timeoutOf(values);
-  let ledAt = performance.now();
+async function completion(context: MemberContext, id: number | null): Promise<string> {
+  const { clerk, values, terminal } = context;
+  const { timeoutMs = clerkDefaults.timeoutMs } = parseTimeout(values);
+  let leaderSeenAt = performance.now();
   for (;;) {
     // Ignore errors: they usually mean that a leader election is in progress.
     const now = await clerk.members.list().catch(() => null);
-    if (now?.leader !== undefined) ledAt = performance.now();
-    else if (performance.now() - ledAt > timeoutMs) {
+    if (now?.leader !== undefined) leaderSeenAt = performance.now();
+    else if (performance.now() - leaderSeenAt > timeoutMs) {
       const problem = `the cluster has had no leader for ${timeoutMs} ms`;
       throw new Error(`the change has started, but ${problem}: see "mprpc doctor"`);
     }
     const member = now?.members.find((each) => each.id === id);
     const isChanging = now === null || now.leader === undefined || now.oldVoters.length > 0;
-    if (!isChanging && member?.reachable === false) return startText(given, member, now);
+    if (!isChanging && member?.reachable === false) return startText(context, member, now);
     if (!isChanging && member?.becomesVoter !== true)
-      return `${summaryOf(await fetchClusterState(clerk, {}, now))}\n`;
+      return `${summarize(await fetchClusterState(clerk, {}, now))}\n`;
     if (terminal.stderrIsTty && member !== undefined)
       terminal.writeErr(
         `${clearLine}node ${member.id} is ${member.behind ?? "some"} entries behind`,
@@ -221,15 +229,15 @@ async function completion(given: Given, id: number | null): Promise<string> {
 }
 
 function startText(
-  { values, terminal }: Given,
-  { id, addresses }: Member,
-  { members }: Members,
+  { values, terminal }: MemberContext,
+  { id, addresses }: ClusterMember,
+  { members }: MemberList,
 ): string {
   const seeds = members
     .filter(({ reachable }) => reachable === true)
     .map((each) => each.addresses[0]);
   const join = `mprpc server --join ${seeds.join(",")} --listen ${addresses[0]}`;
-  const certs = certsOf(values, terminal.env) === undefined ? "" : " --certs DIR";
+  const certs = getCertsDirectory(values, terminal.env) === undefined ? "" : " --certs DIR";
   return (
     `Node ${id} was added to the cluster. Start it on its machine:\n` +
     `  ${join} --data-dir DIR --cluster-key FILE${certs}\n`

@@ -2,12 +2,12 @@
 import { readFile } from "node:fs/promises";
 import { Clerk } from "../clerk/index.js";
 import { inspect } from "../kvserver/data/directory.js";
-import { readEntry } from "../kvserver/data/entryLine.js";
+import { readEntry } from "../kvserver/data/formatEntry.js";
 import { machineAfter } from "../kvserver/data/exportState.js";
 import type { KvStateMachine } from "../kvserver/state/stateMachine.js";
-import { equalBytes, latin1Of } from "../lib/bytes.js";
+import { equalBytes, toLatin1 } from "../lib/bytes.js";
 import {
-  complain,
+  printError,
   exitCodes,
   readInput,
   UsageError,
@@ -16,10 +16,10 @@ import {
   type Values,
 } from "../lib/commandLine.js";
 import { escapeBytes } from "../lib/escape.js";
-import { messageOf } from "../lib/errors.js";
+import { getErrorMessage } from "../lib/errors.js";
 import { nodeFs } from "../raft/persister/disk/nodeFs.js";
-import { bytesOf } from "./kv/notation.js";
-import { clusterFlags, clusterHelp, timeoutOf, withClerk } from "./openClerk.js";
+import { parseBytes } from "./kv/notation.js";
+import { clusterFlags, clusterHelp, parseTimeout, withClerk } from "./openClerk.js";
 import { findSubcommand } from "./subcommands.js";
 
 const help = `Usage: mprpc migrate COMMAND [options]
@@ -83,7 +83,7 @@ async function copy(
   if (values.from === undefined)
     throw new UsageError("--from is missing: specify the config file of the C++ cluster");
   const keys = await readKeys(keyFile, values, terminal);
-  const source = new Clerk(values.from, timeoutOf(values));
+  const source = new Clerk(values.from, parseTimeout(values));
   const fromSource = (key: Uint8Array) => explain("read", key, "the C++ cluster", source.get(key));
   const copied: Uint8Array[] = [];
   let verified = 0;
@@ -120,7 +120,7 @@ async function readKeys(
   const lines = new Set(list.toString().split(/\r?\n/));
   lines.delete("");
   if (lines.size === 0) throw new UsageError(`${file} lists no keys: write one key per line`);
-  return [...lines].map((line) => bytesOf(line, values));
+  return [...lines].map((line) => parseBytes(line, values));
 }
 
 async function check(
@@ -166,7 +166,7 @@ async function replayLog(
   directory: string,
 ): Promise<{ keys: Uint8Array[]; machine: KvStateMachine }> {
   const inspection = await inspect(nodeFs, directory, { readsSnapshots: true });
-  const { start, identity, damages, logs } = inspection;
+  const { start, identity, errors: damages, logs } = inspection;
   if (damages[0] !== undefined) throw damages[0];
   if (start === null || identity === null || logs.some(({ hardState }) => hardState.joining)) {
     const advice = 'wait until it logs "this node can now vote"';
@@ -180,7 +180,7 @@ async function replayLog(
     const content = readEntry(entry);
     if (content?.kind !== "boost") continue;
     const { operation, key } = content.op;
-    if (operation === "Put" || operation === "Append") keys.set(latin1Of(key), key);
+    if (operation === "Put" || operation === "Append") keys.set(toLatin1(key), key);
   }
   const machine = await machineAfter(start, inspection, identity, nodeFs);
   return { keys: [...keys.values()], machine };
@@ -196,12 +196,14 @@ async function requireCppLeader(clerk: Clerk): Promise<void> {
 /** Adds the key and the cluster name to the error if `request` fails. */
 function explain<T>(verb: string, key: Uint8Array, where: string, request: Promise<T>): Promise<T> {
   return request.catch((cause: unknown) => {
-    throw new Error(`can't ${verb} key ${quote(key)} in ${where}: ${messageOf(cause)}`, { cause });
+    throw new Error(`can't ${verb} key ${quote(key)} in ${where}: ${getErrorMessage(cause)}`, {
+      cause,
+    });
   });
 }
 
 function report(terminal: Terminal, key: Uint8Array, text: string): void {
-  complain(terminal, `key ${quote(key)}: ${text}`);
+  printError(terminal, `key ${quote(key)}: ${text}`);
 }
 
 function quote(bytes: Uint8Array | undefined): string {

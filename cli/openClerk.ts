@@ -1,7 +1,7 @@
 /** Connection and authentication flags and environment variables shared by all commands that contact a cluster. */
 import { Clerk, type ClerkSettings } from "../clerk/clerk.js";
 import { ClerkError } from "../clerk/errors.js";
-import type { Member } from "../clerk/calls/members.js";
+import type { ClusterMember } from "../clerk/calls/members.js";
 import { channelSecurity, type Login } from "../clerk/login.js";
 import { parseAddress } from "../lib/address.js";
 import { exitCodes, parseInteger, UsageError, type Terminal } from "../lib/commandLine.js";
@@ -33,7 +33,7 @@ export interface ClusterValues {
 }
 
 /** Returns no options if `--timeout` was not given. */
-export function timeoutOf({ timeout }: ClusterValues): { readonly timeoutMs?: number } {
+export function parseTimeout({ timeout }: ClusterValues): { readonly timeoutMs?: number } {
   return timeout === undefined
     ? {}
     : { timeoutMs: parseInteger("--timeout", timeout, 1, 1_000_000_000) };
@@ -45,9 +45,9 @@ export async function withClerk<T>(
   settings: ClerkSettings,
   use: (clerk: Clerk) => Promise<T>,
 ): Promise<T> {
-  const nodeList = findConfigFile(values, env);
-  const security = { tls: certsOf(values, env), login: await loginOf(values, env) };
-  const clerk = new Clerk(nodeList, { ...security, ...settings, ...timeoutOf(values) });
+  const configPath = findConfigFile(values, env);
+  const security = { tls: getCertsDirectory(values, env), login: await loadLogin(values, env) };
+  const clerk = new Clerk(configPath, { ...security, ...settings, ...parseTimeout(values) });
   try {
     return await use(clerk);
   } finally {
@@ -60,8 +60,8 @@ export async function channelsTo(
   values: ClusterValues,
   { env }: Terminal,
   options: ChannelOptions = {},
-): Promise<(member: Member) => MprpcChannel> {
-  const security = { tls: certsOf(values, env), login: await loginOf(values, env) };
+): Promise<(member: ClusterMember) => MprpcChannel> {
+  const security = { tls: getCertsDirectory(values, env), login: await loadLogin(values, env) };
   return (member) => {
     const nodes = member.addresses.flatMap((address) => parseAddress(address) ?? []);
     const addresses = (): typeof nodes => nodes;
@@ -70,16 +70,19 @@ export async function channelsTo(
 }
 
 export function findConfigFile({ file }: ClusterValues, env: Terminal["env"]): string {
-  const nodeList = file ?? env["KV_NODES"];
-  if (nodeList !== undefined && nodeList !== "") return nodeList;
+  const configPath = file ?? env["KV_NODES"];
+  if (configPath !== undefined && configPath !== "") return configPath;
   throw new UsageError("specify the config file or a node address with -f FILE or KV_NODES");
 }
 
-export function certsOf({ certs }: ClusterValues, env: Terminal["env"]): string | undefined {
+export function getCertsDirectory(
+  { certs }: ClusterValues,
+  env: Terminal["env"],
+): string | undefined {
   return certs || env["KV_CERTS"] || undefined;
 }
 
-export async function loginOf(
+export async function loadLogin(
   { login }: ClusterValues,
   env: Terminal["env"],
 ): Promise<Login | undefined> {
@@ -100,16 +103,16 @@ export function formatLogin({ user, password }: Login): string {
 /** Errors never quote the file's contents, which include a password. */
 async function readLogin(file: string): Promise<Login> {
   const text = await readSecretFile(file, maxLoginFileBytes);
-  const valueOf = (name: string): string => {
+  const getField = (name: string): string => {
     const value = new RegExp(`^${name}=(.+?)\\r?$`, "m").exec(text)?.[1];
     if (value !== undefined) return value;
     throw new Error(`${file} has no line "${name}=..."`);
   };
-  return { user: valueOf("user"), password: valueOf("password") };
+  return { user: getField("user"), password: getField("password") };
 }
 
 /** Uses a separate exit code for failed writes that may have been applied. */
-export function exitCodeOf(error: unknown): number {
+export function getExitCode(error: unknown): number {
   const mayHaveHappened = error instanceof ClerkError && error.mayHaveHappened;
-  return mayHaveHappened ? exitCodes.mayHaveHappened : exitCodes.failed;
+  return mayHaveHappened ? exitCodes.outcomeUnknown : exitCodes.failed;
 }

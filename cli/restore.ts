@@ -1,8 +1,8 @@
 /** `mprpc restore`: creates a new cluster from a backup. */
 import { importState } from "../kvserver/data/importState.js";
-import { dataDirOf, parseNodeId } from "../kvserver/process/serverCommand.js";
+import { resolveDataDir, parseNodeId } from "../kvserver/process/serverCommand.js";
 import { checkOperands, exitCodes, UsageError, type Command } from "../lib/commandLine.js";
-import { dataWorldOf, exitCodeOf } from "./data.js";
+import { createDataContext, getExitCode } from "./data.js";
 
 const help = `Usage: mprpc restore FILE -f NODES [options]
 
@@ -31,7 +31,7 @@ const flags = {
 export const command: Command<typeof flags> = {
   help,
   flags,
-  exitCodeOf,
+  getExitCode: getExitCode,
   async run(values, operands, terminal) {
     checkOperands("restore", ["FILE"], operands);
     const [file = ""] = operands;
@@ -39,8 +39,8 @@ export const command: Command<typeof flags> = {
     if (configPath === undefined)
       throw new UsageError("-f NODES is missing: specify the config file");
     const nodeId = parseNodeId(values.id);
-    const dataDir = dataDirOf(values["data-dir"], terminal.env);
-    await importState({ file, configPath, nodeId, dataDir }, dataWorldOf(terminal));
+    const dataDir = resolveDataDir(values["data-dir"], terminal.env);
+    await importState({ file, configPath, nodeId, dataDir }, createDataContext(terminal));
     const one = nodeId === null ? "" : ` -i ${nodeId}`;
     const start = `mprpc server -f ${configPath}${one} --data-dir ${dataDir}`;
     await terminal.writeOut(`Start the cluster: ${start}\n`);

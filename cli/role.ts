@@ -3,7 +3,7 @@ import { equalBytes } from "../lib/bytes.js";
 import { exitCodes, type Command, type Values } from "../lib/commandLine.js";
 import { endOfKeys, type Range } from "../proto/keyValue.js";
 import { withAccess, type AccessClient } from "./access/accessClient.js";
-import { bytesOf, shown } from "./kv/notation.js";
+import { parseBytes, displayBytes } from "./kv/notation.js";
 import { clusterFlags, clusterHelp } from "./openClerk.js";
 import { findSubcommand } from "./subcommands.js";
 
@@ -40,7 +40,7 @@ const flags = {
 } as const;
 const commonFlags = [...Object.keys(clusterFlags), "escaped"];
 
-interface Given {
+interface RoleContext {
   readonly access: AccessClient;
   readonly name: string;
   readonly values: Values<typeof flags>;
@@ -67,16 +67,16 @@ export const command: Command<typeof flags> = {
   },
 };
 
-async function list({ access, values }: Given): Promise<string> {
+async function list({ access, values }: RoleContext): Promise<string> {
   const { roles } = await access.list();
-  const textOf = (key: Uint8Array): string => shown(Buffer.from(key), values) || '""';
+  const formatKey = (key: Uint8Array): string => displayBytes(Buffer.from(key), values) || '""';
   const lines = roles.map(({ name, grants, range_grants, admin }) => {
     const ofPrefixes = grants.flatMap(({ prefix, read, write }) => {
-      const text = textOf(prefix);
+      const text = formatKey(prefix);
       return [...(read ? [`--read ${text}`] : []), ...(write ? [`--write ${text}`] : [])];
     });
     const ofRanges = range_grants.flatMap(({ key, end, read, write }) => {
-      const text = rangeText({ key, end }, textOf);
+      const text = rangeText({ key, end }, formatKey);
       return [...(read ? [`(read ${text})`] : []), ...(write ? [`(write ${text})`] : [])];
     });
     return [name, ...(admin ? ["--admin"] : []), ...ofPrefixes, ...ofRanges].join(" ");
@@ -84,24 +84,24 @@ async function list({ access, values }: Given): Promise<string> {
   return lines.map((line) => `${line}\n`).join("");
 }
 
-function rangeText({ key, end }: Range, textOf: (key: Uint8Array) => string): string {
-  if (end.length === 0) return textOf(key);
+function rangeText({ key, end }: Range, formatKey: (key: Uint8Array) => string): string {
+  if (end.length === 0) return formatKey(key);
   return equalBytes(end, endOfKeys)
-    ? `from ${textOf(key)}`
-    : `from ${textOf(key)} to ${textOf(end)}`;
+    ? `from ${formatKey(key)}`
+    : `from ${formatKey(key)} to ${formatKey(end)}`;
 }
 
-async function set({ access, name, values }: Given): Promise<string> {
+async function set({ access, name, values }: RoleContext): Promise<string> {
   const { read = [], write = [], admin = false } = values;
   const grants = [
-    ...read.map((prefix) => ({ prefix: bytesOf(prefix, values), read: true })),
-    ...write.map((prefix) => ({ prefix: bytesOf(prefix, values), write: true })),
+    ...read.map((prefix) => ({ prefix: parseBytes(prefix, values), read: true })),
+    ...write.map((prefix) => ({ prefix: parseBytes(prefix, values), write: true })),
   ];
   await access.change({ set_role: { name, grants, admin } });
   return "";
 }
 
-async function remove({ access, name }: Given): Promise<string> {
+async function remove({ access, name }: RoleContext): Promise<string> {
   await access.change({ remove_role: name });
   return "";
 }

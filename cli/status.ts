@@ -5,7 +5,7 @@ import { diagnose } from "../kvserver/admin/diagnosis.js";
 import { checkOperands, exitCodes, type Command } from "../lib/commandLine.js";
 import { formatBytes } from "../lib/bytes.js";
 import { escapeControls, printableJson } from "../lib/escape.js";
-import { clusterFlags, clusterHelp, timeoutOf, withClerk } from "./openClerk.js";
+import { clusterFlags, clusterHelp, parseTimeout, withClerk } from "./openClerk.js";
 import { formatTable } from "../lib/table.js";
 import { briefFields, isBrief } from "../proto/status.js";
 
@@ -41,7 +41,7 @@ export function statusCommand(settings: ClerkSettings): Command<typeof flags> {
     run(values, operands, terminal) {
       checkOperands("status", [], operands);
       return withClerk(values, terminal, settings, async (clerk) => {
-        const nodes = await clerk.status({ ...timeoutOf(values), probe: true });
+        const nodes = await clerk.status({ ...parseTimeout(values), probe: true });
         const isJson = values.json === true;
         await terminal.writeOut(
           isJson ? jsonLines(nodes) : escapeControls(formatStatus(nodes), "\n"),
@@ -110,11 +110,11 @@ function row({ id, address, status, cppRole }: NodeStatus): readonly string[] {
   }
   const log = [Role, Term, CommitIndex, LastApplied, LastLogIndex].map(String);
   const data = [String(Revision), String(Keys), formatBytes(status.DataBytes), String(Sessions)];
-  return [String(id), address, ...log, ...data, software, versionOf(status), tlsOf(status)];
+  return [String(id), address, ...log, ...data, software, formatVersion(status), formatTls(status)];
 }
 
 /** Formats the "tls" column: days until expiry, such as "364/3649 d", or "plain", or both. */
-function tlsOf({ CertificateExpiresAtMs, CaExpiresAtMs, Insecure }: ServerStatus): string {
+function formatTls({ CertificateExpiresAtMs, CaExpiresAtMs, Insecure }: ServerStatus): string {
   const days = [CertificateExpiresAtMs, CaExpiresAtMs].map(daysUntil).join("/");
   const parts = [
     ...(CertificateExpiresAtMs > 0 ? [`${days} d`] : []),
@@ -127,7 +127,7 @@ function daysUntil(ms: number): number {
   return Math.floor((ms - Date.now()) / (24 * 3600 * 1000));
 }
 
-function versionOf({ ClusterVersion, KnownVersion }: ServerStatus): string {
+function formatVersion({ ClusterVersion, KnownVersion }: ServerStatus): string {
   return KnownVersion > ClusterVersion
     ? `${ClusterVersion} of ${KnownVersion}`
     : String(ClusterVersion);

@@ -32,7 +32,9 @@ export function findSubcommand<T extends Subcommand>(
     const wanted = takes.length === 0 ? "no operands" : takes.join(" ");
     throw new UsageError(`${name} expects ${wanted}, but got ${operands.length} operands`);
   }
-  const odd = Object.keys(values).find((flag) => !common.includes(flag) && !flags.includes(flag));
-  if (odd !== undefined) throw new UsageError(`${name} does not accept --${odd}`);
+  const unsupported = Object.keys(values).find(
+    (flag) => !common.includes(flag) && !flags.includes(flag),
+  );
+  if (unsupported !== undefined) throw new UsageError(`${name} does not accept --${unsupported}`);
   return subcommand;
 }

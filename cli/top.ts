@@ -6,7 +6,7 @@ import { formatBytes } from "../lib/bytes.js";
 import { escapeBytes, escapeControls, printableJson } from "../lib/escape.js";
 import { Maintenance_Stub, mprpc } from "../proto/index.js";
 import type { MprpcChannel } from "../rpc/mprpcChannel.js";
-import { channelsTo, clusterFlags, clusterHelp, timeoutOf, withClerk } from "./openClerk.js";
+import { channelsTo, clusterFlags, clusterHelp, parseTimeout, withClerk } from "./openClerk.js";
 import { formatTable } from "../lib/table.js";
 
 const help = `Usage: mprpc top [options]
@@ -32,7 +32,7 @@ const flags = {
 } as const;
 
 /** Duration for which each node samples requests before it responds. */
-const countingMs = 1_000;
+const samplingMs = 1_000;
 const maxLines = 10;
 const clearScreen = "\x1b[H\x1b[2J";
 
@@ -60,17 +60,17 @@ export const command: Command<typeof flags> = {
     checkOperands("top", [], operands);
     const channelTo = await channelsTo(values, terminal);
     return withClerk(values, terminal, {}, async (clerk) => {
-      const { members } = await clerk.members.list(timeoutOf(values));
+      const { members } = await clerk.members.list(parseTimeout(values));
       const channels = new Map(members.map((member) => [member.id, channelTo(member)]));
       const { once = false, json = false } = values;
-      const { timeoutMs = clerkDefaults.attemptTimeoutMs } = timeoutOf(values);
+      const { timeoutMs = clerkDefaults.attemptTimeoutMs } = parseTimeout(values);
       try {
-        const goesOn = terminal.stdoutIsTty && !once && !json;
+        const refreshes = terminal.stdoutIsTty && !once && !json;
         for (;;) {
-          const top = await look(clerk, channels, timeoutMs);
+          const top = await sample(clerk, channels, timeoutMs);
           const text = json ? `${printableJson(top)}\n` : format(top);
-          await terminal.writeOut((goesOn ? clearScreen : "") + escapeControls(text, "\n"));
-          if (!goesOn) return exitCodes.done;
+          await terminal.writeOut((refreshes ? clearScreen : "") + escapeControls(text, "\n"));
+          if (!refreshes) return exitCodes.done;
         }
       } finally {
         for (const channel of channels.values()) channel.close();
@@ -79,18 +79,18 @@ export const command: Command<typeof flags> = {
   },
 };
 
-async function look(
+async function sample(
   clerk: Clerk,
   channels: ReadonlyMap<number, MprpcChannel>,
   waitMs: number,
 ): Promise<Top> {
-  const timeoutMs = waitMs + countingMs;
+  const timeoutMs = waitMs + samplingMs;
   const counting = Array.from(channels.values(), (channel) =>
     new Maintenance_Stub(channel).BusyKeys({}, { timeoutMs }),
   );
-  const answers = await Promise.allSettled(counting);
-  const counted = answers.flatMap((each) => (each.status === "fulfilled" ? each.value.keys : []));
-  if (answers.every(({ status }) => status === "rejected")) await counting[0];
+  const responses = await Promise.allSettled(counting);
+  const counted = responses.flatMap((each) => (each.status === "fulfilled" ? each.value.keys : []));
+  if (responses.every(({ status }) => status === "rejected")) await counting[0];
   const keys = new Map<string, Top["keys"][number]>();
   for (const each of counted) {
     const { key, reads_per_s, writes_per_s } = mprpc.maintenance.v1.BusyKey.create(each);
@@ -102,7 +102,8 @@ async function look(
   const nodes = await clerk.status({ timeoutMs: waitMs });
   const missingNodes = [...channels.keys()].filter(
     (id, index) =>
-      answers[index]!.status === "rejected" || !nodes.find((node) => node.id === id)?.status?.Load,
+      responses[index]!.status === "rejected" ||
+      !nodes.find((node) => node.id === id)?.status?.Load,
   );
   const clients = nodes.flatMap(({ id: node, status }) =>
     (status?.Load?.Clients ?? []).map(({ Peer, User, CallsPerS, BytesPerS }) => ({

@@ -1,7 +1,7 @@
 /** `mprpc user`: manages users, passwords and tokens. */
 import { randomBytes } from "node:crypto";
 import { unlink, writeFile } from "node:fs/promises";
-import { hexOf } from "../lib/bytes.js";
+import { toHex } from "../lib/bytes.js";
 import {
   exitCodes,
   parseInteger,
@@ -53,13 +53,13 @@ const flags = {
   password: { type: "boolean" },
   token: { type: "string" },
 } as const;
-const rights = ["admin", "no-admin", "role", "requests", "bytes"] as const;
+const attributeFlags = ["admin", "no-admin", "role", "requests", "bytes"] as const;
 
 const maxPasswordBytes = 4096;
 const tokenBytes = 32;
 const idBytes = 8;
 
-interface Given {
+interface UserContext {
   readonly access: AccessClient;
   readonly name: string;
   readonly id: string;
@@ -70,7 +70,7 @@ interface Given {
 /** Each handler resolves to the text to print. */
 const subcommands = {
   list: { takes: [], flags: [], run: list },
-  set: { takes: ["NAME"], flags: [...rights, "password", "token"], run: set },
+  set: { takes: ["NAME"], flags: [...attributeFlags, "password", "token"], run: set },
   remove: { takes: ["NAME"], flags: [], run: remove },
   revoke: { takes: ["NAME", "ID"], flags: [], run: revoke },
 };
@@ -90,7 +90,7 @@ export const command: Command<typeof flags> = {
   },
 };
 
-async function list({ access }: Given): Promise<string> {
+async function list({ access }: UserContext): Promise<string> {
   const { users } = await access.list();
   const lines = users.map(({ name, admin, roles, secrets, ...limits }) => {
     const tokens = secrets.filter(({ cost }) => cost === 0);
@@ -101,20 +101,20 @@ async function list({ access }: Given): Promise<string> {
       ...(limits.requests_per_second > 0 ? [`--requests ${limits.requests_per_second}`] : []),
       ...(limits.bytes_per_second > 0 ? [`--bytes ${limits.bytes_per_second}`] : []),
       ...(tokens.length < secrets.length ? ["--password"] : []),
-      ...tokens.map(({ id }) => `(token ${hexOf(id)})`),
+      ...tokens.map(({ id }) => `(token ${toHex(id)})`),
     ].join(" ");
   });
   return lines.map((line) => `${line}\n`).join("");
 }
 
-async function set(given: Given): Promise<string> {
-  const { access, name, values, terminal } = given;
+async function set(context: UserContext): Promise<string> {
+  const { access, name, values, terminal } = context;
   const { password = false, token } = values;
   if (password && token !== undefined)
     throw new UsageError(
       "--password and --token are mutually exclusive: set them in separate commands",
     );
-  const set_user = await changedUser(given);
+  const set_user = await changedUser(context);
   const id = randomBytes(idBytes);
   if (password) {
     const add_secret = { user: name, id, password: await newPassword(terminal) };
@@ -143,13 +143,13 @@ async function changedUser({
   access,
   name,
   values,
-}: Given): Promise<mprpc.access.v1.User.$Properties | null> {
+}: UserContext): Promise<mprpc.access.v1.User.$Properties | null> {
   const { admin, "no-admin": noAdmin, role, requests, bytes } = values;
-  const maxRequests = limitOf("--requests", requests, 2 ** 32 - 1);
-  const maxBytes = limitOf("--bytes", bytes, Number.MAX_SAFE_INTEGER);
+  const maxRequests = parseLimit("--requests", requests, 2 ** 32 - 1);
+  const maxBytes = parseLimit("--bytes", bytes, Number.MAX_SAFE_INTEGER);
   const { users } = await access.list();
   const old = users.find((user) => user.name === name);
-  if (old !== undefined && rights.every((flag) => values[flag] === undefined)) return null;
+  if (old !== undefined && attributeFlags.every((flag) => values[flag] === undefined)) return null;
   return {
     name,
     roles: role?.filter((one) => one !== "") ?? old?.roles ?? [],
@@ -159,26 +159,26 @@ async function changedUser({
   };
 }
 
-function limitOf(flag: string, text: string | undefined, max: number): number | undefined {
+function parseLimit(flag: string, text: string | undefined, max: number): number | undefined {
   return text === undefined ? undefined : parseInteger(flag, text, 0, max);
 }
 
 async function newPassword(terminal: Terminal): Promise<string> {
-  const typed = await terminal.askSecret("New password: ");
+  const typed = await terminal.promptSecret("New password: ");
   if (typed === null) {
     const input = await readInput(terminal, maxPasswordBytes);
     return input.toString("utf8").replace(/\r?\n$/, "");
   }
-  if (typed === (await terminal.askSecret("Confirm password: "))) return typed;
+  if (typed === (await terminal.promptSecret("Confirm password: "))) return typed;
   throw new Error("the passwords do not match; nothing was changed");
 }
 
-async function remove({ access, name }: Given): Promise<string> {
+async function remove({ access, name }: UserContext): Promise<string> {
   await access.change({ remove_user: name });
   return "";
 }
 
-async function revoke({ access, name, id }: Given): Promise<string> {
+async function revoke({ access, name, id }: UserContext): Promise<string> {
   if (!/^([0-9a-f]{2})+$/i.test(id))
     throw new UsageError(`ID must be a token id from "user list", not ${JSON.stringify(id)}`);
   await access.change({ remove_secret: { user: name, id: Buffer.from(id, "hex") } });

@@ -1,7 +1,7 @@
 import { readFileSync, statSync } from "node:fs";
-import { canonicalAddress, everywhere, parseHost, parsePort } from "../lib/address.js";
+import { canonicalAddress, wildcardHosts, parseHost, parsePort } from "../lib/address.js";
 import { ConfigError } from "../lib/configError.js";
-import { errnoOf, messageOf } from "../lib/errors.js";
+import { getErrorCode, getErrorMessage } from "../lib/errors.js";
 
 export const maxConfigFileBytes = 1024 * 1024;
 
@@ -47,7 +47,7 @@ export class MprpcConfig {
     this.fileName = fileName;
     this.#values = values;
     this.nodes = readNodes(fileName, values);
-    this.warnings = [...warnings, ...unreachable(fileName, this.nodes)];
+    this.warnings = [...warnings, ...getWildcardWarnings(fileName, this.nodes)];
     this.options = new Map([...values].filter(([key]) => !nodeKey.test(key)));
   }
 
@@ -94,7 +94,7 @@ export class MprpcConfig {
   }
 
   /** @throws ConfigError if the file does not define node `id`. */
-  mustHave(id: number): void {
+  requireNode(id: number): void {
     const last = this.nodes.length - 1;
     if (id <= last) return;
     throw new ConfigError(
@@ -152,8 +152,8 @@ function readNodes(fileName: string, values: ReadonlyMap<string, ConfigValue>): 
   const nodes = [...found.keys()]
     .sort((a, b) => a - b)
     .map((id, position) => readNode(fileName, id, position, found.get(id) ?? {}));
-  refuseShared(fileName, nodes, "address", ({ host, port }) => canonicalAddress(host, port));
-  refuseShared(fileName, nodes, "id", ({ nodeId }) => nodeId);
+  rejectDuplicates(fileName, nodes, "address", ({ host, port }) => canonicalAddress(host, port));
+  rejectDuplicates(fileName, nodes, "id", ({ nodeId }) => nodeId);
   return nodes;
 }
 
@@ -207,8 +207,8 @@ function readNode(fileName: string, id: number, position: number, keys: NodeKeys
 }
 
 /** Warns about wildcard addresses. One is fine, since it may be the local node, but two can't connect to each other. */
-function unreachable(fileName: string, nodes: readonly NodeAddress[]): string[] {
-  const hidden = nodes.filter(({ host }) => everywhere.includes(host));
+function getWildcardWarnings(fileName: string, nodes: readonly NodeAddress[]): string[] {
+  const hidden = nodes.filter(({ host }) => wildcardHosts.includes(host));
   if (hidden.length < 2) return [];
   return hidden.map(({ id, host, line }) => {
     const problem = `other nodes can't reach node${id} at ${host}`;
@@ -216,15 +216,15 @@ function unreachable(fileName: string, nodes: readonly NodeAddress[]): string[] 
   });
 }
 
-function refuseShared(
+function rejectDuplicates(
   fileName: string,
   nodes: readonly NodeAddress[],
   what: string,
-  valueOf: (node: NodeAddress) => string | undefined,
+  getValue: (node: NodeAddress) => string | undefined,
 ): void {
   const owners = new Map<string, number>();
   for (const node of nodes) {
-    const value = valueOf(node);
+    const value = getValue(node);
     if (value === undefined) continue;
     const owner = owners.get(value);
     if (owner !== undefined) {
@@ -236,11 +236,11 @@ function refuseShared(
 }
 
 function describeReadError(error: unknown): string {
-  const code = errnoOf(error);
+  const code = getErrorCode(error);
   if (code === "ENOENT") return "no such file";
   if (code === "EACCES") return "permission denied: check the file's permissions";
   if (code === "EISDIR") return "is a directory: specify the config file itself";
-  return `can't be read: ${messageOf(error)}`;
+  return `can't be read: ${getErrorMessage(error)}`;
 }
 
 /** Quotes and truncates `text` for an error message, escaping control characters. */

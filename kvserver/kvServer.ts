@@ -130,12 +130,12 @@ export class KvServer {
       options,
       environment,
       state,
-      usersLoggedAt: lastAccessIn(persister.recovered.entries),
+      usersLoggedAt: findLastAccessIndex(persister.recovered.entries),
       watches,
       passwords,
       audit,
     });
-    this.services = this.#servicesOf(
+    this.services = this.#createServices(
       {
         raft,
         persister,
@@ -176,7 +176,7 @@ export class KvServer {
   }
 
   /** True if this node is the leader and has applied all user changes from earlier terms. */
-  get leadsWithUsers(): boolean {
+  get isLeaderWithCurrentUsers(): boolean {
     const { isLeader, term } = this.#raft.getState();
     return isLeader && this.#newLeader.isReady(term);
   }
@@ -210,7 +210,7 @@ export class KvServer {
     plain.stop();
   }
 
-  #servicesOf(
+  #createServices(
     parts: ServiceParts,
     forAccess: Pick<AccessServiceConfig, "passwords" | "audit">,
     version: string,
@@ -231,17 +231,17 @@ export class KvServer {
   }
 
   #roleChanged({ role }: SoftState): void {
-    const leads = role === "leader";
-    this.#redirects.roleChanged(leads);
-    if (leads) this.#clock.lead(this.#state.machine.logTimeMs);
+    const isLeader = role === "leader";
+    this.#redirects.roleChanged(isLeader);
+    if (isLeader) this.#clock.lead(this.#state.machine.logTimeMs);
     else {
       this.#clock.follow();
       this.#waitApplyCh.loseAll();
       this.services[0].leadershipLost();
     }
-    this.#expiry.roleChanged(leads);
-    this.#checks.roleChanged(leads);
-    if (!leads) this.#newLeader.release();
+    this.#expiry.roleChanged(isLeader);
+    this.#checks.roleChanged(isLeader);
+    if (!isLeader) this.#newLeader.release();
   }
 
   #apply(batch: readonly ApplyMsg[]): void | Promise<void> {
@@ -264,7 +264,7 @@ export class KvServer {
 }
 
 /** Returns the index of the last entry that changes users or roles, or 0. */
-function lastAccessIn(entries: readonly LogEntry[]): number {
+function findLastAccessIndex(entries: readonly LogEntry[]): number {
   const last = entries.findLast(
     ({ command, type }) => type === undefined && command[0] === accessKind,
   );

@@ -41,7 +41,7 @@ export class SkipList implements CapturedStore {
   readonly #history: History;
   readonly #hasher: ByteHash;
   readonly #leases: LeaseListener | null;
-  #payload = 0;
+  #payloadBytes = 0;
   #revision = 1;
   /** The revision assigned to uncommitted changes. Stays 1 until revisions are enabled. */
   #nextRevision = 1;
@@ -68,7 +68,7 @@ export class SkipList implements CapturedStore {
 
   /** Total size of all keys and values, in bytes. */
   get bytes(): number {
-    return this.#payload;
+    return this.#payloadBytes;
   }
 
   get revision(): number {
@@ -121,7 +121,7 @@ export class SkipList implements CapturedStore {
 
   newest(key: Uint8Array): Version | undefined {
     const node = this.#keys.find(key);
-    return node === 0 ? undefined : this.#newestOf(node);
+    return node === 0 ? undefined : this.#getNewest(node);
   }
 
   at(key: Uint8Array, revision: number): Version | undefined {
@@ -142,11 +142,11 @@ export class SkipList implements CapturedStore {
       if (!this.has(key)) return 0;
       return maxKeys > 0 ? 1 : null;
     }
-    const isEndless = Buffer.compare(end, endOfKeys) === 0;
-    if (!isEndless && Buffer.compare(key, end) >= 0) return 0;
-    const last = isEndless ? 0 : this.#keys.notBefore(end);
+    const isUnbounded = Buffer.compare(end, endOfKeys) === 0;
+    if (!isUnbounded && Buffer.compare(key, end) >= 0) return 0;
+    const last = isUnbounded ? 0 : this.#keys.lowerBound(end);
     let count = 0;
-    for (let node = this.#keys.notBefore(key); node !== last; node = this.#nodes.next(node))
+    for (let node = this.#keys.lowerBound(key); node !== last; node = this.#nodes.next(node))
       if (++count > maxKeys) return null;
     return count;
   }
@@ -214,37 +214,37 @@ export class SkipList implements CapturedStore {
     return true;
   }
 
-  countRevisions(): void {
+  enableRevisions(): void {
     this.#nextRevision = this.#revision + 1;
   }
 
-  forget(revision: number): void {
-    this.#history.forget(revision);
+  compact(revision: number): void {
+    this.#history.compact(revision);
   }
 
   commit(): number {
     if (!this.#isChanged) return this.#revision;
     this.#isChanged = false;
-    if (!this.#counts) return this.#revision;
+    if (!this.#revisionsEnabled) return this.#revision;
     this.#revision = this.#nextRevision++;
     this.#history.trim(this.#revision);
     return this.#revision;
   }
 
   keyOfNode(node: number): Uint8Array {
-    return this.#keyOf(node);
+    return this.#getKey(node);
   }
 
   /** Returns the pair with the smallest key, or null if the list is empty. */
   first(): Version | null {
     const node = this.#nodes.next(0);
-    return node === 0 ? null : this.#newestOf(node);
+    return node === 0 ? null : this.#getNewest(node);
   }
 
   /** Iterates over keys >= `from` in order. The list must not be modified during iteration. */
   *entries(from: Uint8Array = noBytes): Generator<Version, void, undefined> {
-    for (let node = this.#keys.notBefore(from); node !== 0; node = this.#nodes.next(node)) {
-      yield this.#newestOf(node);
+    for (let node = this.#keys.lowerBound(from); node !== 0; node = this.#nodes.next(node)) {
+      yield this.#getNewest(node);
     }
   }
 
@@ -259,9 +259,9 @@ export class SkipList implements CapturedStore {
       first: this.#nodes.next(0),
       count: this.#keys.count,
       next: (node) => this.#nodes.next(node),
-      isOlder: (node) => this.#nodes.epoch(node) !== this.#epoch,
-      keyOf: (node) => this.#keyOf(node),
-      newestOf: (node) => this.#newestOf(node),
+      isUnmodified: (node) => this.#nodes.epoch(node) !== this.#epoch,
+      getKey: (node) => this.#getKey(node),
+      getNewest: (node) => this.#getNewest(node),
       closed: () => (this.#snapshot = null),
     };
     this.#snapshot = new SkipListSnapshot(source, new SkipList(null, 0, this.#hasher));
@@ -287,7 +287,7 @@ export class SkipList implements CapturedStore {
 
   restoreHistory(floor: number, revision: number): void {
     this.#revision = revision;
-    this.countRevisions();
+    this.enableRevisions();
     this.#history.startAt(floor);
   }
 
@@ -305,12 +305,12 @@ export class SkipList implements CapturedStore {
     const block = this.#versions.restore(node, pair);
     this.#nodes.setBlock(node, block);
     this.#history.restored(key, block);
-    this.#payload += key.length + value.length;
+    this.#payloadBytes += key.length + value.length;
     this.#moveLease(node, 0, lease);
     return true;
   }
 
-  get #counts(): boolean {
+  get #revisionsEnabled(): boolean {
     return this.#nextRevision > this.#revision;
   }
 
@@ -341,11 +341,11 @@ export class SkipList implements CapturedStore {
   #changed(before: number, now: number, keyBytes: number, valueBytes: number): void {
     this.#isChanged = true;
     const replaced = before === noBlock ? 0 : this.#versions.valueLength(before);
-    if (before === noBlock) this.#payload += keyBytes;
-    if (now === noBlock) this.#payload -= keyBytes;
-    this.#payload += valueBytes - replaced;
+    if (before === noBlock) this.#payloadBytes += keyBytes;
+    if (now === noBlock) this.#payloadBytes -= keyBytes;
+    this.#payloadBytes += valueBytes - replaced;
     const bytes = keyBytes + replaced;
-    if (this.#counts) this.#history.record(this.#nextRevision, before, now, bytes);
+    if (this.#revisionsEnabled) this.#history.record(this.#nextRevision, before, now, bytes);
     else if (before !== noBlock) this.#versions.release(before, bytes);
   }
 
@@ -367,11 +367,11 @@ export class SkipList implements CapturedStore {
     this.#nodes.setEpoch(node, this.#epoch);
   }
 
-  #keyOf(node: number): Uint8Array {
+  #getKey(node: number): Uint8Array {
     return this.#versions.key(this.#nodes.block(node));
   }
 
-  #newestOf(node: number): Version {
+  #getNewest(node: number): Version {
     return this.#versions.read(this.#nodes.block(node));
   }
 }

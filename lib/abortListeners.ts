@@ -26,23 +26,23 @@ class SignalListeners {
   }
 }
 
-const listenersOf = new WeakMap<AbortSignal, SignalListeners>();
+const listenersBySignal = new WeakMap<AbortSignal, SignalListeners>();
 
 /** Calls `listener.onAbort` when `signal` is aborted. Does not fire for an already aborted signal. */
 export function listenToAbort(signal: AbortSignal, listener: AbortListener): void {
-  let listeners = listenersOf.get(signal);
-  if (listeners === undefined) listenersOf.set(signal, (listeners = new SignalListeners()));
+  let listeners = listenersBySignal.get(signal);
+  if (listeners === undefined) listenersBySignal.set(signal, (listeners = new SignalListeners()));
   listeners.add(signal, listener);
 }
 
 /** Must be called for every listener once its operation completes, aborted or not. */
 export function stopListeningToAbort(signal: AbortSignal, listener: AbortListener): void {
-  listenersOf.get(signal)?.delete(signal, listener);
+  listenersBySignal.get(signal)?.delete(signal, listener);
 }
 
 /** Keeps each controller alive while its signal is reachable. */
 const controllers = new WeakMap<AbortSignal, AbortController>();
-const forgotten = new FinalizationRegistry<() => void>((stopListening) => stopListening());
+const cleanupRegistry = new FinalizationRegistry<() => void>((stopListening) => stopListening());
 
 /**
  * Equivalent to `AbortSignal.any`, which in Node.js 20 retains memory for each result until all `sources` are
@@ -61,7 +61,7 @@ export function anyAborted(...sources: readonly AbortSignal[]): AbortSignal {
   for (const each of sources) {
     const listener = { onAbort: () => held.deref()?.abort(each.reason) };
     listenToAbort(each, listener);
-    forgotten.register(signal, () => stopListeningToAbort(each, listener));
+    cleanupRegistry.register(signal, () => stopListeningToAbort(each, listener));
   }
   return signal;
 }

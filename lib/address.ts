@@ -1,7 +1,7 @@
 import { BlockList, isIP, isIPv4, isIPv6 } from "node:net";
 
 /** Wildcard addresses: valid for listening, but not for connecting from another machine. */
-export const everywhere = ["0.0.0.0", "::"];
+export const wildcardHosts = ["0.0.0.0", "::"];
 
 const maxHostNameChars = 253;
 const hostNameLabel = /^[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?$/i;
@@ -75,6 +75,6 @@ function isHostName(text: string): boolean {
 }
 
 /** Strips the port from a peer address: `::1:29016` becomes `::1`. */
-export function hostOf(peer: string): string {
+export function getPeerHost(peer: string): string {
   return peer.slice(0, peer.lastIndexOf(":"));
 }

@@ -14,22 +14,22 @@ export function equalBytes(a: Uint8Array, b: Uint8Array): boolean {
 }
 
 /** Up to this length, a JavaScript loop is faster than a native call. */
-const maxComparedHere = 64;
+const maxInlineCompareBytes = 64;
 
 /** Like `Buffer.compare`, but faster for short keys. Negative if `a` sorts first. */
 export function compareBytes(a: Uint8Array, b: Uint8Array): number {
   const common = Math.min(a.length, b.length);
-  if (common > maxComparedHere) return Buffer.compare(a, b);
+  if (common > maxInlineCompareBytes) return Buffer.compare(a, b);
   for (let i = 0; i < common; i++) if (a[i] !== b[i]) return a[i]! - b[i]!;
   return a.length - b.length;
 }
 
 /** Maps each byte to one character, for use as a Map key. Preserves the sort order. */
-export function latin1Of(bytes: Uint8Array): string {
+export function toLatin1(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("latin1");
 }
 
-export function hexOf(bytes: Uint8Array): string {
+export function toHex(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString("hex");
 }
 
@@ -77,7 +77,7 @@ export function isCount(value: unknown): boolean {
 const zeros = new Uint8Array(64 * 1024);
 
 /** Returns the offset after the last non-zero byte, but at least `from`. */
-export function endOfContent(bytes: Uint8Array, from: number): number {
+export function findContentEnd(bytes: Uint8Array, from: number): number {
   let end = bytes.length;
   while (end > from) {
     const start = Math.max(from, end - zeros.length);
@@ -89,7 +89,10 @@ export function endOfContent(bytes: Uint8Array, from: number): number {
 }
 
 /** Copies `old` to the start of `larger` and returns `larger`. */
-export function enlarged<T extends Uint8Array | Int32Array | Float64Array>(old: T, larger: T): T {
+export function copyIntoLarger<T extends Uint8Array | Int32Array | Float64Array>(
+  old: T,
+  larger: T,
+): T {
   larger.set(old);
   return larger;
 }

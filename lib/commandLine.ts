@@ -3,7 +3,7 @@ import { createInterface } from "node:readline";
 import { Writable } from "node:stream";
 import { parseArgs, type ParseArgsConfig } from "node:util";
 import { emptyBuffer } from "./bytes.js";
-import { messageOf } from "./errors.js";
+import { getErrorMessage } from "./errors.js";
 import { escapeControls } from "./escape.js";
 
 /** The numbers follow sysexits.h where possible. `mprpc call` adds one for each RPC status. */
@@ -14,17 +14,17 @@ export const exitCodes = {
   /** Invalid command line. */
   usage: 2,
   /** A write failed with an unknown outcome: it may have been applied. */
-  mayHaveHappened: 3,
+  outcomeUnknown: 3,
   /** The data is corrupt or incomplete; restarting will not help. */
-  damaged: 65,
+  corrupt: 65,
   /** Internal error; restarting may help. */
-  broken: 70,
+  internalError: 70,
   /** There is no space left on the disk. */
   diskFull: 73,
   /** A read, write or sync failed. */
   diskFailed: 74,
   /** A lock was lost before the command completed. */
-  lost: 75,
+  lockLost: 75,
   /** The node was removed from the cluster; restarting will not help. */
   removed: 78,
   /** The data directory is in use, belongs to another node, or can't be accessed. */
@@ -52,9 +52,9 @@ export interface Terminal {
   writeOut(output: string | Uint8Array): Promise<void>;
   writeErr(text: string): void;
   /** Reads a line from the user. Returns null if stdin is not a TTY. */
-  ask(prompt: string): Promise<string | null>;
+  prompt(prompt: string): Promise<string | null>;
   /** Like `prompt`, but does not echo the input. */
-  askSecret(prompt: string): Promise<string | null>;
+  promptSecret(prompt: string): Promise<string | null>;
   /**
    * Returns a signal that is aborted on Ctrl-C or a broken pipe, as in `mprpc ... | head -1`. A command that requests
    * it must exit on its own; any other command is terminated immediately.
@@ -79,7 +79,7 @@ export interface Command<T extends Flags = Flags> {
   /** Resolves to the exit code. */
   run(values: Values<T>, operands: readonly string[], terminal: Terminal): Promise<number>;
   /** Maps an error thrown by `run` to an exit code. Default: `exitCodes.failed`. */
-  exitCodeOf?(error: unknown): number;
+  getExitCode?(error: unknown): number;
 }
 
 /** Runs a command, and returns its exit code. Never rejects. */
@@ -97,11 +97,11 @@ export async function runCommand<T extends Flags>(
     return exitCodes.done;
   } catch (error) {
     if (error instanceof UsageError) {
-      complain(terminal, `${error.message} (see --help)`);
+      printError(terminal, `${error.message} (see --help)`);
       return exitCodes.usage;
     }
-    complain(terminal, messageOf(error));
-    return command.exitCodeOf?.(error) ?? exitCodes.failed;
+    printError(terminal, getErrorMessage(error));
+    return command.getExitCode?.(error) ?? exitCodes.failed;
   }
 }
 
@@ -116,12 +116,12 @@ function parse<T extends Flags>(args: readonly string[], options: T) {
     const { values, positionals } = parseArgs({ args: marked, options, allowPositionals: true });
     return { values, positionals: positionals.map((operand) => operand.replace(mark, "")) };
   } catch (error) {
-    throw new UsageError(messageOf(error), { cause: error });
+    throw new UsageError(getErrorMessage(error), { cause: error });
   }
 }
 
 /** Writes `message` to stderr as a single line, with control characters escaped. */
-export function complain(terminal: Pick<Terminal, "writeErr">, message: string): void {
+export function printError(terminal: Pick<Terminal, "writeErr">, message: string): void {
   terminal.writeErr(`mprpc: ${escapeControls(message.replaceAll(/\s*\n\s*/g, " "))}\n`);
 }
 
@@ -141,14 +141,14 @@ class ProcessTerminal implements Terminal {
   #interruption: AbortController | null = null;
 
   constructor(isServer: boolean) {
-    const readerGone = (): void => {
+    const onBrokenPipe = (): void => {
       if (isServer) return;
       this.#hasReader = false;
       if (this.#interruption === null) process.exit(exitCodes.failed);
       this.#interruption.abort();
     };
-    process.stdout.on("error", readerGone);
-    process.stderr.on("error", readerGone);
+    process.stdout.on("error", onBrokenPipe);
+    process.stderr.on("error", onBrokenPipe);
   }
 
   get stdin(): AsyncIterable<Uint8Array> {
@@ -165,20 +165,20 @@ class ProcessTerminal implements Terminal {
     if (this.#hasReader) process.stderr.write(text);
   }
 
-  ask(prompt: string): Promise<string | null> {
-    return this.#ask(prompt, false);
+  prompt(prompt: string): Promise<string | null> {
+    return this.#prompt(prompt, false);
   }
 
-  askSecret(prompt: string): Promise<string | null> {
-    return this.#ask(prompt, true);
+  promptSecret(prompt: string): Promise<string | null> {
+    return this.#prompt(prompt, true);
   }
 
-  async #ask(prompt: string, isSecret: boolean): Promise<string | null> {
+  async #prompt(prompt: string, isSecret: boolean): Promise<string | null> {
     const input = process.stdin;
     if (!input.isTTY) return null;
     // In `terminal` mode readline echoes input to `output`, so discard it for secrets.
-    const nobody = new Writable({ write: (_chunk, _encoding, done) => done() });
-    const output = isSecret ? nobody : process.stderr;
+    const discard = new Writable({ write: (_chunk, _encoding, done) => done() });
+    const output = isSecret ? discard : process.stderr;
     const lines = createInterface({ input, output, terminal: true });
     // Prompt only now that readline has disabled the TTY's own echo.
     if (isSecret) this.writeErr(prompt);
@@ -212,7 +212,7 @@ export async function confirm(
   { yes = false }: { readonly yes?: boolean | undefined },
 ): Promise<boolean> {
   if (yes) return true;
-  const answer = await terminal.ask(`${question} [y/N] `);
+  const answer = await terminal.prompt(`${question} [y/N] `);
   if (answer === null)
     throw new UsageError(
       "cannot prompt for confirmation because stdin is not a terminal; pass --yes",

@@ -1,6 +1,6 @@
 import { randomBytes } from "node:crypto";
 import { performance } from "node:perf_hooks";
-import { turn } from "./tick.js";
+import { tick } from "./tick.js";
 
 /** Maximum delay of a Node.js timer. A longer delay fires immediately. */
 export const maxTimerMs = 2 ** 31 - 1;
@@ -44,7 +44,7 @@ export const realEnvironment: RaftEnvironment & ClerkEnvironment = {
       setRef: (alive: boolean) => void (alive ? timer.ref() : timer.unref()),
     });
   },
-  schedule: (task, soon) => turn.work(task, soon),
+  schedule: (task, soon) => tick.work(task, soon),
 };
 
 /** `setTimeout` would add a delay of at least 1 ms. */

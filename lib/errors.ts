@@ -10,12 +10,12 @@ export function isError(value: unknown): value is Error {
 }
 
 /** Returns the message of any thrown value, which need not be an Error. */
-export function messageOf(thrown: unknown): string {
+export function getErrorMessage(thrown: unknown): string {
   return isError(thrown) ? thrown.message : String(thrown);
 }
 
 /** Formats a value for an error message, quoting strings to distinguish "5" from 5. */
-export function shown(value: unknown): string {
+export function formatValue(value: unknown): string {
   return typeof value === "string" ? JSON.stringify(value) : String(value);
 }
 
@@ -25,9 +25,9 @@ export function asError(thrown: unknown): Error {
 }
 
 /** Returns a system error's code, such as `ENOENT`, or the message of any other error. */
-export function errnoOf(thrown: unknown): string {
+export function getErrorCode(thrown: unknown): string {
   const code = isError(thrown) && "code" in thrown ? thrown.code : undefined;
-  return typeof code === "string" ? code : messageOf(thrown);
+  return typeof code === "string" ? code : getErrorMessage(thrown);
 }
 
 /**
@@ -45,9 +45,9 @@ export async function optionalImport<T>(
   } catch (error) {
     const names = packages.join(" and ");
     const problem =
-      errnoOf(error) === "ERR_MODULE_NOT_FOUND"
+      getErrorCode(error) === "ERR_MODULE_NOT_FOUND"
         ? `${user} needs ${names}: npm install -D ${packages.join(" ")}`
-        : `${names} can't be loaded: ${messageOf(error)}`;
+        : `${names} can't be loaded: ${getErrorMessage(error)}`;
     throw new Error(problem, { cause: error });
   }
 }

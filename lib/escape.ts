@@ -1,12 +1,12 @@
 /** Escaping of untrusted bytes and text for terminal output and command-line input. */
-import { latin1Of } from "./bytes.js";
+import { toLatin1 } from "./bytes.js";
 
 /**
  * Escapes bytes into a single token. Printable ASCII is kept as is; backslashes, spaces and all other bytes are written
  * as \xNN.
  */
 export function escapeBytes(bytes: Uint8Array): string {
-  return latin1Of(bytes).replaceAll(/[^\x21-\x5b\x5d-\x7e]/g, escapeOne);
+  return toLatin1(bytes).replaceAll(/[^\x21-\x5b\x5d-\x7e]/g, escapeOne);
 }
 
 /**

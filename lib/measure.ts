@@ -31,7 +31,7 @@ export class Histogram {
 }
 
 /** A sliding window over a histogram's most recent observations. */
-export class RecentTimes {
+export class HistogramWindow {
   readonly #histogram: Histogram;
   #before: Float64Array;
   #last: Float64Array;
@@ -53,9 +53,9 @@ export class RecentTimes {
   }
 
   /** Returns the latency at the given quantile (0 to 1), or 0 if the window is empty. */
-  quantileMs(share: number): number {
+  quantileMs(quantile: number): number {
     const counts = this.#counts;
-    let left = counts.reduce((sum, count) => sum + count, 0) * share;
+    let left = counts.reduce((sum, count) => sum + count, 0) * quantile;
     if (left === 0) return 0;
     const bucket = counts.findIndex((count) => (left -= count) <= 0);
     return bucketLimitsMs[bucket] ?? bucketLimitsMs.at(-1)!;

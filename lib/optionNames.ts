@@ -1,4 +1,4 @@
-import { shown } from "./errors.js";
+import { formatValue } from "./errors.js";
 
 /** Lists every key of `Options`, so the compiler reports a missing one. Flags are marked "boolean". */
 export type OptionNames<Options> = {
@@ -26,26 +26,28 @@ export function checkOptionNames(
 ): void {
   if (options === undefined) return;
   if (typeof options !== "object" || options === null)
-    throw toError(`the options of ${owner} must be an object, not ${shown(options)}`);
+    throw toError(`the options of ${owner} must be an object, not ${formatValue(options)}`);
   for (const name in options) {
     if (!Object.hasOwn(names, name))
       throw toError(`${owner} has no option "${name}"; ${suggest(name, Object.keys(names))}`);
     if (names[name] !== "boolean") continue;
     const value = (options as Record<string, unknown>)[name];
     if (value !== undefined && typeof value !== "boolean")
-      throw toError(`the option "${name}" of ${owner} must be true or false, not ${shown(value)}`);
+      throw toError(
+        `the option "${name}" of ${owner} must be true or false, not ${formatValue(value)}`,
+      );
   }
 }
 
 /** Prefers a prefix match ("ttl" for "ttlMs"), then the closest name by edit distance. */
 function suggest(unknown: string, names: readonly string[]): string {
-  const given = unknown.toLowerCase();
-  const distanceTo = (name: string): number => editDistance(given, name.toLowerCase());
+  const input = unknown.toLowerCase();
+  const distanceTo = (name: string): number => editDistance(input, name.toLowerCase());
   const closest = names.toSorted((a, b) => distanceTo(a) - distanceTo(b));
   const match =
-    closest.find((name) => given.length > 2 && name.toLowerCase().startsWith(given)) ??
-    closest.find((name) => given.startsWith(name.toLowerCase())) ??
-    closest.find((name) => distanceTo(name) <= Math.ceil(given.length / 3));
+    closest.find((name) => input.length > 2 && name.toLowerCase().startsWith(input)) ??
+    closest.find((name) => input.startsWith(name.toLowerCase())) ??
+    closest.find((name) => distanceTo(name) <= Math.ceil(input.length / 3));
   return match === undefined ? `its options are ${names.join(", ")}` : `did you mean "${match}"?`;
 }
 

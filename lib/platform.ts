@@ -7,7 +7,7 @@ import { readFileSync } from "node:fs";
 import { type FileHandle, open, readFile, rename, unlink } from "node:fs/promises";
 import { totalmem } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
-import { errnoOf } from "./errors.js";
+import { getErrorCode } from "./errors.js";
 
 /** Placeholder for a boot id or start time that the OS does not provide. */
 const UNKNOWN = "unknown";
@@ -58,7 +58,7 @@ export class Platform {
    * Returns a process's start time in clock ticks since boot, which detects pid reuse. Returns null if there is no such
    * process.
    */
-  async startOfProcess(pid: number): Promise<string | null> {
+  async getProcessStartTime(pid: number): Promise<string | null> {
     const stat = await this.#readProc(`${pid}/stat`);
     if (stat === null) return isRunning(pid) ? UNKNOWN : null;
     // The second field is the parenthesized command name, which may contain spaces and parentheses.
@@ -106,7 +106,7 @@ export class Platform {
       try {
         return await rename(from, to);
       } catch (error) {
-        const isBusy = ["EACCES", "EBUSY", "EPERM"].includes(errnoOf(error));
+        const isBusy = ["EACCES", "EBUSY", "EPERM"].includes(getErrorCode(error));
         if (!this.#isWindows || !isBusy || attempt === maxRenameAttempts) throw error;
       }
       await sleep(renamePauseMs);
@@ -142,7 +142,7 @@ export function isRunning(pid: number): boolean {
     process.kill(pid, 0);
     return true;
   } catch (error) {
-    return errnoOf(error) !== "ESRCH";
+    return getErrorCode(error) !== "ESRCH";
   }
 }
 

@@ -112,4 +112,4 @@ export function throwLater(error: unknown): void {
 }
 
 /** The process-wide scheduler. */
-export const turn = new Tick();
+export const tick = new Tick();

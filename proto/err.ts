@@ -40,10 +40,10 @@ const replyByErr = new Map<Err, object>(
 
 /** Returns the PutAppendReply for a write's outcome. */
 export function writeReply(outcome: Outcome): object {
-  return replyByErr.get(errOf(outcome))!;
+  return replyByErr.get(toErr(outcome))!;
 }
 
-function errOf(outcome: Outcome): Err {
+function toErr(outcome: Outcome): Err {
   if (outcome === Outcome.valueTooLarge) return Err.valueTooLarge;
   return outcome === Outcome.sessionExpired ? Err.sessionExpired : Err.ok;
 }

@@ -13,8 +13,8 @@ export const Outcome = {
   notANumber: 5,
   leaseNotFound: 6,
   leaseExists: 7,
-  revisionGone: 8,
-  revisionAhead: 9,
+  compacted: 8,
+  futureRevision: 9,
   tooManyKeys: 10,
 } as const;
 export type Outcome = (typeof Outcome)[keyof typeof Outcome];
@@ -52,7 +52,7 @@ export const OperationKind = {
   read: 4,
   grant: 5,
   revoke: 6,
-  forget: 7,
+  compact: 7,
 } as const;
 export type OperationKind = (typeof OperationKind)[keyof typeof OperationKind];
 
@@ -72,7 +72,7 @@ export const operationFields = {
 
 const field = operationFields;
 
-interface KindOfOperation {
+interface OperationSpec {
   readonly name: string;
   /** Bitmask of the allowed fields. Requests that set any other field are rejected. */
   readonly fields: number;
@@ -81,7 +81,7 @@ interface KindOfOperation {
   readonly addsData?: boolean;
 }
 
-export const operationKinds: Readonly<Record<OperationKind, KindOfOperation>> = {
+export const operationKinds: Readonly<Record<OperationKind, OperationSpec>> = {
   [OperationKind.put]: {
     name: "PUT",
     fields:
@@ -104,7 +104,7 @@ export const operationKinds: Readonly<Record<OperationKind, KindOfOperation>> = 
     addsData: true,
   },
   [OperationKind.revoke]: { name: "REVOKE", fields: field.lease, needed: field.lease },
-  [OperationKind.forget]: { name: "COMPACT", fields: field.number, needed: field.number },
+  [OperationKind.compact]: { name: "COMPACT", fields: field.number, needed: field.number },
 };
 
 export interface RangeRead extends Range {
@@ -193,7 +193,7 @@ export interface WatchReply {
 
 export interface KeepAliveRequest {
   readonly leases: readonly Uint8Array[];
-  readonly look: boolean;
+  readonly queryOnly: boolean;
 }
 
 export interface KeepAliveReply {

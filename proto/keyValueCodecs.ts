@@ -33,7 +33,7 @@ import {
   readPart,
   readRange,
   readRangeRead,
-  refuseField,
+  rejectUnknownField,
   writeEntryPart,
   writeFlag,
   writePart,
@@ -111,7 +111,7 @@ function writeKvReply(reply: KvReplyInit, writer: ByteWriter): void {
   else writeParts(writer, tag.bytes4, reply.results, writeResult);
 }
 
-function readKvReply(reader: MessageReader, isOfRead: boolean): KvReply {
+function readKvReply(reader: MessageReader, isReadReply: boolean): KvReply {
   let outcome: Outcome = 0;
   let leader = 0;
   let revision = 0;
@@ -124,11 +124,11 @@ function readKvReply(reader: MessageReader, isOfRead: boolean): KvReply {
     else if (field === tag.varint2) leader = reader.int32();
     else if (field === tag.varint3) revision = reader.int64();
     else if (field === tag.bytes4) results = add(results, readPart(reader, readResult), "results");
-    else if (field === tag.varint5 && isOfRead) ageMs = reader.int64();
-    else if (field === tag.bytes6 && isOfRead) history = reader.plainBytes();
+    else if (field === tag.varint5 && isReadReply) ageMs = reader.int64();
+    else if (field === tag.bytes6 && isReadReply) history = reader.plainBytes();
     else reader.skipType(field & 7);
   }
-  if (!isOfRead) return { outcome, leader, revision, results };
+  if (!isReadReply) return { outcome, leader, revision, results };
   return { outcome, leader, revision, results, ageMs, history };
 }
 
@@ -160,7 +160,7 @@ export const readRequestCodec = handCodec<ReadRequest, Init<ReadRequest>>(
       else if (field === tag.varint3) stale = reader.bool();
       else if (field === tag.varint4) anyNode = reader.bool();
       else if (field === tag.varint5) maxAgeMs = reader.int64();
-      else refuseField(field, "the request");
+      else rejectUnknownField(field, "the request");
     }
     return { reads, revision, stale, anyNode, maxAgeMs };
   },
@@ -197,7 +197,7 @@ export const watchRequestCodec = handCodec<WatchRequest, Init<WatchRequest>>(
       else if (field === tag.varint2) from = reader.int64();
       else if (field === tag.varint3) previous = reader.bool();
       else if (field === tag.bytes4) history = reader.plainBytes();
-      else refuseField(field, "the request");
+      else rejectUnknownField(field, "the request");
     }
     return { ranges, from, previous, history };
   },
@@ -256,20 +256,20 @@ export const watchReplyCodec = handCodec<WatchReply, Init<WatchReply>>(
 
 export const keepAliveRequestCodec = handCodec<KeepAliveRequest, Init<KeepAliveRequest>>(
   "KeepAliveRequest",
-  ({ leases = none, look }, writer) => {
+  ({ leases = none, queryOnly }, writer) => {
     for (const lease of leases) writer.uint32(tag.bytes1).bytes(lease);
-    writeFlag(writer, tag.varint2, look);
+    writeFlag(writer, tag.varint2, queryOnly);
   },
   (reader) => {
     let leases: readonly Uint8Array[] = none;
-    let look = false;
+    let queryOnly = false;
     while (reader.pos < reader.len) {
       const field = reader.tag();
       if (field === tag.bytes1) leases = add(leases, reader.plainBytes(), "leases");
-      else if (field === tag.varint2) look = reader.bool();
-      else refuseField(field, "the request");
+      else if (field === tag.varint2) queryOnly = reader.bool();
+      else rejectUnknownField(field, "the request");
     }
-    return { leases, look };
+    return { leases, queryOnly };
   },
 );
 

@@ -67,7 +67,7 @@ export function add<T>(items: readonly T[], item: T, name: string): readonly T[]
   return items;
 }
 
-export function refuseField(field: number, message: string): never {
+export function rejectUnknownField(field: number, message: string): never {
   throw new RangeError(`${message} has the unknown field ${field >>> 3}, wire type ${field & 7}`);
 }
 
@@ -85,7 +85,7 @@ export function readRange(reader: MessageReader): Range {
     const field = reader.tag();
     if (field === tag.bytes1) key = reader.plainBytes();
     else if (field === tag.bytes2) end = reader.plainBytes();
-    else refuseField(field, "a range");
+    else rejectUnknownField(field, "a range");
   }
   return { key, end };
 }
@@ -113,7 +113,7 @@ export function readRangeRead(reader: MessageReader): RangeRead {
     else if (field === tag.varint4) reverse = reader.bool();
     else if (field === tag.varint5) keysOnly = reader.bool();
     else if (field === tag.varint6) countOnly = reader.bool();
-    else refuseField(field, "a read");
+    else rejectUnknownField(field, "a read");
   }
   return { key, end, limit, reverse, keysOnly, countOnly };
 }
@@ -151,7 +151,7 @@ export function writeEntryPart(writer: ByteWriter, field: number, entry: Init<Kv
     fieldBytes(createRevision) + fieldBytes(modRevision) + fieldBytes(version) + fieldBytes(ttlMs);
   writer.uint32(field).uint32(lengths + key.length + value.length + lease.length + numbers);
   writer.field(tag.bytes1, key.length).raw(key);
-  writer.field(tag.bytes2, value.length).lendRaw(value);
+  writer.field(tag.bytes2, value.length).borrowRaw(value);
   writeNumber(writer, tag.varint3, createRevision);
   writeNumber(writer, tag.varint4, modRevision);
   writeNumber(writer, tag.varint5, version);

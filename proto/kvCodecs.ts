@@ -3,7 +3,13 @@
  * compares the two.
  */
 import { noBytes } from "../lib/bytes.js";
-import { handCodec, lendBytes, tag, writeBytes, writeNumber } from "../rpc/api/handCodec.js";
+import {
+  handCodec,
+  writeBorrowedBytes,
+  tag,
+  writeBytes,
+  writeNumber,
+} from "../rpc/api/handCodec.js";
 import type { MessageReader } from "../rpc/protobuf/messageReader.js";
 import type { MethodDescriptor } from "../rpc/api/service.js";
 import { errBytes } from "./err.js";
@@ -57,7 +63,7 @@ export const putAppendArgsCodec = handCodec<PutAppendArgs, Partial<PutAppendArgs
   "PutAppendArgs",
   ({ Key, Value, Op, ClientId, RequestId, FirstUnfinished }, writer) => {
     writeBytes(writer, tag.bytes1, Key);
-    lendBytes(writer, tag.bytes2, Value);
+    writeBorrowedBytes(writer, tag.bytes2, Value);
     writeBytes(writer, tag.bytes3, Op);
     writeBytes(writer, tag.bytes4, ClientId);
     writeNumber(writer, tag.varint5, RequestId);
@@ -132,7 +138,7 @@ export const getReplyCodec = handCodec<GetReply, Partial<GetReply>>(
   "GetReply",
   ({ Err, Value, LeaderHint }, writer) => {
     writeBytes(writer, tag.bytes1, Err);
-    lendBytes(writer, tag.bytes2, Value);
+    writeBorrowedBytes(writer, tag.bytes2, Value);
     if (LeaderHint) writer.uint32(tag.varint3).int32(LeaderHint);
   },
   (reader) => {

@@ -35,7 +35,7 @@ export interface KeyValueData {
 }
 
 /** Parses `PutAppendArgs.Op`. Returns null for an unknown operation. */
-export function writeNamed(name: Uint8Array): Write | null {
+export function parseWriteOp(name: Uint8Array): Write | null {
   for (const write of allWrites) if (equalBytes(name, writes[write])) return write;
   return null;
 }
@@ -62,7 +62,7 @@ export function applyWrite(
 }
 
 /** Returns true if the write grows the data, and must therefore be rejected when storage is full. */
-export function needsRoom(
+export function growsData(
   data: KeyValueData,
   operation: OpName,
   key: Uint8Array,

@@ -66,7 +66,7 @@ export function measureClock(
 export const redactedClients = { Clients: [], StalledWatcherPeer: "" };
 
 /** A node that responded to a Status request. */
-export interface NodeAnswer {
+export interface NodeStatusReply {
   readonly id: number;
   readonly address: string;
   readonly status: ServerStatus;

@@ -1,6 +1,12 @@
 /** The `WriteRequest` codec. The state machine uses it too, because log entries store the client's request verbatim. */
 import { noBytes } from "../lib/bytes.js";
-import { handCodec, lendBytes, tag, writeBytes, writeNumber } from "../rpc/api/handCodec.js";
+import {
+  handCodec,
+  writeBorrowedBytes,
+  tag,
+  writeBytes,
+  writeNumber,
+} from "../rpc/api/handCodec.js";
 import type { ByteWriter } from "../rpc/protobuf/byteWriter.js";
 import type { MessageReader } from "../rpc/protobuf/messageReader.js";
 import type {
@@ -17,7 +23,7 @@ import {
   none,
   readPart,
   readRangeRead,
-  refuseField,
+  rejectUnknownField,
   writeFlag,
   writePart,
   writeParts,
@@ -37,7 +43,7 @@ function writeCompare(compare: Init<Compare>, writer: ByteWriter): void {
   writeNumber(writer, tag.varint3, compare.target);
   writeNumber(writer, tag.varint4, compare.relation);
   writeNumber(writer, tag.varint5, compare.number);
-  lendBytes(writer, tag.bytes6, compare.value);
+  writeBorrowedBytes(writer, tag.bytes6, compare.value);
 }
 
 function readCompare(reader: MessageReader): Compare {
@@ -55,7 +61,7 @@ function readCompare(reader: MessageReader): Compare {
     else if (field === tag.varint4) relation = reader.int32();
     else if (field === tag.varint5) number = reader.int64();
     else if (field === tag.bytes6) value = reader.plainBytes();
-    else refuseField(field, "a compare");
+    else rejectUnknownField(field, "a compare");
   }
   // Unknown targets and relations are rejected later, by the service.
   return { key, end, target: target as Target, relation: relation as Relation, number, value };
@@ -64,7 +70,7 @@ function readCompare(reader: MessageReader): Compare {
 function writeOperation(operation: Init<KvOperation>, writer: ByteWriter): void {
   writeNumber(writer, tag.varint1, operation.kind);
   writeBytes(writer, tag.bytes2, operation.key);
-  lendBytes(writer, tag.bytes3, operation.value);
+  writeBorrowedBytes(writer, tag.bytes3, operation.value);
   writeBytes(writer, tag.bytes4, operation.end);
   writeBytes(writer, tag.bytes5, operation.lease);
   writeNumber(writer, tag.varint6, operation.ttlMs);
@@ -101,7 +107,7 @@ function readOperation(reader: MessageReader): KvOperation {
     else if (field === tag.varint9) number = reader.int64();
     else if (field === tag.bytes10) read = readPart(reader, readRangeRead);
     else if (field === tag.varint11) previous = reader.bool();
-    else refuseField(field, "an operation");
+    else rejectUnknownField(field, "an operation");
   }
   return {
     // Unknown kinds are rejected later, by the service.
@@ -168,7 +174,7 @@ function readWriteRequest(reader: MessageReader): ReceivedWrite {
       request.operations = add(request.operations, readPart(reader, readOperation), "operations");
     else if (field === tag.bytes6)
       request.otherwise = add(request.otherwise, readPart(reader, readOperation), "operations");
-    else refuseField(field, "the request");
+    else rejectUnknownField(field, "the request");
   }
   return request;
 }

@@ -22,7 +22,7 @@ export class ApplyChan {
   #consumer: ApplyConsumer | null = null;
   #consuming = false;
   #ended: { resolve: () => void; reject: (error: unknown) => void } | null = null;
-  #wantsRoom = false;
+  #needsDrain = false;
   #closed = false;
 
   constructor(limits: ApplyChanLimits) {
@@ -43,8 +43,8 @@ export class ApplyChan {
     if (this.#closed) return false;
     this.#messages.push(message);
     if (message.commandValid) this.#bytes += message.command.length;
-    this.#wantsRoom = !this.hasCapacity;
-    return !this.#wantsRoom;
+    this.#needsDrain = !this.hasCapacity;
+    return !this.#needsDrain;
   }
 
   /** Wakes the consumer. This is separate from `push` so that messages are delivered in batches. */
@@ -106,7 +106,7 @@ export class ApplyChan {
         const later = consumer(this.#take());
         if (later === undefined) continue;
         later.then(
-          () => this.#goOn(consumer),
+          () => this.#resume(consumer),
           (error: unknown) => this.#ended?.reject(error),
         );
         return;
@@ -119,7 +119,7 @@ export class ApplyChan {
     if (this.#closed) this.#ended?.resolve();
   }
 
-  #goOn(consumer: ApplyConsumer): void {
+  #resume(consumer: ApplyConsumer): void {
     this.#consuming = false;
     if (this.#closed) this.#ended?.resolve();
     else this.#deliver(consumer);
@@ -129,8 +129,8 @@ export class ApplyChan {
     const batch = this.#messages;
     this.#messages = [];
     this.#bytes = 0;
-    if (this.#wantsRoom) {
-      this.#wantsRoom = false;
+    if (this.#needsDrain) {
+      this.#needsDrain = false;
       this.onDrain();
     }
     return batch;

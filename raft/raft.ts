@@ -28,7 +28,7 @@ import type {
   TimeoutNowReply,
 } from "./core/types.js";
 import { ApplyFeed } from "./driver/applyFeed.js";
-import { snapshotOf } from "./driver/snapshotReceiver.js";
+import { getSnapshotMeta } from "./driver/snapshotReceiver.js";
 import { CoreClock } from "./driver/coreClock.js";
 import { FollowerReads } from "./driver/followerReads.js";
 import { compactionPoint, Snapshots, type TrailingLog } from "./driver/snapshots.js";
@@ -70,8 +70,8 @@ export class Raft {
   readonly #clock: CoreClock;
   readonly #peers = new Map<number, RaftPeer>();
   /** The member list last reported through `onMembers`, and whether it was committed at the time. */
-  #toldMembers: Members | null = null;
-  #toldIsCommitted = false;
+  #reportedMembers: Members | null = null;
+  #reportedIsCommitted = false;
   #me = -1;
   #maxCommandBytes = 0;
   #core!: RaftCore;
@@ -81,7 +81,7 @@ export class Raft {
   #state: "new" | "running" | "stopped" = "new";
   #scheduled = false;
   readonly #reads = new PendingReads();
-  readonly #followerReads = new FollowerReads((done) => this.#askLeaderForReadIndex(done));
+  readonly #followerReads = new FollowerReads((done) => this.#requestReadIndex(done));
   readonly #held = new HeldMessages();
   #replyTokens = 0;
   readonly #waitingReplies = new Map<number, (reply: Reply) => void>();
@@ -143,7 +143,7 @@ export class Raft {
       if (peer !== null) this.#addPeer(id, peer);
     });
     this.#state = "running";
-    this.#followMembers();
+    this.#syncPeers();
     this.#core.restarted();
     if (snapshot !== null) this.#feed.snapshot(snapshot);
     this.#schedule();
@@ -157,17 +157,17 @@ export class Raft {
    */
   start(command: Uint8Array): StartResult {
     const core = this.#core;
-    if (this.#state !== "running") return refused(0, null);
+    if (this.#state !== "running") return rejectedResult(0, null);
     if (core.role === "leader" && command.length > this.maxCommandBytes)
-      return refused(core.term, "tooLarge");
+      return rejectedResult(core.term, "tooLarge");
     const result = core.propose([command]);
-    if (result.outcome === "notLeader") return refused(core.term, null);
-    if (result.outcome === "overloaded") this.putTimes.refusedCount++;
-    if (result.outcome !== "accepted") return refused(core.term, result.outcome);
+    if (result.outcome === "notLeader") return rejectedResult(core.term, null);
+    if (result.outcome === "overloaded") this.putTimes.rejectedCount++;
+    if (result.outcome !== "accepted") return rejectedResult(core.term, result.outcome);
     this.putTimes.commandCount++;
     if (this.putTimes.isIdle) this.putTimes.proposed(this.#environment.now());
     this.#schedule();
-    return { index: result.lastIndex, term: result.term, isLeader: true, refusal: null };
+    return { index: result.lastIndex, term: result.term, isLeader: true, rejection: null };
   }
 
   getState(): { term: number; isLeader: boolean } {
@@ -197,8 +197,8 @@ export class Raft {
       () => this.#state === "running",
     );
     if (bytes === null) return false;
-    const answeredSince = this.#environment.now() - this.#options.maxElectionTimeoutMs;
-    const followers = this.#core.followers().filter(({ lastAckAt }) => lastAckAt >= answeredSince);
+    const activeSince = this.#environment.now() - this.#options.maxElectionTimeoutMs;
+    const followers = this.#core.followers().filter(({ lastAckAt }) => lastAckAt >= activeSince);
     const through = compactionPoint(this.#core.log, index, trailing, {
       after: this.#snapshots.neededAfter(index, followers),
       logBytes: this.#persister.logBytes,
@@ -239,7 +239,7 @@ export class Raft {
     this.#followerReads.add(done);
   }
 
-  #askLeaderForReadIndex(done: (index: number) => void): void {
+  #requestReadIndex(done: (index: number) => void): void {
     const leader = this.leaderHint - 1;
     if (leader === this.#me) return this.readIndex(done);
     const peer = this.#peers.get(leader);
@@ -299,8 +299,8 @@ export class Raft {
   }
 
   /** Records the highest cluster version that a member supports, as reported in its handshake. */
-  memberKnows(member: number, version: number): void {
-    this.#input((core) => core.memberKnows(member, version));
+  setSupportedVersion(member: number, version: number): void {
+    this.#input((core) => core.setSupportedVersion(member, version));
   }
 
   /**
@@ -311,9 +311,9 @@ export class Raft {
   raiseClusterVersion(): string | null {
     if (this.#state !== "running") return "this node is starting or stopping";
     this.#tick();
-    const refusal = this.#core.raiseClusterVersion();
+    const rejection = this.#core.raiseClusterVersion();
     this.#schedule();
-    return refusal;
+    return rejection;
   }
 
   /** Returns a channel for small non-Raft calls to a member; undefined for this node and for C++ nodes. */
@@ -366,9 +366,9 @@ export class Raft {
   }
 
   /** Returns true if the follower has responded within the maximum election timeout. */
-  answers({ hasAnswered, lastAckAt }: FollowerStatus): boolean {
-    const answeredSince = this.#environment.now() - this.#options.maxElectionTimeoutMs;
-    return hasAnswered && lastAckAt > answeredSince;
+  isResponsive({ hasResponded: hasResponded, lastAckAt }: FollowerStatus): boolean {
+    const activeSince = this.#environment.now() - this.#options.maxElectionTimeoutMs;
+    return hasResponded && lastAckAt > activeSince;
   }
 
   /** True while this node has no data and therefore neither votes nor counts toward a quorum. */
@@ -448,54 +448,54 @@ export class Raft {
   // --- Peer requests, already validated by `RaftService`
 
   appendEntries(request: AppendEntries, done: (reply: AppendEntriesReply) => void): void {
-    const token = this.#tokenFor(done as (reply: Reply) => void);
+    const token = this.#registerReply(done as (reply: Reply) => void);
     this.#input((core) => core.appendEntries(request, token));
   }
 
   requestVote(request: RequestVote, done: (reply: RequestVoteReply) => void): void {
-    const token = this.#tokenFor(done as (reply: Reply) => void);
+    const token = this.#registerReply(done as (reply: Reply) => void);
     this.#input((core) => core.requestVote(request, token));
   }
 
   timeoutNow(request: TimeoutNow, done: (reply: TimeoutNowReply) => void): void {
-    const token = this.#tokenFor(done as (reply: Reply) => void);
+    const token = this.#registerReply(done as (reply: Reply) => void);
     this.#input((core) => core.timeoutNow(request, token));
   }
 
   /** Called when a peer is found to hold this cluster's log. See `Joining`. */
-  clusterIsOld(): void {
+  reportExistingCluster(): void {
     const text =
       "found an existing cluster: waiting for its leader instead of bootstrapping a new one";
-    this.#input((core) => core.clusterIsOld() && this.#log.warn({ node: this.#me }, text));
+    this.#input((core) => core.reportExistingCluster() && this.#log.warn({ node: this.#me }, text));
   }
 
   async installSnapshot(request: InstallSnapshot): Promise<InstallSnapshotReply> {
     const { term, from, clusterVersion } = request;
     this.#input((core) => core.snapshotChunk(term, from, clusterVersion));
-    if (this.#state !== "running") return this.#answerChunk(false, 0);
-    if (term < this.#core.term) return this.#answerChunk(false, 0);
+    if (this.#state !== "running") return this.#replyToChunk(false, 0);
+    if (term < this.#core.term) return this.#replyToChunk(false, 0);
     // This node already has these entries: either the reply to the last chunk was lost, or another leader replicated
     // them.
     if (this.#core.log.hasDurably(request.lastIncludedIndex))
-      return this.#answerChunk(true, request.totalSize);
+      return this.#replyToChunk(true, request.totalSize);
     const result = await this.#snapshots.receive(request);
-    if (!result.complete) return this.#answerChunk(result.stored, result.nextOffset);
-    const meta = snapshotOf(request);
+    if (!result.complete) return this.#replyToChunk(result.stored, result.nextOffset);
+    const meta = getSnapshotMeta(request);
     const stale = term < this.#core.term;
     this.#input((core) => core.snapshotReceived(term, from, meta));
-    return this.#answerChunk(!stale, result.nextOffset);
+    return this.#replyToChunk(!stale, result.nextOffset);
   }
 
   /** Rejects a snapshot that this node cannot install, but still accepts the sender as leader. */
-  refuseSnapshot(term: number, from: number): Promise<InstallSnapshotReply> {
+  rejectSnapshot(term: number, from: number): Promise<InstallSnapshotReply> {
     this.#input((core) => core.snapshotChunk(term, from));
-    return this.#answerChunk(false, 0);
+    return this.#replyToChunk(false, 0);
   }
 
-  #answerChunk(accepted: boolean, nextOffset: number): Promise<InstallSnapshotReply> {
+  #replyToChunk(accepted: boolean, nextOffset: number): Promise<InstallSnapshotReply> {
     return new Promise((resolve) => {
-      const token = this.#tokenFor(resolve as (reply: Reply) => void);
-      this.#input((core) => core.answerSnapshotChunk(accepted, nextOffset, token));
+      const token = this.#registerReply(resolve as (reply: Reply) => void);
+      this.#input((core) => core.replyToSnapshotChunk(accepted, nextOffset, token));
     });
   }
 
@@ -529,7 +529,7 @@ export class Raft {
     try {
       this.#tick();
       for (let ready = this.#core.ready(); ready !== null; ready = this.#core.ready())
-        this.#carryOut(ready);
+        this.#processReady(ready);
       this.#feed.pump();
       this.#snapshots.expire();
       this.#clock.arm(this.#core);
@@ -538,9 +538,9 @@ export class Raft {
     }
   }
 
-  #carryOut(ready: Ready): void {
+  #processReady(ready: Ready): void {
     // Create the clients for new members before sending requests to them.
-    this.#followMembers();
+    this.#syncPeers();
     if (ready.softState !== null) this.#announce(ready.softState);
     if (ready.readsLost) this.#reads.fail();
     this.#deliver(ready);
@@ -551,13 +551,13 @@ export class Raft {
     for (const read of ready.reads) this.#reads.confirm(read.round, read.index);
   }
 
-  #followMembers(): void {
+  #syncPeers(): void {
     const { log } = this.#core;
     const { record } = log.configurations.newest.value;
     const isCommitted = record.index <= log.commitIndex;
-    if (record === this.#toldMembers && isCommitted === this.#toldIsCommitted) return;
-    this.#toldMembers = record;
-    this.#toldIsCommitted = isCommitted;
+    if (record === this.#reportedMembers && isCommitted === this.#reportedIsCommitted) return;
+    this.#reportedMembers = record;
+    this.#reportedIsCommitted = isCommitted;
     const ids = new Set(record.members.map(({ id }) => id));
     for (const [id, peer] of this.#peers) if (!ids.has(id)) this.#removePeer(id, peer);
     for (const member of record.members) {
@@ -582,7 +582,7 @@ export class Raft {
 
   #save(ready: Ready): void {
     const { saveId, hardState, entries, snapshot } = ready;
-    if (this.#core.isJoining !== this.#isJoining) this.#votingRightChanged();
+    if (this.#core.isJoining !== this.#isJoining) this.#joiningChanged();
     if (snapshot !== null) {
       this.#persister.resetLog(snapshot).catch((error: unknown) => this.#fail(error as Error));
       this.#feed.snapshot(snapshot);
@@ -606,7 +606,7 @@ export class Raft {
 
   #deliver({ requests, replies }: Messages): void {
     for (const request of requests) this.#send(request);
-    for (const reply of replies) this.#answer(reply);
+    for (const reply of replies) this.#sendReply(reply);
   }
 
   #send(out: OutgoingRequest): void {
@@ -617,7 +617,7 @@ export class Raft {
       const { context } = out;
       const done = (reply: AppendEntriesReply | null): void =>
         this.#input((core) => {
-          if (!this.#isCredible(to, reply)) core.appendEntriesFailed(to, context);
+          if (!this.#isValidReply(to, reply)) core.appendEntriesFailed(to, context);
           else core.appendEntriesReplied(to, context, reply);
         });
       peer.AppendEntries(out.request, done, context.inflightBytes);
@@ -629,13 +629,13 @@ export class Raft {
       return;
     }
     peer.RequestVote(request, (reply) => {
-      if (!this.#isCredible(to, reply)) return;
+      if (!this.#isValidReply(to, reply)) return;
       this.#input((core) => core.requestVoteReplied(to, request, reply));
     });
   }
 
   /** Returns true if a reply was received and its term is plausible. */
-  #isCredible<R extends { readonly term: number }>(from: number, reply: R | null): reply is R {
+  #isValidReply<R extends { readonly term: number }>(from: number, reply: R | null): reply is R {
     if (reply === null) return false;
     const wrong = checkTerm(reply.term, this.#core.term);
     if (wrong === null) return true;
@@ -644,19 +644,19 @@ export class Raft {
   }
 
   /** Registers `done` and returns a token that the core attaches to the corresponding reply. */
-  #tokenFor(done: (reply: Reply) => void): number {
+  #registerReply(done: (reply: Reply) => void): number {
     this.#replyTokens++;
     this.#waitingReplies.set(this.#replyTokens, done);
     return this.#replyTokens;
   }
 
-  #answer({ replyTo, reply }: OutgoingReply): void {
+  #sendReply({ replyTo, reply }: OutgoingReply): void {
     const done = this.#waitingReplies.get(replyTo);
     this.#waitingReplies.delete(replyTo);
     done?.(reply);
   }
 
-  #votingRightChanged(): void {
+  #joiningChanged(): void {
     this.#isJoining = this.#core.isJoining;
     const { term } = this.#core;
     if (!this.#isJoining) this.#log.info({ node: this.#me, term }, "this node can now vote");
@@ -693,7 +693,7 @@ export class Raft {
     const isCurrent = (): boolean =>
       this.#state === "running" && this.#core.term === term && this.#core.role === "leader";
     const progressed = (reply: InstallSnapshotReply): void => {
-      if (!this.#isCredible(to, reply)) return;
+      if (!this.#isValidReply(to, reply)) return;
       this.#input((core) => core.snapshotProgressed(to, term, reply.term));
     };
     this.#log.info({ node: this.#me, to }, "sending a snapshot");
@@ -714,6 +714,6 @@ export class Raft {
   }
 }
 
-function refused(term: number, refusal: StartResult["refusal"]): StartResult {
-  return { index: -1, term, isLeader: refusal !== null, refusal };
+function rejectedResult(term: number, rejection: StartResult["rejection"]): StartResult {
+  return { index: -1, term, isLeader: rejection !== null, rejection };
 }

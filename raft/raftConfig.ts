@@ -39,7 +39,7 @@ export interface StartResult {
    * The reason why the leader rejected the command. "overloaded": too much data is uncommitted; retry shortly.
    * "tooLarge": the command exceeds `Raft.maxCommandBytes`.
    */
-  readonly refusal: "overloaded" | "diskIsLow" | "handingOver" | "tooLarge" | null;
+  readonly rejection: "overloaded" | "diskIsLow" | "handingOver" | "tooLarge" | null;
 }
 
 export interface RaftStatus extends SoftState {

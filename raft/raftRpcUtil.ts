@@ -1,4 +1,4 @@
-import { errnoOf, isError, messageOf } from "../lib/errors.js";
+import { getErrorCode, isError, getErrorMessage } from "../lib/errors.js";
 import { silentLogger, type Logger } from "../lib/logger.js";
 import { raftRpcMethods } from "../proto/index.js";
 import { probeTimeoutMs } from "../proto/limits.js";
@@ -12,7 +12,7 @@ import { rpcDefaults, maxTransferMs, type RpcOptions } from "../rpc/options.js";
 import type { ClientTlsOptions } from "../rpc/tls/tlsOptions.js";
 import { RpcStatus, type RpcError } from "../rpc/api/status.js";
 import { maxSyncMs } from "./core/coreOptions.js";
-import { askForTerm } from "./core/index.js";
+import { createTermQuery } from "./core/index.js";
 import type {
   AppendEntries,
   AppendEntriesReply,
@@ -33,7 +33,7 @@ import {
   toVoteArgs,
   type AppendEntriesMethod,
 } from "./transport/raftMethods.js";
-import { Complaints } from "./transport/complaints.js";
+import { ThrottledLog } from "./transport/throttledLog.js";
 import type { RaftPeer } from "./raftPeer.js";
 
 /** A voter may have to finish a sync, save the new term, and save its vote before it responds. */
@@ -58,7 +58,7 @@ export interface PeerOptions {
 /** The subset of `MprpcChannel` that `RaftRpcUtil` uses. */
 export interface PeerChannel extends UnaryChannel {
   /** The protocol version of the current connection; undefined until its first reply. */
-  readonly revision: 1 | 2 | undefined;
+  readonly protocolVersion: 1 | 2 | undefined;
   onConnectionLost: (error: RpcError, gaveUp: boolean) => void;
   onConnectFailed: (error: RpcError) => void;
   connectNow(): void;
@@ -80,7 +80,7 @@ export class RaftRpcUtil implements RaftPeer {
   readonly #open: () => PeerChannel;
   readonly #options: RaftOptions;
   readonly #appendEntries: AppendEntriesMethod;
-  readonly #complaints: Complaints;
+  readonly #warnings: ThrottledLog;
   readonly #reconnectMs: number;
   readonly #reconnects = new Map<PeerChannel, NodeJS.Timeout>();
   #probe: Promise<string> | null = null;
@@ -88,9 +88,9 @@ export class RaftRpcUtil implements RaftPeer {
   /** @param open creates a channel to the peer. It is called twice and may return the same channel. */
   constructor(options: RaftRpcUtilOptions, open = () => openChannel(options)) {
     const { rpc, raft, log = silentLogger } = options;
-    this.#complaints = new Complaints((fields, text) => log.warn(fields, text));
+    this.#warnings = new ThrottledLog((fields, text) => log.warn(fields, text));
     this.#options = { ...raftDefaults, ...raft };
-    this.maxCommandBytes = peerRequestBytesMaxOf(rpc) - appendOverheadBytes;
+    this.maxCommandBytes = getMaxPeerRequestBytes(rpc) - appendOverheadBytes;
     this.#reconnectMs = rpc?.maxBackoffMs ?? rpcDefaults.maxBackoffMs;
     this.#appendEntries = options.appendEntries ?? newAppendEntriesMethod();
     this.#open = open;
@@ -166,10 +166,10 @@ export class RaftRpcUtil implements RaftPeer {
    * callers share one request, so that clients can't flood the connection that carries heartbeats.
    */
   probe(from: number): Promise<string> {
-    const request = toVoteArgs(askForTerm(from));
+    const request = toVoteArgs(createTermQuery(from));
     const options = { timeoutMs: probeTimeoutMs };
     this.#probe ??= callUnary(this.#channel, raftRpcMethods.RequestVote, request, options)
-      .then(() => "", messageOf)
+      .then(() => "", getErrorMessage)
       .finally(() => (this.#probe = null));
     return this.#probe;
   }
@@ -241,8 +241,8 @@ export class RaftRpcUtil implements RaftPeer {
     this.connectionLost();
     const { cause } = error;
     // Only TLS handshake failures have a nested cause. A peer that is simply down is not logged.
-    if (isError(cause) && cause.cause !== undefined) this.#complaints.add({}, error.message);
-    if (errnoOf(cause) === "ECONNREFUSED") this.onDown();
+    if (isError(cause) && cause.cause !== undefined) this.#warnings.add({}, error.message);
+    if (getErrorCode(cause) === "ECONNREFUSED") this.onDown();
   }
 }
 
@@ -252,11 +252,11 @@ export function openChannel(options: RaftRpcUtilOptions): PeerChannel {
     "addresses" in options
       ? { addresses: options.addresses }
       : { host: options.host, port: options.port };
-  const maxRequestBytes = peerRequestBytesMaxOf(rpc);
+  const maxRequestBytes = getMaxPeerRequestBytes(rpc);
   const limits = { ...rpc, maxRequestBytes, idleTimeoutMs: 0 };
   return new MprpcChannel({ ...limits, ...address, credentials, ...(tls && { tls }) });
 }
 
-function peerRequestBytesMaxOf(rpc: Partial<RpcOptions> | undefined): number {
+function getMaxPeerRequestBytes(rpc: Partial<RpcOptions> | undefined): number {
   return rpc?.maxPeerRequestBytes ?? rpcDefaults.maxPeerRequestBytes;
 }

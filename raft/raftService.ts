@@ -1,10 +1,10 @@
 import { silentLogger, type Logger } from "../lib/logger.js";
-import { messageOf } from "../lib/errors.js";
+import { getErrorMessage } from "../lib/errors.js";
 import type { raftRpcProctoc } from "../proto/index.js";
 import type { MethodDescriptor, RpcService, ServiceDescriptor } from "../rpc/api/service.js";
 import { RpcStatus } from "../rpc/api/status.js";
 import type { CallOrigin, MprpcController } from "../rpc/mprpcController.js";
-import { refuse } from "../rpc/server/refuse.js";
+import { rejectCall } from "../rpc/server/rejectCall.js";
 import type { AppendEntries } from "./core/types.js";
 import type { Raft } from "./raft.js";
 import {
@@ -12,7 +12,7 @@ import {
   checkInstallSnapshot,
   checkRequestVote,
 } from "./transport/checkRequests.js";
-import { Complaints } from "./transport/complaints.js";
+import { ThrottledLog } from "./transport/throttledLog.js";
 import { NodeIdentity } from "./transport/nodeHandshake.js";
 import {
   fromSnapshotRequest,
@@ -35,11 +35,11 @@ type ReadIndexArgs = raftRpcProctoc.ReadIndexArgs;
 export class RaftService implements RpcService {
   readonly descriptor: ServiceDescriptor = raftService;
   protected readonly raft: Raft;
-  readonly #refusals: Complaints;
+  readonly #errorLog: ThrottledLog;
 
   constructor(raft: Raft, log: Logger = silentLogger) {
     this.raft = raft;
-    this.#refusals = new Complaints((fields, text) => log.error(fields, text));
+    this.#errorLog = new ThrottledLog((fields, text) => log.error(fields, text));
   }
 
   callMethod(
@@ -49,7 +49,7 @@ export class RaftService implements RpcService {
     done: Done,
   ): void {
     if (!this.raft.isRunning) {
-      refuse(controller, done, RpcStatus.UNAVAILABLE, "this node is starting or stopping");
+      rejectCall(controller, done, RpcStatus.UNAVAILABLE, "this node is starting or stopping");
       return;
     }
     switch (method.name) {
@@ -64,7 +64,7 @@ export class RaftService implements RpcService {
       case "ReadIndex":
         return this.#ReadIndex(request as ReadIndexArgs, controller, done);
       default:
-        return refuse(controller, done, RpcStatus.UNIMPLEMENTED, `no method ${method.name}`);
+        return rejectCall(controller, done, RpcStatus.UNIMPLEMENTED, `no method ${method.name}`);
     }
   }
 
@@ -74,9 +74,11 @@ export class RaftService implements RpcService {
   }
 
   /** Returns the error message for an unauthenticated request that claims to come from node `from`. */
-  protected describeUnauthenticated(_from: number, { revision }: CallOrigin): string {
+  protected describeUnauthenticated(_from: number, { protocolVersion }: CallOrigin): string {
     const rule = "only nodes that have authenticated with the cluster key may send Raft requests";
-    return revision === 1 ? `${rule}. If the sender is a C++ node, set commandCodec=boost` : rule;
+    return protocolVersion === 1
+      ? `${rule}. If the sender is a C++ node, set commandCodec=boost`
+      : rule;
   }
 
   protected appendEntries(request: AppendEntries, _controller: MprpcController, done: Done): void {
@@ -89,33 +91,33 @@ export class RaftService implements RpcService {
     controller: MprpcController,
     done: Done,
   ): void {
-    this.#refuse("unchunked snapshots are not supported", controller, done);
+    this.#rejectRequest("unchunked snapshots are not supported", controller, done);
   }
 
   #AppendEntries(request: AppendEntries, controller: MprpcController, done: Done): void {
     if (!this.#checkSender(request.from, controller, done)) return;
-    const wrong = checkAppendEntries(request, this.raft);
-    if (wrong !== null) return this.#refuse(wrong, controller, done);
+    const problem = checkAppendEntries(request, this.raft);
+    if (problem !== null) return this.#rejectRequest(problem, controller, done);
     this.appendEntries(request, controller, done);
   }
 
   #RequestVote(args: RequestVoteArgs, controller: MprpcController, done: Done): void {
     if (!this.#checkSender(args.CandidateId, controller, done)) return;
     const request = fromVoteArgs(args);
-    const wrong = checkRequestVote(request, this.raft);
-    if (wrong !== null) return this.#refuse(wrong, controller, done);
+    const problem = checkRequestVote(request, this.raft);
+    if (problem !== null) return this.#rejectRequest(problem, controller, done);
     this.raft.requestVote(request, (reply) => done(toVoteReply(reply)));
   }
 
   #InstallSnapshot(args: InstallSnapshotRequest, controller: MprpcController, done: Done): void {
     if (!this.#checkSender(args.LeaderId, controller, done)) return;
     const request = fromSnapshotRequest(args);
-    const wrong = checkInstallSnapshot(request, this.raft);
-    if (wrong !== null) return this.#refuse(wrong, controller, done);
+    const problem = checkInstallSnapshot(request, this.raft);
+    if (problem !== null) return this.#rejectRequest(problem, controller, done);
     if (!args.Chunked) return this.installWholeSnapshot(args, controller, done);
     this.raft.installSnapshot(request).then(
       (reply) => done(toSnapshotResponse(reply)),
-      (error: unknown) => refuse(controller, done, RpcStatus.INTERNAL, messageOf(error)),
+      (error: unknown) => rejectCall(controller, done, RpcStatus.INTERNAL, getErrorMessage(error)),
     );
   }
 
@@ -139,25 +141,25 @@ export class RaftService implements RpcService {
     const { principal } = origin;
     if (principal instanceof NodeIdentity && principal.isMember) {
       const text = `node ${principal.member} sent a request claiming to be node ${from}`;
-      this.#refuse(text, controller, done, RpcStatus.PERMISSION_DENIED);
+      this.#rejectRequest(text, controller, done, RpcStatus.PERMISSION_DENIED);
     } else {
       // UNAUTHENTICATED causes a node that is still a member to reauthenticate.
       const text =
         principal instanceof NodeIdentity
           ? `node ${principal.member} is no longer authorized: it was removed, or its key or certificate is outdated`
           : this.describeUnauthenticated(from, origin);
-      this.#refuse(text, controller, done, RpcStatus.UNAUTHENTICATED);
+      this.#rejectRequest(text, controller, done, RpcStatus.UNAUTHENTICATED);
     }
     return false;
   }
 
-  #refuse(
-    wrong: string,
+  #rejectRequest(
+    problem: string,
     controller: MprpcController,
     done: Done,
     status: RpcStatus = RpcStatus.INVALID_ARGUMENT,
   ): void {
-    this.#refusals.add({ peer: controller.peer }, `rejected a Raft request: ${wrong}`);
-    refuse(controller, done, status, wrong);
+    this.#errorLog.add({ peer: controller.peer }, `rejected a Raft request: ${problem}`);
+    rejectCall(controller, done, status, problem);
   }
 }

@@ -1,12 +1,12 @@
 import { checkOptionNames, type OptionNames } from "../lib/optionNames.js";
 import {
-  callRepeatedly,
+  callWithRetries,
   replyTimeoutMs,
   startAttempt,
-  streamRepeatedly,
+  streamWithRetries,
 } from "./client/attempts.js";
 import type { ServerAddress } from "./client/dial.js";
-import { holdRequests, isRepeatable, releaseRequests } from "./client/requestSource.js";
+import { holdRequests, isReplayable, releaseRequests } from "./client/requestSource.js";
 import { channelOptionNames, MprpcChannel, type ChannelOptions } from "./mprpcChannel.js";
 import type { CallOptions, MprpcController } from "./mprpcController.js";
 import type { MethodDescriptor, RpcChannel, StreamFlow, StreamSink } from "./api/service.js";
@@ -35,7 +35,7 @@ const optionNames: OptionNames<BalancedChannelOptions> = {
   ...channelOptionNames,
 };
 
-interface Attempts<Req = unknown> {
+interface FailoverState<Req = unknown> {
   readonly controller: MprpcController;
   readonly request: Req;
   /** Covers all attempts; Infinity for a stream without a timeout. */
@@ -56,7 +56,7 @@ export class BalancedChannel implements RpcChannel {
   /** Index of the current server for `pick_first`, or of the next one for `round_robin`. */
   #at = 0;
   /** Earliest time at which `round_robin` may probe each unresponsive server. */
-  readonly #nextTrials = new Map<MprpcChannel, number>();
+  readonly #nextProbeTimes = new Map<MprpcChannel, number>();
 
   /** @throws RangeError for an empty list, an invalid port, or an option that is out of range. */
   constructor(options: BalancedChannelOptions) {
@@ -78,11 +78,11 @@ export class BalancedChannel implements RpcChannel {
     request: Req,
     done: (response: Res | null) => void,
   ): void {
-    if (controller.repeat !== undefined) {
-      callRepeatedly(this, method, controller, request, done);
+    if (controller.retryOptions !== undefined) {
+      callWithRetries(this, method, controller, request, done);
       return;
     }
-    const attempts = attemptsOf(method, controller, request, replyTimeoutMs(method, this));
+    const attempts = createAttempts(method, controller, request, replyTimeoutMs(method, this));
     const attempt = (channel: MprpcChannel): void => {
       const ended = (response: Res | null): void => {
         const next = response === null ? this.#nextFor(attempts) : null;
@@ -106,9 +106,9 @@ export class BalancedChannel implements RpcChannel {
     request: Req,
     sink: StreamSink<Res>,
   ): StreamFlow {
-    if (controller.repeat !== undefined)
-      return streamRepeatedly(this, method, controller, request, sink);
-    const attempts = attemptsOf(method, controller, request, Infinity);
+    if (controller.retryOptions !== undefined)
+      return streamWithRetries(this, method, controller, request, sink);
+    const attempts = createAttempts(method, controller, request, Infinity);
     let flow: StreamFlow | null = null;
     const onMessage = (message: Res, cost: number): void => sink.onMessage(message, cost);
     const attempt = (channel: MprpcChannel): void => {
@@ -143,16 +143,16 @@ export class BalancedChannel implements RpcChannel {
   }
 
   /** Returns the server to fail over to, or null if the call cannot be retried. */
-  #nextFor({ controller, request, deadline, tried }: Attempts): MprpcChannel | null {
+  #nextFor({ controller, request, deadline, tried }: FailoverState): MprpcChannel | null {
     if (!controller.notSent || controller.status !== RpcStatus.UNAVAILABLE) return null;
-    if (!isRepeatable(request)) return null;
+    if (!isReplayable(request)) return null;
     if (tried.size === this.channels.length || performance.now() >= deadline) return null;
     const next = this.#pick(tried);
     return next.state === "closed" ? null : next;
   }
 
   #pick(tried: ReadonlySet<MprpcChannel>): MprpcChannel {
-    return this.#policy === "pick_first" ? this.#pickFirst(tried) : this.#pickInTurn(tried);
+    return this.#policy === "pick_first" ? this.#pickFirst(tried) : this.#pickRoundRobin(tried);
   }
 
   /** Prefers servers that are not known to be down. */
@@ -160,7 +160,7 @@ export class BalancedChannel implements RpcChannel {
     const { channels } = this;
     const order = channels.map((_, step) => (this.#at + step) % channels.length);
     const left = order.filter((at) => !tried.has(channels[at]!));
-    this.#at = left.find((at) => isPromising(channels[at]!)) ?? left[0] ?? this.#at;
+    this.#at = left.find((at) => isLikelyHealthy(channels[at]!)) ?? left[0] ?? this.#at;
     return channels[this.#at]!;
   }
 
@@ -168,39 +168,39 @@ export class BalancedChannel implements RpcChannel {
    * Prefers connected, responsive servers and connects to the others in the background. A hung server still accepts
    * connections, so only a call can detect that it has recovered.
    */
-  #pickInTurn(tried: ReadonlySet<MprpcChannel>): MprpcChannel {
+  #pickRoundRobin(tried: ReadonlySet<MprpcChannel>): MprpcChannel {
     const left = this.channels.filter((channel) => !tried.has(channel));
     for (const channel of left) if (channel.state === "idle") channel.connectNow();
     const now = performance.now();
     const ready = left.filter(
       (channel) =>
         channel.state === "ready" &&
-        (!channel.silent || now >= (this.#nextTrials.get(channel) ?? 0)),
+        (!channel.silent || now >= (this.#nextProbeTimes.get(channel) ?? 0)),
     );
     const waiting = left.filter((channel) => channel.state === "connecting");
     const among = ready.length > 0 ? ready : waiting.length > 0 ? waiting : left;
     const next = among[this.#at++ % among.length]!;
-    if (next.silent) this.#nextTrials.set(next, now + silentServerTrialMs);
+    if (next.silent) this.#nextProbeTimes.set(next, now + silentServerTrialMs);
     return next;
   }
 }
 
-function isPromising({ state, silent }: MprpcChannel): boolean {
+function isLikelyHealthy({ state, silent }: MprpcChannel): boolean {
   return state !== "backoff" && !silent;
 }
 
-function attemptsOf<Req>(
+function createAttempts<Req>(
   method: MethodDescriptor,
   controller: MprpcController,
   request: Req,
   timeoutMsDefault: number,
-): Attempts<Req> {
+): FailoverState<Req> {
   const deadline = performance.now() + (controller.timeoutMs ?? timeoutMsDefault);
   return { controller, request: holdRequests(method, request), deadline, tried: new Set() };
 }
 
 function begin(
-  { controller, deadline, tried }: Attempts,
+  { controller, deadline, tried }: FailoverState,
   channel: MprpcChannel,
   start: () => void,
 ): void {

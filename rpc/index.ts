@@ -54,10 +54,10 @@ export { TlsFiles } from "./tls/tlsFiles.js";
 export {
   anyNodeName,
   getCertificateExpiry,
-  clientTlsOf,
-  nodeIdsIn,
-  nodeNameOf,
-  tlsFolder,
-} from "./tls/tlsFolder.js";
+  createClientTlsOptions,
+  getCertificateNodeIds,
+  getNodeDnsName,
+  tlsDirectory,
+} from "./tls/tlsDirectory.js";
 export type { TlsCredentials, TlsFilePaths, TlsSource } from "./tls/tlsFiles.js";
 export type { ClientTlsOptions, ServerTlsOptions } from "./tls/tlsOptions.js";

@@ -1,22 +1,22 @@
 import type { Socket } from "node:net";
-import { messageOf, shown } from "../lib/errors.js";
+import { getErrorMessage, formatValue } from "../lib/errors.js";
 import { checkOptionNames, toOptionNames, type OptionNames } from "../lib/optionNames.js";
 import type { ChannelCredentials } from "./api/authentication.js";
 import { backoffMs } from "../lib/backoff.js";
 import {
-  callKindOf,
+  createCallKind,
   ClientCall,
   ClientStream,
   type CallKind,
   type ClientCallOwner,
-  type Done,
+  type DoneCallback,
 } from "./client/clientCall.js";
-import { callRepeatedly, streamRepeatedly } from "./client/attempts.js";
+import { callWithRetries, streamWithRetries } from "./client/attempts.js";
 import { ClientConnection, type ClientConnectionOwner } from "./client/clientConnection.js";
 import { DeadlineTimer } from "./connection/deadlineTimer.js";
 import { Dialer, type DialOwner, type ServerAddress } from "./client/dial.js";
 import { Fifo } from "./connection/fifo.js";
-import { requestsOf, type Requests } from "./client/requestSource.js";
+import { toRequestSource, type Requests } from "./client/requestSource.js";
 import { MprpcController, type CallOptions } from "./mprpcController.js";
 import type {
   MethodDescriptor,
@@ -94,7 +94,7 @@ export class MprpcChannel implements RpcChannel {
    * the server starts draining the connection (in-flight calls continue). `closedToCancel` is true if the client closed
    * the connection to abandon a call, the only way to cancel in protocol v1.
    */
-  onConnectionLost: (error: RpcError, gaveUp: boolean) => void = () => {};
+  onConnectionLost: (error: RpcError, closedToCancel: boolean) => void = () => {};
   /** Called when a connection attempt fails. If no address is left, the queued calls fail first. */
   onConnectFailed: (error: RpcError) => void = () => {};
 
@@ -120,13 +120,13 @@ export class MprpcChannel implements RpcChannel {
   /** The connection whose authentication handshake is in progress; it carries no other calls yet. */
   #authenticating: ClientConnection | null = null;
   /** Number of consecutive backoffs. */
-  #failuresInRow = 0;
+  #consecutiveFailures = 0;
   #retryAt = 0;
   #lastError: RpcError | null = null;
   /** An authentication error from one address, kept while the others are tried. */
-  #refusal: RpcError | null = null;
+  #authError: RpcError | null = null;
   /** Number of consecutive connections that closed without any reply. */
-  #silentInRow = 0;
+  #consecutiveSilent = 0;
   #closed = false;
 
   /** @throws RangeError for an invalid port, or an option that is out of range; TypeError for an unknown option. */
@@ -143,11 +143,11 @@ export class MprpcChannel implements RpcChannel {
       hasCredentials: credentials !== undefined,
       onDrain: () => this.#sendWaiting(),
       onRetired: (connection, error) => this.#onRetired(connection, error),
-      onRefused: (call) => {
-        call.repeated = true;
-        return this.#sendElsewhere(call);
+      onRejected: (call) => {
+        call.retried = true;
+        return this.#resend(call);
       },
-      onUnsent: (call) => this.#sendElsewhere(call),
+      onUnsent: (call) => this.#resend(call),
       onLost: (connection, error, everReplied) => this.#onLost(connection, error, everReplied),
     };
   }
@@ -162,13 +162,13 @@ export class MprpcChannel implements RpcChannel {
   }
 
   /** The connected server's protocol version; undefined until its first reply. */
-  get revision(): 1 | 2 | undefined {
-    return this.#connection?.revision;
+  get protocolVersion(): 1 | 2 | undefined {
+    return this.#connection?.protocolVersion;
   }
 
   /** True if the last connection closed without a reply and the current one has not received any. */
   get silent(): boolean {
-    return this.#silentInRow > 0 && this.revision === undefined;
+    return this.#consecutiveSilent > 0 && this.protocolVersion === undefined;
   }
 
   get state(): ChannelState {
@@ -197,19 +197,19 @@ export class MprpcChannel implements RpcChannel {
     request: Req,
     done: (response: Res | null) => void,
   ): void {
-    if (controller.repeat !== undefined) {
-      callRepeatedly(this, method, controller, request, done);
+    if (controller.retryOptions !== undefined) {
+      callWithRetries(this, method, controller, request, done);
       return;
     }
     const now = performance.now();
-    const kind = this.#kindOf(method);
+    const kind = this.#getKind(method);
     if (kind.messages !== null) {
       this.#startStream(kind, controller, request, null, done);
       return;
     }
     const deadline = now + (controller.timeoutMs ?? this.#options.callTimeoutMs);
     const call = new ClientCall(this.#callOwner, kind, controller, request, done, deadline);
-    if (!call.ended) this.#place(call, now);
+    if (!call.ended) this.#dispatch(call, now);
   }
 
   callStream<Req, Res>(
@@ -218,9 +218,9 @@ export class MprpcChannel implements RpcChannel {
     request: Req,
     sink: StreamSink<Res>,
   ): StreamFlow {
-    if (controller.repeat !== undefined)
-      return streamRepeatedly(this, method, controller, request, sink);
-    return this.#startStream(this.#kindOf(method), controller, request, sink, () => {});
+    if (controller.retryOptions !== undefined)
+      return streamWithRetries(this, method, controller, request, sink);
+    return this.#startStream(this.#getKind(method), controller, request, sink, () => {});
   }
 
   /** Starts a client-streaming, server-streaming or bidirectional call. */
@@ -229,7 +229,7 @@ export class MprpcChannel implements RpcChannel {
     controller: MprpcController,
     request: unknown,
     sink: StreamSink<never> | null,
-    done: Done,
+    done: DoneCallback,
   ): StreamFlow {
     const now = performance.now();
     const { callTimeoutMs, streamWindowBytes } = this.#options;
@@ -238,7 +238,7 @@ export class MprpcChannel implements RpcChannel {
     // other calls.
     const beginBy = now + (timeoutMs ?? callTimeoutMs);
     const deadline = timeoutMs === undefined ? Infinity : beginBy;
-    const requests = kind.messages === null ? null : requestsOf(request as Requests<unknown>);
+    const requests = kind.messages === null ? null : toRequestSource(request as Requests<unknown>);
     const stream = new ClientStream(sink, done, streamWindowBytes, deadline, requests);
     const call = new ClientCall(
       this.#callOwner,
@@ -249,7 +249,7 @@ export class MprpcChannel implements RpcChannel {
       beginBy,
       stream,
     );
-    if (!call.ended) this.#place(call, now);
+    if (!call.ended) this.#dispatch(call, now);
     return stream;
   }
 
@@ -261,7 +261,7 @@ export class MprpcChannel implements RpcChannel {
     const controller = options instanceof MprpcController ? options : new MprpcController(options);
     const connection = this.#connection;
     // Protocol v1 has no one-way calls, and the version is unknown until the first reply.
-    if (connection?.revision !== 2 || !connection.hasCapacity || this.#waiting.length > 0) {
+    if (connection?.protocolVersion !== 2 || !connection.hasCapacity || this.#waiting.length > 0) {
       this.callMethod(method, controller, request, () => {});
     } else if (controller.isCanceled() || controller.signal?.aborted === true) {
       controller.setFailed("the client canceled the call", RpcStatus.CANCELLED);
@@ -270,7 +270,7 @@ export class MprpcChannel implements RpcChannel {
       controller.setFailed(deadlinePassedText, RpcStatus.DEADLINE_EXCEEDED);
       controller.notSent = true;
     } else {
-      sendOneWay(connection, this.#kindOf(method), controller, request);
+      sendOneWay(connection, this.#getKind(method), controller, request);
     }
   }
 
@@ -296,16 +296,16 @@ export class MprpcChannel implements RpcChannel {
     return `${this.host}:${this.port}`;
   }
 
-  #kindOf(method: MethodDescriptor): CallKind {
+  #getKind(method: MethodDescriptor): CallKind {
     let kind = this.#kinds.get(method);
     if (kind === undefined) {
-      kind = callKindOf(method);
+      kind = createCallKind(method);
       this.#kinds.set(method, kind);
     }
     return kind;
   }
 
-  #place(call: ClientCall, now: number): void {
+  #dispatch(call: ClientCall, now: number): void {
     // Not `<=`, which would accept a deadline of NaN.
     if (!(call.deadline > now)) {
       call.fail(deadlinePassedText, RpcStatus.DEADLINE_EXCEEDED, true);
@@ -354,9 +354,9 @@ export class MprpcChannel implements RpcChannel {
    * happening, the oldest queued call always has too little time left, so the call with the latest deadline is sent
    * first.
    */
-  #shiftWaiting({ revision }: ClientConnection): ClientCall | undefined {
-    const isOldestLate = revision === undefined && this.#silentInRow > 1;
-    return isOldestLate ? this.#waiting.takeMost(deadlineOf) : this.#waiting.shift();
+  #shiftWaiting({ protocolVersion }: ClientConnection): ClientCall | undefined {
+    const isOldestLate = protocolVersion === undefined && this.#consecutiveSilent > 1;
+    return isOldestLate ? this.#waiting.takeMax(getDeadline) : this.#waiting.shift();
   }
 
   #onCanceled(call: ClientCall): void {
@@ -379,7 +379,7 @@ export class MprpcChannel implements RpcChannel {
     const expired: ClientCall[] = [];
     const expire = (call: ClientCall): void => {
       if (call.ended) return;
-      if (call.deadline <= now && mayGoOn(call, now))
+      if (call.deadline <= now && canExtendDeadline(call, now))
         call.deadline = now + rpcLimits.maxReplyPauseMs;
       if (call.deadline > now) earliest = Math.min(earliest, call.deadline);
       else expired.push(call);
@@ -444,7 +444,7 @@ export class MprpcChannel implements RpcChannel {
       callMethod: (method, controller, request, done) => {
         const now = performance.now();
         const deadline = now + (controller.timeoutMs ?? this.#options.connectTimeoutMs);
-        const kind = this.#kindOf(method);
+        const kind = this.#getKind(method);
         const call = new ClientCall(this.#callOwner, kind, controller, request, done, deadline);
         if (call.ended) return;
         if (connection.hasCapacity) this.#send(connection, call, now);
@@ -460,9 +460,9 @@ export class MprpcChannel implements RpcChannel {
 
   #onUnauthenticated(connection: ClientConnection, error: RpcError): void {
     connection.destroy(error);
-    this.#refusal ??= error.status === RpcStatus.UNAUTHENTICATED ? error : null;
+    this.#authError ??= error.status === RpcStatus.UNAUTHENTICATED ? error : null;
     this.#tryNextAddress(error);
-    this.onConnectionLost(error, connection.gaveUp);
+    this.onConnectionLost(error, connection.closedToCancel);
   }
 
   #onConnectFailed(error: RpcError): void {
@@ -494,13 +494,13 @@ export class MprpcChannel implements RpcChannel {
     oldest?.destroy(new RpcError(RpcStatus.UNAVAILABLE, text));
   }
 
-  #sendElsewhere(call: ClientCall): boolean {
+  #resend(call: ClientCall): boolean {
     if (this.#closed || !call.recall()) return false;
     const now = performance.now();
     // A resent stream without a deadline needs a new setup timeout; see `#startStream`.
     if (call.deadline === Infinity)
       call.deadline = now + (call.controller.timeoutMs ?? this.#options.callTimeoutMs);
-    this.#place(call, now);
+    this.#dispatch(call, now);
     return true;
   }
 
@@ -509,22 +509,22 @@ export class MprpcChannel implements RpcChannel {
     if (this.#connection !== connection) return;
     this.#connection = null;
     if (this.#closed) return;
-    this.#silentInRow = everReplied ? 0 : this.#silentInRow + 1;
+    this.#consecutiveSilent = everReplied ? 0 : this.#consecutiveSilent + 1;
     // A server that closed the connection without replying will probably do so again. If the client closed it, the
     // server is not at fault, and the queued calls move to a new connection.
-    if (everReplied || connection.gaveUp) {
+    if (everReplied || connection.closedToCancel) {
       this.#keepAddress();
       if (this.#waiting.length > 0) this.#connect();
     } else {
       this.#tryNextAddress(error);
     }
-    this.onConnectionLost(error, connection.gaveUp);
+    this.onConnectionLost(error, connection.closedToCancel);
   }
 
   /** Records that the current address works, and resets the backoff. */
   #keepAddress(): void {
-    this.#failuresInRow = 0;
-    this.#refusal = null;
+    this.#consecutiveFailures = 0;
+    this.#authError = null;
     this.#dialer.keepAddress();
   }
 
@@ -535,8 +535,8 @@ export class MprpcChannel implements RpcChannel {
       return;
     }
     // An authentication error is more informative than a later connection failure.
-    const reason = this.#refusal ?? error;
-    this.#refusal = null;
+    const reason = this.#authError ?? error;
+    this.#authError = null;
     this.#backOff(reason);
     this.#failWaiting(reason);
   }
@@ -544,7 +544,7 @@ export class MprpcChannel implements RpcChannel {
   #backOff(error: RpcError): void {
     this.#lastError = error;
     const { minBackoffMs, maxBackoffMs } = this.#options;
-    const ms = backoffMs(this.#failuresInRow++, minBackoffMs, maxBackoffMs, Math.random());
+    const ms = backoffMs(this.#consecutiveFailures++, minBackoffMs, maxBackoffMs, Math.random());
     this.#retryAt = performance.now() + ms;
   }
 
@@ -567,17 +567,17 @@ function takeAddresses(
   }
   const { host, port, ...limits } = options;
   if (!Number.isInteger(port) || port < 1 || port > 65_535) {
-    throw new RangeError(`${shown(port)} is not a port`);
+    throw new RangeError(`${formatValue(port)} is not a port`);
   }
   const addresses = [{ host, port }];
   return [() => addresses, limits];
 }
 
-function deadlineOf(call: ClientCall): number {
+function getDeadline(call: ClientCall): number {
   return call.ended ? 0 : call.deadline;
 }
 
-function mayGoOn({ controller, carrier }: ClientCall, now: number): boolean {
+function canExtendDeadline({ controller, carrier }: ClientCall, now: number): boolean {
   return controller.waitsForProgress && carrier?.isReceiving(now) === true;
 }
 
@@ -593,7 +593,7 @@ const undecided: readonly RpcStatus[] = [
 function unauthenticated(address: string, error: unknown): RpcError {
   const isUndecided = error instanceof RpcError && undecided.includes(error.status);
   const status = isUndecided ? RpcStatus.UNAVAILABLE : RpcStatus.UNAUTHENTICATED;
-  const reason = messageOf(error);
+  const reason = getErrorMessage(error);
   return new RpcError(status, `authenticating with ${address}: ${reason}`, { cause: error });
 }
 

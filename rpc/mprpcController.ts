@@ -23,7 +23,7 @@ export type Metadata = readonly MetadataEntry[];
 export const noMetadata: Metadata = Object.freeze([]);
 
 /** Received metadata, decoded on first access. */
-export class ArrivedMetadata {
+export class LazyMetadata {
   readonly decode: () => Metadata;
 
   constructor(decode: () => Metadata) {
@@ -88,7 +88,7 @@ export type RetryOptions = Pick<CallOptions, "waitForReady" | "retry">;
 /** The client that a call came from. All calls of a connection share this object. */
 export interface CallOrigin {
   /** The client's wire protocol version; see docs/reference/wire.md. */
-  readonly revision: 1 | 2;
+  readonly protocolVersion: 1 | 2;
   /** The client's address and port, for display. */
   readonly peer: string;
   /** Whether the connection uses TLS. */
@@ -107,7 +107,7 @@ export interface CallOrigin {
    * Set by a handler; called once when a protocol v1 connection closes. `finished` is true if the client closed it
    * after every request had received a reply.
    */
-  onEnded?: ((finished: boolean) => void) | undefined;
+  onClosed?: ((finished: boolean) => void) | undefined;
 }
 
 /** An in-flight call. */
@@ -124,7 +124,7 @@ interface Failure {
   error: RpcError | null;
 }
 
-const noOrigin: CallOrigin = { revision: 2, peer: "" };
+const noOrigin: CallOrigin = { protocolVersion: 2, peer: "" };
 /** Shared to avoid an allocation, since a server creates a controller for every call. */
 const noOptions: CallOptions = {};
 
@@ -142,14 +142,14 @@ export class MprpcController {
    * Client: see `CallOptions`. Uses `declare` so that controllers without retry options, including all server-side
    * ones, do not allocate the field.
    */
-  declare repeat?: RetryOptions | undefined;
+  declare retryOptions?: RetryOptions | undefined;
   /** Server: the call's deadline in `performance.now` time, or Infinity. */
   deadline = Infinity;
   origin: CallOrigin = noOrigin;
 
-  #metadata: Metadata | ArrivedMetadata;
-  #replyMetadata: Metadata | ArrivedMetadata = noMetadata;
-  #trailingMetadata: Metadata | ArrivedMetadata = noMetadata;
+  #metadata: Metadata | LazyMetadata;
+  #replyMetadata: Metadata | LazyMetadata = noMetadata;
+  #trailingMetadata: Metadata | LazyMetadata = noMetadata;
   /** Grouped in one object to keep the controllers of successful calls small. */
   #failure: Failure | null = null;
   #canceled = false;
@@ -169,7 +169,7 @@ export class MprpcController {
     checkOptionNames("an RPC call", options, callOptionNames);
     const { parent, waitForReady, retry } = options;
     checkOptionNames("retry", retry, retryOptionNames);
-    if (waitForReady === true || retry !== undefined) this.repeat = { waitForReady, retry };
+    if (waitForReady === true || retry !== undefined) this.retryOptions = { waitForReady, retry };
     if (parent === undefined) return;
     const { abortSignal } = parent;
     this.signal = this.signal === undefined ? abortSignal : anyAborted(this.signal, abortSignal);
@@ -180,33 +180,33 @@ export class MprpcController {
   /** Request metadata, sent by the client. */
   get metadata(): Metadata {
     const metadata = this.#metadata;
-    if (!(metadata instanceof ArrivedMetadata)) return metadata;
+    if (!(metadata instanceof LazyMetadata)) return metadata;
     return (this.#metadata = metadata.decode());
   }
 
-  set metadata(metadata: Metadata | ArrivedMetadata) {
+  set metadata(metadata: Metadata | LazyMetadata) {
     this.#metadata = metadata;
   }
 
   /** Metadata sent by the server with the reply, or with the first message of a stream. */
   get replyMetadata(): Metadata {
     const metadata = this.#replyMetadata;
-    if (!(metadata instanceof ArrivedMetadata)) return metadata;
+    if (!(metadata instanceof LazyMetadata)) return metadata;
     return (this.#replyMetadata = metadata.decode());
   }
 
-  set replyMetadata(metadata: Metadata | ArrivedMetadata) {
+  set replyMetadata(metadata: Metadata | LazyMetadata) {
     this.#replyMetadata = metadata;
   }
 
   /** Metadata sent by the server at the end of a stream. */
   get trailingMetadata(): Metadata {
     const metadata = this.#trailingMetadata;
-    if (!(metadata instanceof ArrivedMetadata)) return metadata;
+    if (!(metadata instanceof LazyMetadata)) return metadata;
     return (this.#trailingMetadata = metadata.decode());
   }
 
-  set trailingMetadata(metadata: Metadata | ArrivedMetadata) {
+  set trailingMetadata(metadata: Metadata | LazyMetadata) {
     this.#trailingMetadata = metadata;
   }
 
@@ -217,7 +217,7 @@ export class MprpcController {
     this.replyMetadata = noMetadata;
     this.trailingMetadata = noMetadata;
     this.signal = undefined;
-    if (this.repeat !== undefined) this.repeat = undefined;
+    if (this.retryOptions !== undefined) this.retryOptions = undefined;
     this.deadline = Infinity;
     this.origin = noOrigin;
     this.clearFailure();
@@ -336,8 +336,8 @@ export class MprpcController {
   }
 
   /** Server: the client's wire protocol version. */
-  get revision(): 1 | 2 {
-    return this.origin.revision;
+  get protocolVersion(): 1 | 2 {
+    return this.origin.protocolVersion;
   }
 
   /** Server: address and port of the client. */

@@ -6,7 +6,7 @@ import { interceptService } from "./server/interceptService.js";
 import {
   Listener,
   type Address,
-  type Counted,
+  type ConnectionCount,
   type ListenerOwner,
   type ListenerTraffic,
 } from "./server/listener.js";
@@ -38,7 +38,7 @@ const optionNames: OptionNames<RpcProviderOptions> = {
 
 export interface ProviderLoad extends ListenerTraffic {
   /** Number of calls rejected by the provider's limits. */
-  readonly refused: number;
+  readonly rejected: number;
   /** Per-method statistics; `ended` counts completed calls by `RpcStatus`. */
   readonly methods: readonly { readonly method: MethodDescriptor; readonly ended: Float64Array }[];
 }
@@ -50,7 +50,7 @@ export interface SharedProvider extends ProviderContext {
   /** One listener per port that serves the services. */
   readonly listeners: { readonly traffic: ListenerTraffic }[];
   /** The listeners whose connections count toward `maxConnections`. */
-  readonly group: Counted[];
+  readonly group: ConnectionCount[];
 }
 
 /** The RPC server: serves registered services on a port. */
@@ -60,10 +60,10 @@ export class RpcProvider {
   readonly #listener: Listener<ServerConnection>;
 
   /** @throws RangeError for an out-of-range option, TypeError for an unknown one, Error for invalid TLS credentials. */
-  constructor(given: RpcProviderOptions = {}) {
-    checkOptionNames("RpcProvider", given, optionNames);
-    checkOptionNames("tls", given.tls ?? undefined, serverTlsOptionNames);
-    const { onError = () => {}, tls = null, interceptors = [], ...limits } = given;
+  constructor(providerOptions: RpcProviderOptions = {}) {
+    checkOptionNames("RpcProvider", providerOptions, optionNames);
+    checkOptionNames("tls", providerOptions.tls ?? undefined, serverTlsOptionNames);
+    const { onError = () => {}, tls = null, interceptors = [], ...limits } = providerOptions;
     const options = resolveRpcOptions(limits);
     this.shared = {
       options,
@@ -102,7 +102,7 @@ export class RpcProvider {
       clients: traffic.flatMap(({ clients }) => clients),
       receivedBytes: traffic.reduce((sum, { receivedBytes }) => sum + receivedBytes, 0),
       sentBytes: traffic.reduce((sum, { sentBytes }) => sum + sentBytes, 0),
-      refused: load.refused,
+      rejected: load.rejected,
       methods: methods.methods.map(({ method, ended }) => ({ method, ended })),
     };
   }
@@ -152,7 +152,7 @@ export class RpcProvider {
     const owner: ServerConnectionOwner = {
       ...this.shared,
       onPrivileged: (connection) => this.#listener.onPrivileged(connection),
-      onConnectionClosed: (connection) => this.#listener.forget(connection),
+      onConnectionClosed: (connection) => this.#listener.remove(connection),
     };
     return {
       options,

@@ -11,7 +11,7 @@ export type {
 } from "./api/service.js";
 export { callUnary, settle, unimplemented } from "./api/stub.js";
 export { callServerStream, type MessageStream } from "./client/messageStream.js";
-export { requestsOf } from "./client/requestSource.js";
+export { toRequestSource } from "./client/requestSource.js";
 export { ByteWriter } from "./protobuf/byteWriter.js";
 export { MessageReader, protobuf, utilWithoutLong } from "./protobuf/messageReader.js";
 

@@ -2,7 +2,7 @@
 import { createRequire } from "node:module";
 import type * as OpenTelemetry from "@opentelemetry/api";
 import type { Context, Span, SpanKind, Tracer } from "@opentelemetry/api";
-import { messageOf } from "../lib/errors.js";
+import { getErrorMessage } from "../lib/errors.js";
 import { packageVersion } from "../lib/version.js";
 import type {
   CallNext,
@@ -189,7 +189,10 @@ class CallSpan {
     const status = error instanceof RpcError ? error.status : RpcStatus.INTERNAL;
     if (this.#isError(status)) {
       this.#span.setAttribute("error.type", statusName(status));
-      this.#span.setStatus({ code: this.#api.SpanStatusCode.ERROR, message: messageOf(error) });
+      this.#span.setStatus({
+        code: this.#api.SpanStatusCode.ERROR,
+        message: getErrorMessage(error),
+      });
     }
     this.#end(status);
   }

@@ -7,7 +7,7 @@ const pages = readdirSync("docs", { recursive: true, encoding: "utf8" })
   .map((name) => path.join("docs", name));
 
 /** Top-level directories, used to tell a project path (`raft/raft.ts`) from an example key (`a/b`). */
-const folders = readdirSync(".", { withFileTypes: true })
+const directories = readdirSync(".", { withFileTypes: true })
   .filter((entry) => entry.isDirectory())
   .map(({ name }) => name);
 
@@ -20,7 +20,7 @@ test.each(["README.md", "test/README.md", ...pages])(
     );
     const named = [...text.matchAll(/`([\w./-]+\/[\w.-]*)`/g)]
       .map(([, file]) => file!)
-      .filter((file) => folders.includes(file.split("/")[0]!));
+      .filter((file) => directories.includes(file.split("/")[0]!));
     const missing = [...links, ...named].filter(
       (file) => !existsSync(file) && !existsSync(path.join(path.dirname(page), file)),
     );

@@ -4,14 +4,14 @@ import path from "node:path";
 import { Clerk, type ClerkSettings } from "../clerk/index.js";
 import { formatConfigFile, MprpcConfig } from "../config/index.js";
 import { KvNode, type NodeConfig } from "../kvserver/process/node.js";
-import { placeIn } from "../kvserver/process/place.js";
+import { createBootstrap } from "../kvserver/process/nodeBootstrap.js";
 import { readSettings, type Settings } from "../kvserver/settings.js";
 import { freePorts } from "../lib/freePorts.js";
 import { silentLogger, type Logger } from "../lib/logger.js";
 import { checkOptionNames, type OptionNames } from "../lib/optionNames.js";
 import { packageVersion } from "../lib/version.js";
 import { ClusterKey } from "../raft/transport/clusterKey.js";
-import { CuttablePeer } from "./cuttablePeer.js";
+import { PartitionablePeer } from "./partitionablePeer.js";
 import { NodeGroup } from "./nodeGroup.js";
 
 export interface TestClusterOptions {
@@ -47,8 +47,8 @@ export function startTestCluster(options: TestClusterOptions = {}): Promise<Test
   return TestCluster.create(options);
 }
 
-interface Common {
-  readonly nodeList: MprpcConfig;
+interface SharedNodeOptions {
+  readonly config: MprpcConfig;
   readonly settings: Settings;
   readonly dataDir: string;
   readonly log: Logger;
@@ -59,10 +59,10 @@ interface Common {
  * test's process and event loop.
  */
 export class TestCluster extends NodeGroup<KvNode> {
-  readonly #common: Common;
+  readonly #common: SharedNodeOptions;
 
-  protected constructor(common: Common) {
-    super(common.nodeList.nodes.length);
+  protected constructor(common: SharedNodeOptions) {
+    super(common.config.nodes.length);
     this.#common = common;
     this.defer(() => rm(common.dataDir, { recursive: true, force: true }));
   }
@@ -72,10 +72,10 @@ export class TestCluster extends NodeGroup<KvNode> {
     const { nodes = 3, log = silentLogger } = options;
     if (!Number.isInteger(nodes) || nodes < 1)
       throw new RangeError(`nodes is ${nodes}; it must be a positive integer`);
-    const nodeList = await createConfigFile(nodes, { ...defaultSettings, ...options.settings });
-    const settings = readSettings(nodeList);
+    const config = await createConfigFile(nodes, { ...defaultSettings, ...options.settings });
+    const settings = readSettings(config);
     const dataDir = await mkdtemp(path.join(tmpdir(), "mprpc-test-cluster-"));
-    return new TestCluster({ nodeList, settings, dataDir, log }).bootstrap();
+    return new TestCluster({ config, settings, dataDir, log }).bootstrap();
   }
 
   /** Creates a `Clerk` that is closed automatically with the cluster. */
@@ -85,18 +85,18 @@ export class TestCluster extends NodeGroup<KvNode> {
 
   /** Node addresses, indexed by node id. */
   get nodes(): readonly { readonly host: string; readonly port: number }[] {
-    return this.#common.nodeList.nodes;
+    return this.#common.config.nodes;
   }
 
   protected async nodeConfig(id: number): Promise<NodeConfig> {
-    const { nodeList, ...common } = this.#common;
+    const { config, ...common } = this.#common;
     return {
       ...common,
-      place: placeIn(nodeList, id),
+      bootstrap: createBootstrap(config, id),
       newNode: "newCluster",
       clusterKey: await ClusterKey.loadOrCreate(path.join(common.dataDir, "cluster.key")),
       version: packageVersion(),
-      connect: (to, options) => new CuttablePeer(options, () => this.isPartitioned(id, to)),
+      connect: (to, options) => new PartitionablePeer(options, () => this.isPartitioned(id, to)),
     };
   }
 

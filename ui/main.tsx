@@ -4,7 +4,7 @@ import { Health } from "./health/health.js";
 import { Keys } from "./keys/keys.js";
 import { useSearchKey } from "./keys/search.js";
 import { Locks } from "./locks/locks.js";
-import { type Live, useLive } from "./node.js";
+import { type Live, useLive } from "./api.js";
 import { useRoute } from "./route.js";
 
 const views = [

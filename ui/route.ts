@@ -23,6 +23,8 @@ export function useRoute(): Route {
 
 /** Builds a link to a view, omitting empty and null parameters. */
 export function linkTo(view: string, parameters: Readonly<Record<string, string | null>>): string {
-  const given = Object.entries(parameters).filter((entry): entry is [string, string] => !!entry[1]);
-  return given.length === 0 ? `#${view}` : `#${view}?${new URLSearchParams(given)}`;
+  const present = Object.entries(parameters).filter(
+    (entry): entry is [string, string] => !!entry[1],
+  );
+  return present.length === 0 ? `#${view}` : `#${view}?${new URLSearchParams(present)}`;
 }

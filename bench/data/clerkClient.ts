@@ -11,7 +11,7 @@ import { realEnvironment } from "../../lib/environment.js";
 import { OperationKind } from "../../proto/keyValue.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
 import { rpcDefaults } from "../../rpc/options.js";
-import type { DataClient, KeyRange, Lease, Swapped } from "./client.js";
+import type { DataClient, KeyRange, Lease, SwapResult } from "./client.js";
 
 /**
  * Wraps a Clerk. It issues lease RPCs directly, because the Clerk's leases renew automatically, and it reads ranges
@@ -44,7 +44,7 @@ export class ClerkClient implements DataClient {
     return this.#clerk.delete(key);
   }
 
-  async swap(key: string, value: Uint8Array, revision: number): Promise<Swapped> {
+  async swap(key: string, value: Uint8Array, revision: number): Promise<SwapResult> {
     const result = await this.#clerk
       .transaction()
       .check(key, revision)

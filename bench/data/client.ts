@@ -1,7 +1,7 @@
 import type { Caller } from "../kv/target.js";
 
 /** Result of a compare-and-swap. */
-export interface Swapped {
+export interface SwapResult {
   readonly ok: boolean;
   /** The revision that last changed the key. */
   readonly revision: number;
@@ -13,7 +13,7 @@ export type KeyRange = readonly [from: string, to: string];
 /** A client of a store that has revisions, ranges, leases and locks. */
 export interface DataClient extends Caller {
   /** Sets `key` if its mod revision equals `revision`; 0 requires that the key does not exist. */
-  swap(key: string, value: Uint8Array, revision: number): Promise<Swapped>;
+  swap(key: string, value: Uint8Array, revision: number): Promise<SwapResult>;
   delete(key: string): Promise<unknown>;
   /** Increments the number in `key`. Null if the store does not support this. */
   readonly add: ((key: string) => Promise<unknown>) | null;

@@ -4,7 +4,7 @@ import type protobuf from "protobufjs";
 import { Fifo } from "../../rpc/connection/fifo.js";
 import { EtcdClient, etcdType, framed, prefixBytes } from "../kv/etcdClient.js";
 import { LeanEtcdClient } from "../kv/leanEtcdClient.js";
-import type { DataClient, KeyRange, Lease, Swapped } from "./client.js";
+import type { DataClient, KeyRange, Lease, SwapResult } from "./client.js";
 
 const rangeRequest = etcdType("RangeRequest");
 const rangeResponse = etcdType("RangeResponse");
@@ -69,7 +69,7 @@ export class EtcdDataClient extends EtcdClient implements DataClient {
     return this.call("/etcdserverpb.KV/DeleteRange", request, deleteResponse);
   }
 
-  async swap(key: string, value: Uint8Array, revision: number): Promise<Swapped> {
+  async swap(key: string, value: Uint8Array, revision: number): Promise<SwapResult> {
     const bytes = Buffer.from(key);
     const request = {
       compare: [{ target: modRevision, key: bytes, mod_revision: revision }],

@@ -1,6 +1,6 @@
 /** A worker thread that reads single keys while the main thread scans large ranges. */
 import { parentPort, workerData } from "node:worker_threads";
-import { keyOf } from "../kv/keys.js";
+import { formatKey } from "../kv/keys.js";
 import { openLoop, type LoadTimes } from "../kv/load.js";
 import { connectTo } from "./connect.js";
 
@@ -14,6 +14,6 @@ const getsPerSecond = 200;
 
 const { store, address, keys, ...times } = workerData as GetterData;
 const client = connectTo(store, address);
-const result = await openLoop((n) => client.get(keyOf(n % keys)), getsPerSecond, times);
+const result = await openLoop((n) => client.get(formatKey(n % keys)), getsPerSecond, times);
 parentPort!.postMessage(result, []);
 await client.close();

@@ -5,17 +5,17 @@
 import { randomBytes } from "node:crypto";
 import { parseArgs } from "node:util";
 import { EtcdCluster } from "../kv/etcdCluster.js";
-import { keyOf } from "../kv/keys.js";
+import { formatKey } from "../kv/keys.js";
 import { closedLoop } from "../kv/load.js";
 import { MprpcCluster } from "../kv/mprpcCluster.js";
 import { eventually } from "../kv/processes.js";
 import { inMs, whole } from "../kv/report.js";
-import { note, targetOf } from "../kv/targets.js";
+import { note, createTarget } from "../kv/targets.js";
 import { markdownTable } from "../markdown.js";
 import { median } from "../median.js";
 import { orUsage } from "../usage.js";
 import { connectTo } from "./connect.js";
-import { works, type Bench, type Figure, type Work } from "./works.js";
+import { workloads, type WorkloadContext, type Figure, type Workload } from "./workloads.js";
 
 const help = `usage: npm run bench -- data [options]
 
@@ -39,16 +39,16 @@ const values = orUsage(help, () =>
   }),
 );
 const nodes = 3;
-const keys = Array.from({ length: 10_000 }, (_, n) => keyOf(n));
+const keys = Array.from({ length: 10_000 }, (_, n) => formatKey(n));
 const value = randomBytes(256);
 const times = {
   warmUpMs: Number(values["warm-up"]) * 1000,
   measureMs: Number(values.seconds) * 1000,
 };
-const chosen = Object.entries(works).filter(([name]) => new RegExp(values.work).test(name));
+const chosen = Object.entries(workloads).filter(([name]) => new RegExp(values.work).test(name));
 
 /** Starts the nodes and preloads all keys. */
-async function open(target: MprpcCluster | EtcdCluster): Promise<Bench> {
+async function open(target: MprpcCluster | EtcdCluster): Promise<WorkloadContext> {
   await target.start();
   const address = await target.leaderAddress();
   const client = connectTo(target.name, address);
@@ -63,8 +63,8 @@ async function open(target: MprpcCluster | EtcdCluster): Promise<Bench> {
 /** Returns one result per store. The runs are interleaved, because machine speed drifts over time. */
 async function measure(
   name: string,
-  work: Work,
-  benches: readonly Bench[],
+  work: Workload,
+  benches: readonly WorkloadContext[],
 ): Promise<(Figure | undefined)[]> {
   const figures = benches.map((): Figure[] => []);
   for (let round = 0; round < Number(values.rounds); round++)
@@ -72,12 +72,12 @@ async function measure(
       const figure = await work(bench);
       if (figure === null) continue;
       figures[index]!.push(figure);
-      note(`${bench.store}: ${name}: ${textOf(figure).join(", p99 ")}`);
+      note(`${bench.store}: ${name}: ${formatFigure(figure).join(", p99 ")}`);
     }
-  return figures.map(medianOf);
+  return figures.map(getMedianFigure);
 }
 
-function medianOf(figures: readonly Figure[]): Figure | undefined {
+function getMedianFigure(figures: readonly Figure[]): Figure | undefined {
   const [first] = figures;
   if (first === undefined) return undefined;
   const middle = { unit: first.unit, value: median(figures.map((figure) => figure.value)) };
@@ -85,7 +85,7 @@ function medianOf(figures: readonly Figure[]): Figure | undefined {
   return { ...middle, p99: median(figures.map((figure) => figure.p99!)) };
 }
 
-function textOf(figure: Figure | undefined): string[] {
+function formatFigure(figure: Figure | undefined): string[] {
   if (figure === undefined) return ["", ""];
   const { value: number, unit, p99 } = figure;
   const text = unit === "/s" ? `${whole(number)}/s` : `${inMs(number)} ms`;
@@ -93,7 +93,7 @@ function textOf(figure: Figure | undefined): string[] {
 }
 
 /** Formats the factor by which `one` outperforms `other`. */
-function ratioOf(one: Figure | undefined, other: Figure | undefined): string {
+function formatRatio(one: Figure | undefined, other: Figure | undefined): string {
   if (one === undefined || other === undefined) return "";
   const ratio = one.unit === "/s" ? one.value / other.value : other.value / one.value;
   return `${ratio.toFixed(1)}x`;
@@ -101,15 +101,15 @@ function ratioOf(one: Figure | undefined, other: Figure | undefined): string {
 
 const targets = values.targets
   .split(",")
-  .map((name) => targetOf(name, nodes))
+  .map((name) => createTarget(name, nodes))
   .filter((target) => target instanceof MprpcCluster || target instanceof EtcdCluster);
 const rows: string[][] = [];
 try {
-  const benches: Bench[] = [];
+  const benches: WorkloadContext[] = [];
   for (const target of targets) benches.push(await open(target));
   for (const [name, work] of chosen) {
     const figures = await measure(name, work, benches);
-    rows.push([name, ...figures.flatMap(textOf), ratioOf(figures[0], figures[1])]);
+    rows.push([name, ...figures.flatMap(formatFigure), formatRatio(figures[0], figures[1])]);
   }
   await Promise.all(benches.map(({ client }) => client.close()));
 } finally {

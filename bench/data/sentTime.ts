@@ -16,7 +16,7 @@ export function stamped(value: Uint8Array, sentMs: number): Uint8Array {
 }
 
 /** Reads the timestamp of the value at offset `start`. */
-export function sentMsOf(bytes: Uint8Array, start: number): number {
+export function readSentMs(bytes: Uint8Array, start: number): number {
   for (let i = 0; i < timeBytes.length; i++) timeBytes[i] = bytes[start + i]!;
   return timeMs[0]!;
 }

@@ -7,7 +7,7 @@ import { MprpcController } from "../../rpc/mprpcController.js";
 import type { MethodDescriptor } from "../../rpc/api/service.js";
 import { etcdType, prefixBytes } from "../kv/etcdClient.js";
 import { LeanEtcdClient } from "../kv/leanEtcdClient.js";
-import { sentMsOf } from "./sentTime.js";
+import { readSentMs } from "./sentTime.js";
 
 export interface Watches {
   /** Called for each reply with the timestamps of its values. An empty reply confirms that a watch has started. */
@@ -33,11 +33,11 @@ type Path = readonly [events: number, entry: number, value: number];
 
 const reader = new MessageReader(new Uint8Array(0));
 
-function timesIn(bytes: Uint8Array, start: number, end: number, path: Path): number[] {
+function readTimestamps(bytes: Uint8Array, start: number, end: number, path: Path): number[] {
   const times: number[] = [];
   reader.open(bytes, start, end);
   for (let eventEnd = enter(path[0], end); eventEnd >= 0; eventEnd = enter(path[0], end)) {
-    if (enter(path[2], enter(path[1], eventEnd)) >= 0) times.push(sentMsOf(bytes, reader.pos));
+    if (enter(path[2], enter(path[1], eventEnd)) >= 0) times.push(readSentMs(bytes, reader.pos));
     reader.pos = eventEnd;
   }
   return times;
@@ -91,7 +91,7 @@ class MprpcWatches implements Watches {
 
 const watchReplyPath: Path = [26, 10, 18];
 const decodePart = (bytes: Uint8Array, start: number, end: number): number[] =>
-  timesIn(bytes, start, end, watchReplyPath);
+  readTimestamps(bytes, start, end, watchReplyPath);
 
 const timesMethod: MethodDescriptor<Init<WatchRequest>, number[]> = {
   ...watchMethod,
@@ -153,7 +153,7 @@ class Replies {
       if (rest < this.#needed) break;
       const start = position + prefixBytes;
       position += this.#needed;
-      this.#onTimes(timesIn(data, start, position, watchResponsePath));
+      this.#onTimes(readTimestamps(data, start, position, watchResponsePath));
     }
     this.#bytes = data.length - position;
     this.#parts = this.#bytes > 0 ? [Buffer.from(data.subarray(position))] : [];

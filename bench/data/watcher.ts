@@ -12,12 +12,12 @@ export interface WatcherData {
 }
 
 /** The worker's report, sent once it has been given the expected event count. */
-export interface Delivered extends Latency {
+export interface DeliveryReport extends Latency {
   readonly missing: number;
 }
 
 /** Events that take longer count as lost. */
-const patienceMs = 20_000;
+const deliveryTimeoutMs = 20_000;
 
 const { store, address, watchers, prefix } = workerData as WatcherData;
 const watches = openWatches(store, address, watchers, prefix);
@@ -26,7 +26,7 @@ let begun = 0;
 let expected = Infinity;
 
 function finish(): void {
-  const delivered: Delivered = { missing: expected - recorder.count, ...recorder.summary() };
+  const delivered: DeliveryReport = { missing: expected - recorder.count, ...recorder.summary() };
   parentPort!.postMessage(delivered, []);
   watches.close();
   parentPort!.close();
@@ -42,5 +42,5 @@ watches.onTimes = (times) => {
 parentPort!.on("message", (count: number) => {
   expected = count;
   if (recorder.count >= expected) finish();
-  else setTimeout(finish, patienceMs).unref();
+  else setTimeout(finish, deliveryTimeoutMs).unref();
 });

@@ -18,13 +18,13 @@ fdatasyncSync(file);
 
 const followers = ports.map((port) => connect({ host: "127.0.0.1", port: +port, noDelay: true }));
 let received = 0;
-let answered = 0;
+let acknowledged = 0;
 
 /** Sends a one-byte acknowledgement for each of the first `records` records that lacks one. */
-function answer(client: Socket, records: number): void {
-  if (records <= answered) return;
-  client.write(Buffer.alloc(records - answered));
-  answered = records;
+function acknowledge(client: Socket, records: number): void {
+  if (records <= acknowledged) return;
+  client.write(Buffer.alloc(records - acknowledged));
+  acknowledged = records;
 }
 
 const server = createServer({ noDelay: true }, (client) => {
@@ -33,12 +33,12 @@ const server = createServer({ noDelay: true }, (client) => {
     writeSync(file, bytes, 0, bytes.length, received % (fileBytes / 2));
     fdatasyncSync(file);
     received += bytes.length;
-    if (followers.length === 0) answer(client, Math.floor(received / Number(recordBytes)));
+    if (followers.length === 0) acknowledge(client, Math.floor(received / Number(recordBytes)));
   });
   for (const follower of followers) {
     let synced = 0;
     // The leader and one follower form a quorum.
-    follower.on("data", (answers: Buffer) => answer(client, (synced += answers.length)));
+    follower.on("data", (answers: Buffer) => acknowledge(client, (synced += answers.length)));
   }
 });
 await once(server.listen(0, "127.0.0.1"), "listening");

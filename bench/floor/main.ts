@@ -19,12 +19,12 @@ const rounds = 9;
 const times = { warmUpMs: 100, measureMs: 1_000 };
 const warmUp = { warmUpMs: 5_000, measureMs: 1 };
 
-const folder = await mkdtemp(path.join(tmpdir(), "floor-"));
+const directory = await mkdtemp(path.join(tmpdir(), "floor-"));
 const children: ChildProcess[] = [];
 
 /** Returns the node's port. */
 async function startBareNode(...followers: number[]): Promise<number> {
-  const args = [path.join(folder, `log${children.length}`), value.length, ...followers];
+  const args = [path.join(directory, `log${children.length}`), value.length, ...followers];
   const child = fork(new URL("bareNode.js", import.meta.url), args.map(String));
   children.push(child);
   const [port] = (await once(child, "message")) as [number];
@@ -33,11 +33,11 @@ async function startBareNode(...followers: number[]): Promise<number> {
 
 const port = await startBareNode(await startBareNode(), await startBareNode());
 const socket = connect({ host: "127.0.0.1", port, noDelay: true });
-let onAnswer = (): void => {};
-socket.on("data", () => onAnswer());
+let onReply = (): void => {};
+socket.on("data", () => onReply());
 const bareWrite: Operation = () =>
   new Promise<void>((resolve) => {
-    onAnswer = resolve;
+    onReply = resolve;
     socket.write(value);
   });
 
@@ -63,7 +63,7 @@ for (const child of children.toReversed()) {
   await once(child, "exit");
 }
 socket.destroy();
-await rm(folder, { recursive: true });
+await rm(directory, { recursive: true });
 
 const row = (name: string, rates: readonly number[]): string[] => [
   name,

@@ -1,14 +1,14 @@
 import { randomBytes } from "node:crypto";
 import { closedLoop, openLoop, type LoadResult, type Operation } from "./load.js";
-import { keyOf, strideOf } from "./keys.js";
-import type { Setup, Work } from "./plan.js";
+import { formatKey, findStride } from "./keys.js";
+import type { Setup, WorkloadKind } from "./plan.js";
 import { cpuSeconds } from "./processes.js";
 import type { Caller, Target } from "./target.js";
 
 /** One measurement: a target, a workload and a load level. */
 export interface Cell extends LoadResult {
   readonly target: string;
-  readonly work: Work;
+  readonly work: WorkloadKind;
   /** Calls in flight (closed loop) or calls per second (open loop). */
   readonly load: number;
   readonly loop: "closed" | "open";
@@ -37,8 +37,8 @@ export class Bench {
     this.#target = target;
     this.#setup = setup;
     this.#value = randomBytes(setup.valueBytes);
-    this.#stride = strideOf(setup.keys);
-    this.#keys = Array.from({ length: setup.keys }, (_, n) => keyOf(n));
+    this.#stride = findStride(setup.keys);
+    this.#keys = Array.from({ length: setup.keys }, (_, n) => formatKey(n));
   }
 
   /** Writes all keys after the first `written`. */
@@ -52,7 +52,7 @@ export class Bench {
     await caller!.close();
   }
 
-  async measure(work: Work, load: number, loop: "closed" | "open"): Promise<Cell> {
+  async measure(work: WorkloadKind, load: number, loop: "closed" | "open"): Promise<Cell> {
     const { ownConnections, connections } = this.#setup;
     const callers = await this.#target.connect(ownConnections ? load : Math.min(connections, load));
     const cell = await this.drive(callers, work, load, loop);
@@ -63,7 +63,7 @@ export class Bench {
   /** Distributes calls round-robin over the callers, and leaves them open. */
   async drive(
     callers: readonly Caller[],
-    work: Work,
+    work: WorkloadKind,
     load: number,
     loop: "closed" | "open" = "closed",
   ): Promise<Cell> {
@@ -94,7 +94,7 @@ export class Bench {
     };
   }
 
-  #operation(work: Work, callers: readonly Caller[]): Operation {
+  #operation(work: WorkloadKind, callers: readonly Caller[]): Operation {
     const value = this.#value;
     const stride = this.#stride;
     const keys = this.#keys;

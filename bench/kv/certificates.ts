@@ -1,18 +1,18 @@
 import path from "node:path";
-import { Authority, type Issued } from "../../cli/cert/authority.js";
-import { writeIdentity } from "../../cli/cert/identityFolder.js";
+import { CertificateAuthority, type Issued } from "../../cli/cert/certificateAuthority.js";
+import { writeIdentity } from "../../cli/cert/identityDirectory.js";
 
 /** Creates a directory with a certificate per server, in `node<i>`, and a client certificate, in `client`. */
 export async function issueCertificates(
   folder: string,
   servers: number,
-  issue: (authority: Authority, server: number) => Promise<Issued>,
+  issue: (testCa: CertificateAuthority, server: number) => Promise<Issued>,
 ): Promise<void> {
-  const authority = await Authority.create();
+  const testCa = await CertificateAuthority.create();
   const write = (name: string, issued: Issued): Promise<void> =>
-    writeIdentity(path.join(folder, name), authority.ca, issued);
-  for (let id = 0; id < servers; id++) await write(`node${id}`, await issue(authority, id));
-  await write("client", await authority.issueClient("client"));
+    writeIdentity(path.join(folder, name), testCa.ca, issued);
+  for (let id = 0; id < servers; id++) await write(`node${id}`, await issue(testCa, id));
+  await write("client", await testCa.issueClient("client"));
 }
 
 /** With more concurrent TLS handshakes, this process would hit the server's handshake timeout. */

@@ -9,11 +9,11 @@ import { platform } from "../../lib/platform.js";
 import { markdownTable } from "../markdown.js";
 import { orUsage } from "../usage.js";
 import { Bench, type Cell } from "./cell.js";
-import type { Setup, Work } from "./plan.js";
+import type { Setup, WorkloadKind } from "./plan.js";
 import { cpuSeconds, openFiles, residentBytes } from "./processes.js";
 import { inMs, percent, whole } from "./report.js";
 import type { Caller, Target } from "./target.js";
-import { note, targetOf } from "./targets.js";
+import { note, createTarget } from "./targets.js";
 
 const help = `usage: npm run bench -- connections [options]
 
@@ -45,9 +45,9 @@ const values = orUsage(help, () =>
 const counts = values.connections.split(",").map(Number);
 const active = Number(values.active);
 const nodes = Number(values.nodes);
-const works: readonly Work[] = ["put", "get"];
+const workloads: readonly WorkloadKind[] = ["put", "get"];
 /** File descriptors reserved for everything but the connections. */
-const otherFiles = 200;
+const reservedFileDescriptors = 200;
 /** Time for garbage collection. Every idle connection is pinged within twice this time. */
 const settleMs = 5_000;
 const KiB = 1024;
@@ -104,7 +104,7 @@ async function measure(target: Target, bench: Bench, count: number): Promise<Row
   const open = openFiles(leader) - filesBefore;
   const cells = [];
   for (const used of count > active ? [active, count] : [count])
-    for (const work of works) {
+    for (const work of workloads) {
       note(`${target.name}: ${count} connections, ${work} over ${used}`);
       const cell = await bench.drive(callers.slice(0, used), work, active);
       cells.push({ used, cell });
@@ -131,7 +131,7 @@ async function measureAll(target: Target): Promise<Row[]> {
   return rows;
 }
 
-const needed = Math.max(...counts) + otherFiles;
+const needed = Math.max(...counts) + reservedFileDescriptors;
 if (platform.maxOpenFiles() < needed) {
   console.error(
     `${needed} file descriptors are needed, but the limit is ${platform.maxOpenFiles()}: raise ulimit -n`,
@@ -140,7 +140,7 @@ if (platform.maxOpenFiles() < needed) {
 }
 const rows: Row[] = [];
 for (const name of values.targets.split(",")) {
-  const target = targetOf(name, nodes);
+  const target = createTarget(name, nodes);
   if (target !== null) rows.push(...(await measureAll(target)));
 }
 note("");
@@ -167,7 +167,7 @@ const connecting = rows.map((row) => [
 ]);
 console.log(`${markdownTable([head, ...connecting], 1)}\n`);
 const columns = ["workload", "target", "connections", "in use", "ops/s", "p50", "p99", "max ms"];
-const working = works.flatMap((work) =>
+const working = workloads.flatMap((work) =>
   rows.flatMap(({ target, connections, cells }) =>
     cells
       .filter(({ cell }) => cell.work === work)

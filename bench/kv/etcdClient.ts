@@ -108,7 +108,7 @@ export class EtcdClient implements Caller {
     return this.call("/etcdserverpb.KV/Range", request, rangeResponse);
   }
 
-  async leads(): Promise<boolean> {
+  async isLeader(): Promise<boolean> {
     const request = statusRequest.encode({}).finish();
     const reply = await this.call("/etcdserverpb.Maintenance/Status", request, statusResponse);
     const { header, leader } = reply as unknown as StatusFields;

@@ -6,12 +6,12 @@ import { freePorts } from "../../lib/freePorts.js";
 import { issueCertificates, openAll } from "./certificates.js";
 import { EtcdClient } from "./etcdClient.js";
 import { connectLeanly } from "./leanEtcdClient.js";
-import { Program, eventually, maxRevivalMs, revivalPollMs } from "./processes.js";
+import { ManagedProcess, eventually, maxRestartMs, restartPollMs } from "./processes.js";
 import type { Caller, Processes, Target } from "./target.js";
 
 interface Member {
   readonly url: string;
-  readonly program: Program;
+  readonly executable: ManagedProcess;
 }
 
 /** etcd with its defaults, on loopback, with a fast client (see `LeanEtcdClient`). */
@@ -37,14 +37,14 @@ export class EtcdCluster implements Target {
       await issueCertificates(this.#dir, this.#size, (authority, id) =>
         authority.issueServer(`m${id}`, ["127.0.0.1"]),
       );
-    const urlOf = (port: number | undefined): string =>
+    const formatUrl = (port: number | undefined): string =>
       `${this.#tls ? "https" : "http"}://127.0.0.1:${port}`;
     const ports = await freePorts(2 * this.#size);
     const names = Array.from({ length: this.#size }, (_, id) => `m${id}`);
-    const all = names.map((name, id) => `${name}=${urlOf(ports[this.#size + id])}`).join(",");
+    const all = names.map((name, id) => `${name}=${formatUrl(ports[this.#size + id])}`).join(",");
     this.#members = names.map((name, id) => {
-      const client = urlOf(ports[id]);
-      const peer = urlOf(ports[this.#size + id]);
+      const client = formatUrl(ports[id]);
+      const peer = formatUrl(ports[this.#size + id]);
       const flags: Record<string, string> = {
         name,
         "data-dir": path.join(this.#dir, name),
@@ -57,8 +57,8 @@ export class EtcdCluster implements Target {
         "initial-cluster-state": "new",
         ...(this.#tls && tlsFlags(path.join(this.#dir, `node${id}`))),
       };
-      const program = new Program(this.#file, flags);
-      return { url: client, program };
+      const executable = new ManagedProcess(this.#file, flags);
+      return { url: client, executable };
     });
     await eventually(() => this.#leader());
   }
@@ -67,7 +67,7 @@ export class EtcdCluster implements Target {
     const leader = await eventually(() => this.#leader());
     if (!this.#tls) return connectLeanly(new URL(leader.url).host, connections);
     return openAll(connections, this.#tls, async () => {
-      const client = this.#clientOf(leader);
+      const client = this.#createClient(leader);
       await client.put("warm", Buffer.from("up"));
       return client;
     });
@@ -81,7 +81,10 @@ export class EtcdCluster implements Target {
   async processes(): Promise<Processes> {
     const leader = await eventually(() => this.#leader());
     const followers = this.#members.filter((member) => member !== leader);
-    return { leader: leader.program.pid, followers: followers.map(({ program }) => program.pid) };
+    return {
+      leader: leader.executable.pid,
+      followers: followers.map(({ executable }) => executable.pid),
+    };
   }
 
   async counters(): Promise<null> {
@@ -92,21 +95,21 @@ export class EtcdCluster implements Target {
     const leader = which === "all" ? null : await eventually(() => this.#leader());
     const others = this.#members.filter((member) => member !== leader);
     this.#killed = which === "all" ? others : others.slice(0, 1);
-    await Promise.all(this.#killed.map(({ program }) => program.stop()));
+    await Promise.all(this.#killed.map(({ executable }) => executable.stop()));
   }
 
   /** A linearizable read blocks until the member has applied all committed entries. */
   async revive(): Promise<void> {
-    for (const { program } of this.#killed) program.start();
+    for (const { executable } of this.#killed) executable.start();
     await Promise.all(
       this.#killed.map((member) =>
         eventually(
           async () => {
-            const client = this.#clientOf(member);
+            const client = this.#createClient(member);
             await client.get("any").finally(() => void client.close());
           },
-          maxRevivalMs,
-          revivalPollMs,
+          maxRestartMs,
+          restartPollMs,
         ),
       ),
     );
@@ -114,11 +117,11 @@ export class EtcdCluster implements Target {
   }
 
   async stop(): Promise<void> {
-    await Promise.all(this.#members.map(({ program }) => program.stop()));
+    await Promise.all(this.#members.map(({ executable }) => executable.stop()));
     await rm(this.#dir, { recursive: true, force: true });
   }
 
-  #clientOf({ url }: Member): EtcdClient {
+  #createClient({ url }: Member): EtcdClient {
     if (!this.#tls) return new EtcdClient(url);
     const read = (name: string): Buffer => readFileSync(path.join(this.#dir, "client", name));
     return new EtcdClient(url, { ca: read("ca.crt"), cert: read("tls.crt"), key: read("tls.key") });
@@ -126,9 +129,9 @@ export class EtcdCluster implements Target {
 
   async #leader(): Promise<Member> {
     for (const member of this.#members) {
-      const client = this.#clientOf(member);
+      const client = this.#createClient(member);
       try {
-        if (await client.leads()) return member;
+        if (await client.isLeader()) return member;
       } finally {
         await client.close();
       }

@@ -10,7 +10,7 @@ import { markdownTable } from "../markdown.js";
 import { orUsage } from "../usage.js";
 import { Bench, type Cell } from "./cell.js";
 import { MprpcCluster } from "./mprpcCluster.js";
-import type { Setup, Work } from "./plan.js";
+import type { Setup, WorkloadKind } from "./plan.js";
 import { cpuMicros, inMs, whole } from "./report.js";
 import { stepTimes } from "./steps.js";
 import { note } from "./targets.js";
@@ -44,7 +44,7 @@ const inFlight = Number(values["in-flight"]);
 const nodes = Number(values.nodes);
 const valueBytes = Number(values["value-bytes"]);
 const passes = values.passes.split(",").filter((pass) => pass !== "");
-const works: readonly Work[] = ["put", "get"];
+const workloads: readonly WorkloadKind[] = ["put", "get"];
 /** Time for snapshots and garbage collection after the initial writes. */
 const settleMs = 5_000;
 
@@ -56,7 +56,7 @@ interface Row {
   readonly compacted: boolean;
 }
 
-function setupOf(keys: number): Setup {
+function createSetup(keys: number): Setup {
   return {
     connections: 1,
     ownConnections: false,
@@ -75,12 +75,12 @@ async function measure(pass: string): Promise<Row[]> {
   try {
     let written = 0;
     for (const keys of sizes) {
-      const bench = new Bench(target, setupOf(keys));
+      const bench = new Bench(target, createSetup(keys));
       note(`snapshots ${pass}: writing ${keys} keys`);
       await bench.fill(written);
       written = keys;
       await new Promise((resolve) => setTimeout(resolve, settleMs));
-      for (const work of works) {
+      for (const work of workloads) {
         note(`snapshots ${pass}: ${keys} keys, ${work}`);
         const before = await target.leaderStatus();
         const cell = await bench.measure(work, inFlight, "closed");

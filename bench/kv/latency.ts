@@ -5,23 +5,23 @@ export interface Latency {
   readonly max: number;
 }
 
-const pieceLength = 65_536;
+const chunkLength = 65_536;
 
 /** Stores raw latencies in ms, because a histogram would take CPU time away from the nodes. */
 export class LatencyRecorder {
   /** Chunked, because growing a single array would stall the measurement for many ms. */
-  #pieces: Float64Array[] = [];
+  #chunks: Float64Array[] = [];
   #last = new Float64Array(0);
   #length = 0;
 
   add(ms: number): void {
-    const place = this.#length++ % pieceLength;
-    if (place === 0) this.#pieces.push((this.#last = new Float64Array(pieceLength)));
+    const place = this.#length++ % chunkLength;
+    if (place === 0) this.#chunks.push((this.#last = new Float64Array(chunkLength)));
     this.#last[place] = ms;
   }
 
   reset(): void {
-    this.#pieces = [];
+    this.#chunks = [];
     this.#length = 0;
   }
 
@@ -30,8 +30,8 @@ export class LatencyRecorder {
   }
 
   summary(): Latency {
-    const all = new Float64Array(this.#pieces.length * pieceLength);
-    for (const [index, piece] of this.#pieces.entries()) all.set(piece, index * pieceLength);
+    const all = new Float64Array(this.#chunks.length * chunkLength);
+    for (const [index, piece] of this.#chunks.entries()) all.set(piece, index * chunkLength);
     const ascending = all.subarray(0, this.#length).sort();
     const at = (share: number): number => ascending[Math.ceil(share * this.#length) - 1] ?? 0;
     return { p50: at(0.5), p90: at(0.9), p99: at(0.99), max: at(1) };

@@ -9,7 +9,7 @@ import {
   frameHeaderBytes,
   FrameType,
   Setting,
-  windowBytesDefault,
+  defaultWindowBytes,
   writeHeaders,
   writePing,
   writeSettings,
@@ -47,12 +47,12 @@ export class LeanEtcdClient implements Caller {
   /** Buffered bytes of an incomplete frame. */
   #input: Buffer = emptyBuffer;
   #lastStream = -1;
-  #window = windowBytesDefault;
+  #window = defaultWindowBytes;
 
   constructor(host: string, port: number) {
     this.#authority = `${host}:${port}`;
-    this.#putHeaders = headersOf(this.#authority, "/etcdserverpb.KV/Put");
-    this.#getHeaders = headersOf(this.#authority, "/etcdserverpb.KV/Range");
+    this.#putHeaders = encodeHeaders(this.#authority, "/etcdserverpb.KV/Put");
+    this.#getHeaders = encodeHeaders(this.#authority, "/etcdserverpb.KV/Range");
     // Reuse the read buffer: allocating one per read makes GC a large share of CPU time.
     const callback = (bytes: number, buffer: Uint8Array): boolean => {
       this.#read(Buffer.from(buffer.buffer, buffer.byteOffset, bytes));
@@ -89,7 +89,7 @@ export class LeanEtcdClient implements Caller {
    * @param onData receives the replies. The chunk is only valid during the call.
    */
   watch(onData: (chunk: Buffer) => void): (request: Uint8Array) => void {
-    const stream = this.#begin(headersOf(this.#authority, "/etcdserverpb.Watch/Watch"));
+    const stream = this.#begin(encodeHeaders(this.#authority, "/etcdserverpb.Watch/Watch"));
     this.#streams.set(stream, onData);
     return (request) => void this.#message(stream, 0, request.length).raw(request);
   }
@@ -231,7 +231,7 @@ function writeKey(writer: ByteWriter, key: string): ByteWriter {
 }
 
 /** Encodes headers with HPACK (RFC 7541), without compression. The numbers are static table indexes. */
-function headersOf(authority: string, path: string): Buffer {
+function encodeHeaders(authority: string, path: string): Buffer {
   return Buffer.concat([
     Buffer.from([0x83, 0x86, 0x04]),
     text(path),

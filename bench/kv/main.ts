@@ -5,11 +5,11 @@
 import { writeFile } from "node:fs/promises";
 import { cpus } from "node:os";
 import { Bench, type Cell } from "./cell.js";
-import { planOf, type Plan } from "./plan.js";
+import { parsePlan, type Plan } from "./plan.js";
 import { plot } from "./plot.js";
 import { medians, table } from "./report.js";
 import type { Target } from "./target.js";
-import { note, targetOf } from "./targets.js";
+import { note, createTarget } from "./targets.js";
 
 async function measure(target: Target, plan: Plan, round: number): Promise<Cell[]> {
   const cells: Cell[] = [];
@@ -31,9 +31,9 @@ async function measure(target: Target, plan: Plan, round: number): Promise<Cell[
   return cells;
 }
 
-const plan = planOf(process.argv.slice(2));
+const plan = parsePlan(process.argv.slice(2));
 const targets = plan.targets
-  .map((name) => targetOf(name, plan.nodes))
+  .map((name) => createTarget(name, plan.nodes))
   .filter((target) => target !== null);
 const cells: Cell[] = [];
 for (let round = 1; round <= plan.rounds; round++)

@@ -4,7 +4,7 @@ import { Clerk, type ClerkNode, type ServerStatus } from "mprpc-raft/clerk";
 import { formatAddress } from "../../lib/address.js";
 import { ProcessCluster } from "../../test/support/processCluster.js";
 import { issueCertificates, openAll } from "./certificates.js";
-import { eventually, maxRevivalMs, revivalPollMs } from "./processes.js";
+import { eventually, maxRestartMs, restartPollMs } from "./processes.js";
 import type { Caller, Counters, Processes, Target } from "./target.js";
 
 /** Only a paused node exceeds this timeout. */
@@ -39,14 +39,14 @@ export class MprpcCluster implements Target {
         authority.issueNode(ids[id]!),
       );
     for (let id = 0; id < this.#size; id++) this.#startNode(id);
-    this.#clerk = this.#clerkOf(this.#cluster.nodes);
+    this.#clerk = this.#createClerk(this.#cluster.nodes);
     await this.#clerk.put("warm", "up");
   }
 
   async connect(connections: number): Promise<Caller[]> {
     const node = await this.leaderNode();
     return openAll(connections, this.#tls, async () => {
-      const clerk = this.#clerkOf([node]);
+      const clerk = this.#createClerk([node]);
       await clerk.put("warm", "up");
       return clerk;
     });
@@ -70,11 +70,11 @@ export class MprpcCluster implements Target {
     const nodes = await this.#clerk!.status({ timeoutMs: statusTimeoutMs });
     const ids = nodes.map(({ id }) => id);
     const leader = nodes.findIndex(({ status }) => status?.Role === "leader");
-    const pid = (id: number): number => this.pidOf(id);
+    const pid = (id: number): number => this.getPid(id);
     return { leader: pid(leader), followers: ids.filter((id) => id !== leader).map(pid) };
   }
 
-  pidOf(id: number): number {
+  getPid(id: number): number {
     return this.#cluster!.processes.get(id)!.child.pid!;
   }
 
@@ -104,7 +104,7 @@ export class MprpcCluster implements Target {
   async revive(): Promise<void> {
     for (const id of this.#killed) this.#startNode(id);
     await Promise.all(
-      this.#killed.map((id) => eventually(() => this.#caughtUp(id), maxRevivalMs, revivalPollMs)),
+      this.#killed.map((id) => eventually(() => this.#caughtUp(id), maxRestartMs, restartPollMs)),
     );
     await this.#clerk!.get("any");
     this.#killed = [];
@@ -119,7 +119,7 @@ export class MprpcCluster implements Target {
     this.#cluster!.start(id, certs);
   }
 
-  #clerkOf(nodes: readonly ClerkNode[]): Clerk {
+  #createClerk(nodes: readonly ClerkNode[]): Clerk {
     return new Clerk(nodes, this.#tls ? { tls: path.join(this.#certs, "client") } : {});
   }
 

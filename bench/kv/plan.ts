@@ -1,6 +1,6 @@
 import { parseArgs } from "node:util";
 
-export type Work = "put" | "get";
+export type WorkloadKind = "put" | "get";
 
 /** Benchmark parameters for one target. */
 export interface Setup {
@@ -14,7 +14,7 @@ export interface Setup {
 
 export interface Plan extends Setup {
   readonly targets: readonly string[];
-  readonly work: readonly Work[];
+  readonly work: readonly WorkloadKind[];
   readonly inFlight: readonly number[];
   /** If not empty, calls are sent at these rates instead (open loop). */
   readonly rates: readonly number[];
@@ -49,7 +49,7 @@ function list(text: string): string[] {
   return text.split(",").filter((item) => item !== "");
 }
 
-function numberOf(name: string, text: string, least: number): number {
+function parseNumber(name: string, text: string, least: number): number {
   const value = Number(text);
   if (text === "" || !Number.isFinite(value) || value < least)
     fail(`--${name}: expected a number of at least ${least}, got ${text}`);
@@ -57,10 +57,10 @@ function numberOf(name: string, text: string, least: number): number {
 }
 
 function numbers(name: string, text: string): number[] {
-  return list(text).map((item) => numberOf(name, item, 1));
+  return list(text).map((item) => parseNumber(name, item, 1));
 }
 
-export function planOf(argv: readonly string[]): Plan {
+export function parsePlan(argv: readonly string[]): Plan {
   let values;
   try {
     ({ values } = parseArgs({
@@ -94,17 +94,17 @@ export function planOf(argv: readonly string[]): Plan {
   if (unknown !== undefined) fail(`--work: unknown workload ${unknown}`);
   return {
     targets: list(values.targets),
-    work: work as Work[],
+    work: work as WorkloadKind[],
     inFlight: numbers("in-flight", values["in-flight"]),
     rates: numbers("rates", values.rates),
-    connections: numberOf("connections", values.connections, 1),
+    connections: parseNumber("connections", values.connections, 1),
     ownConnections: values["own-connections"],
-    nodes: numberOf("nodes", values.nodes, 1),
-    keys: numberOf("keys", values.keys, 1),
-    valueBytes: numberOf("value-bytes", values["value-bytes"], 1),
-    rounds: numberOf("rounds", values.rounds, 1),
-    warmUpMs: numberOf("warm-up", values["warm-up"], 0) * 1000,
-    measureMs: numberOf("seconds", values.seconds, 0.1) * 1000,
+    nodes: parseNumber("nodes", values.nodes, 1),
+    keys: parseNumber("keys", values.keys, 1),
+    valueBytes: parseNumber("value-bytes", values["value-bytes"], 1),
+    rounds: parseNumber("rounds", values.rounds, 1),
+    warmUpMs: parseNumber("warm-up", values["warm-up"], 0) * 1000,
+    measureMs: parseNumber("seconds", values.seconds, 0.1) * 1000,
     out: values.out ?? null,
   };
 }

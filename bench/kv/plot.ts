@@ -1,9 +1,9 @@
 import type { Cell } from "./cell.js";
-import type { Work } from "./plan.js";
+import type { WorkloadKind } from "./plan.js";
 
 const panel = { width: 400, height: 300, left: 56, right: 76, top: 44, bottom: 44 };
 const colours = ["#0b6e4f", "#c1121f", "#6b7280", "#8a5a00"];
-const titles: Readonly<Record<Work, string>> = {
+const titles: Readonly<Record<WorkloadKind, string>> = {
   put: "Writes per second",
   get: "Linearizable reads per second",
 };
@@ -21,7 +21,7 @@ function label(value: number): string {
 }
 
 /** Plots one workload, with one line of throughput against load per target. */
-function panelOf(work: Work, cells: readonly Cell[], ticks: readonly number[]): string[] {
+function drawPanel(work: WorkloadKind, cells: readonly Cell[], ticks: readonly number[]): string[] {
   const { width, height, left, right, top, bottom } = panel;
   const loads = [...new Set(cells.map((cell) => cell.load))].toSorted((a, b) => a - b);
   const x = (load: number): string =>
@@ -60,12 +60,12 @@ function panelOf(work: Work, cells: readonly Cell[], ticks: readonly number[]): 
 /** Plots throughput against load, with a shared logarithmic scale for all workloads. */
 export function plot(all: readonly Cell[]): string {
   const cells = all.filter((cell) => cell.opsPerSecond > 0);
-  const works = [...new Set(cells.map((cell) => cell.work))];
+  const workloads = [...new Set(cells.map((cell) => cell.work))];
   const ticks = powersAround(cells.map((cell) => cell.opsPerSecond));
-  const width = panel.width * works.length;
-  const panels = works.map((work, i) => {
+  const width = panel.width * workloads.length;
+  const panels = workloads.map((work, i) => {
     const own = cells.filter((cell) => cell.work === work);
-    return `<g transform="translate(${i * panel.width} 0)">\n${panelOf(work, own, ticks).join("\n")}\n</g>`;
+    return `<g transform="translate(${i * panel.width} 0)">\n${drawPanel(work, own, ticks).join("\n")}\n</g>`;
   });
   return [
     `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${width} ${panel.height}" font-family="sans-serif" font-size="12">`,

@@ -29,9 +29,9 @@ export function openFiles(pid: number): number {
 }
 
 /** Resolves an executable on PATH; returns null if it is not found. */
-export function findProgram(program: string): string | null {
-  for (const folder of (process.env["PATH"] ?? "").split(path.delimiter)) {
-    const file = path.join(folder, program);
+export function findExecutable(program: string): string | null {
+  for (const directory of (process.env["PATH"] ?? "").split(path.delimiter)) {
+    const file = path.join(directory, program);
     try {
       accessSync(file, constants.X_OK);
       return file;
@@ -43,7 +43,7 @@ export function findProgram(program: string): string | null {
 }
 
 /** A child process that is killed when this process exits. */
-export class Program {
+export class ManagedProcess {
   readonly #file: string;
   readonly #args: readonly string[];
   #child!: ChildProcess;
@@ -79,9 +79,9 @@ export class Program {
 }
 
 /** Short, because the benchmark measures the time until a node is ready. */
-export const revivalPollMs = 5;
+export const restartPollMs = 5;
 /** Timeout for a restarted node to become ready. */
-export const maxRevivalMs = 120_000;
+export const maxRestartMs = 120_000;
 
 /** Retries `attempt` until it succeeds. */
 export async function eventually<T>(

@@ -4,7 +4,7 @@ import { connect, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { freePorts } from "../../lib/freePorts.js";
-import { Program, eventually, maxRevivalMs, revivalPollMs } from "./processes.js";
+import { ManagedProcess, eventually, maxRestartMs, restartPollMs } from "./processes.js";
 import type { Caller, Processes, Target } from "./target.js";
 
 /** A single Redis that fsyncs before replying. It is not replicated, so it only serves as an upper bound. */
@@ -13,7 +13,7 @@ export class RedisNode implements Target {
   readonly #file: string;
   #dir = "";
   #port = 0;
-  #program: Program | null = null;
+  #process: ManagedProcess | null = null;
 
   constructor(file: string) {
     this.#file = file;
@@ -22,7 +22,7 @@ export class RedisNode implements Target {
   async start(): Promise<void> {
     this.#dir = await mkdtemp(path.join(tmpdir(), "redis-bench-"));
     this.#port = (await freePorts(1))[0]!;
-    this.#program = new Program(this.#file, {
+    this.#process = new ManagedProcess(this.#file, {
       port: `${this.#port}`,
       bind: "127.0.0.1",
       dir: this.#dir,
@@ -39,7 +39,7 @@ export class RedisNode implements Target {
   }
 
   async processes(): Promise<Processes> {
-    return { leader: this.#program!.pid, followers: [] };
+    return { leader: this.#process!.pid, followers: [] };
   }
 
   async counters(): Promise<null> {
@@ -47,24 +47,24 @@ export class RedisNode implements Target {
   }
 
   async kill(): Promise<void> {
-    await this.#program?.stop();
+    await this.#process?.stop();
   }
 
   /** Redis replies with LOADING until it has loaded all data. */
   async revive(): Promise<void> {
-    this.#program!.start();
+    this.#process!.start();
     await eventually(
       async () => {
         const [caller] = await this.connect(1);
         await caller!.get("any").finally(() => void caller!.close());
       },
-      maxRevivalMs,
-      revivalPollMs,
+      maxRestartMs,
+      restartPollMs,
     );
   }
 
   async stop(): Promise<void> {
-    await this.#program?.stop();
+    await this.#process?.stop();
     await rm(this.#dir, { recursive: true, force: true });
   }
 }
@@ -75,14 +75,14 @@ interface Waiting {
 }
 
 /** Completed calls that may accumulate in the pending list before it is compacted. */
-const maxAnswered = 4096;
+const maxCompleted = 4096;
 const lineEnd = Buffer.from("\r\n");
 
 /** A pipelining RESP client. Commands issued in the same tick are sent in one write. */
 class RedisClient implements Caller {
   readonly #socket: Socket;
   readonly #waiting: Waiting[] = [];
-  #answered = 0;
+  #completed = 0;
   #output: Uint8Array[] = [];
   #input: Buffer = Buffer.alloc(0);
 
@@ -90,7 +90,7 @@ class RedisClient implements Caller {
     this.#socket = socket;
     socket.on("data", (chunk) => this.#read(chunk));
     socket.on("close", () => {
-      for (const { reject } of this.#waiting.splice(this.#answered))
+      for (const { reject } of this.#waiting.splice(this.#completed))
         reject(new Error("Redis closed the connection"));
     });
   }
@@ -138,18 +138,18 @@ class RedisClient implements Caller {
       let next = end + lineEnd.length;
       if (line.startsWith("$") && line !== "$-1") next += Number(line.slice(1)) + lineEnd.length;
       if (next > this.#input.length) break;
-      this.#answer(line);
+      this.#complete(line);
       at = next;
     }
     this.#input = this.#input.subarray(at);
   }
 
-  #answer(line: string): void {
-    const { resolve, reject } = this.#waiting[this.#answered++]!;
+  #complete(line: string): void {
+    const { resolve, reject } = this.#waiting[this.#completed++]!;
     if (line.startsWith("-")) reject(new Error(line));
     else resolve(line);
-    if (this.#answered < maxAnswered) return;
-    this.#waiting.splice(0, this.#answered);
-    this.#answered = 0;
+    if (this.#completed < maxCompleted) return;
+    this.#waiting.splice(0, this.#completed);
+    this.#completed = 0;
   }
 }

@@ -7,11 +7,11 @@ const figures = [
   ...(["clientCpu", "leaderCpu", "followerCpu", "batch"] as const),
 ];
 
-function sameWork(a: Cell, b: Cell): boolean {
+function isSameWorkload(a: Cell, b: Cell): boolean {
   return a.work === b.work && a.load === b.load && a.loop === b.loop;
 }
 
-function middleOf(values: readonly (number | null)[]): number | null {
+function medianOrNull(values: readonly (number | null)[]): number | null {
   const known = values.filter((value) => value !== null);
   return known.length === 0 ? null : median(known);
 }
@@ -20,9 +20,9 @@ function middleOf(values: readonly (number | null)[]): number | null {
 export function medians(cells: readonly Cell[]): Cell[] {
   const result: Cell[] = [];
   for (const cell of cells) {
-    if (result.some((one) => one.target === cell.target && sameWork(one, cell))) continue;
-    const group = cells.filter((one) => one.target === cell.target && sameWork(one, cell));
-    const middle = figures.map((name) => [name, middleOf(group.map((one) => one[name]))]);
+    if (result.some((one) => one.target === cell.target && isSameWorkload(one, cell))) continue;
+    const group = cells.filter((one) => one.target === cell.target && isSameWorkload(one, cell));
+    const middle = figures.map((name) => [name, medianOrNull(group.map((one) => one[name]))]);
     const failures = group.reduce((sum, one) => sum + one.failures, 0);
     result.push({ ...cell, ...Object.fromEntries(middle), failures });
   }
@@ -73,7 +73,7 @@ export function table(cells: readonly Cell[]): string {
   const shown = new Set<Cell>();
   for (const cell of cells) {
     if (shown.has(cell)) continue;
-    for (const one of cells.filter((other) => sameWork(cell, other))) {
+    for (const one of cells.filter((other) => isSameWorkload(cell, other))) {
       rows.push(row(one, cell));
       shown.add(one);
     }

@@ -49,7 +49,7 @@ const nodes = Number(values.nodes);
 const MiB = 1024 * 1024;
 const settleMs = 5_000;
 /** Duty cycle of a slow follower: time paused, then time running. */
-const stillMs = 90;
+const pausedMs = 90;
 const runsMs = 10;
 const maxCatchUpMs = 120_000;
 const catchUpPollMs = 10;
@@ -87,7 +87,7 @@ function begin(fault: Fault, pid: number): () => void {
   let timer: NodeJS.Timeout;
   const still = (): void => {
     process.kill(pid, "SIGSTOP");
-    timer = setTimeout(runs, stillMs);
+    timer = setTimeout(runs, pausedMs);
   };
   const runs = (): void => {
     process.kill(pid, "SIGCONT");
@@ -107,7 +107,7 @@ interface Lag {
 }
 
 /** Returns the lag of `follower` in committed entries. */
-async function lagOf(target: MprpcCluster, follower?: number): Promise<Lag> {
+async function getLag(target: MprpcCluster, follower?: number): Promise<Lag> {
   const status = await target.leaderStatus();
   const peer = status?.Peers.find(({ NodeId }) => follower === undefined || NodeId === follower);
   if (status === null || peer === undefined) throw new Error("the cluster has no leader");
@@ -120,7 +120,7 @@ async function caughtUp(target: MprpcCluster, follower: number, load: number): P
   const startedAt = performance.now();
   await eventually(
     async () => {
-      if ((await lagOf(target, follower)).entries > 2 * load)
+      if ((await getLag(target, follower)).entries > 2 * load)
         throw new Error("the follower has not caught up");
     },
     maxCatchUpMs,
@@ -140,16 +140,16 @@ async function run(target: MprpcCluster, fault: Fault, load: number): Promise<Ru
     parts.push({ name, cell, leaderBytes: residentBytes(leader) });
   };
   await new Promise((resolve) => setTimeout(resolve, settleMs));
-  const { term, follower } = await lagOf(target);
+  const { term, follower } = await getLag(target);
   await measure("before");
-  const end = begin(fault, target.pidOf(follower));
+  const end = begin(fault, target.getPid(follower));
   await measure("during");
-  const { entries: behind } = await lagOf(target, follower);
+  const { entries: behind } = await getLag(target, follower);
   end();
   const catchingUp = caughtUp(target, follower, load);
   await measure("after");
   const caughtUpMs = await catchingUp;
-  const elections = (await lagOf(target, follower)).term - term;
+  const elections = (await getLag(target, follower)).term - term;
   await Promise.all(callers.map((caller) => caller.close()));
   return { fault, load, parts, behind, caughtUpMs, elections };
 }

@@ -6,7 +6,7 @@ import { markdownTable } from "../markdown.js";
 import { median } from "../median.js";
 import { residentBytes } from "./processes.js";
 import type { Target } from "./target.js";
-import { note, targetOf } from "./targets.js";
+import { note, createTarget } from "./targets.js";
 import { orUsage } from "../usage.js";
 
 const help = `usage: npm run bench -- state [options]
@@ -64,7 +64,7 @@ async function restartMs(target: Target, which: "one" | "all"): Promise<number> 
   return median(times);
 }
 
-function memoryOf(pids: readonly number[]): string {
+function formatMemory(pids: readonly number[]): string {
   const all = pids.map((pid) => residentBytes(pid) / MiB);
   if (all.length === 0) return "";
   return (all.reduce((a, b) => a + b) / all.length).toFixed(0);
@@ -77,13 +77,13 @@ async function row(target: Target): Promise<string[]> {
     await fill(target);
     await new Promise((resolve) => setTimeout(resolve, settleMs));
     const { leader, followers } = await target.processes();
-    const memory = [memoryOf([leader]), memoryOf(followers)];
+    const memory = [formatMemory([leader]), formatMemory(followers)];
     const one = await restartMs(target, "one");
     await new Promise((resolve) => setTimeout(resolve, settleMs));
     const all = await restartMs(target, "all");
     await new Promise((resolve) => setTimeout(resolve, settleMs));
     const after = await target.processes();
-    memory.push(memoryOf([after.leader, ...after.followers]));
+    memory.push(formatMemory([after.leader, ...after.followers]));
     return [target.name, ...memory, ...[one, all].map((ms) => (ms / 1000).toFixed(2))];
   } finally {
     await target.stop();
@@ -92,7 +92,7 @@ async function row(target: Target): Promise<string[]> {
 
 const rows: string[][] = [];
 for (const name of values.targets.split(",")) {
-  const target = targetOf(name, nodes);
+  const target = createTarget(name, nodes);
   if (target !== null) rows.push(await row(target));
 }
 note("");

@@ -2,7 +2,7 @@ import { randomBytes } from "node:crypto";
 import { noBytes } from "../../lib/bytes.js";
 import { encodeOp } from "../../kvserver/op/opCodec.js";
 import { KvStateMachine } from "../../kvserver/state/stateMachine.js";
-import { keyOf, strideOf } from "./keys.js";
+import { formatKey, findStride } from "./keys.js";
 
 /** State machine time per operation, in us. */
 export interface StepTimes {
@@ -58,11 +58,11 @@ class Steps {
 /** Measures mean operation times in a store of `keys` keys, accessed without locality. */
 export function stepTimes(keys: number, value: Uint8Array): StepTimes {
   const steps = new Steps(value);
-  const stride = strideOf(keys);
+  const stride = findStride(keys);
   // Existing keys use every other number; the numbers in between are new keys.
   const some = (from: number, count: number, shift = 0): Uint8Array[] =>
     Array.from({ length: count }, (_, i) =>
-      Buffer.from(keyOf(2 * (((from + i) * stride) % keys) + shift)),
+      Buffer.from(formatKey(2 * (((from + i) * stride) % keys) + shift)),
     );
   for (let n = 0; n < keys; n += batch) steps.put(some(n, Math.min(batch, keys - n)));
   const sum = { put: 0, get: 0 };

@@ -1,7 +1,7 @@
 import { EtcdCluster } from "./etcdCluster.js";
 import { EtcdPortCluster } from "./etcdPortCluster.js";
 import { MprpcCluster } from "./mprpcCluster.js";
-import { findProgram } from "./processes.js";
+import { findExecutable } from "./processes.js";
 import { RedisNode } from "./redisNode.js";
 import type { Target } from "./target.js";
 
@@ -11,15 +11,15 @@ export function note(text: string): void {
 }
 
 /** Finds an executable from a Debian package. Prints a notice and returns null if it is missing. */
-function debianProgram(program: string, packageName: string): string | null {
-  const file = findProgram(program);
+function findDebianExecutable(program: string, packageName: string): string | null {
+  const file = findExecutable(program);
   if (file === null)
     note(`skipping ${program}: not found on PATH (install the Debian package ${packageName})\n`);
   return file;
 }
 
 /** Returns null, and prints the reason, if the target's executable is missing. */
-export function targetOf(name: string, nodes: number): Target | null {
+export function createTarget(name: string, nodes: number): Target | null {
   switch (name) {
     case "mprpc-raft":
     case "mprpc-raft-tls":
@@ -28,11 +28,11 @@ export function targetOf(name: string, nodes: number): Target | null {
       return new EtcdPortCluster(nodes);
     case "etcd":
     case "etcd-tls": {
-      const file = debianProgram("etcd", "etcd-server");
+      const file = findDebianExecutable("etcd", "etcd-server");
       return file === null ? null : new EtcdCluster(file, nodes, name.endsWith("-tls"));
     }
     case "redis": {
-      const file = debianProgram("redis-server", "redis-server");
+      const file = findDebianExecutable("redis-server", "redis-server");
       return file === null ? null : new RedisNode(file);
     }
     default:

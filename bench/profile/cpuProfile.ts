@@ -1,5 +1,5 @@
 import { readFile } from "node:fs/promises";
-import { layerOf, type Layer } from "./layers.js";
+import { findLayer, type Layer } from "./layers.js";
 
 /** The relevant fields of a `node --cpu-prof` file. Times are in us on the monotonic clock. */
 interface CpuProfile {
@@ -43,7 +43,7 @@ function layersByNode({ nodes }: CpuProfile): Map<number, Layer | "idle"> {
   const visit = (id: number, above: Layer): void => {
     const { callFrame, children } = byId.get(id)!;
     const { functionName, url } = callFrame;
-    const layer = layerOf(functionName, url) ?? above;
+    const layer = findLayer(functionName, url) ?? above;
     found.set(id, functionName === "(idle)" ? "idle" : layer);
     for (const child of children ?? []) visit(child, layer);
   };

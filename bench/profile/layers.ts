@@ -17,7 +17,7 @@ export const layers = [
 export type Layer = (typeof layers)[number];
 
 /** The first matching pattern wins. Node.js internals have `node:` URLs. */
-const places: readonly (readonly [RegExp, Layer])[] = [
+const layerPatterns: readonly (readonly [RegExp, Layer])[] = [
   [/^node:(fs|internal\/fs)|\/persister\/disk\//, "sync"],
   [/^node:(net|internal\/(stream_base_commons|streams|net))/, "socket"],
   [/\/rpc\/connection\/connection\.js$|\/lib\/turn\.js$/, "socket"],
@@ -34,8 +34,8 @@ const places: readonly (readonly [RegExp, Layer])[] = [
 ];
 
 /** Maps a function to a layer by its file. Returns null for built-ins, which are attributed to their callers. */
-export function layerOf(functionName: string, url: string): Layer | null {
+export function findLayer(functionName: string, url: string): Layer | null {
   if (functionName === "(garbage collector)") return "collector";
-  const found = places.find(([pattern]) => pattern.test(url));
+  const found = layerPatterns.find(([pattern]) => pattern.test(url));
   return found?.[1] ?? null;
 }

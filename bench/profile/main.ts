@@ -79,9 +79,9 @@ async function load(cluster: ProcessCluster): Promise<Run> {
 }
 
 /** Stops the nodes, the leader last, and returns their profiled times in that order. */
-async function profilesOf(
+async function collectProfiles(
   cluster: ProcessCluster,
-  folder: string,
+  directory: string,
   run: Run,
 ): Promise<LayerTimes[]> {
   const ids = [...cluster.processes.keys()].toSorted(
@@ -89,12 +89,12 @@ async function profilesOf(
   );
   const pids = ids.map((id) => cluster.processes.get(id)!.child.pid!);
   for (const id of ids) await cluster.stop(id, "SIGTERM");
-  const files = await readdir(folder);
+  const files = await readdir(directory);
   return Promise.all(
     pids.map((pid) => {
       const file = files.find((name) => name.split(".").includes(`${pid}`));
       if (file === undefined) throw new Error(`node ${pid} did not write a profile`);
-      return layerTimes(path.join(folder, file), run.fromUs, run.toUs);
+      return layerTimes(path.join(directory, file), run.fromUs, run.toUs);
     }),
   );
 }
@@ -113,13 +113,17 @@ function table({ operations }: Run, nodes: readonly LayerTimes[]): string {
   return markdownTable([["layer", "leader us", "follower us"], ...rows], 1);
 }
 
-const folder = await mkdtemp(path.join(tmpdir(), "kv-profile-"));
+const directory = await mkdtemp(path.join(tmpdir(), "kv-profile-"));
 const cluster = await ProcessCluster.create(3);
-cluster.nodeFlags = ["--cpu-prof", `--cpu-prof-dir=${folder}`, `--cpu-prof-interval=${sampleUs}`];
+cluster.nodeFlags = [
+  "--cpu-prof",
+  `--cpu-prof-dir=${directory}`,
+  `--cpu-prof-interval=${sampleUs}`,
+];
 try {
   cluster.startAll();
   const run = await load(cluster);
-  const times = await profilesOf(cluster, folder, run);
+  const times = await collectProfiles(cluster, directory, run);
   const perSecond = Math.round((run.operations / measureMs) * 1000);
   console.log(
     `${values.work}, ${inFlight} in flight, ${value.length} B values: ${perSecond}/s while profiled; ` +
@@ -128,5 +132,5 @@ try {
   console.log(table(run, [times.at(-1)!, times[0]!]));
 } finally {
   await cluster.close();
-  await rm(folder, { recursive: true, force: true });
+  await rm(directory, { recursive: true, force: true });
 }

@@ -57,7 +57,7 @@ function onFailure(): never {
   throw new Error("the stream is malformed");
 }
 
-function sinkOf<H extends FrameHeader>(onFrame: FrameSink<H>["onFrame"]): FrameSink<H> {
+function createSink<H extends FrameHeader>(onFrame: FrameSink<H>["onFrame"]): FrameSink<H> {
   return { onFrame, onOversized: onFailure, onGarbage: onFailure };
 }
 
@@ -89,13 +89,13 @@ function layersFor(payloadBytes: number): Layers {
     new RequestHeader(),
     false,
     limits,
-    sinkOf(() => {}),
+    createSink(() => {}),
   );
   const replyReader = new FrameReader(
     new ReplyHeader(),
     true,
     limits,
-    sinkOf(() => {}),
+    createSink(() => {}),
   );
   const owner = { onCanceled: () => {} };
   const kind = { framer: requests, messages: null, response: EchoMessageCodec };
@@ -134,7 +134,7 @@ function serverLayer(requestStream: Buffer, replies: ReplyFramer): () => void {
       replies.write(writer, callId, [], response, limits);
     });
   };
-  const reader = new FrameReader(new RequestHeader(), false, limits, sinkOf(onFrame));
+  const reader = new FrameReader(new RequestHeader(), false, limits, createSink(onFrame));
   return () => {
     writer.reset();
     reader.push(requestStream);

@@ -45,7 +45,7 @@ function readOptions() {
     rounds: positive("rounds", values.rounds),
     inFlight: values["in-flight"].split(",").map((text) => positive("in-flight", text)),
     payloadBytes: values.payload.split(",").map((text) => positive("payload", text)),
-    only: values.only.split(",").map(kindOf),
+    only: values.only.split(",").map(parseKind),
     layers: values.layers,
     json: values.json,
   };
@@ -58,13 +58,13 @@ function positive(name: string, text: string): number {
   return value;
 }
 
-function kindOf(text: string): Kind {
+function parseKind(text: string): Kind {
   if (!isKind(text)) throw new RangeError(`--only: unknown implementation ${text}`);
   return text;
 }
 
 /** JIT warm-up time; grpc-js needs the most. */
-const compileMs = 4_000;
+const jitWarmUpMs = 4_000;
 
 type Options = ReturnType<typeof readOptions>;
 
@@ -73,7 +73,7 @@ async function measureAll(options: Options): Promise<Cell[]> {
   const pairs = await Promise.all(options.only.map((kind) => Pair.start(kind)));
   for (const pair of pairs) {
     progress(`warming up: ${pair.kind}`);
-    await pair.measure({ inFlight: 64, payloadBytes: 64, warmUpMs: 100, durationMs: compileMs });
+    await pair.measure({ inFlight: 64, payloadBytes: 64, warmUpMs: 100, durationMs: jitWarmUpMs });
   }
   const settings = options.payloadBytes.flatMap((payloadBytes) =>
     options.inFlight.map((inFlight) => ({ payloadBytes, inFlight })),

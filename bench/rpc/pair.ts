@@ -2,7 +2,7 @@ import { fork, type ChildProcess } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import type { LoadResult } from "./load.js";
 import type { Kind } from "./peers.js";
-import type { LoadOrder, Order } from "./worker.js";
+import type { LoadRequest, WorkerRequest } from "./worker.js";
 
 export interface Measured extends LoadResult {
   readonly serverCpuUsPerCall: number;
@@ -33,7 +33,7 @@ export class Pair {
     return new Pair(kind, server, client, port);
   }
 
-  async measure(order: Omit<LoadOrder, "port">): Promise<Measured> {
+  async measure(order: Omit<LoadRequest, "port">): Promise<Measured> {
     this.#send(this.#client, { ...order, port: this.#port });
     await nextMessage(this.#client);
     const before = await this.#serverCpuUs();
@@ -53,7 +53,7 @@ export class Pair {
     return user + system;
   }
 
-  #send(child: ChildProcess, order: Order): void {
+  #send(child: ChildProcess, order: WorkerRequest): void {
     child.send(order);
   }
 }

@@ -2,7 +2,7 @@
 import { load, type LoadResult } from "./load.js";
 import { isKind, peers, type Kind } from "./peers.js";
 
-export interface LoadOrder {
+export interface LoadRequest {
   readonly port: number;
   readonly inFlight: number;
   readonly payloadBytes: number;
@@ -11,21 +11,21 @@ export interface LoadOrder {
 }
 
 /** Requests a server's CPU time. */
-export interface CpuOrder {
+export interface CpuRequest {
   readonly cpu: true;
 }
 
-export type Order = LoadOrder | CpuOrder;
+export type WorkerRequest = LoadRequest | CpuRequest;
 
-function answer(message: unknown): void {
+function respond(message: unknown): void {
   process.send!(message);
 }
 
-async function runLoad(kind: Kind, order: LoadOrder): Promise<LoadResult> {
+async function runLoad(kind: Kind, order: LoadRequest): Promise<LoadResult> {
   const payload = Buffer.alloc(order.payloadBytes, "mprpc");
   const caller = await peers[kind].connect(order.port, payload);
   await load(caller, order.inFlight, order.warmUpMs);
-  answer("warm");
+  respond("warm");
   const result = await load(caller, order.inFlight, order.durationMs);
   caller.close();
   return result;
@@ -34,9 +34,9 @@ async function runLoad(kind: Kind, order: LoadOrder): Promise<LoadResult> {
 const [role, kind = ""] = process.argv.slice(2);
 if (!isKind(kind)) throw new Error(`unknown implementation ${kind}`);
 process.on("disconnect", () => process.exit());
-process.on("message", (order: Order) => {
-  if ("cpu" in order) answer(process.cpuUsage());
-  else void runLoad(kind, order).then(answer);
+process.on("message", (order: WorkerRequest) => {
+  if ("cpu" in order) respond(process.cpuUsage());
+  else void runLoad(kind, order).then(respond);
 });
-if (role === "server") answer(await peers[kind].serve());
-else answer("ready");
+if (role === "server") respond(await peers[kind].serve());
+else respond("ready");

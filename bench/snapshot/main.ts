@@ -13,7 +13,7 @@ import { Clerk } from "mprpc-raft/clerk";
 import { ProcessCluster } from "../../test/support/processCluster.js";
 import { openLoop, type LoadResult } from "../kv/load.js";
 import { markdownTable } from "../markdown.js";
-import type { Order, Report } from "./messages.js";
+import type { NodeCommand, Report } from "./messages.js";
 import { orUsage } from "../usage.js";
 
 const help = `usage: npm run bench -- snapshot [options]
@@ -53,13 +53,13 @@ const nodes = Array.from({ length: size }, (_, id) =>
 );
 const clerk = new Clerk(cluster.nodes);
 
-function tell(order: Order): void {
+function broadcast(order: NodeCommand): void {
   for (const node of nodes) node.send(order);
 }
 
-async function reportOf(node: ChildProcess): Promise<Report> {
+async function requestReport(node: ChildProcess): Promise<Report> {
   const answer = once(node, "message");
-  node.send({ kind: "report" } satisfies Order);
+  node.send({ kind: "report" } satisfies NodeCommand);
   const [report] = (await answer) as [Report];
   return report;
 }
@@ -96,9 +96,9 @@ function putNext(): Promise<unknown> {
 
 async function measure(name: string): Promise<Part> {
   console.error(name);
-  tell({ kind: "reset" });
+  broadcast({ kind: "reset" });
   const load = await openLoop(putNext, rate, times);
-  return { name, load, reports: await Promise.all(nodes.map(reportOf)) };
+  return { name, load, reports: await Promise.all(nodes.map(requestReport)) };
 }
 
 function ms(time: number): string {
@@ -123,14 +123,14 @@ function row({ name, load, reports }: Part, leader: number): string[] {
 console.error(`writing ${keys} keys`);
 await fill();
 // The first snapshot compacts the unusually long log of the initial writes.
-tell({ kind: "snapshots", on: true });
-tell({ kind: "snapshots", on: false });
+broadcast({ kind: "snapshots", on: true });
+broadcast({ kind: "snapshots", on: false });
 await compacted();
 const parts: Part[] = [];
 parts.push(await measure("before"));
-tell({ kind: "snapshots", on: true });
+broadcast({ kind: "snapshots", on: true });
 parts.push(await measure("during"));
-tell({ kind: "snapshots", on: false });
+broadcast({ kind: "snapshots", on: false });
 await new Promise((resolve) => setTimeout(resolve, 5_000));
 parts.push(await measure("after"));
 const states = await clerk.status();

@@ -1,5 +1,5 @@
 /** A message from the benchmark to a node. */
-export type Order =
+export type NodeCommand =
   /** Starts a new measurement. */
   | { readonly kind: "reset" }
   /** Requests a `Report` of the current measurement. */

@@ -7,11 +7,11 @@ import { readSettings } from "../../kvserver/settings.js";
 import { silentLogger } from "../../lib/logger.js";
 import { MprpcConfig } from "../../config/index.js";
 import { KvNode } from "../../kvserver/process/node.js";
-import { placeIn } from "../../kvserver/process/place.js";
+import { createBootstrap } from "../../kvserver/process/nodeBootstrap.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { captureState } from "../../kvserver/state/stateSnapshot.js";
 import type { KvStateMachine } from "../../kvserver/state/stateMachine.js";
-import type { Order, Report } from "./messages.js";
+import type { NodeCommand, Report } from "./messages.js";
 
 /** Sampling interval of the event-loop delay monitor. Reported delays include the rest of an interval. */
 const resolutionMs = 1;
@@ -19,13 +19,13 @@ const resolutionMs = 1;
 const trailing = { maxEntries: 10_000, maxBytes: 16 * 1024 * 1024 };
 
 const [configPath = "", id = "0", dataDir = ""] = process.argv.slice(2);
-const nodeList = MprpcConfig.loadFile(configPath);
+const configFile = MprpcConfig.loadFile(configPath);
 const node = await KvNode.start({
-  place: placeIn(nodeList, Number(id)),
+  bootstrap: createBootstrap(configFile, Number(id)),
   dataDir,
   newNode: "join",
   clusterKey: await ClusterKey.loadOrCreate(`${dataDir}/cluster.key`),
-  settings: readSettings(nodeList),
+  settings: readSettings(configFile),
   log: silentLogger,
   version: "",
 });
@@ -82,7 +82,7 @@ function reset(): void {
   snapshotMs = 0;
 }
 
-process.on("message", (order: Order) => {
+process.on("message", (order: NodeCommand) => {
   if (order.kind === "reset") reset();
   else if (order.kind === "report") process.send!(report());
   else {

@@ -79,7 +79,7 @@ async function measure(store: Store, batch: number): Promise<Cell> {
   return { store: store.name, batch, syncsPerSecond: count / seconds, p50, p99 };
 }
 
-async function measureAnew(store: Store, batch: number): Promise<Cell> {
+async function measureFresh(store: Store, batch: number): Promise<Cell> {
   const directory = await mkdtemp(path.join(values.dir, "storage-bench-"));
   try {
     await store.open(directory);
@@ -97,7 +97,7 @@ for (let round = 1; round <= rounds; round++)
     for (const make of makers) {
       const store = make();
       console.error(`round ${round} of ${rounds}: ${batch} entries per fsync, ${store.name}`);
-      cells.push(await measureAnew(store, batch));
+      cells.push(await measureFresh(store, batch));
     }
 
 console.log(

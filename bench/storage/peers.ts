@@ -6,8 +6,8 @@ import path from "node:path";
 import type { Store } from "./store.js";
 
 /** Relative to the package root, where npm runs scripts. */
-const folder = path.resolve("bench/storage/peers");
-const requirePeer = createRequire(path.join(folder, "package.json"));
+const peersDirectory = path.resolve("bench/storage/peers");
+const requirePeer = createRequire(path.join(peersDirectory, "package.json"));
 
 interface SqliteStatement {
   run(...values: unknown[]): unknown;
@@ -42,12 +42,12 @@ interface Level {
 }
 
 export function peersInstalled(): boolean {
-  return existsSync(path.join(folder, "node_modules"));
+  return existsSync(path.join(peersDirectory, "node_modules"));
 }
 
 /** Packages without a prebuilt binary are compiled, which takes minutes and requires a compiler. */
 export function installPeers(): boolean {
-  const { status } = spawnSync("npm", ["ci", "--prefix", folder], { stdio: "inherit" });
+  const { status } = spawnSync("npm", ["ci", "--prefix", peersDirectory], { stdio: "inherit" });
   return status === 0;
 }
 

@@ -12,15 +12,17 @@ export interface Cell {
   readonly p99: number;
 }
 
-function sameWork(a: Cell, b: Cell): boolean {
+function isSameWorkload(a: Cell, b: Cell): boolean {
   return a.store === b.store && a.batch === b.batch;
 }
 
 /** Merges the cells of several rounds into their medians. */
 export function medians(cells: readonly Cell[]): Cell[] {
-  const firsts = cells.filter((cell, at) => cells.findIndex((one) => sameWork(one, cell)) === at);
+  const firsts = cells.filter(
+    (cell, at) => cells.findIndex((one) => isSameWorkload(one, cell)) === at,
+  );
   return firsts.map((first) => {
-    const group = cells.filter((cell) => sameWork(cell, first));
+    const group = cells.filter((cell) => isSameWorkload(cell, first));
     return {
       ...first,
       syncsPerSecond: median(group.map((cell) => cell.syncsPerSecond)),

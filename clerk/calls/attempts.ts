@@ -9,11 +9,11 @@ import { PlainCalls } from "../cpp/plainCalls.js";
 import { isTooLargeForV1 } from "../cpp/v1.js";
 import type { ClerkErrorCode } from "../errors.js";
 import { LeaderTracker } from "./leaderTracker.js";
-import type { Members } from "./members.js";
+import type { MemberList } from "./members.js";
 import { Membership } from "./membership.js";
 import { Nearest } from "./nearest.js";
 import type { KnownNode, NodeTable } from "./nodeTable.js";
-import { errorOf, mayHaveExecuted, remedyFor } from "./outcome.js";
+import { toErrorCode, mayHaveExecuted, getRemedy } from "./outcome.js";
 import { GetCall, OpenSessionCall } from "./requests.js";
 import { Probes } from "./probes.js";
 import type { Schedule } from "./schedule.js";
@@ -38,24 +38,24 @@ interface AttemptOwner {
  */
 const maxAttemptTimeouts = 6;
 
-const doesNotLead: AttemptFailure = {
+const notLeader: AttemptFailure = {
   status: RpcStatus.FAILED_PRECONDITION,
   text: "not the leader",
   sent: true,
 };
-const hearsNoLeader: AttemptFailure = { ...doesNotLead, text: "no contact with a leader" };
-const knowsNoSessions: AttemptFailure = {
+const noLeaderContact: AttemptFailure = { ...notLeader, text: "no contact with a leader" };
+const sessionsUnsupported: AttemptFailure = {
   status: RpcStatus.UNIMPLEMENTED,
   text: "uses protocol v1, so a retry could apply the write twice",
   sent: false,
 };
-const knowsOnlyPlainCalls: AttemptFailure = {
+const onlyPlainCalls: AttemptFailure = {
   status: RpcStatus.UNIMPLEMENTED,
   text: "this cluster supports only put, append and get, because it runs in C++-compatible mode",
   sent: false,
 };
-const noAnswer = { status: RpcStatus.UNAVAILABLE, sent: false } as const;
-const unknownRevision: AttemptFailure = {
+const noResponse = { status: RpcStatus.UNAVAILABLE, sent: false } as const;
+const unknownProtocolVersion: AttemptFailure = {
   status: RpcStatus.UNAVAILABLE,
   text: "the connection was lost before the node's protocol version was known",
   sent: false,
@@ -98,9 +98,9 @@ export class Attempts {
     this.#schedule = schedule;
     this.#owner = owner;
     this.#leader = new LeaderTracker(table);
-    this.#probes = new Probes(this.#plainCalls, options.attemptTimeoutMs, (...answer) => {
-      if (answer[1] !== null) this.#watch.answered();
-      this.#probed(...answer);
+    this.#probes = new Probes(this.#plainCalls, options.attemptTimeoutMs, (...result) => {
+      if (result[1] !== null) this.#watch.onReply();
+      this.#probed(...result);
     });
     this.#watch = this.#watchSilence();
     this.#members = this.#followMembers();
@@ -127,13 +127,14 @@ export class Attempts {
   next(call: Call): void {
     const now = this.#environment.now();
     if (now >= call.deadline) return this.#owner.expire(call);
-    call.done ??= this.#doneOf(call);
+    call.done ??= this.#createCallback(call);
     const node = call.isForAnyNode ? this.#pickAnyNode(call) : this.#leader.current;
     const { stub } = node;
     call.node = node;
-    if (stub.revision === 0 && this.#needsRevision(call)) this.#probe(node, call);
-    else if (PlainCalls.areNeeded(stub, call) && !PlainCalls.isPlain(call)) this.#refuse(call);
-    else if (stub.revision === 1) this.#sendToV1(node, call, now);
+    if (stub.protocolVersion === 0 && this.#needsProtocolVersion(call)) this.#probe(node, call);
+    else if (PlainCalls.areNeeded(stub, call) && !PlainCalls.isPlain(call))
+      this.#failUnsupported(call);
+    else if (stub.protocolVersion === 1) this.#sendToV1(node, call, now);
     else this.#send(node, call, now);
   }
 
@@ -146,9 +147,9 @@ export class Attempts {
   }
 
   /** Applies a member list received from `from`. */
-  named(from: KnownNode, members: Members): void {
+  updateMembers(from: KnownNode, members: MemberList): void {
     const unneeded = this.#table.update(from, members);
-    this.#leader.named(members.leader);
+    this.#leader.onMembersUpdated(members.leader);
     for (const node of unneeded) {
       this.#leave(node, "is no longer a member of the cluster");
       node.stub.close();
@@ -175,7 +176,7 @@ export class Attempts {
     return this.#table.all.includes(preferredNode) ? preferredNode : this.#table.all[0]!;
   }
 
-  #doneOf(call: Call): AttemptDone<NodeReply> {
+  #createCallback(call: Call): AttemptDone<NodeReply> {
     const done: AttemptDone<NodeReply> = (reply, failure) => {
       // Ignore attempts that `#leave` has canceled.
       if (call.done === done) this.#ended(call, reply, failure);
@@ -184,17 +185,17 @@ export class Attempts {
   }
 
   /** Only small Gets are safe to send without knowing the node's protocol version. */
-  #needsRevision(call: Call): boolean {
+  #needsProtocolVersion(call: Call): boolean {
     return !(call instanceof GetCall) || isTooLargeForV1(call.bytes);
   }
 
-  #refuse(call: Call): void {
-    this.#remember(call, knowsOnlyPlainCalls);
+  #failUnsupported(call: Call): void {
+    this.#recordFailure(call, onlyPlainCalls);
     this.#owner.fail(call, "NOT_SUPPORTED");
   }
 
   #probe(node: KnownNode, call: Call): void {
-    if (this.#probes.add(node, call)) this.#watch.began();
+    if (this.#probes.add(node, call)) this.#watch.onAttemptStarted();
   }
 
   #sendToV1(node: KnownNode, call: Call, now: number): void {
@@ -202,11 +203,11 @@ export class Attempts {
     else if (call instanceof OpenSessionCall) this.#owner.startOver(call);
     else if (call.session?.isV1 !== false) this.#send(node, call, now);
     else if (!call.ambiguous) this.#owner.startOver(call);
-    else this.#failed(call, knowsNoSessions);
+    else this.#failed(call, sessionsUnsupported);
   }
 
   #send(node: KnownNode, call: Call, now: number): void {
-    this.#watch.began();
+    this.#watch.onAttemptStarted();
     // Keep the original send time if an earlier attempt of this write may have been applied.
     if (!call.isWrite || !call.ambiguous) call.sentAt = now;
     // Allow time to transfer all outstanding requests, which are queued ahead of this one. Their progress is unknown,
@@ -237,7 +238,7 @@ export class Attempts {
 
   /** Handles a probe result: the node's protocol version and leadership, or a failure. */
   #probed(node: KnownNode, reply: NodeReply | null, failure: AttemptFailure | null): void {
-    if (failure !== null && remedyFor(failure) === "nextNode") this.#leader.failed(node);
+    if (failure !== null && getRemedy(failure) === "nextNode") this.#leader.failed(node);
     const waiting = this.#probes.waitingFor(node);
     // Calls that are requeued for this node during the loop wait for the next probe.
     for (let left = waiting.size; left > 0; left--) {
@@ -247,7 +248,7 @@ export class Attempts {
       if (reply === null) this.#failed(call, { ...failure!, sent: false });
       else if (reply.outcome === Outcome.wrongLeader && !call.isForAnyNode)
         this.#wrongLeader(call, reply.leader);
-      else if (node.stub.revision === 0) this.#failed(call, unknownRevision);
+      else if (node.stub.protocolVersion === 0) this.#failed(call, unknownProtocolVersion);
       else this.next(call);
     }
   }
@@ -258,11 +259,11 @@ export class Attempts {
     if (call.settled) return;
     this.release(call);
     const { stub } = call.node!;
-    if (call instanceof OpenSessionCall && stub.refusesSessions) return this.#owner.startOver(call);
+    if (call instanceof OpenSessionCall && stub.rejectsSessions) return this.#owner.startOver(call);
     if (failure?.status === RpcStatus.DEADLINE_EXCEEDED) this.#measureWrite(call.node!, call);
     if (reply === null) return this.#failed(call, failure!);
     // Replies from other nodes must not mask an unresponsive leader.
-    if (!call.isForAnyNode) this.#watch.answered();
+    if (!call.isForAnyNode) this.#watch.onReply();
     call.reached = true;
     switch (reply.outcome) {
       case Outcome.ok:
@@ -270,18 +271,18 @@ export class Attempts {
         return this.#succeeded(call, reply);
       case Outcome.wrongLeader:
         // A protocol v1 node also returns this for a write that was appended but not committed in time.
-        if (stub.revision !== 2) call.ambiguous = true;
+        if (stub.protocolVersion !== 2) call.ambiguous = true;
         return this.#wrongLeader(call, reply.leader);
       case Outcome.sessionExpired:
         return this.#owner.sessionExpired(call);
       default:
-        return this.#refused(call, reply);
+        return this.#onErrorReply(call, reply);
     }
   }
 
   /** Handles a call that the leader executed with an error result. */
-  #refused(call: Call, { outcome }: NodeReply): void {
-    const code = errorOf(outcome);
+  #onErrorReply(call: Call, { outcome }: NodeReply): void {
+    const code = toErrorCode(outcome);
     if (code === undefined) return this.#failed(call, unknownOutcome(outcome));
     // This is the write's definitive result, so no earlier attempt can have succeeded.
     call.ambiguous = false;
@@ -297,13 +298,14 @@ export class Attempts {
         return leader.current;
       },
       // Exempt C++ nodes: they are slow even when healthy, and canceling a request would close the connection.
-      isWaiting: () => leader.current.stub.revision !== 1 && this.#isWaitingAt(leader.current),
-      ask: (node, done) => {
-        if (node.stub.revision === 1) done(null);
-        else this.#probes.ask(node, done);
+      isWaiting: () =>
+        leader.current.stub.protocolVersion !== 1 && this.#isWaitingAt(leader.current),
+      probe: (node, done) => {
+        if (node.stub.protocolVersion === 1) done(null);
+        else this.#probes.send(node, done);
       },
       found: (silent, newLeader) => {
-        this.#leader.led(newLeader);
+        this.#leader.confirmLeader(newLeader);
         this.#leave(silent, `did not respond, and ${newLeader.stub.address} is now the leader`);
         this.#wakeSleepers();
       },
@@ -319,7 +321,7 @@ export class Attempts {
 
   /** Moves all calls away from `node`, which is no longer the leader. */
   #leave(node: KnownNode, text: string): void {
-    this.#probed(node, null, { ...noAnswer, text });
+    this.#probed(node, null, { ...noResponse, text });
     for (const call of this.#schedule.calls()) {
       const { attempt } = call;
       if (attempt === null || call.node !== node) continue;
@@ -327,7 +329,7 @@ export class Attempts {
       call.done = null;
       this.release(call);
       attempt.startCancel();
-      this.#failed(call, { ...noAnswer, text, sent });
+      this.#failed(call, { ...noResponse, text, sent });
     }
   }
 
@@ -337,18 +339,18 @@ export class Attempts {
       get leader() {
         return leader.current;
       },
-      named: (from, members) => this.named(from, members),
+      updateMembers: (from, members) => this.updateMembers(from, members),
     });
   }
 
   // --- completion and retries
 
   #succeeded(call: Call, reply: NodeReply): void {
-    if (!call.isForAnyNode) this.#leader.led(call.node!);
+    if (!call.isForAnyNode) this.#leader.confirmLeader(call.node!);
     if (call.node!.slowWriteMs > 0) this.#measureWrite(call.node!, call);
     this.#owner.succeed(call, reply);
     this.#wakeSleepers();
-    if (this.#members.areWanted) this.#members.ask();
+    if (this.#members.needsRefresh) this.#members.refresh();
   }
 
   #wakeSleepers(): void {
@@ -363,24 +365,24 @@ export class Attempts {
   #wrongLeader(call: Call, hint: number): void {
     const node = call.node!;
     const leader = this.#table.find(hint - 1);
-    this.#remember(call, call.isForAnyNode ? hearsNoLeader : doesNotLead);
+    this.#recordFailure(call, call.isForAnyNode ? noLeaderContact : notLeader);
     if (call.isForAnyNode) this.#nodeFailed(call, node);
-    else this.#leader.doesNotLead(node, hint);
+    else this.#leader.onNotLeader(node, hint);
     // A hint that points to an unknown node, or to its own sender, means that the member list is stale.
-    if (hint > 0 && (leader === undefined || leader === node)) this.#members.ask(node);
+    if (hint > 0 && (leader === undefined || leader === node)) this.#members.refresh(node);
     this.#retry(call);
   }
 
   #failed(call: Call, failure: AttemptFailure): void {
-    this.#remember(call, failure);
+    this.#recordFailure(call, failure);
     if (mayHaveExecuted(failure)) this.#becomeAmbiguous(call);
-    const remedy = remedyFor(failure);
+    const remedy = getRemedy(failure);
     // Another node may have capacity for a watch.
     if (remedy === "wait" && call.preferredNode !== null) this.#nodeFailed(call, call.node!);
     if (remedy === "wait") return this.#sleep(call);
     if (remedy !== "nextNode") return this.#owner.fail(call, remedy);
     this.#nodeFailed(call, call.node!);
-    this.#members.areWanted = true;
+    this.#members.needsRefresh = true;
     this.#retry(call);
   }
 
@@ -399,7 +401,7 @@ export class Attempts {
       call.clientId = this.#environment.randomBytes(sessionIdBytes);
   }
 
-  #remember(call: Call, failure: AttemptFailure): void {
+  #recordFailure(call: Call, failure: AttemptFailure): void {
     call.failedNode = call.node;
     call.lastFailure = failure;
     if (failure.sent) call.reached = true;
@@ -410,7 +412,7 @@ export class Attempts {
     if (call.failuresInRound < this.#table.all.length) return this.next(call);
     this.#sleep(call);
     this.#sleepers.push(call);
-    this.#members.ask();
+    this.#members.refresh();
   }
 
   #sleep(call: Call): void {

@@ -55,7 +55,7 @@ export abstract class Call<Result = never> implements AbortListener {
 
   /** Time of the call's next wake-up or deadline. Maintained by `Schedule`, as is the index below. */
   dueAt = 0;
-  place = -1;
+  scheduleIndex = -1;
 
   /** Set while a write has a request id. */
   session: Session | null = null;
@@ -87,19 +87,19 @@ export abstract class Call<Result = never> implements AbortListener {
   /** Called when `signal` is aborted before the call is settled. */
   onAbort: () => void = ignore;
 
-  readonly #resultOf: (reply: never) => unknown;
+  readonly #toResult: (reply: never) => unknown;
 
-  /** @param resultOf converts the reply to the call's result. */
+  /** @param toResult converts the reply to the call's result. */
   constructor(
     name: string,
     bytes: number,
-    resultOf: (reply: never) => Result,
+    toResult: (reply: never) => Result,
     options: CallOptions | undefined,
     isForAnyNode = false,
   ) {
     this.name = name;
     this.bytes = bytes;
-    this.#resultOf = resultOf;
+    this.#toResult = toResult;
     this.isForAnyNode = isForAnyNode;
     this.timeoutMs = options?.timeoutMs;
     this.signal = options?.signal;
@@ -118,7 +118,7 @@ export abstract class Call<Result = never> implements AbortListener {
 
   succeed(reply: NodeReply): void {
     try {
-      this.resolve(this.#resultOf(reply as never) as Result);
+      this.resolve(this.#toResult(reply as never) as Result);
     } catch (error) {
       this.reject(error as Error);
     }
@@ -208,15 +208,15 @@ export class CallQueue {
   }
 
   add(call: Call): void {
-    this.#listOf(call).push(call);
+    this.#getList(call).push(call);
   }
 
   /** Requeues a call at the head, because it is older than all queued calls. */
   putBack(call: Call): void {
-    this.#listOf(call).unshift(call);
+    this.#getList(call).unshift(call);
   }
 
-  #listOf(call: Call): CallList {
+  #getList(call: Call): CallList {
     return call.isWrite ? this.#writes : this.#reads;
   }
 }

@@ -1,11 +1,11 @@
 import type { ClerkEnvironment } from "../../lib/environment.js";
-import { shown } from "../../lib/errors.js";
+import { formatValue } from "../../lib/errors.js";
 import type { RpcOptions } from "../../rpc/options.js";
 import { ClerkError } from "../errors.js";
 import { clerkLimits, type ClerkOptions } from "../options.js";
 import type { Call, CallOptions } from "./call.js";
 import { Dispatcher } from "./dispatcher.js";
-import type { Members } from "./members.js";
+import type { MemberList } from "./members.js";
 import type { KnownNode, NodeTable } from "./nodeTable.js";
 import type { Session } from "./session.js";
 
@@ -47,9 +47,9 @@ export class Calls {
   }
 
   /** Submits the call that `make` returns. If `make` throws, the promise rejects with that error. */
-  run<Result>(make: () => Call<Result>): Promise<Result> {
+  run<Result>(createCall: () => Call<Result>): Promise<Result> {
     return new Promise((resolve, reject) => {
-      const call = make();
+      const call = createCall();
       call.resolve = resolve;
       call.reject = reject;
       this.submit(call);
@@ -68,8 +68,8 @@ export class Calls {
    * Returns a session for a caller that sends a write's first attempt itself, or null if the write would be queued. The
    * caller allocates an id with `begin`, then must either call `succeeded` or submit a call with that session and id.
    */
-  sessionWithRoom(): Session | null {
-    return this.#dispatcher.sessionWithRoom();
+  getAvailableSession(): Session | null {
+    return this.#dispatcher.getAvailableSession();
   }
 
   succeeded(session: Session, requestId: number): void {
@@ -77,13 +77,13 @@ export class Calls {
   }
 
   /** Returns options that give several calls one shared deadline: `timeoutMs` always yields the remaining time. */
-  sharedTime(options: CallOptions = {}): CallOptions {
+  withSharedDeadline(options: CallOptions = {}): CallOptions {
     const timeoutMs = checkTimeout(options.timeoutMs ?? this.options.timeoutMs);
-    return this.timeUntil(this.environment.now() + timeoutMs, options);
+    return this.withDeadline(this.environment.now() + timeoutMs, options);
   }
 
-  /** Like `sharedTime`, with an absolute deadline on the environment's clock. */
-  timeUntil(deadline: number, options: CallOptions | undefined): CallOptions {
+  /** Like `withSharedDeadline`, with an absolute deadline on the environment's clock. */
+  withDeadline(deadline: number, options: CallOptions | undefined): CallOptions {
     const { environment } = this;
     return {
       ...options,
@@ -94,8 +94,8 @@ export class Calls {
   }
 
   /** Applies a member list received from `from`. */
-  named(from: KnownNode, members: Members): void {
-    this.#dispatcher.named(from, members);
+  updateMembers(from: KnownNode, members: MemberList): void {
+    this.#dispatcher.updateMembers(from, members);
   }
 
   close(): void {
@@ -113,5 +113,5 @@ export class Calls {
 
 export function checkTimeout(timeoutMs: number): number {
   if (typeof timeoutMs === "number" && !Number.isNaN(timeoutMs)) return timeoutMs;
-  throw new ClerkError("INVALID_ARGUMENT", `timeoutMs must not be ${shown(timeoutMs)}`);
+  throw new ClerkError("INVALID_ARGUMENT", `timeoutMs must not be ${formatValue(timeoutMs)}`);
 }

@@ -6,7 +6,7 @@ import { backoffMs } from "../../lib/backoff.js";
 import { CallQueue, type Call, type NodeReply } from "./call.js";
 import type { ClerkEnvironment } from "../../lib/environment.js";
 import { ClerkError, type ClerkErrorCode } from "../errors.js";
-import type { Members } from "./members.js";
+import type { MemberList } from "./members.js";
 import type { KnownNode, NodeTable } from "./nodeTable.js";
 import { OpenSessionCall } from "./requests.js";
 import { Schedule } from "./schedule.js";
@@ -14,7 +14,7 @@ import type { Session } from "./session.js";
 import { WriteSessions } from "./writeSessions.js";
 
 /** Permanent OpenSession errors. They fail all queued writes, because writes need a session. */
-const refusals: ReadonlySet<ClerkErrorCode> = new Set([
+const permanentErrors: ReadonlySet<ClerkErrorCode> = new Set([
   "REJECTED",
   "PERMISSION_DENIED",
   "UNAUTHENTICATED",
@@ -62,8 +62,8 @@ export class Dispatcher {
     return this.#attempts.nearest();
   }
 
-  named(from: KnownNode, members: Members): void {
-    if (!this.#closed) this.#attempts.named(from, members);
+  updateMembers(from: KnownNode, members: MemberList): void {
+    if (!this.#closed) this.#attempts.updateMembers(from, members);
   }
 
   submit(call: Call): void {
@@ -77,7 +77,7 @@ export class Dispatcher {
     this.#schedule.add(call);
     // A write that already has an id must not queue for session capacity, which only its own completion may free.
     if (call.isUrgent || call.session !== null) return this.#start(call);
-    if (call.isWrite) this.#sessions.leaveIdle();
+    if (call.isWrite) this.#sessions.discardIfIdle();
     this.#queue.add(call);
     this.#pump();
     if (this.#queue.size > this.#options.maxQueuedCalls && !call.settled && !call.inFlight) {
@@ -85,11 +85,11 @@ export class Dispatcher {
     }
   }
 
-  /** See `Calls.sessionWithRoom`. */
-  sessionWithRoom(): Session | null {
+  /** See `Calls.getAvailableSession`. */
+  getAvailableSession(): Session | null {
     if (this.#closed || this.#queue.size > 0) return null;
-    this.#sessions.leaveIdle();
-    return this.#sessions.withRoom();
+    this.#sessions.discardIfIdle();
+    return this.#sessions.getAvailable();
   }
 
   succeeded(session: Session, requestId: number): void {
@@ -127,14 +127,16 @@ export class Dispatcher {
     const readIsOlder = firstRead !== null && firstRead.sequence < (firstWrite?.sequence ?? 0);
     if (firstWrite === null || readIsOlder) return this.#queue.takeRead();
     // Reads need no session, so they overtake writes that wait for a session.
-    return this.#sessions.withRoom() === null ? this.#queue.takeRead() : this.#queue.takeWrite();
+    return this.#sessions.getAvailable() === null
+      ? this.#queue.takeRead()
+      : this.#queue.takeWrite();
   }
 
   #start(call: Call): void {
     call.inFlight = !call.isUrgent;
     if (call.inFlight) this.#inFlight++;
     if (call.isWrite && call.session === null) {
-      call.session = this.#sessions.withRoom()!;
+      call.session = this.#sessions.getAvailable()!;
       call.requestId = call.session.begin();
     }
     this.#attempts.start(call);
@@ -208,7 +210,7 @@ export class Dispatcher {
   }
 
   #failWaitingWrites(error: Error): void {
-    if (!(error instanceof ClerkError) || !refusals.has(error.code)) return;
+    if (!(error instanceof ClerkError) || !permanentErrors.has(error.code)) return;
     for (let left = this.#queue.size; left > 0; left--) {
       const call = this.#queue.firstWrite;
       if (call === null) return;

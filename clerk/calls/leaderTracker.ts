@@ -12,9 +12,9 @@ export class LeaderTracker {
   readonly #table: NodeTable;
   #current: KnownNode;
   /** Whether `current` is a confirmed leader with no failures since. */
-  #isSure = false;
+  #isConfirmed = false;
   /** Number of nodes to try round-robin before following the next hint. */
-  #nodesInTurn = 0;
+  #nodesBeforeNextHint = 0;
 
   constructor(table: NodeTable) {
     this.#table = table;
@@ -26,39 +26,39 @@ export class LeaderTracker {
   }
 
   /** Records that `node` served a request that only the leader can serve. */
-  led(node: KnownNode): void {
+  confirmLeader(node: KnownNode): void {
     this.#current = node;
-    this.#isSure = true;
-    this.#nodesInTurn = 0;
+    this.#isConfirmed = true;
+    this.#nodesBeforeNextHint = 0;
   }
 
   /** Records a failure of `node` and advances to the next node in the table. */
   failed(node: KnownNode): void {
     if (this.#current !== node) return;
     this.#current = this.#table.after(node);
-    this.#isSure = false;
-    if (this.#nodesInTurn > 0) this.#nodesInTurn--;
+    this.#isConfirmed = false;
+    if (this.#nodesBeforeNextHint > 0) this.#nodesBeforeNextHint--;
   }
 
   /** Records that `node` is not the leader. `hint` is the leader's id plus 1, or 0 if unknown. */
-  doesNotLead(node: KnownNode, hint: number): void {
+  onNotLeader(node: KnownNode, hint: number): void {
     if (this.#current !== node) return;
-    if (hint === 0 || this.#nodesInTurn > 0) return this.failed(node);
-    this.#nodesInTurn = this.#table.all.length - 1;
+    if (hint === 0 || this.#nodesBeforeNextHint > 0) return this.failed(node);
+    this.#nodesBeforeNextHint = this.#table.all.length - 1;
     const leader = this.#table.find(hint - 1);
     // A non-leader whose hint points to itself means that the Clerk's ids differ from the cluster's.
     if (leader === undefined || leader === node) return this.failed(node);
     this.#current = leader;
-    this.#isSure = false;
+    this.#isConfirmed = false;
   }
 
   /** Handles a new member list. `id` is the leader that it reports, if any. */
-  named(id: number | undefined): void {
-    const isThere = this.#table.all.includes(this.#current);
-    if (this.#isSure && isThere) return;
+  onMembersUpdated(id: number | undefined): void {
+    const isMember = this.#table.all.includes(this.#current);
+    if (this.#isConfirmed && isMember) return;
     const leader = id === undefined ? undefined : this.#table.find(id);
-    this.#current = leader ?? (isThere ? this.#current : this.#table.all[0]!);
-    this.#isSure = false;
-    this.#nodesInTurn = 0;
+    this.#current = leader ?? (isMember ? this.#current : this.#table.all[0]!);
+    this.#isConfirmed = false;
+    this.#nodesBeforeNextHint = 0;
   }
 }

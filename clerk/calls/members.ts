@@ -1,7 +1,7 @@
 import { mprpc } from "../../proto/index.js";
 
 /** A cluster member. */
-export interface Member {
+export interface ClusterMember {
   /** Member id. Ids are never reused after a removal. */
   readonly id: number;
   /**
@@ -22,21 +22,21 @@ export interface Member {
 }
 
 /** One node's view of the cluster membership. */
-export interface Members {
+export interface MemberList {
   /** Id of the responding node; -1 if it has no id yet. */
-  readonly answeredBy: number;
+  readonly reportedBy: number;
   /** The leader's id; undefined if the node knows no leader. */
   readonly leader: number | undefined;
   /** Log index of this configuration; 0 for the initial members from the config file. Higher is newer. */
   readonly index: number;
   /** Sorted by id. */
-  readonly members: readonly Member[];
+  readonly members: readonly ClusterMember[];
   /** The outgoing voters during joint consensus, whose majority is also required. Otherwise empty. */
   readonly oldVoters: readonly number[];
 }
 
 const { Role } = mprpc.cluster.v1.Member;
-const roles = new Map<mprpc.cluster.v1.Member.Role, Member["role"]>([
+const roles = new Map<mprpc.cluster.v1.Member.Role, ClusterMember["role"]>([
   [Role.VOTER, "voter"],
   [Role.LEARNER, "learner"],
   [Role.LEAVING, "leaving"],
@@ -47,24 +47,24 @@ function optional(sent: number): number | undefined {
   return sent === 0 ? undefined : sent - 1;
 }
 
-export function readMembers(sent: mprpc.cluster.v1.MemberList.$Properties): Members {
+export function readMembers(sent: mprpc.cluster.v1.MemberList.$Properties): MemberList {
   const list = mprpc.cluster.v1.MemberList.create(sent);
   const leader = optional(list.leader);
   const isFromLeader = leader === list.answered_by;
-  const members = list.members.map((given): Member => {
-    const member = mprpc.cluster.v1.Member.create(given);
+  const members = list.members.map((raw): ClusterMember => {
+    const member = mprpc.cluster.v1.Member.create(raw);
     return {
       id: member.id,
       role: roles.get(member.role) ?? "learner",
       addresses: member.addresses,
       becomesVoter: member.becomes_voter,
       replaces: optional(member.replaces),
-      reachable: isFromLeader ? member.answers : undefined,
+      reachable: isFromLeader ? member.reachable : undefined,
       behind: isFromLeader ? member.behind : undefined,
     };
   });
   return {
-    answeredBy: list.answered_by,
+    reportedBy: list.answered_by,
     leader,
     index: list.index,
     members: members.sort((a, b) => a.id - b.id),

@@ -1,7 +1,7 @@
 import type { ClerkEnvironment, Timer } from "../../lib/environment.js";
 import { ClusterMethods } from "../../proto/index.js";
 import type { ClerkOptions } from "../options.js";
-import { readMembers, type Members } from "./members.js";
+import { readMembers, type MemberList } from "./members.js";
 import type { KnownNode, NodeTable } from "./nodeTable.js";
 
 /** Polling interval of the member list. Must be shorter than the server's `removedNodeDrainMs`. */
@@ -13,7 +13,7 @@ export const minMemberRefreshMs = 1_000;
 interface MembershipOwner {
   readonly leader: KnownNode;
   /** Applies a member list received from `from`. */
-  named(from: KnownNode, members: Members): void;
+  updateMembers(from: KnownNode, members: MemberList): void;
 }
 
 /**
@@ -22,13 +22,13 @@ interface MembershipOwner {
  */
 export class Membership {
   /** Whether to refresh after the next successful call. Set initially and after a node failure. */
-  areWanted = true;
+  needsRefresh = true;
   readonly #table: NodeTable;
   readonly #options: ClerkOptions;
   readonly #environment: ClerkEnvironment;
   readonly #owner: MembershipOwner;
-  #mayAskAt = -Infinity;
-  #isAsking = false;
+  #nextRefreshAt = -Infinity;
+  #isRefreshing = false;
   #isStopped = false;
   #timer: Timer | null = null;
 
@@ -45,18 +45,18 @@ export class Membership {
   }
 
   /** Queries the nodes in sequence, starting with `first`, until one responds. */
-  ask(first = this.#owner.leader): void {
+  refresh(first = this.#owner.leader): void {
     const now = this.#environment.now();
-    if (this.#isAsking || this.#isStopped) return;
-    this.areWanted = false;
+    if (this.#isRefreshing || this.#isStopped) return;
+    this.needsRefresh = false;
     // Defer the refresh instead of dropping it, because no later call may come to trigger it.
-    if (now < this.#mayAskAt) return this.#askIn(this.#mayAskAt - now);
+    if (now < this.#nextRefreshAt) return this.#scheduleRefresh(this.#nextRefreshAt - now);
     this.#timer?.();
-    this.#isAsking = true;
-    this.#mayAskAt = now + minMemberRefreshMs;
+    this.#isRefreshing = true;
+    this.#nextRefreshAt = now + minMemberRefreshMs;
     const { all, seeds } = this.#table;
     const nodes = new Set([first, ...all, ...seeds]);
-    this.#askNext(Array.from(nodes).filter((node) => this.#mayBeAsked(node)));
+    this.#queryNext(Array.from(nodes).filter((node) => this.#supportsListMembers(node)));
   }
 
   stop(): void {
@@ -65,41 +65,43 @@ export class Membership {
   }
 
   /** Protocol v1 nodes would not respond. A cluster with a membership entry in its log has no such nodes. */
-  #mayBeAsked({ stub }: KnownNode): boolean {
-    const isNew = stub.revision === 2 || (stub.revision === 0 && this.#table.index > 0);
+  #supportsListMembers({ stub }: KnownNode): boolean {
+    const isNew =
+      stub.protocolVersion === 2 || (stub.protocolVersion === 0 && this.#table.index > 0);
     return isNew && stub.call !== undefined;
   }
 
-  #askNext([node, ...others]: readonly KnownNode[]): void {
+  #queryNext([node, ...others]: readonly KnownNode[]): void {
     if (node === undefined) return this.#ended();
     const { index } = this.#table;
-    this.#askOne(node, (hasAnswered) => {
-      if (!hasAnswered) return this.#askNext(others);
+    this.#queryNode(node, (hasResponded) => {
+      if (!hasResponded) return this.#queryNext(others);
       // Lift the rate limit while the membership is changing.
-      if (this.#table.index !== index) this.#mayAskAt = -Infinity;
+      if (this.#table.index !== index) this.#nextRefreshAt = -Infinity;
       // Identify the seed addresses too: the cluster may list those nodes under addresses that the Clerk can't reach.
-      for (const seed of this.#table.seeds) this.#askOne(seed, () => {});
+      for (const seed of this.#table.seeds) this.#queryNode(seed, () => {});
       this.#ended();
     });
   }
 
-  #askOne(node: KnownNode, done: (hasAnswered: boolean) => void): void {
+  #queryNode(node: KnownNode, done: (hasResponded: boolean) => void): void {
     const { attemptTimeoutMs } = this.#options;
     node.stub.call!(ClusterMethods.ListMembers, {}, attemptTimeoutMs, (list) => {
       if (this.#isStopped) return;
-      if (list !== null) this.#owner.named(node, readMembers(list));
+      if (list !== null) this.#owner.updateMembers(node, readMembers(list));
       done(list !== null);
     });
   }
 
   #ended(): void {
-    this.#isAsking = false;
-    if (this.#table.all.some((node) => this.#mayBeAsked(node))) this.#askIn(memberRefreshMs);
+    this.#isRefreshing = false;
+    if (this.#table.all.some((node) => this.#supportsListMembers(node)))
+      this.#scheduleRefresh(memberRefreshMs);
   }
 
-  #askIn(ms: number): void {
+  #scheduleRefresh(ms: number): void {
     this.#timer?.();
-    this.#timer = this.#environment.setTimer(Math.ceil(ms), () => this.ask());
+    this.#timer = this.#environment.setTimer(Math.ceil(ms), () => this.refresh());
     this.#timer.setRef?.(false);
   }
 }

@@ -50,26 +50,26 @@ export class Nearest {
   async #measure(): Promise<void> {
     this.#measureAt = this.#environment.now() + nearestProbeMs;
     let fastestMs = Infinity;
-    const answers = this.#table.all.map(async (node) => {
+    const measurements = this.#table.all.map(async (node) => {
       const ms = await this.#roundTripMs(node);
       if (ms >= fastestMs) return;
       fastestMs = ms;
       this.#fastest = node;
     });
-    await Promise.any(answers).catch(() => {});
+    await Promise.any(measurements).catch(() => {});
   }
 
   #roundTripMs(node: KnownNode): Promise<number> {
     const { stub } = node;
     return new Promise((resolve, reject) => {
       // Time a second request, because the first may include connection setup. It requires protocol v2.
-      this.#probes.ask(node, () => {
-        if (stub.revision !== 2) return reject(new Error("no response"));
-        const askedMs = this.#environment.now();
-        const question = { reads: [], stale: true };
-        stub.read(question, minNearestProbeMs, (reply, failure) => {
+      this.#probes.send(node, () => {
+        if (stub.protocolVersion !== 2) return reject(new Error("no response"));
+        const sentAt = this.#environment.now();
+        const request = { reads: [], stale: true };
+        stub.read(request, minNearestProbeMs, (reply, failure) => {
           if (reply === null) reject(new Error(failure!.text));
-          else resolve(this.#environment.now() - askedMs);
+          else resolve(this.#environment.now() - sentAt);
         });
       });
     });

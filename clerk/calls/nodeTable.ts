@@ -1,5 +1,5 @@
 import { formatAddress, parseAddress } from "../../lib/address.js";
-import type { Member, Members } from "./members.js";
+import type { ClusterMember, MemberList } from "./members.js";
 import type { ServerNode } from "./serverNode.js";
 
 /** Maximum number of previous addresses retained per member. */
@@ -45,23 +45,23 @@ export class KnownNode {
 export class NodeTable {
   readonly #connect: Connect;
   readonly #accepts: (address: ClerkNode) => boolean;
-  readonly #given: readonly ClerkNode[];
+  readonly #configured: readonly ClerkNode[];
   /** Maps each configured address to the id of the member that responded there. */
-  readonly #answeredAt = new Map<string, number>();
+  readonly #memberIdByAddress = new Map<string, number>();
   #all: readonly KnownNode[];
   #seeds: readonly KnownNode[] = [];
   #index = 0;
 
   /** @param accepts decides whether the Clerk may connect to a discovered address. */
   constructor(
-    given: readonly ClerkNode[],
+    configured: readonly ClerkNode[],
     connect: Connect,
     accepts: (address: ClerkNode) => boolean = () => true,
   ) {
-    this.#given = given;
+    this.#configured = configured;
     this.#connect = connect;
     this.#accepts = accepts;
-    this.#all = given.map((address, position) => new KnownNode(position, [address], connect));
+    this.#all = configured.map((address, position) => new KnownNode(position, [address], connect));
   }
 
   /** Never empty. */
@@ -95,18 +95,22 @@ export class NodeTable {
    * Applies a member list received from `from`. Returns the obsolete nodes: the caller must move their calls to other
    * nodes and close their stubs.
    */
-  update(from: KnownNode, { answeredBy, leader, index, members }: Members): Iterable<KnownNode> {
+  update(
+    from: KnownNode,
+    { reportedBy: answeredBy, leader, index, members }: MemberList,
+  ): Iterable<KnownNode> {
     // Accept an older list only from a leader, since a new cluster may have been started at the same addresses.
     if (index < this.#index && leader !== answeredBy) return [];
     const at = from.stub.address;
-    if (this.#given.some((address) => textOf(address) === at)) this.#answeredAt.set(at, answeredBy);
-    const owners = this.#ownersOfGiven(members);
+    if (this.#configured.some((address) => formatNode(address) === at))
+      this.#memberIdByAddress.set(at, answeredBy);
+    const owners = this.#mapConfiguredAddresses(members);
     const named = members
       .map(({ id, addresses }) => {
         // Keep previously learned addresses: a freshly started node may not know yet that a peer has moved.
         const before = index === this.#index ? this.#learned(id) : [];
         const all = new Set([...addresses, ...before]);
-        return { id, addresses: this.#addressesOf(id, Array.from(all), owners) };
+        return { id, addresses: this.#getAddresses(id, Array.from(all), owners) };
       })
       .filter(({ addresses }) => addresses.length > 0);
     if (named.length === 0) return [];
@@ -115,8 +119,8 @@ export class NodeTable {
     from.id = answeredBy;
     this.#all = named.map(({ id, addresses }) => this.#take(free, id, addresses));
     this.#index = index;
-    this.#seeds = this.#given
-      .filter((address) => owners.get(textOf(address)) === noMember)
+    this.#seeds = this.#configured
+      .filter((address) => owners.get(formatNode(address)) === noMember)
       .map((address) => this.#seedAt(address));
     for (const seed of this.#seeds) free.delete(seed);
     return free;
@@ -129,7 +133,7 @@ export class NodeTable {
   /** Removes and returns the node with this id from `free`, preferring a connected one, or creates a new node. */
   #take(free: Set<KnownNode>, id: number, addresses: readonly ClerkNode[]): KnownNode {
     const known = Array.from(free).filter((each) => each.id === id);
-    const node = known.find(({ stub }) => stub.revision !== 0) ?? known[0];
+    const node = known.find(({ stub }) => stub.protocolVersion !== 0) ?? known[0];
     if (node === undefined) return new KnownNode(id, addresses, this.#connect);
     free.delete(node);
     node.addresses = addresses;
@@ -143,15 +147,15 @@ export class NodeTable {
   }
 
   /** Maps each configured address to its member's id, or to `noMember`. */
-  #ownersOfGiven(members: readonly Member[]): ReadonlyMap<string, number> {
+  #mapConfiguredAddresses(members: readonly ClusterMember[]): ReadonlyMap<string, number> {
     const owners = new Map<string, number>();
-    for (const address of this.#given.map(textOf)) {
-      const answered = members.find(({ id }) => id === this.#answeredAt.get(address));
-      const owner = answered ?? members.find(({ addresses }) => addresses.includes(address));
+    for (const address of this.#configured.map(formatNode)) {
+      const responder = members.find(({ id }) => id === this.#memberIdByAddress.get(address));
+      const owner = responder ?? members.find(({ addresses }) => addresses.includes(address));
       owners.set(address, owner?.id ?? noMember);
     }
-    for (const [position, address] of this.#given.map(textOf).entries()) {
-      const isOpen = owners.get(address) === noMember && !this.#answeredAt.has(address);
+    for (const [position, address] of this.#configured.map(formatNode).entries()) {
+      const isOpen = owners.get(address) === noMember && !this.#memberIdByAddress.has(address);
       const isFree = !Array.from(owners.values()).includes(position);
       if (isOpen && isFree && members.some(({ id }) => id === position))
         owners.set(address, position);
@@ -163,26 +167,26 @@ export class NodeTable {
   #learned(id: number): readonly string[] {
     const addresses = this.find(id)?.addresses ?? [];
     return addresses
-      .filter((address) => !this.#given.includes(address))
-      .map(textOf)
+      .filter((address) => !this.#configured.includes(address))
+      .map(formatNode)
       .slice(0, maxLearned);
   }
 
   /** Lists a member's configured addresses first, because they are the most likely to work. */
-  #addressesOf(
+  #getAddresses(
     id: number,
     listed: readonly string[],
     owners: ReadonlyMap<string, number>,
   ): readonly ClerkNode[] {
-    const given = this.#given.filter((address) => owners.get(textOf(address)) === id);
+    const configured = this.#configured.filter((address) => owners.get(formatNode(address)) === id);
     const others = listed
       .filter((address) => !owners.has(address))
       .map(parseAddress)
       .filter((address) => address !== null && this.#accepts(address));
-    return [...given, ...(others as ClerkNode[])];
+    return [...configured, ...(others as ClerkNode[])];
   }
 }
 
-function textOf({ host, port }: ClerkNode): string {
+function formatNode({ host, port }: ClerkNode): string {
   return formatAddress(host, port);
 }

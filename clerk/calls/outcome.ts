@@ -17,13 +17,13 @@ const errors: ReadonlyMap<Outcome, ClerkErrorCode> = new Map([
   [Outcome.notANumber, "NOT_A_NUMBER"],
   [Outcome.leaseNotFound, "LEASE_NOT_FOUND"],
   [Outcome.leaseExists, "LEASE_EXISTS"],
-  [Outcome.revisionGone, "COMPACTED"],
-  [Outcome.revisionAhead, "FUTURE_REVISION"],
+  [Outcome.compacted, "COMPACTED"],
+  [Outcome.futureRevision, "FUTURE_REVISION"],
   [Outcome.tooManyKeys, "TOO_MANY_KEYS"],
 ]);
 
 /** Maps an outcome to its Clerk error code. Returns undefined for outcomes unknown to this version. */
-export function errorOf(outcome: Outcome): ClerkErrorCode | undefined {
+export function toErrorCode(outcome: Outcome): ClerkErrorCode | undefined {
   return errors.get(outcome);
 }
 
@@ -37,7 +37,7 @@ const notExecuted: ReadonlySet<RpcStatus> = new Set([
   RpcStatus.UNAUTHENTICATED,
 ]);
 
-const refusals: ReadonlyMap<RpcStatus, ClerkErrorCode> = new Map([
+const permanentErrors: ReadonlyMap<RpcStatus, ClerkErrorCode> = new Map([
   [RpcStatus.INVALID_ARGUMENT, "INVALID_ARGUMENT"],
   [RpcStatus.PERMISSION_DENIED, "PERMISSION_DENIED"],
   [RpcStatus.UNAUTHENTICATED, "UNAUTHENTICATED"],
@@ -56,7 +56,7 @@ export function mayHaveExecuted({ sent, status, text }: AttemptFailure): boolean
   return sent && (!notExecuted.has(status) || isReplyTooLarge);
 }
 
-export function remedyFor({ status, text }: AttemptFailure): Remedy {
-  if (status !== RpcStatus.RESOURCE_EXHAUSTED) return refusals.get(status) ?? "nextNode";
+export function getRemedy({ status, text }: AttemptFailure): Remedy {
+  if (status !== RpcStatus.RESOURCE_EXHAUSTED) return permanentErrors.get(status) ?? "nextNode";
   return limits.find(([name]) => name.test(text))?.[1] ?? "wait";
 }

@@ -14,7 +14,7 @@ interface Probe {
 
 type Probed = (node: KnownNode, reply: NodeReply | null, failure: AttemptFailure | null) => void;
 
-const leads: NodeReply = { outcome: Outcome.ok, leader: 0 };
+const leaderReply: NodeReply = { outcome: Outcome.ok, leader: 0 };
 
 /** Detects a node's protocol version by reading the empty key. */
 export class Probes {
@@ -31,16 +31,16 @@ export class Probes {
   }
 
   waitingFor(node: KnownNode): CallList {
-    return this.#of(node).waiting;
+    return this.#getProbe(node).waiting;
   }
 
   /** Queues `call` behind a probe of `node`. Returns true if this starts a new probe. */
   add(node: KnownNode, call: Call): boolean {
-    const probe = this.#of(node);
+    const probe = this.#getProbe(node);
     probe.waiting.push(call);
     if (probe.isRunning) return false;
     probe.isRunning = true;
-    this.ask(node, (reply, failure) => {
+    this.send(node, (reply, failure) => {
       probe.isRunning = false;
       this.#probed(node, reply, failure);
     });
@@ -48,15 +48,15 @@ export class Probes {
   }
 
   /** Sends a probe. The reply reveals the node's protocol version and whether it is the leader. */
-  ask(node: KnownNode, done: AttemptDone<NodeReply>): void {
+  send(node: KnownNode, done: AttemptDone<NodeReply>): void {
     this.#plainCalls.get(node.stub, noBytes, this.#attemptTimeoutMs, (reply, failure) => {
       // Only the leader checks permissions, so PERMISSION_DENIED also confirms leadership.
-      if (failure?.status === RpcStatus.PERMISSION_DENIED) done(leads, null);
+      if (failure?.status === RpcStatus.PERMISSION_DENIED) done(leaderReply, null);
       else done(reply, failure);
     });
   }
 
-  #of(node: KnownNode): Probe {
+  #getProbe(node: KnownNode): Probe {
     let probe = this.#probes.get(node);
     if (probe === undefined) {
       probe = { waiting: new CallList(), isRunning: false };

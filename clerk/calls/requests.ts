@@ -22,7 +22,7 @@ export interface Steps {
 }
 
 /** Identity conversion, for calls whose result is the raw reply. */
-export function wholeReply(reply: KvReply): KvReply {
+export function rawReply(reply: KvReply): KvReply {
   return reply;
 }
 
@@ -34,10 +34,15 @@ export class WriteCall<Result = never> extends Call<Result> {
   constructor(
     name: string,
     { compares = none, operations, otherwise = none }: Steps,
-    resultOf: (reply: KvReply) => Result,
+    toResult: (reply: KvReply) => Result,
     options: CallOptions | undefined,
   ) {
-    super(name, sizeOf(compares) + sizeOf(operations) + sizeOf(otherwise), resultOf, options);
+    super(
+      name,
+      countBytes(compares) + countBytes(operations) + countBytes(otherwise),
+      toResult,
+      options,
+    );
     this.compares = compares;
     this.operations = operations;
     this.otherwise = otherwise;
@@ -62,11 +67,11 @@ export class ReadCall<Result = never> extends Call<Result> {
   constructor(
     name: string,
     request: Init<ReadRequest>,
-    resultOf: (reply: KvReply) => Result,
+    toResult: (reply: KvReply) => Result,
     options: CallOptions | undefined,
   ) {
     const { reads = none, anyNode = false } = request;
-    super(name, sizeOf(reads), resultOf, options, anyNode);
+    super(name, countBytes(reads), toResult, options, anyNode);
     this.request = request;
   }
 
@@ -85,10 +90,10 @@ export class GetCall<Result = never> extends Call<Result> {
 
   constructor(
     key: Uint8Array,
-    resultOf: (reply: PlainReply) => Result,
+    toResult: (reply: PlainReply) => Result,
     options: CallOptions | undefined,
   ) {
-    super("get", key.length, resultOf, options);
+    super("get", key.length, toResult, options);
     this.key = key;
   }
 
@@ -105,13 +110,13 @@ export class GetCall<Result = never> extends Call<Result> {
 /** Renews leases on the leader. Resolves to each lease's guaranteed remaining TTL, or 0 if it has expired. */
 export class KeepAliveCall extends Call<readonly number[]> {
   readonly leases: readonly Uint8Array[];
-  readonly #look: boolean;
+  readonly #queryOnly: boolean;
 
-  /** @param look only query the remaining TTLs, without renewing. */
-  constructor(leases: readonly Uint8Array[], options: CallOptions | undefined, look = false) {
+  /** @param queryOnly only query the remaining TTLs, without renewing. */
+  constructor(leases: readonly Uint8Array[], options: CallOptions | undefined, queryOnly = false) {
     super("keep-alive", 0, (reply: KeepAliveReply) => reply.ttlMs, options);
     this.leases = leases;
-    this.#look = look;
+    this.#queryOnly = queryOnly;
   }
 
   override get isWrite(): boolean {
@@ -123,7 +128,11 @@ export class KeepAliveCall extends Call<readonly number[]> {
   }
 
   override send(node: ServerNode, timeoutMs: number): Attempt {
-    return node.keepAlive({ leases: this.leases, look: this.#look }, timeoutMs, this.done!);
+    return node.keepAlive(
+      { leases: this.leases, queryOnly: this.#queryOnly },
+      timeoutMs,
+      this.done!,
+    );
   }
 }
 
@@ -145,7 +154,7 @@ export class OpenSessionCall extends Call<void> {
 }
 
 /** Returns the total size of all keys and values, in bytes. */
-function sizeOf(steps: readonly Init<Range & { value: Uint8Array }>[]): number {
+function countBytes(steps: readonly Init<Range & { value: Uint8Array }>[]): number {
   let bytes = 0;
   for (const { key, end, value } of steps)
     bytes += (key?.length ?? 0) + (end?.length ?? 0) + (value?.length ?? 0);

@@ -40,7 +40,7 @@ export class Schedule {
 
   add(call: Call): void {
     if (this.#calls.length === 0) this.#timer?.setRef?.(true);
-    call.place = this.#calls.length;
+    call.scheduleIndex = this.#calls.length;
     this.#calls.push(call);
     call.dueAt = call.deadline;
     this.#arm(call.dueAt);
@@ -60,10 +60,10 @@ export class Schedule {
   remove(call: Call): void {
     const last = this.#calls.pop()!;
     if (last !== call) {
-      this.#calls[call.place] = last;
-      last.place = call.place;
+      this.#calls[call.scheduleIndex] = last;
+      last.scheduleIndex = call.scheduleIndex;
     }
-    call.place = -1;
+    call.scheduleIndex = -1;
     // Keep the timer for the next call, but unref it so that an idle Clerk does not keep the process alive.
     if (this.#calls.length === 0) this.#timer?.setRef?.(false);
   }
@@ -91,7 +91,7 @@ export class Schedule {
     due.sort((a, b) => a.dueAt - b.dueAt);
     for (const call of due.slice(0, maxDuePerTick)) {
       // Handling an earlier call may have settled this one.
-      if (call.place !== -1 && call.dueAt <= now) this.#onDue(call, now);
+      if (call.scheduleIndex !== -1 && call.dueAt <= now) this.#onDue(call, now);
     }
     let next = Infinity;
     for (const { dueAt } of this.#calls) next = Math.min(next, dueAt);

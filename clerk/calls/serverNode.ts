@@ -17,7 +17,7 @@ import type { MethodDescriptor } from "../../rpc/api/service.js";
 import type { RpcStatus } from "../../rpc/api/status.js";
 
 /** A node's protocol version; 0 until the first reply on each connection. */
-export type Revision = 0 | 1 | 2;
+export type ProtocolVersion = 0 | 1 | 2;
 
 export type { GetRequest, PutAppendRequest };
 export type { PeerStatus, ServerStatus } from "../../proto/status.js";
@@ -72,9 +72,9 @@ type CallMethod = <Request, Reply>(
 export interface ServerNode {
   /** `host:port` of the current connection or the last connection attempt. */
   readonly address: string;
-  readonly revision: Revision;
+  readonly protocolVersion: ProtocolVersion;
   /** Whether the node rejected OpenSession on this connection, because it runs in C++-compatible mode. */
-  readonly refusesSessions: boolean;
+  readonly rejectsSessions: boolean;
   write(request: Init<WriteRequest>, timeoutMs: number, done: AttemptDone<KvReply>): Attempt;
   read(request: Init<ReadRequest>, timeoutMs: number, done: AttemptDone<KvReply>): Attempt;
   keepAlive(

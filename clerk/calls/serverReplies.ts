@@ -1,4 +1,4 @@
-import { latin1Of, noBytes } from "../../lib/bytes.js";
+import { toLatin1, noBytes } from "../../lib/bytes.js";
 import { Err, readErr } from "../../proto/err.js";
 import { Outcome, type KvReply } from "../../proto/keyValue.js";
 import { RpcStatus } from "../../rpc/api/status.js";
@@ -41,7 +41,7 @@ function converted({ LeaderHint, Value = noBytes }: ServerReply, err: Err): Plai
 
 function unknownErr(err: Uint8Array): AttemptFailure {
   // Truncated, because it appears only in an error message.
-  const text = latin1Of(err.subarray(0, maxErrBytes));
+  const text = toLatin1(err.subarray(0, maxErrBytes));
   const answer = `returned Err=${JSON.stringify(text)}`;
   return { status: RpcStatus.INTERNAL, text: answer, sent: true };
 }

@@ -10,7 +10,7 @@ export interface WatchedAttempts {
   /** Returns whether an attempt is waiting for the leader. Always false for a protocol v1 leader. */
   isWaiting(): boolean;
   /** Probes whether `node` is the leader. The reply is null if it did not respond or uses protocol v1. */
-  ask(node: KnownNode, done: (reply: NodeReply | null) => void): void;
+  probe(node: KnownNode, done: (reply: NodeReply | null) => void): void;
   /** Called when `newLeader` is confirmed. Attempts waiting for `silent` must move to it. */
   found(silent: KnownNode, newLeader: KnownNode): void;
 }
@@ -30,10 +30,10 @@ export class SilenceWatch {
   readonly #environment: ClerkEnvironment;
   readonly #table: NodeTable;
   readonly #silenceMs: number;
-  #answers = 0;
-  #answersSeen = 0;
+  #replyCount = 0;
+  #lastReplyCount = 0;
   /** Number of probes since the last reply. */
-  #asked = 0;
+  #probeCount = 0;
   /** Nodes with a probe in flight. */
   readonly #pending = new Set<KnownNode>();
   #cancelTimer: (() => void) | null = null;
@@ -52,17 +52,17 @@ export class SilenceWatch {
   }
 
   /** Called when an attempt starts. */
-  began(): void {
+  onAttemptStarted(): void {
     if (this.#cancelTimer !== null || this.#silenceMs === Infinity) return;
     if (this.#table.all.length === 1) return;
-    this.#answersSeen = this.#answers;
-    this.#asked = 0;
+    this.#lastReplyCount = this.#replyCount;
+    this.#probeCount = 0;
     this.#arm(this.#silenceMs);
   }
 
   /** Called for every reply, regardless of its outcome. */
-  answered(): void {
-    this.#answers++;
+  onReply(): void {
+    this.#replyCount++;
   }
 
   stop(): void {
@@ -78,28 +78,28 @@ export class SilenceWatch {
     this.#cancelTimer = null;
     const { all } = this.#table;
     if (all.length === 1 || !this.#attempts.isWaiting()) return;
-    if (this.#answers !== this.#answersSeen) return this.began();
-    this.#arm(this.#silenceMs * firstPauseShare * pauseGrowth ** this.#asked);
+    if (this.#replyCount !== this.#lastReplyCount) return this.onAttemptStarted();
+    this.#arm(this.#silenceMs * firstPauseShare * pauseGrowth ** this.#probeCount);
     const { leader } = this.#attempts;
     // Probe round-robin, starting with the node after the leader.
-    const distance = 1 + (this.#asked++ % (all.length - 1));
-    this.#ask(leader, all[(all.indexOf(leader) + distance) % all.length]!);
+    const distance = 1 + (this.#probeCount++ % (all.length - 1));
+    this.#probe(leader, all[(all.indexOf(leader) + distance) % all.length]!);
   }
 
-  #ask(silent: KnownNode, node: KnownNode, mayAskAgain = true): void {
+  #probe(silent: KnownNode, node: KnownNode, mayFollowHint = true): void {
     if (this.#pending.has(node)) return;
     this.#pending.add(node);
-    this.#attempts.ask(node, (reply) => {
+    this.#attempts.probe(node, (reply) => {
       this.#pending.delete(node);
-      const isOver = this.#attempts.leader !== silent || this.#answers !== this.#answersSeen;
+      const isOver = this.#attempts.leader !== silent || this.#replyCount !== this.#lastReplyCount;
       if (reply === null || isOver) return;
       const hinted = this.#table.find(reply.leader - 1);
       if (reply.outcome === Outcome.ok) {
-        this.answered();
+        this.onReply();
         this.#attempts.found(silent, node);
-      } else if (reply.outcome !== Outcome.wrongLeader || !mayAskAgain) return;
+      } else if (reply.outcome !== Outcome.wrongLeader || !mayFollowHint) return;
       else if (hinted !== undefined && hinted !== silent && hinted !== node)
-        this.#ask(silent, hinted, false);
+        this.#probe(silent, hinted, false);
     });
   }
 }

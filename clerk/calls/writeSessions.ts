@@ -43,7 +43,7 @@ export class WriteSessions {
   }
 
   /** Returns the session for the next write, or null if writes must wait. */
-  withRoom(): Session | null {
+  getAvailable(): Session | null {
     const session = this.#current();
     return session?.hasCapacity === true ? session : null;
   }
@@ -52,7 +52,7 @@ export class WriteSessions {
    * Discards a session that has been idle for about an hour and may have expired. In an expired session, a write whose
    * first attempt is lost would have to fail with an unknown outcome.
    */
-  leaveIdle(): void {
+  discardIfIdle(): void {
     if (this.#session?.isFinished !== true) return;
     const idleMs = this.#environment.now() - this.#usedAt;
     if (idleMs >= maxSessionIdleMs) this.#session = null;
@@ -77,14 +77,14 @@ export class WriteSessions {
   }
 
   #current(): Session | null {
-    if (this.#areSessionsRefused()) return (this.#v1 ??= Session.ofV1());
+    if (this.#areSessionsRejected()) return (this.#v1 ??= Session.ofV1());
     if (this.#session === null && this.#openingCall === null) this.#open();
     return this.#session;
   }
 
-  #areSessionsRefused(): boolean {
+  #areSessionsRejected(): boolean {
     for (const { stub } of this.#table.all)
-      if (stub.revision === 1 || stub.refusesSessions) return true;
+      if (stub.protocolVersion === 1 || stub.rejectsSessions) return true;
     return false;
   }
 

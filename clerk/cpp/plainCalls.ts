@@ -17,7 +17,7 @@ export class PlainCalls {
   /** Returns whether `call` must be sent to `node` as a plain call. Gets work with every protocol version. */
   static areNeeded(node: ServerNode, call: Call): boolean {
     if (call instanceof OpenSessionCall) return false;
-    if (node.revision !== 2 || node.refusesSessions) return true;
+    if (node.protocolVersion !== 2 || node.rejectsSessions) return true;
     return call.session?.isV1 === true;
   }
 
@@ -36,7 +36,7 @@ export class PlainCalls {
   }
 
   #getRequest(node: ServerNode, key: Uint8Array): GetRequest {
-    if (node.revision === 2) return { Key: key, ClientId: noBytes, RequestId: 0 };
+    if (node.protocolVersion === 2) return { Key: key, ClientId: noBytes, RequestId: 0 };
     return this.#v1Reads.next(key);
   }
 }

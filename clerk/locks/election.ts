@@ -10,7 +10,7 @@ import type { KeyValue, View } from "../view.js";
 import { WatchEvents, type WatchEvent } from "../watch/watchEvents.js";
 import { leaseOptionNames, type LeaseOptions } from "./lease.js";
 import { Held } from "./lock.js";
-import type { Queue } from "./queue.js";
+import type { WaitQueue } from "./waitQueue.js";
 
 /** Leadership held by this process after winning an election. */
 export class Leadership extends Held {
@@ -37,11 +37,11 @@ export class Leadership extends Held {
  */
 export class Election {
   readonly #calls: Calls;
-  readonly #queue: Queue;
+  readonly #queue: WaitQueue;
   readonly #candidates: View<string, string>;
 
   /** Internal; use `Clerk.election`. */
-  constructor(calls: Calls, queue: Queue, candidates: View<unknown, unknown>) {
+  constructor(calls: Calls, queue: WaitQueue, candidates: View<unknown, unknown>) {
     this.#calls = calls;
     this.#queue = queue;
     this.#candidates = candidates.withCodec(text);

@@ -35,11 +35,11 @@ export interface Lease {
    * Revokes the lease and resolves once its keys are deleted. Also resolves if the cluster is unreachable, in which
    * case the keys are deleted when the TTL elapses. Idempotent.
    */
-  end(): Promise<void>;
+  revoke(): Promise<void>;
 }
 
 /** A lock's key and its create revision. */
-export interface Place {
+export interface LockKey {
   readonly key: Uint8Array;
   readonly token: number;
 }
@@ -47,65 +47,65 @@ export interface Place {
 /** The subset of `Leases` that a lease depends on. */
 export interface LeaseKeeper {
   /** Expires the lease if its deadline has passed. */
-  checkTime(lease: KeptLease): void;
+  checkExpiry(lease: ManagedLease): void;
   /** Revokes the lease in the cluster, which deletes its keys. */
-  revoke(lease: KeptLease): Promise<void>;
+  revoke(lease: ManagedLease): Promise<void>;
 }
 
-export class KeptLease implements Lease, AbortListener {
+export class ManagedLease implements Lease, AbortListener {
   declare readonly [Symbol.asyncDispose]: () => Promise<void>;
   readonly id: Uint8Array;
   readonly ttlMs: number;
   /** Time until which the lease is guaranteed to be alive. */
-  endsAt = Infinity;
+  expiresAt = Infinity;
   renewAt = Infinity;
   /** The lock key held under this lease. If it is deleted, the lease is revoked too. */
-  place: Place | null = null;
+  lockKey: LockKey | null = null;
   /** Id of the history in which this client saw its predecessors leave the queue; empty if it did not wait. */
-  wonIn = noBytes;
+  acquiredInHistory = noBytes;
   readonly #keeper: LeaseKeeper;
   readonly #controller = new AbortController();
-  #givingUp: AbortSignal | undefined;
+  #acquireSignal: AbortSignal | undefined;
   #ended: Promise<void> | null = null;
 
   static {
     setAsyncDispose(this.prototype, function () {
-      return this.end();
+      return this.revoke();
     });
   }
 
-  /** @param givingUp revokes the lease if it is aborted before `acquired` is called. */
+  /** @param acquireSignal revokes the lease if it is aborted before `acquired` is called. */
   constructor(
     keeper: LeaseKeeper,
     id: Uint8Array,
     ttlMs: number,
-    givingUp: AbortSignal | undefined,
+    acquireSignal: AbortSignal | undefined,
   ) {
     this.#keeper = keeper;
     this.id = id;
     this.ttlMs = ttlMs;
-    this.#givingUp = givingUp;
-    if (givingUp !== undefined) listenToAbort(givingUp, this);
+    this.#acquireSignal = acquireSignal;
+    if (acquireSignal !== undefined) listenToAbort(acquireSignal, this);
   }
 
   /** Checks for expiry on access, because timers fire late when the event loop is blocked. */
   get signal(): AbortSignal {
-    this.#keeper.checkTime(this);
+    this.#keeper.checkExpiry(this);
     return this.#controller.signal;
   }
 
   /** Detaches the caller's abort signal, which applies only during acquisition. */
   acquired(): void {
-    if (this.#givingUp !== undefined) stopListeningToAbort(this.#givingUp, this);
-    this.#givingUp = undefined;
+    if (this.#acquireSignal !== undefined) stopListeningToAbort(this.#acquireSignal, this);
+    this.#acquireSignal = undefined;
   }
 
   onAbort(): void {
-    const cause = this.#givingUp?.reason as unknown;
-    void this.end(new ClerkError("CANCELLED", "the acquisition was aborted", { cause }));
+    const cause = this.#acquireSignal?.reason as unknown;
+    void this.revoke(new ClerkError("CANCELLED", "the acquisition was aborted", { cause }));
   }
 
-  end(reason = leaseEnded("it was revoked by this process")): Promise<void> {
+  revoke(reason = createLeaseError("it was revoked by this process")): Promise<void> {
     if (this.#ended !== null) return this.#ended;
     this.acquired();
     // Cancel in-flight calls first, so that the nodes ignore any that arrive after the revocation.
@@ -116,13 +116,13 @@ export class KeptLease implements Lease, AbortListener {
   /** Revokes the lease after `error`. Returns the abort reason if the lease was already lost, otherwise `error`. */
   abandon(error: unknown): unknown {
     const { aborted, reason } = this.#controller.signal;
-    void this.end();
+    void this.revoke();
     return aborted ? reason : error;
   }
 }
 
 /** Creates the abort reason for a lease's signal. */
-export function leaseEnded(explanation: string): ClerkError {
+export function createLeaseError(explanation: string): ClerkError {
   return withoutStack(() => new ClerkError("LEASE_EXPIRED", explanation));
 }
 

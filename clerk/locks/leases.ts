@@ -3,14 +3,14 @@ import { type Timer, maxTimerMs } from "../../lib/environment.js";
 import { OperationKind, Outcome, promisedMs, type KvReply } from "../../proto/keyValue.js";
 import { replicated } from "../../proto/limits.js";
 import type { Calls } from "../calls/calls.js";
-import { KeepAliveCall, ReadCall, WriteCall, wholeReply, type Steps } from "../calls/requests.js";
-import { checkOptions, checkWhole, ClerkError } from "../errors.js";
+import { KeepAliveCall, ReadCall, WriteCall, rawReply, type Steps } from "../calls/requests.js";
+import { checkOptions, checkInteger, ClerkError } from "../errors.js";
 import { clerkLimits } from "../options.js";
 import {
   leaseOptionNames,
   canTryAgain,
-  KeptLease,
-  leaseEnded,
+  ManagedLease,
+  createLeaseError,
   type Lease,
   type LeaseKeeper,
   type LeaseOptions,
@@ -31,11 +31,11 @@ const renewEarlyMs = 100;
  * Each renewal guarantees a remaining TTL. The Clerk conservatively counts it from the time the renewal was sent,
  * because the time of its arrival is unknown.
  */
-export class Leases implements LeaseKeeper {
+export class LeaseManager implements LeaseKeeper {
   readonly #calls: Calls;
-  readonly #kept = new Set<KeptLease>();
+  readonly #kept = new Set<ManagedLease>();
   /** Revocations in flight. */
-  readonly #ending = new Set<Promise<void>>();
+  readonly #revocations = new Set<Promise<void>>();
   #cancelTimer: Timer | null = null;
   #timerAt = Infinity;
   #closed = false;
@@ -45,7 +45,7 @@ export class Leases implements LeaseKeeper {
   }
 
   get isIdle(): boolean {
-    return this.#kept.size === 0 && this.#ending.size === 0;
+    return this.#kept.size === 0 && this.#revocations.size === 0;
   }
 
   async lease(options: LeaseOptions = {}): Promise<Lease> {
@@ -63,15 +63,14 @@ export class Leases implements LeaseKeeper {
     name: string,
     options: LeaseOptions,
     stepsFor: (lease: Uint8Array) => Steps,
-  ): Promise<{ lease: KeptLease; reply: KvReply }> {
+  ): Promise<{ lease: ManagedLease; reply: KvReply }> {
     for (;;) {
       const lease = this.#create(options);
       const call = this.#grant(name, lease, stepsFor(lease.id));
       try {
         const reply = await this.#calls.run(() => call);
-        if (reply.outcome === Outcome.ok)
-          this.#promised(lease, call.sentAt, promisedMs(lease.ttlMs));
-        else this.#forget(lease);
+        if (reply.outcome === Outcome.ok) this.#extend(lease, call.sentAt, promisedMs(lease.ttlMs));
+        else this.#untrack(lease);
         lease.signal.throwIfAborted();
         return { lease, reply };
       } catch (error) {
@@ -81,32 +80,32 @@ export class Leases implements LeaseKeeper {
     }
   }
 
-  revoke(lease: KeptLease): Promise<void> {
-    this.#forget(lease);
+  revoke(lease: ManagedLease): Promise<void> {
+    this.#untrack(lease);
     const operations = [{ kind: OperationKind.revoke, lease: lease.id }];
     const timeoutMs = Math.min(lease.ttlMs, this.#calls.options.timeoutMs);
     const revoked = this.#calls
       .run(() => new WriteCall("lease", { operations }, () => {}, { timeoutMs }))
       // Ignore failures: the lease is no longer renewed, so it will expire anyway.
       .catch(() => {})
-      .finally(() => this.#ending.delete(revoked));
-    this.#ending.add(revoked);
+      .finally(() => this.#revocations.delete(revoked));
+    this.#revocations.add(revoked);
     return revoked;
   }
 
-  checkTime(lease: KeptLease): void {
-    if (this.#calls.environment.now() < lease.endsAt) return;
-    void lease.end(leaseEnded("it could not be renewed in time"));
+  checkExpiry(lease: ManagedLease): void {
+    if (this.#calls.environment.now() < lease.expiresAt) return;
+    void lease.revoke(createLeaseError("it could not be renewed in time"));
   }
 
   /** Revokes all leases, so that other clients need not wait for them to expire. */
   async close(): Promise<void> {
     this.#closed = true;
     const reason = new ClerkError("CLOSED", "the lease was revoked");
-    for (const lease of this.#kept) void lease.end(reason);
+    for (const lease of this.#kept) void lease.revoke(reason);
     await new Promise<void>((resolve) => {
       const cancelTimer = this.#calls.environment.setTimer(maxCloseMs, resolve);
-      void Promise.all(this.#ending).then(() => {
+      void Promise.all(this.#revocations).then(() => {
         cancelTimer();
         resolve();
       });
@@ -115,39 +114,39 @@ export class Leases implements LeaseKeeper {
 
   // --- helpers
 
-  #create({ ttlMs = clerkLimits.leaseTtlMs, signal }: LeaseOptions): KeptLease {
-    checkWhole(ttlMs, clerkLimits.minLeaseTtlMs, "ttlMs");
+  #create({ ttlMs = clerkLimits.leaseTtlMs, signal }: LeaseOptions): ManagedLease {
+    checkInteger(ttlMs, clerkLimits.minLeaseTtlMs, "ttlMs");
     if (this.#closed) throw new ClerkError("CLOSED", "can't grant a lease");
     if (signal?.aborted === true)
       throw new ClerkError("CANCELLED", "the acquisition was aborted", { cause: signal.reason });
     const id = this.#calls.environment.randomBytes(leaseIdBytes);
-    const lease = new KeptLease(this, id, ttlMs, signal);
+    const lease = new ManagedLease(this, id, ttlMs, signal);
     this.#kept.add(lease);
     return lease;
   }
 
-  #grant(name: string, { id, ttlMs, signal }: KeptLease, steps: Steps): WriteCall<KvReply> {
+  #grant(name: string, { id, ttlMs, signal }: ManagedLease, steps: Steps): WriteCall<KvReply> {
     const grant = { kind: OperationKind.grant, lease: id, ttlMs };
     const all = { ...steps, operations: [grant, ...steps.operations] };
-    return new WriteCall(name, all, wholeReply, { signal });
+    return new WriteCall(name, all, rawReply, { signal });
   }
 
-  #forget(lease: KeptLease): void {
+  #untrack(lease: ManagedLease): void {
     lease.acquired();
-    lease.endsAt = Infinity;
+    lease.expiresAt = Infinity;
     lease.renewAt = Infinity;
     this.#kept.delete(lease);
   }
 
   // --- renewals
 
-  #promised(lease: KeptLease, sentAt: number, ttlMs: number): void {
+  #extend(lease: ManagedLease, sentAt: number, ttlMs: number): void {
     if (!this.#kept.has(lease)) return;
     const certainMs = ttlMs / (1 + maxClockDrift);
-    lease.endsAt = sentAt + certainMs;
+    lease.expiresAt = sentAt + certainMs;
     lease.renewAt = sentAt + certainMs / 3;
     this.#wakeAt(lease.renewAt);
-    this.checkTime(lease);
+    this.checkExpiry(lease);
   }
 
   #wakeAt(time: number): void {
@@ -164,29 +163,30 @@ export class Leases implements LeaseKeeper {
   #onTimer(): void {
     this.#timerAt = Infinity;
     const dueUntil = this.#calls.environment.now() + renewEarlyMs;
-    const due: KeptLease[] = [];
+    const due: ManagedLease[] = [];
     for (const lease of this.#kept) {
-      this.checkTime(lease);
+      this.checkExpiry(lease);
       if (lease.renewAt <= dueUntil) due.push(lease);
     }
     for (let at = 0; at < due.length; at += replicated.maxRequestItems)
       void this.#renew(due.slice(at, at + replicated.maxRequestItems));
-    for (const lease of this.#kept) this.#wakeAt(Math.min(lease.renewAt, lease.endsAt));
+    for (const lease of this.#kept) this.#wakeAt(Math.min(lease.renewAt, lease.expiresAt));
   }
 
-  async #renew(leases: readonly KeptLease[]): Promise<void> {
+  async #renew(leases: readonly ManagedLease[]): Promise<void> {
     const { environment, options } = this.#calls;
-    const timeoutMs = Math.max(...leases.map(({ endsAt }) => endsAt)) - environment.now();
+    const timeoutMs =
+      Math.max(...leases.map(({ expiresAt: endsAt }) => endsAt)) - environment.now();
     const ids = leases.map(({ id }) => id);
     const call = new KeepAliveCall(ids, { timeoutMs });
     for (const lease of leases) lease.renewAt = Infinity;
     try {
       const ttls = await this.#calls.run(() => call);
       for (const [i, lease] of leases.entries()) {
-        if (ttls[i]! > 0) this.#promised(lease, call.sentAt, ttls[i]!);
-        else void lease.end(leaseEnded("the cluster expired or revoked it"));
+        if (ttls[i]! > 0) this.#extend(lease, call.sentAt, ttls[i]!);
+        else void lease.revoke(createLeaseError("the cluster expired or revoked it"));
       }
-      await this.#checkPlaces(leases, timeoutMs);
+      await this.#checkLockKeys(leases, timeoutMs);
     } catch {
       // The leases remain valid until their last guaranteed deadline, so retry later.
       const soon = environment.now() + options.maxBackoffMs;
@@ -199,25 +199,30 @@ export class Leases implements LeaseKeeper {
    * Detects lost locks whose leases are still alive: either the lock's key was deleted, or a restore may have brought
    * back the keys of previous holders.
    */
-  async #checkPlaces(leases: readonly KeptLease[], timeoutMs: number): Promise<void> {
-    const holders = leases.filter(({ place }) => place !== null);
+  async #checkLockKeys(leases: readonly ManagedLease[], timeoutMs: number): Promise<void> {
+    const holders = leases.filter(({ lockKey: place }) => place !== null);
     if (holders.length === 0) return;
-    const reads = holders.map(({ place }) => ({ key: place!.key, keysOnly: true }));
-    const read = (): ReadCall<KvReply> =>
-      new ReadCall("lock", { reads }, wholeReply, { timeoutMs });
+    const reads = holders.map(({ lockKey: place }) => ({ key: place!.key, keysOnly: true }));
+    const read = (): ReadCall<KvReply> => new ReadCall("lock", { reads }, rawReply, { timeoutMs });
     const { results, history = noBytes } = await this.#calls.run(read);
-    const unanswered: KeptLease[] = [];
+    const unchecked: ManagedLease[] = [];
     for (const [i, lease] of holders.entries()) {
       const result = results[i];
-      if (history.length > 0 && lease.wonIn.length > 0 && !equalBytes(history, lease.wonIn)) {
-        void lease.end(leaseEnded("a backup was restored, so another client may hold the lock"));
+      if (
+        history.length > 0 &&
+        lease.acquiredInHistory.length > 0 &&
+        !equalBytes(history, lease.acquiredInHistory)
+      ) {
+        void lease.revoke(
+          createLeaseError("a backup was restored, so another client may hold the lock"),
+        );
         continue;
       }
-      if (result?.entries[0]?.createRevision === lease.place!.token) continue;
+      if (result?.entries[0]?.createRevision === lease.lockKey!.token) continue;
       // The key exists but did not fit into the reply, so check it again.
-      if (result?.more === true) unanswered.push(lease);
-      else void lease.end(leaseEnded("the lock's key was deleted"));
+      if (result?.more === true) unchecked.push(lease);
+      else void lease.revoke(createLeaseError("the lock's key was deleted"));
     }
-    await this.#checkPlaces(unanswered, timeoutMs);
+    await this.#checkLockKeys(unchecked, timeoutMs);
   }
 }

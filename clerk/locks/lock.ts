@@ -2,8 +2,8 @@ import { hostname } from "node:os";
 import { setAsyncDispose } from "../../lib/asyncDispose.js";
 import type { OptionNames } from "../../lib/optionNames.js";
 import { checkOptions } from "../errors.js";
-import { leaseOptionNames, type KeptLease, type LeaseOptions } from "./lease.js";
-import type { Member, Queue } from "./queue.js";
+import { leaseOptionNames, type ManagedLease, type LeaseOptions } from "./lease.js";
+import type { Waiter, WaitQueue } from "./waitQueue.js";
 
 export interface LockOptions extends LeaseOptions {
   /**
@@ -21,10 +21,10 @@ export class Held {
   readonly token: number;
   /** The key that exists while the lock is held. `token` is its create revision. */
   readonly key: Uint8Array;
-  readonly #lease: KeptLease;
+  readonly #lease: ManagedLease;
 
   /** Internal; use `lock`, `tryLock` or `campaign`. */
-  constructor({ lease, key, token }: Member) {
+  constructor({ lease, key, token }: Waiter) {
     this.token = token;
     this.key = key;
     this.#lease = lease;
@@ -39,7 +39,7 @@ export class Held {
   }
 
   protected end(): Promise<void> {
-    return this.#lease.end();
+    return this.#lease.revoke();
   }
 }
 
@@ -64,12 +64,15 @@ export class Lock extends Held {
 /** Stored as the value of lock keys, so that operators can identify holders and waiters. */
 const owner = Buffer.from(`${hostname()} ${process.pid}`);
 
-export async function lock(queue: Queue, options: LockOptions = {}): Promise<Lock> {
+export async function lock(queue: WaitQueue, options: LockOptions = {}): Promise<Lock> {
   checkOptions("lock", options, lockOptionNames);
   return new Lock(await queue.enter(owner, options));
 }
 
-export async function tryLock(queue: Queue, options: LockOptions = {}): Promise<Lock | undefined> {
+export async function tryLock(
+  queue: WaitQueue,
+  options: LockOptions = {},
+): Promise<Lock | undefined> {
   checkOptions("tryLock", options, lockOptionNames);
   const member = await queue.tryEnter(owner, options);
   return member === undefined ? undefined : new Lock(member);

@@ -17,7 +17,7 @@ import { ClerkError } from "../errors.js";
 export const watchSilenceMs = 10_000;
 
 /** Upper bound of a stream's idle timeout, as a multiple of `watchSilenceMs`. */
-const maxPatience = 64;
+const maxTimeoutFactor = 64;
 
 /**
  * Streams the changes in a set of ranges from a given revision, without gaps or duplicates. If a node fails, stalls or
@@ -40,7 +40,7 @@ export class Changes implements AbortListener {
   /** Cancels the in-flight `WatchCall`. */
   #opening: AbortController | null = null;
   /** Idle timeout multiplier. Doubles after each timeout, because a large reply can be slow to transfer. */
-  #patience = 1;
+  #timeoutFactor = 1;
   /** Number of consecutive replies from nodes that had not yet reached `from`. */
   #ahead = 0;
   #stopped = false;
@@ -137,16 +137,16 @@ export class Changes implements AbortListener {
       history: this.#history,
     });
     return (this.#stream = new TimedStream(stream, this.#calls.environment, {
-      limitMs: () => watchSilenceMs * this.#patience,
-      onTimeout: () => (this.#patience = Math.min(maxPatience, this.#patience * 2)),
+      limitMs: () => watchSilenceMs * this.#timeoutFactor,
+      onTimeout: () => (this.#timeoutFactor = Math.min(maxTimeoutFactor, this.#timeoutFactor * 2)),
     }));
   }
 
   #read(reply: WatchReply): WatchReply | null {
     const { outcome, revision, history } = reply;
-    if (outcome === Outcome.revisionAhead) this.#ahead++;
+    if (outcome === Outcome.futureRevision) this.#ahead++;
     // A single node may simply be lagging. The revision is in the future only if no node has reached it.
-    if (outcome === Outcome.revisionGone || this.#ahead >= this.#calls.table.all.length) {
+    if (outcome === Outcome.compacted || this.#ahead >= this.#calls.table.all.length) {
       this.#leave();
       this.#ahead = 0;
       this.#interruption = null;
@@ -156,7 +156,7 @@ export class Changes implements AbortListener {
       throw new RpcError(RpcStatus.UNAVAILABLE, `unexpected outcome ${outcome} from the node`);
     if (history.length > 0) this.#history = Uint8Array.from(history);
     this.from = revision + 1;
-    this.#patience = 1;
+    this.#timeoutFactor = 1;
     this.#interruption = null;
     this.#ahead = 0;
     return reply;

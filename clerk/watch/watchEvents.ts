@@ -1,4 +1,4 @@
-import { latin1Of } from "../../lib/bytes.js";
+import { toLatin1 } from "../../lib/bytes.js";
 import type { OptionNames } from "../../lib/optionNames.js";
 import type {
   KvEntry as StoredEntry,
@@ -8,8 +8,8 @@ import type {
 import { callOptionNames, type CallOptions } from "../calls/call.js";
 import type { Calls } from "../calls/calls.js";
 import type { ItemSource } from "../calls/itemStream.js";
-import { checkWhole, ClerkError, isTemporary } from "../errors.js";
-import { newestRevision, readState, type ReadSource } from "../list.js";
+import { checkInteger, ClerkError, isTemporary } from "../errors.js";
+import { fetchCurrentRevision, readState, type ReadSource } from "../list.js";
 import { withError, type KeyValue, type View } from "../view.js";
 import { Changes } from "./changes.js";
 
@@ -85,7 +85,7 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
       );
     if (ranges.length === 0)
       throw new ClerkError("INVALID_ARGUMENT", "a watch requires a key or range");
-    checkWhole(fromRevision, 0, "fromRevision");
+    checkInteger(fromRevision, 0, "fromRevision");
     this.#calls = calls;
     this.#view = view;
     this.#ranges = ranges;
@@ -106,7 +106,7 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
       }
       const reply = await this.#changes.next();
       if (reply === null) this.#needsReset = true;
-      else if (reply.events.length > 0) return reply.events.map((event) => this.#eventOf(event));
+      else if (reply.events.length > 0) return reply.events.map((event) => this.#toEvent(event));
     }
   }
 
@@ -116,7 +116,7 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
 
   /** Fetches the current revision from the leader, so that no change is missed while the stream is being opened. */
   async #begin(): Promise<void> {
-    const { revision, history } = await newestRevision(
+    const { revision, history } = await fetchCurrentRevision(
       this.#calls,
       this.#ranges[0]!,
       this.#options,
@@ -139,7 +139,7 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
       this.#changes.restart(revision + 1, history);
       this.#needsReset = false;
       this.#hasBegun = true;
-      const found = this.#ranges.length === 1 ? entries : withoutRepetitions(entries);
+      const found = this.#ranges.length === 1 ? entries : deduplicate(entries);
       return {
         type: "reset",
         revision,
@@ -154,16 +154,16 @@ export class WatchEvents<Out> implements ItemSource<WatchEvent<Out>> {
     }
   }
 
-  #eventOf({ entry, previous }: StoredEvent): WatchEvent<Out> {
+  #toEvent({ entry, previous }: StoredEvent): WatchEvent<Out> {
     const before = previous === null ? undefined : this.#view.streamedEntry(previous);
-    if (entry.version > 0) return putEventOf(this.#view.streamedEntry(entry), before);
-    const { key, keyBytes, revision } = this.#view.entryOf(entry, undefined);
+    if (entry.version > 0) return toPutEvent(this.#view.streamedEntry(entry), before);
+    const { key, keyBytes, revision } = this.#view.toEntry(entry, undefined);
     return { type: "delete", key, keyBytes, value: undefined, revision, previous: before };
   }
 }
 
 /** Copies each field explicitly, because spreading `entry` would double the cost of an event. */
-function putEventOf<Value>(
+function toPutEvent<Value>(
   entry: KeyValue<Value>,
   previous: KeyValue<Value> | undefined,
 ): PutEvent<Value> {
@@ -184,6 +184,6 @@ function putEventOf<Value>(
 }
 
 /** Overlapping ranges can return the same key more than once. */
-function withoutRepetitions(entries: readonly StoredEntry[]): StoredEntry[] {
-  return [...new Map(entries.map((entry) => [latin1Of(entry.key), entry])).values()];
+function deduplicate(entries: readonly StoredEntry[]): StoredEntry[] {
+  return [...new Map(entries.map((entry) => [toLatin1(entry.key), entry])).values()];
 }

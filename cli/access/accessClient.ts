@@ -9,12 +9,18 @@ import type { Terminal } from "../../lib/commandLine.js";
 import { Access_Stub, type mprpc } from "../../proto/index.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
-import { certsOf, loginOf, findConfigFile, timeoutOf, type ClusterValues } from "../openClerk.js";
+import {
+  getCertsDirectory,
+  loadLogin,
+  findConfigFile,
+  parseTimeout,
+  type ClusterValues,
+} from "../openClerk.js";
 
 export type ChangeRequest = mprpc.access.v1.ChangeRequest.$Properties;
 
 /** Statuses that justify trying another node: this one is down or is not the leader. */
-const elsewhere: ReadonlySet<RpcStatus> = new Set([
+const failoverStatuses: ReadonlySet<RpcStatus> = new Set([
   RpcStatus.UNAVAILABLE,
   RpcStatus.DEADLINE_EXCEEDED,
 ]);
@@ -25,10 +31,10 @@ export async function withAccess<T>(
   use: (access: AccessClient) => Promise<T>,
 ): Promise<T> {
   const nodes = listNodes(findConfigFile(values, env));
-  const tls = certsOf(values, env);
-  const security = channelSecurity({ tls, login: await loginOf(values, env) }, nodes);
+  const tls = getCertsDirectory(values, env);
+  const security = channelSecurity({ tls, login: await loadLogin(values, env) }, nodes);
   const channels = nodes.map(({ host, port }) => new MprpcChannel({ ...security, host, port }));
-  const { timeoutMs = clerkDefaults.timeoutMs } = timeoutOf(values);
+  const { timeoutMs = clerkDefaults.timeoutMs } = parseTimeout(values);
   try {
     return await use(new AccessClient(channels, tls !== undefined, timeoutMs));
   } finally {
@@ -67,7 +73,7 @@ export class AccessClient {
           const timeoutMs = Math.min(loginTimeoutMs, leftMs);
           return await call(new Access_Stub(channel), { timeoutMs });
         } catch (error) {
-          const isLast = !(error instanceof RpcError) || !elsewhere.has(error.status);
+          const isLast = !(error instanceof RpcError) || !failoverStatuses.has(error.status);
           if (isLast || performance.now() >= this.#until) throw error;
         }
       }

@@ -7,155 +7,168 @@ import {
   type ReadOptions,
 } from "../../clerk/index.js";
 import { deleteAll } from "../../clerk/deleteAll.js";
-import { complain, exitCodes, parseInteger, readInput, UsageError } from "../../lib/commandLine.js";
-import { messageOf } from "../../lib/errors.js";
+import {
+  printError,
+  exitCodes,
+  parseInteger,
+  readInput,
+  UsageError,
+} from "../../lib/commandLine.js";
+import { getErrorMessage } from "../../lib/errors.js";
 import { rpcDefaults } from "../../rpc/options.js";
-import type { Given } from "./given.js";
-import { bytesOf, leaseOf, quoted } from "./notation.js";
+import type { KvContext } from "./context.js";
+import { parseBytes, parseLeaseId, quoted } from "./notation.js";
 import { Printer } from "./printer.js";
-import { transactionOf } from "./transaction.js";
+import { parseTransaction } from "./transaction.js";
 
 /** An escaped byte takes four characters. */
 const maxInputBytes = rpcDefaults.maxRequestBytes * 4;
 const maxNumber = Number.MAX_SAFE_INTEGER;
 
-export async function put(given: Given): Promise<number> {
-  const { ttl, lease } = given.values;
+export async function put(context: KvContext): Promise<number> {
+  const { ttl, lease } = context.values;
   const options: PutOptions = {
     ttlMs: ttl === undefined ? undefined : parseInteger("--ttl", ttl, 1, maxNumber),
-    lease: lease === undefined ? undefined : leaseOf(lease),
+    lease: lease === undefined ? undefined : parseLeaseId(lease),
   };
-  const written = await given.clerk.put(keyOf(given), await valueOf(given), options);
-  return printResult(given, written, "");
+  const written = await context.clerk.put(parseKey(context), await readValue(context), options);
+  return printResult(context, written, "");
 }
 
-export async function append(given: Given): Promise<number> {
-  const written = await given.clerk.append(keyOf(given), await valueOf(given));
-  return printResult(given, written, "");
+export async function append(context: KvContext): Promise<number> {
+  const written = await context.clerk.append(parseKey(context), await readValue(context));
+  return printResult(context, written, "");
 }
 
-export async function add(given: Given): Promise<number> {
-  const sum = await given.clerk.add(keyOf(given), numberOf(given.operands[1]));
-  return printResult(given, { value: sum }, `${sum}\n`);
+export async function add(context: KvContext): Promise<number> {
+  const sum = await context.clerk.add(parseKey(context), parseAmount(context.operands[1]));
+  return printResult(context, { value: sum }, `${sum}\n`);
 }
 
-export async function get(given: Given): Promise<number> {
-  const { clerk, values, terminal } = given;
-  if (values.prefix === true) return list(given);
+export async function get(context: KvContext): Promise<number> {
+  const { clerk, values, terminal } = context;
+  if (values.prefix === true) return list(context);
   const printer = new Printer(terminal, values);
   const isJson = values.json === true;
   // `getEntry` does not work in clusters with C++ nodes.
-  const entry = isJson ? await clerk.getEntry(keyOf(given), readOf(given)) : undefined;
-  const value = isJson ? entry?.value : await clerk.get(keyOf(given), readOf(given));
-  if (entry !== undefined) await printer.json(printer.jsonOf(entry));
+  const entry = isJson
+    ? await clerk.getEntry(parseKey(context), parseReadOptions(context))
+    : undefined;
+  const value = isJson
+    ? entry?.value
+    : await clerk.get(parseKey(context), parseReadOptions(context));
+  if (entry !== undefined) await printer.json(printer.entryToJson(entry));
   else if (value !== undefined) await printer.value(value);
-  else complain(terminal, "key not found");
+  else printError(terminal, "key not found");
   return value === undefined ? exitCodes.failed : exitCodes.done;
 }
 
-export async function list(given: Given): Promise<number> {
-  const { clerk, values, terminal } = given;
+export async function list(context: KvContext): Promise<number> {
+  const { clerk, values, terminal } = context;
   const printer = new Printer(terminal, values);
-  const entries = clerk.list(prefixOf(given), { keysOnly: values.keys, ...readOf(given) });
+  const entries = clerk.list(parsePrefix(context), {
+    keysOnly: values.keys,
+    ...parseReadOptions(context),
+  });
   if (values.json === true) {
-    for await (const entry of entries) await printer.json(printer.jsonOf(entry));
+    for await (const entry of entries) await printer.json(printer.entryToJson(entry));
     return exitCodes.done;
   }
   await printer.entries(entries);
   return exitCodes.done;
 }
 
-export async function count(given: Given): Promise<number> {
-  const found = await given.clerk.count(prefixOf(given), readOf(given));
-  return printResult(given, { count: found }, `${found}\n`);
+export async function count(context: KvContext): Promise<number> {
+  const found = await context.clerk.count(parsePrefix(context), parseReadOptions(context));
+  return printResult(context, { count: found }, `${found}\n`);
 }
 
-export async function del(given: Given): Promise<number> {
-  const deleted = await deleteAll(given.clerk, targetOf(given));
-  return printResult(given, deleted, `${deleted.count}\n`);
+export async function del(context: KvContext): Promise<number> {
+  const deleted = await deleteAll(context.clerk, parseTarget(context));
+  return printResult(context, deleted, `${deleted.count}\n`);
 }
 
 /** Runs until the process is interrupted with Ctrl-C. */
-export async function watch(given: Given): Promise<number> {
-  const { clerk, values, terminal } = given;
+export async function watch(context: KvContext): Promise<number> {
+  const { clerk, values, terminal } = context;
   const { from, initial } = values;
   const fromRevision = from === undefined ? undefined : parseInteger("--from", from, 1, maxNumber);
   const printer = new Printer(terminal, values);
-  for await (const event of clerk.watch(targetOf(given), { fromRevision, initial })) {
-    if (values.json === true) await printer.json(printer.jsonOfEvent(event));
+  for await (const event of clerk.watch(parseTarget(context), { fromRevision, initial })) {
+    if (values.json === true) await printer.json(printer.eventToJson(event));
     else await printer.event(event);
   }
   return exitCodes.done;
 }
 
-export async function txn(given: Given): Promise<number> {
-  const { clerk, operands, values, terminal } = given;
+export async function txn(context: KvContext): Promise<number> {
+  const { clerk, operands, values, terminal } = context;
   const [file = "-"] = operands;
   const json = await (file === "-" ? readInput(terminal, maxInputBytes) : readFile(file));
-  const transaction = transactionOf(clerk, json.toString(), values);
+  const transaction = parseTransaction(clerk, json.toString(), values);
   const { ok, revision, reads } = await transaction.commit();
   const printer = new Printer(terminal, values);
   if (values.json === true) {
     try {
-      await printer.json({ ok, revision, reads: reads.map((read) => jsonOfRead(printer, read)) });
+      await printer.json({ ok, revision, reads: reads.map((read) => readToJson(printer, read)) });
     } catch (error) {
       // Exit code 1 would wrongly imply that nothing was written.
-      complain(terminal, `the transaction was applied, but ${messageOf(error)}`);
-      return exitCodes.mayHaveHappened;
+      printError(terminal, `the transaction was applied, but ${getErrorMessage(error)}`);
+      return exitCodes.outcomeUnknown;
     }
   } else {
     const entries = reads.flat().filter((entry) => entry !== undefined);
     if (entries.length > 0) await printer.entries(entries);
-    if (!ok) complain(terminal, "a transaction condition was not met");
+    if (!ok) printError(terminal, "a transaction condition was not met");
   }
   return ok ? exitCodes.done : exitCodes.failed;
 }
 
 // --- helpers
 
-function jsonOfRead(
+function readToJson(
   printer: Printer,
   read: KeyValue<Buffer>[] | KeyValue<Buffer> | undefined,
 ): unknown {
-  if (Array.isArray(read)) return read.map((entry) => printer.jsonOf(entry));
-  return read === undefined ? null : printer.jsonOf(read);
+  if (Array.isArray(read)) return read.map((entry) => printer.entryToJson(entry));
+  return read === undefined ? null : printer.entryToJson(read);
 }
 
-function keyOf({ operands, values }: Given): Uint8Array {
-  return bytesOf(operands[0]!, values);
+function parseKey({ operands, values }: KvContext): Uint8Array {
+  return parseBytes(operands[0]!, values);
 }
 
-function numberOf(text = ""): number {
+function parseAmount(text = ""): number {
   const number = /^[+-]?[0-9]+$/.test(text) ? Number(text) : Number.NaN;
   if (Number.isSafeInteger(number)) return number;
   throw new UsageError(`NUMBER must be an integer within ±(2^53 - 1), not ${quoted(text)}`);
 }
 
-function readOf({ values }: Given): Pick<ReadOptions, "maxAgeMs"> {
+function parseReadOptions({ values }: KvContext): Pick<ReadOptions, "maxAgeMs"> {
   const maxAge = values["max-age"];
   return maxAge === undefined ? {} : { maxAgeMs: parseInteger("--max-age", maxAge, 0, maxNumber) };
 }
 
 /** Returns the prefix range for the first operand, or all keys if there is none. */
-function prefixOf({ operands, values }: Given): KeyRange {
-  return { prefix: bytesOf(operands[0] ?? "", values) };
+function parsePrefix({ operands, values }: KvContext): KeyRange {
+  return { prefix: parseBytes(operands[0] ?? "", values) };
 }
 
-function targetOf(given: Given): Uint8Array | KeyRange {
-  return given.values.prefix === true ? prefixOf(given) : keyOf(given);
+function parseTarget(context: KvContext): Uint8Array | KeyRange {
+  return context.values.prefix === true ? parsePrefix(context) : parseKey(context);
 }
 
-async function valueOf({ operands, values, terminal }: Given): Promise<Uint8Array> {
+async function readValue({ operands, values, terminal }: KvContext): Promise<Uint8Array> {
   const value = operands[1]!;
-  if (value !== "-") return bytesOf(value, values);
+  if (value !== "-") return parseBytes(value, values);
   const input = await readInput(terminal, maxInputBytes);
   const isPlain = values.hex !== true && values.escaped !== true;
-  return isPlain ? input : bytesOf(input.toString().trim(), values);
+  return isPlain ? input : parseBytes(input.toString().trim(), values);
 }
 
 /** Prints `result` with `--json`, otherwise `text`. */
 async function printResult(
-  { values, terminal }: Given,
+  { values, terminal }: KvContext,
   result: object,
   text: string,
 ): Promise<number> {

@@ -3,61 +3,61 @@ import { spawn, type ChildProcess } from "node:child_process";
 import { constants } from "node:os";
 import type { Held, LeaseOptions } from "../../clerk/index.js";
 import { clerkLimits } from "../../clerk/options.js";
-import { hexOf } from "../../lib/bytes.js";
+import { toHex } from "../../lib/bytes.js";
 import {
-  complain,
+  printError,
   exitCodes,
   parseInteger,
   stopSignals,
   UsageError,
 } from "../../lib/commandLine.js";
 import { maxTimerMs } from "../../lib/environment.js";
-import { messageOf } from "../../lib/errors.js";
-import { timeoutOf } from "../openClerk.js";
-import type { Given, KvValues } from "./given.js";
-import { bytesOf, quoted, shown } from "./notation.js";
+import { getErrorMessage } from "../../lib/errors.js";
+import { parseTimeout } from "../openClerk.js";
+import type { KvContext, KvValues } from "./context.js";
+import { parseBytes, quoted, displayBytes } from "./notation.js";
 import { Printer } from "./printer.js";
 
 /** Environment variables passed to the command. */
-type Facts = Readonly<Record<string, string>>;
+type Variables = Readonly<Record<string, string>>;
 
 interface Holding {
   /** Aborted when the lock, leadership or lease may have been lost. */
   readonly signal: AbortSignal;
-  readonly facts: Facts;
+  readonly variables: Variables;
 }
 
 /** Grace period between SIGTERM and SIGKILL, as a fraction of the TTL. */
 const graceShare = 1 / 4;
 /** Added to `--timeout` when waiting for a lock, so that the Clerk's own timeout fires first. */
-const patienceExtraMs = 100;
+const timeoutSlackMs = 100;
 
-export function holdLock(given: Given): Promise<number> {
-  const { clerk, values } = given;
-  const [name = "", ...command] = given.operands;
+export function holdLock(context: KvContext): Promise<number> {
+  const { clerk, values } = context;
+  const [name = "", ...command] = context.operands;
   checkName(name, values);
   const permits =
     values.permits === undefined ? 1 : parseInteger("--permits", values.permits, 1, 1_000_000);
-  return holdWhile(given, command, async (options) => {
+  return holdWhile(context, command, async (options) => {
     const how = { ...options, permits };
     const held = await (values.try === true ? clerk.tryLock(name, how) : clerk.lock(name, how));
-    return held === undefined ? null : holdingOf(held, values);
+    return held === undefined ? null : toHolding(held, values);
   });
 }
 
-export function campaign(given: Given): Promise<number> {
-  const [name = "", value = "", ...command] = given.operands;
-  checkName(name, given.values);
-  const election = given.clerk.election(name);
-  return holdWhile(given, command, async (options) =>
-    holdingOf(await election.campaign(value, options), given.values),
+export function campaign(context: KvContext): Promise<number> {
+  const [name = "", value = "", ...command] = context.operands;
+  checkName(name, context.values);
+  const election = context.clerk.election(name);
+  return holdWhile(context, command, async (options) =>
+    toHolding(await election.campaign(value, options), context.values),
   );
 }
 
-export function holdLease(given: Given): Promise<number> {
-  return holdWhile(given, given.operands, async (options) => {
-    const { id, signal } = await given.clerk.lease(options);
-    return { signal, facts: { KV_LEASE: hexOf(id) } };
+export function holdLease(context: KvContext): Promise<number> {
+  return holdWhile(context, context.operands, async (options) => {
+    const { id, signal } = await context.clerk.lease(options);
+    return { signal, variables: { KV_LEASE: toHex(id) } };
   });
 }
 
@@ -75,9 +75,9 @@ function checkName(name: string, { namespace }: KvValues): void {
   );
 }
 
-function holdingOf({ key, token, signal }: Held, values: KvValues): Holding {
-  const relativeKey = Buffer.from(key).subarray(bytesOf(values.namespace ?? "", values).length);
-  return { signal, facts: { KV_LOCK: shown(relativeKey, {}), KV_TOKEN: String(token) } };
+function toHolding({ key, token, signal }: Held, values: KvValues): Holding {
+  const relativeKey = Buffer.from(key).subarray(parseBytes(values.namespace ?? "", values).length);
+  return { signal, variables: { KV_LOCK: displayBytes(relativeKey, {}), KV_TOKEN: String(token) } };
 }
 
 /**
@@ -85,7 +85,7 @@ function holdingOf({ key, token, signal }: Held, values: KvValues): Holding {
  * for Ctrl-C. The caller releases the lease by closing the Clerk.
  */
 async function holdWhile(
-  { values, terminal }: Given,
+  { values, terminal }: KvContext,
   command: readonly string[],
   acquire: (options: LeaseOptions) => Promise<Holding | null>,
 ): Promise<number> {
@@ -95,46 +95,46 @@ async function holdWhile(
       ? clerkLimits.leaseTtlMs
       : parseInteger("--ttl", ttl, clerkLimits.minLeaseTtlMs, maxTimerMs);
   const interrupted = terminal.interrupted();
-  const { timeoutMs = maxTimerMs - patienceExtraMs } = timeoutOf(values);
-  const patience = new AbortController();
-  const giveUp = (): void => patience.abort();
+  const { timeoutMs = maxTimerMs - timeoutSlackMs } = parseTimeout(values);
+  const acquisition = new AbortController();
+  const giveUp = (): void => acquisition.abort();
   interrupted.addEventListener("abort", giveUp);
   let holding: Holding | null = null;
   try {
-    const acquired = acquire({ ttlMs, signal: patience.signal });
+    const acquired = acquire({ ttlMs, signal: acquisition.signal });
     // Start this timer after the Clerk's, so that an unreachable cluster is reported as such and not mistaken for lock
     // contention.
-    setTimeout(giveUp, timeoutMs + patienceExtraMs).unref();
+    setTimeout(giveUp, timeoutMs + timeoutSlackMs).unref();
     holding = await acquired;
   } catch (error) {
     if (interrupted.aborted) return exitCodes.interrupted;
-    if (!patience.signal.aborted) throw error;
+    if (!acquisition.signal.aborted) throw error;
   }
   if (holding === null) {
-    complain(terminal, "the lock is held by another client");
+    printError(terminal, "the lock is held by another client");
     return exitCodes.failed;
   }
-  const { signal, facts } = holding;
+  const { signal, variables } = holding;
   let code: number = exitCodes.interrupted;
-  if (command.length > 0) code = await runCommand(command, facts, signal, ttlMs);
+  if (command.length > 0) code = await runCommand(command, variables, signal, ttlMs);
   else {
     const printer = new Printer(terminal, values);
-    await (values.json === true ? printer.json(facts) : printer.facts(facts));
-    await endOf(signal, interrupted);
+    await (values.json === true ? printer.json(variables) : printer.variables(variables));
+    await waitForAbort(signal, interrupted);
   }
   if (!signal.aborted) return code;
-  complain(terminal, messageOf(signal.reason));
-  return exitCodes.lost;
+  printError(terminal, getErrorMessage(signal.reason));
+  return exitCodes.lockLost;
 }
 
 /** Resolves to the command's exit code, or to 128 plus the signal number if a signal terminated it. */
 async function runCommand(
   [file = "", ...args]: readonly string[],
-  facts: Facts,
+  variables: Variables,
   held: AbortSignal,
   ttlMs: number,
 ): Promise<number> {
-  const child = spawn(file, args, { stdio: "inherit", env: { ...process.env, ...facts } });
+  const child = spawn(file, args, { stdio: "inherit", env: { ...process.env, ...variables } });
   const lost = (): void => {
     child.kill("SIGTERM");
     setTimeout(() => child.kill("SIGKILL"), ttlMs * graceShare).unref();
@@ -142,14 +142,14 @@ async function runCommand(
   const stopForwarding = forwardSignals(child);
   held.addEventListener("abort", lost, { once: true });
   try {
-    return await exitOf(child);
+    return await waitForExit(child);
   } finally {
     held.removeEventListener("abort", lost);
     stopForwarding();
   }
 }
 
-function exitOf(child: ChildProcess): Promise<number> {
+function waitForExit(child: ChildProcess): Promise<number> {
   return new Promise((resolve, reject) => {
     child.once("error", reject);
     child.once("exit", (code, signal) => resolve(code ?? 128 + constants.signals[signal!]));
@@ -168,7 +168,7 @@ function forwardSignals(child: ChildProcess): () => void {
 }
 
 /** Waits until one of the signals is aborted. */
-async function endOf(...signals: readonly AbortSignal[]): Promise<void> {
+async function waitForAbort(...signals: readonly AbortSignal[]): Promise<void> {
   // A signal may have been aborted already, for example because stdout was closed during the write.
   if (signals.some(({ aborted }) => aborted)) return;
   // Keeps the process alive.

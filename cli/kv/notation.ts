@@ -10,7 +10,7 @@ export interface Notation {
 }
 
 /** @throws UsageError if `text` is not valid in the given notation. */
-export function bytesOf(text: string, { hex, escaped }: Notation): Uint8Array {
+export function parseBytes(text: string, { hex, escaped }: Notation): Uint8Array {
   // Node.js replaces invalid UTF-8 in command-line arguments with U+FFFD.
   if (text.includes("\ufffd")) {
     const problem = "contains invalid UTF-8";
@@ -30,16 +30,16 @@ export function bytesOf(text: string, { hex, escaped }: Notation): Uint8Array {
  * Parses a hexadecimal lease id.
  * @throws UsageError also if the id is empty, because the key would then never expire.
  */
-export function leaseOf(text: string): Uint8Array {
+export function parseLeaseId(text: string): Uint8Array {
   if (text === "") throw new UsageError("the lease id is empty");
-  return bytesOf(text, { hex: true });
+  return parseBytes(text, { hex: true });
 }
 
 /**
  * Encodes bytes losslessly, for machine-readable output.
  * @throws Error if the notation can't represent `bytes`.
  */
-export function textOf(bytes: Buffer, notation: Notation): string {
+export function encodeBytes(bytes: Buffer, notation: Notation): string {
   if (notation.hex === true) return bytes.toString("hex");
   if (notation.escaped === true) return escapeBytes(bytes);
   if (isUtf8(bytes)) return bytes.toString("utf8");
@@ -47,7 +47,7 @@ export function textOf(bytes: Buffer, notation: Notation): string {
 }
 
 /** Formats bytes for display on a single line, with terminal control characters escaped. */
-export function shown(bytes: Buffer, notation: Notation): string {
+export function displayBytes(bytes: Buffer, notation: Notation): string {
   const isText = notation.hex !== true && notation.escaped !== true && isUtf8(bytes);
   if (isText) return escapeControls(bytes.toString("utf8"));
   return notation.hex === true ? bytes.toString("hex") : escapeBytes(bytes);

@@ -2,13 +2,13 @@
 import type { KeyValue, WatchEvent } from "../../clerk/index.js";
 import type { Terminal } from "../../lib/commandLine.js";
 import { escapeBytes, printableJson } from "../../lib/escape.js";
-import { shown, textOf, type Notation } from "./notation.js";
+import { displayBytes, encodeBytes, type Notation } from "./notation.js";
 
 /** The value is undefined in keys-only listings. */
 type FoundEntry = KeyValue<Buffer | undefined>;
 
 /** Rows are printed in batches of this size, with column widths computed per batch. */
-const rowsTogether = 500;
+const rowsPerBatch = 500;
 
 export class Printer {
   readonly #terminal: Terminal;
@@ -33,16 +33,16 @@ export class Printer {
   }
 
   /** Prints `NAME=value` lines in shell assignment syntax. */
-  async facts(facts: Readonly<Record<string, string>>): Promise<void> {
-    const lines = Object.entries(facts).map(([name, value]) => `${name}=${value}\n`);
+  async variables(variables: Readonly<Record<string, string>>): Promise<void> {
+    const lines = Object.entries(variables).map(([name, value]) => `${name}=${value}\n`);
     await this.#terminal.writeOut(lines.join(""));
   }
 
   async entries(entries: AsyncIterable<FoundEntry> | Iterable<FoundEntry>): Promise<void> {
     let rows: string[][] = [["revision", "ttl", "key", "value"]];
     for await (const entry of entries) {
-      rows.push(this.#rowOf(entry));
-      if (rows.length < rowsTogether) continue;
+      rows.push(this.#toRow(entry));
+      if (rows.length < rowsPerBatch) continue;
       await this.#table(rows);
       rows = [];
     }
@@ -56,7 +56,7 @@ export class Printer {
     const { type, revision } = event;
     if (type === "put") rows.push(this.#putRow(event));
     else if (type === "delete")
-      rows.push([String(revision), type, shown(event.keyBytes, this.#notation)]);
+      rows.push([String(revision), type, displayBytes(event.keyBytes, this.#notation)]);
     else rows.push([String(revision), type], ...event.entries.map((entry) => this.#putRow(entry)));
     await this.#table(rows);
   }
@@ -65,34 +65,38 @@ export class Printer {
     return this.#terminal.writeOut(`${printableJson(value)}\n`);
   }
 
-  jsonOf({ keyBytes, value, lease, ...entry }: FoundEntry): object {
+  entryToJson({ keyBytes, value, lease, ...entry }: FoundEntry): object {
     return {
       ...entry,
-      key: textOf(keyBytes, this.#notation),
-      value: value === undefined ? undefined : textOf(value, this.#notation),
+      key: encodeBytes(keyBytes, this.#notation),
+      value: value === undefined ? undefined : encodeBytes(value, this.#notation),
       lease: lease?.toString("hex"),
     };
   }
 
-  jsonOfEvent(event: WatchEvent<Buffer>): object {
+  eventToJson(event: WatchEvent<Buffer>): object {
     const { type, revision } = event;
-    if (type === "delete") return { type, key: textOf(event.keyBytes, this.#notation), revision };
+    if (type === "delete")
+      return { type, key: encodeBytes(event.keyBytes, this.#notation), revision };
     if (type === "reset")
-      return { type, revision, entries: event.entries.map((entry) => this.jsonOf(entry)) };
+      return { type, revision, entries: event.entries.map((entry) => this.entryToJson(entry)) };
     const { previous: _previous, ...entry } = event;
-    return this.jsonOf(entry);
+    return this.entryToJson(entry);
   }
 
-  #rowOf({ keyBytes, value, revision, ttlMs }: FoundEntry): string[] {
+  #toRow({ keyBytes, value, revision, ttlMs }: FoundEntry): string[] {
     const ttl = ttlMs === undefined ? "" : `${Math.ceil(ttlMs / 1_000)} s`;
-    const row = [String(revision), ttl, shown(keyBytes, this.#notation)];
-    return value === undefined ? row : [...row, shown(value, this.#notation)];
+    const row = [String(revision), ttl, displayBytes(keyBytes, this.#notation)];
+    return value === undefined ? row : [...row, displayBytes(value, this.#notation)];
   }
 
   #putRow({ revision, keyBytes, value }: KeyValue<Buffer>): string[] {
-    return [revision, "put", shown(keyBytes, this.#notation), shown(value, this.#notation)].map(
-      String,
-    );
+    return [
+      revision,
+      "put",
+      displayBytes(keyBytes, this.#notation),
+      displayBytes(value, this.#notation),
+    ].map(String);
   }
 
   async #table(rows: readonly (readonly string[])[]): Promise<void> {

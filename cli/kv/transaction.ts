@@ -1,8 +1,8 @@
 /** `mprpc kv txn`: parses a transaction from JSON. */
 import type { KeyValue, Key, KeyRange, Namespace, Transaction } from "../../clerk/index.js";
 import { UsageError } from "../../lib/commandLine.js";
-import { messageOf } from "../../lib/errors.js";
-import { bytesOf, leaseOf, shorten, type Notation } from "./notation.js";
+import { getErrorMessage } from "../../lib/errors.js";
+import { parseBytes, parseLeaseId, shorten, type Notation } from "./notation.js";
 
 /** One result for each "read". */
 type Reads = (KeyValue<Buffer> | KeyValue<Buffer>[] | undefined)[];
@@ -17,14 +17,15 @@ type Steps<OtherwiseReads extends Reads = []> = Transaction<
  * Builds a transaction from `{"if": [...], "do": [...], "else": [...]}`; see `mprpc kv --help`.
  * @throws UsageError quoting the invalid part.
  */
-export function transactionOf(clerk: Namespace, json: string, notation: Notation): Steps<Reads> {
+export function parseTransaction(clerk: Namespace, json: string, notation: Notation): Steps<Reads> {
   const transaction: Steps = clerk.transaction();
   const reader = new Reader(notation);
-  const lists = objectOf(parse(json), { if: "object", do: "object", else: "object" });
-  for (const compare of listOf(lists["if"] ?? [])) reader.compare(transaction, listOf(compare));
-  for (const step of listOf(lists["do"] ?? [])) reader.step(transaction, listOf(step));
+  const lists = expectObject(parse(json), { if: "object", do: "object", else: "object" });
+  for (const compare of expectList(lists["if"] ?? []))
+    reader.compare(transaction, expectList(compare));
+  for (const step of expectList(lists["do"] ?? [])) reader.step(transaction, expectList(step));
   return transaction.otherwise((steps: Steps) => {
-    for (const step of listOf(lists["else"] ?? [])) reader.step(steps, listOf(step));
+    for (const step of expectList(lists["else"] ?? [])) reader.step(steps, expectList(step));
     return steps;
   });
 }
@@ -42,7 +43,7 @@ class Reader {
     if (relation === undefined || more.length > 0) throw wrong(compare, "a condition");
     const isBytes = field === "value" || field === "lease";
     const notation = field === "lease" ? { hex: true } : this.#notation;
-    const compared = isBytes ? bytesOf(stringOf(operand), notation) : operand;
+    const compared = isBytes ? parseBytes(expectString(operand), notation) : operand;
     transaction.compare(
       this.#target(target),
       field as "version",
@@ -57,7 +58,7 @@ class Reader {
     if (more.length > 0 || (hasOptions && name !== "put")) throw wrong(step, "a step");
     switch (name) {
       case "put":
-        return steps.put(this.#bytes(target), this.#bytes(argument), putSettingsOf(options));
+        return steps.put(this.#bytes(target), this.#bytes(argument), parsePutSettings(options));
       case "append":
         return steps.append(this.#bytes(target), this.#bytes(argument));
       case "add":
@@ -66,7 +67,7 @@ class Reader {
         if (argument !== undefined) throw wrong(step, "a step");
         return steps.delete(this.#target(target));
       case "read": {
-        const settings = objectOf(argument ?? {}, { limit: "number", reverse: "boolean" });
+        const settings = expectObject(argument ?? {}, { limit: "number", reverse: "boolean" });
         return steps.read(this.#target(target) as KeyRange, settings);
       }
       default:
@@ -77,34 +78,34 @@ class Reader {
   /** Parses a key or a range. */
   #target(target: unknown): Key | KeyRange {
     if (typeof target === "string") return this.#bytes(target);
-    const range = objectOf(target, { prefix: "string", from: "string", to: "string" });
+    const range = expectObject(target, { prefix: "string", from: "string", to: "string" });
     const bounds = Object.entries(range).map(([name, bound]) => [name, this.#bytes(bound)]);
     return Object.fromEntries(bounds) as KeyRange;
   }
 
   #bytes(text: unknown): Uint8Array {
-    return bytesOf(stringOf(text), this.#notation);
+    return parseBytes(expectString(text), this.#notation);
   }
 }
 
-function putSettingsOf(options: unknown = {}): object {
+function parsePutSettings(options: unknown = {}): object {
   const types = { ttlMs: "number", lease: "string", keepTtl: "boolean" };
-  const { lease, ...settings } = objectOf(options, types);
-  return lease === undefined ? settings : { ...settings, lease: leaseOf(stringOf(lease)) };
+  const { lease, ...settings } = expectObject(options, types);
+  return lease === undefined ? settings : { ...settings, lease: parseLeaseId(expectString(lease)) };
 }
 
 function parse(json: string): unknown {
   try {
     return JSON.parse(json);
   } catch (error) {
-    throw new UsageError(`the transaction is not valid JSON: ${messageOf(error)}`, {
+    throw new UsageError(`the transaction is not valid JSON: ${getErrorMessage(error)}`, {
       cause: error,
     });
   }
 }
 
 /** Checks that `value` is an object whose fields are all listed in `types`, with matching types. */
-function objectOf(value: unknown, types: Readonly<Record<string, string>>) {
+function expectObject(value: unknown, types: Readonly<Record<string, string>>) {
   const isObject = typeof value === "object" && value !== null && !Array.isArray(value);
   const fields: Record<string, unknown> = isObject ? { ...value } : {};
   const isRight = Object.entries(fields).every(([name, field]) => typeof field === types[name]);
@@ -112,12 +113,12 @@ function objectOf(value: unknown, types: Readonly<Record<string, string>>) {
   throw wrong(value, `an object with ${Object.keys(types).join(", ")}`);
 }
 
-function listOf(value: unknown): readonly unknown[] {
+function expectList(value: unknown): readonly unknown[] {
   if (Array.isArray(value)) return value as readonly unknown[];
   throw wrong(value, "a list");
 }
 
-function stringOf(value: unknown): string {
+function expectString(value: unknown): string {
   if (typeof value === "string") return value;
   throw wrong(value, "a string");
 }

@@ -1,14 +1,14 @@
 /** Computes a cluster's fault tolerance before and after a membership change. */
-import type { Members } from "../../clerk/calls/members.js";
+import type { MemberList } from "../../clerk/calls/members.js";
 import type { Clerk } from "../../clerk/clerk.js";
 import { getQuorum, Reachability, type FaultTolerance } from "../../kvserver/admin/reachability.js";
 
 export interface ClusterState {
-  readonly list: Members;
+  readonly list: MemberList;
   readonly reachability: Reachability;
 }
 
-export interface Change {
+export interface PlannedChange {
   /** Id of the learner to promote, or "new" for a new node, which is assumed to reach all peers. */
   readonly adds?: number | "new";
   /** Id of the member to remove. */
@@ -19,7 +19,7 @@ export interface Change {
 export async function fetchClusterState(
   clerk: Clerk,
   options: { readonly timeoutMs?: number },
-  known?: Members,
+  known?: MemberList,
 ): Promise<ClusterState> {
   const list = known ?? (await clerk.members.list(options));
   const reachability = new Reachability(await clerk.status({ ...options, probe: true }));
@@ -33,11 +33,14 @@ export async function fetchClusterState(
   return { list: { ...list, leader, members }, reachability };
 }
 
-function getVoters({ members }: Members): number[] {
+function getVoters({ members }: MemberList): number[] {
   return members.filter(({ role }) => role === "voter").map(({ id }) => id);
 }
 
-function getFaultTolerance(state: ClusterState, { adds, removes }: Change = {}): FaultTolerance {
+function getFaultTolerance(
+  state: ClusterState,
+  { adds, removes }: PlannedChange = {},
+): FaultTolerance {
   const { list, reachability } = state;
   const isSilent = (id: number): boolean =>
     list.members.some((member) => member.id === id && member.reachable === false);
@@ -55,7 +58,7 @@ function getFaultTolerance(state: ClusterState, { adds, removes }: Change = {}):
 }
 
 /** Returns a summary such as "2 of 3 voters are reachable: the cluster tolerates no further failure." */
-export function summaryOf(state: ClusterState): string {
+export function summarize(state: ClusterState): string {
   const voters = state.list.members.filter(({ role }) => role === "voter");
   const up = voters.filter(({ reachable }) => reachable === true).map(({ id }) => id);
   const isPartitioned = state.reachability.brokenLinks.some(
@@ -67,7 +70,10 @@ export function summaryOf(state: ClusterState): string {
 }
 
 /** Describes the effect of a change, and reports whether it may reduce the fault tolerance. */
-export function forecast(state: ClusterState, change: Change): { text: string; isWorse: boolean } {
+export function forecast(
+  state: ClusterState,
+  change: PlannedChange,
+): { text: string; isWorse: boolean } {
   const now = getFaultTolerance(state);
   const then = getFaultTolerance(state, change);
   const isExact = now.max >= 0 && then.max >= 0 && then.min === then.max;

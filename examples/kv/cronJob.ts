@@ -55,8 +55,8 @@ async function runWhileHeld(clerk: Clerk, job: CronJob, lock: Lock): Promise<voi
     last = Date.now();
     // Recording the run first gives at-most-once semantics: if the process crashes, this run is lost. For at-least-once
     // semantics, record it after the job.
-    const noted = await clerk.transaction().holding(lock).put(key, `${last}`).commit();
-    if (!noted.ok) return;
+    const recorded = await clerk.transaction().holding(lock).put(key, `${last}`).commit();
+    if (!recorded.ok) return;
     await job.run(lock.signal);
   }
 }

@@ -26,7 +26,7 @@ export function webServer(clerk: Clerk, secret: string): Server {
     cookie: { maxAge: 60 * 60 * 1000 },
   });
   return createServer((request, response) => {
-    const answer = (error?: unknown): void => {
+    const respond = (error?: unknown): void => {
       if (error !== undefined) response.writeHead(503).end("session store unavailable\n");
       else {
         const { session: own } = request as unknown as { session: session.SessionData };
@@ -35,6 +35,6 @@ export function webServer(clerk: Clerk, secret: string): Server {
       }
     };
     // The middleware works with plain Node.js request and response objects.
-    sessions(request as never, response as never, answer);
+    sessions(request as never, response as never, respond);
   });
 }

@@ -18,14 +18,14 @@ type UserEntries = Map<string, UserEntry>;
 
 /** Bounds the cost of authorization, which searches the user's ranges on every request. */
 const maxGrantsPerUser = 1024;
-const nameForm = /^[\w.@-]{1,64}$/;
+const namePattern = /^[\w.@-]{1,64}$/;
 
 /**
  * Applies a change to the access document and returns the encoded result.
  * @param secret the hashed form of `add_secret`.
  * @throws RpcError if the change is invalid.
  */
-export function changedDocument(
+export function applyAccessChange(
   document: AccessDocument,
   request: ChangeRequest,
   secret: Secret | null,
@@ -39,7 +39,9 @@ export function changedDocument(
   for (const user of users.values()) checkUser(user, roles);
   const encoded = encodeDocument({ roles: [...roles.values()], users: [...users.values()] });
   if (encoded.length <= replicated.maxAccessBytes) return encoded;
-  throw impossible(`users and roles exceed the size limit of ${replicated.maxAccessBytes} bytes`);
+  throw preconditionError(
+    `users and roles exceed the size limit of ${replicated.maxAccessBytes} bytes`,
+  );
 }
 
 function changeRoles(roles: Roles, users: UserEntries, request: ChangeRequest): void {
@@ -64,7 +66,7 @@ function changeSecrets(users: UserEntries, request: ChangeRequest, secret: Secre
   const { add_secret: added, remove_secret: removed } = request;
   if (added !== null && secret !== null) {
     const user = users.get(added.user);
-    if (user === undefined) throw impossible(`user "${added.user}" does not exist`);
+    if (user === undefined) throw preconditionError(`user "${added.user}" does not exist`);
     const others = user.secrets.filter(
       ({ id, cost }) => !equalBytes(id, secret.id) && (cost === 0 || secret.cost === 0),
     );
@@ -81,22 +83,22 @@ function checkUser(user: UserEntry, roles: Roles): void {
   let grantCount = 0;
   for (const name of user.roles) {
     const role = roles.get(name);
-    if (role === undefined) throw impossible(`role "${name}" does not exist`);
+    if (role === undefined) throw preconditionError(`role "${name}" does not exist`);
     grantCount += role.grants.length + role.range_grants.length;
   }
   if (grantCount <= maxGrantsPerUser) return;
-  throw impossible(
+  throw preconditionError(
     `the roles of user "${user.name}" have ${grantCount} prefixes and ranges; the limit is ${maxGrantsPerUser}`,
   );
 }
 
 function checkName(what: string, name: string): void {
-  if (nameForm.test(name)) return;
+  if (namePattern.test(name)) return;
   const text = `a ${what} name must consist of 1 to 64 letters, digits, or . _ @ -`;
   throw new RpcError(RpcStatus.INVALID_ARGUMENT, text);
 }
 
 /** Creates the error for a request that conflicts with the current state. */
-export function impossible(text: string): RpcError {
+export function preconditionError(text: string): RpcError {
   return new RpcError(RpcStatus.FAILED_PRECONDITION, text);
 }

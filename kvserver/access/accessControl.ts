@@ -13,19 +13,25 @@ import { noAccessRecord } from "../state/accessRecord.js";
 import type { WatchHub } from "../watch/watchHub.js";
 import { decodeDocument } from "./accessDocument.js";
 import type { Audit } from "./audit.js";
-import { clientOf, UserPrincipal } from "./clients.js";
+import { resolveUser, UserPrincipal } from "./clients.js";
 import type { Passwords } from "./passwords.js";
 import {
-  deniedAsWriter,
-  deniedInLeases,
-  deniedInRange,
-  deniedInReads,
-  deniedInWrite,
+  checkWriter,
+  checkLeases,
+  checkRangeAccess,
+  checkReads,
+  checkWrite,
   formatDenial,
   type Denial,
-} from "./requestRights.js";
+} from "./permissions.js";
 import { UserLimits } from "./userLimits.js";
-import { everybody, refusedClient, Users, type Refusal, type User } from "./users.js";
+import {
+  unrestrictedUser,
+  createDeniedUser,
+  Users,
+  type RequestRejection,
+  type User,
+} from "./users.js";
 
 export interface AccessControlConfig {
   readonly raft: Pick<Raft, "status" | "followsSettledLeader">;
@@ -42,7 +48,7 @@ export interface AccessControlConfig {
 export const wrongLoginText = "wrong user or password";
 const noUsers = new Users({ roles: [], users: [] });
 const loadingText = "the node is loading its state";
-const tooEarly = refusedClient(RpcStatus.UNAVAILABLE, loadingText);
+const loadingUser = createDeniedUser(RpcStatus.UNAVAILABLE, loadingText);
 
 /**
  * Authorizes the requests of all services. A check returns null if the request is allowed, and charges it to the user's
@@ -72,90 +78,93 @@ export class AccessControl {
   }
 
   /** Returns the user that the call's connection is authenticated as. */
-  userOf({ origin }: MprpcController): User {
-    return this.userOfOrigin(origin);
+  getUser({ origin }: MprpcController): User {
+    return this.getUserForOrigin(origin);
   }
 
-  userOfOrigin(origin: CallOrigin): User {
-    const user = clientOf(origin, this.users, this.#config.options.v1User);
+  getUserForOrigin(origin: CallOrigin): User {
+    const user = resolveUser(origin, this.users, this.#config.options.v1User);
     // A node that is still replaying its log may be at a state from before access control was enabled.
     const isTooEarly =
-      user === everybody && this.#lacksUsers && origin.principal?.privileged !== true;
-    return isTooEarly ? tooEarly : user;
+      user === unrestrictedUser && this.#isLoadingUsers && origin.principal?.privileged !== true;
+    return isTooEarly ? loadingUser : user;
   }
 
-  refusalOfWrite(request: ReceivedWrite, controller: MprpcController): Refusal | null {
-    const user = this.userOf(controller);
-    if (user === everybody) return null;
-    return this.#judge(user, controller, "Write", request.encoded.length, () =>
-      deniedInWrite(request, user, this.#config.state.machine),
+  authorizeWrite(request: ReceivedWrite, controller: MprpcController): RequestRejection | null {
+    const user = this.getUser(controller);
+    if (user === unrestrictedUser) return null;
+    return this.#check(user, controller, "Write", request.encoded.length, () =>
+      checkWrite(request, user, this.#config.state.machine),
     );
   }
 
-  refusalOfRead(reads: readonly Range[], controller: MprpcController): Refusal | null {
-    const user = this.userOf(controller);
-    if (user === everybody) return null;
+  authorizeRead(reads: readonly Range[], controller: MprpcController): RequestRejection | null {
+    const user = this.getUser(controller);
+    if (user === unrestrictedUser) return null;
     // Without a leader, the local permissions may be arbitrarily stale.
     if (!hasLeader(this.#config.raft))
       return { status: RpcStatus.UNAVAILABLE, text: "the node has lost contact with the leader" };
-    return this.#judge(user, controller, "Read", 0, () => deniedInReads(reads, user));
+    return this.#check(user, controller, "Read", 0, () => checkReads(reads, user));
   }
 
-  refusalOfWatch({ ranges }: WatchRequest, controller: MprpcController): Refusal | null {
-    const user = this.userOf(controller);
-    if (user === everybody) return null;
-    return this.#judge(user, controller, "Watch", 0, () => deniedInReads(ranges, user));
+  authorizeWatch({ ranges }: WatchRequest, controller: MprpcController): RequestRejection | null {
+    const user = this.getUser(controller);
+    if (user === unrestrictedUser) return null;
+    return this.#check(user, controller, "Watch", 0, () => checkReads(ranges, user));
   }
 
-  refusalOfLeases(ids: readonly Uint8Array[], controller: MprpcController): Refusal | null {
-    const user = this.userOf(controller);
-    if (user === everybody) return null;
-    return this.#judge(user, controller, "KeepAlive", 0, () =>
-      deniedInLeases(ids, user, this.#config.state.machine),
+  authorizeLeases(
+    ids: readonly Uint8Array[],
+    controller: MprpcController,
+  ): RequestRejection | null {
+    const user = this.getUser(controller);
+    if (user === unrestrictedUser) return null;
+    return this.#check(user, controller, "KeepAlive", 0, () =>
+      checkLeases(ids, user, this.#config.state.machine),
     );
   }
 
   /** Authorizes a single-key call of the C++-compatible API. @param bytes the size of the request. */
-  refusalOfKey(
+  authorizeKey(
     key: Uint8Array,
     method: "Put" | "Append" | "Get",
     controller: MprpcController,
     bytes = 0,
-  ): Refusal | null {
-    const user = this.userOf(controller);
-    if (user === everybody) return null;
+  ): RequestRejection | null {
+    const user = this.getUser(controller);
+    if (user === unrestrictedUser) return null;
     const range = { key, end: noBytes };
     const findDenial = (): Denial | null =>
-      (method === "Get" ? null : deniedInRange("write", range, user)) ??
-      (method === "Put" ? null : deniedInRange("read", range, user));
+      (method === "Get" ? null : checkRangeAccess("write", range, user)) ??
+      (method === "Put" ? null : checkRangeAccess("read", range, user));
     // Don't audit a Get of the empty key, which every Clerk uses to discover the leader.
-    const isAudited = key.length > 0 || user.refusal !== null;
-    return this.#judge(user, controller, method, bytes, findDenial, isAudited);
+    const isAudited = key.length > 0 || user.rejection !== null;
+    return this.#check(user, controller, method, bytes, findDenial, isAudited);
   }
 
   /** Authorizes a call that involves no key. "writer" requires write permission for at least one key. */
-  refusalOf(
+  authorize(
     needs: "writer" | "admin",
     method: string,
     controller: MprpcController,
-  ): Refusal | null {
-    const user = this.userOf(controller);
-    if (user === everybody) return null;
-    return this.#judge(user, controller, method, 0, () => {
-      if (needs === "writer") return deniedAsWriter(user);
+  ): RequestRejection | null {
+    const user = this.getUser(controller);
+    if (user === unrestrictedUser) return null;
+    return this.#check(user, controller, method, 0, () => {
+      if (needs === "writer") return checkWriter(user);
       return user.isAdmin ? null : { permission: "admin", target: method };
     });
   }
 
   hasBytesLeft(controller: MprpcController): boolean {
-    const user = this.userOf(controller);
-    return user === everybody || this.#limits.hasBytesLeft(user);
+    const user = this.getUser(controller);
+    return user === unrestrictedUser || this.#limits.hasBytesLeft(user);
   }
 
   /** Charges the size of a reply to the user's rate limit. */
-  replied(bytes: number, controller: MprpcController): void {
-    const user = this.userOf(controller);
-    if (user !== everybody) this.#limits.replied(user, bytes);
+  chargeReply(bytes: number, controller: MprpcController): void {
+    const user = this.getUser(controller);
+    if (user !== unrestrictedUser) this.#limits.chargeReply(user, bytes);
   }
 
   /**
@@ -164,7 +173,7 @@ export class AccessControl {
    */
   async login(name: string, password: string, peer: string): Promise<Principal | null> {
     const { raft, state, passwords } = this.#config;
-    if (state.lastApplied === 0 || this.#lacksUsers) throw unavailable(loadingText);
+    if (state.lastApplied === 0 || this.#isLoadingUsers) throw unavailable(loadingText);
     const { users } = this;
     const secret = await passwords.find(name, password, users.find(name)?.secrets ?? [], peer);
     if (secret !== null) return new UserPrincipal(name, Uint8Array.from(secret.id));
@@ -174,9 +183,9 @@ export class AccessControl {
   }
 
   /** Records a failed login in the audit log. */
-  loginRefused(name: string, peer: string): void {
+  auditFailedLogin(name: string, peer: string): void {
     const user = this.users.find(name) === undefined ? "" : name;
-    this.#config.audit.refused("login", { user, peer, method: "Login" }, wrongLoginText);
+    this.#config.audit.denied("login", { user, peer, method: "Login" }, wrongLoginText);
   }
 
   /** Audits a change made through the etcd API. The leader can't do so, because it sees only the forwarding node. */
@@ -191,42 +200,42 @@ export class AccessControl {
   applied(): void {
     const { watches, state } = this.#config;
     watches.recheck(state.machine.access, ({ ranges }, controller) => {
-      const user = this.userOf(controller);
-      return refusalFor(user, deniedInReads(ranges, user));
+      const user = this.getUser(controller);
+      return toRejection(user, checkReads(ranges, user));
     });
   }
 
-  get #lacksUsers(): boolean {
+  get #isLoadingUsers(): boolean {
     const { raft, state, usersLoggedAt } = this.#config;
     // The access control entry may have been uncommitted and since truncated. The log can't grow while all requests are
     // rejected, so also stop waiting once the whole log is applied.
     return state.lastApplied < usersLoggedAt && state.lastApplied < raft.status().lastLogIndex;
   }
 
-  #judge(
+  #check(
     user: User,
     controller: MprpcController,
     method: string,
     bytes: number,
     findDenial: () => Denial | null,
     isAudited = true,
-  ): Refusal | null {
-    const excess = this.#limits.refusalOf(user, bytes);
+  ): RequestRejection | null {
+    const excess = this.#limits.charge(user, bytes);
     if (excess !== null) return { status: RpcStatus.RESOURCE_EXHAUSTED, text: excess };
     const denial = user.isAdmin ? null : findDenial();
-    const refusal = refusalFor(user, denial);
-    if (refusal !== null && isAudited) {
+    const rejection = toRejection(user, denial);
+    if (rejection !== null && isAudited) {
       const fields = { user: user.name, peer: controller.peer, method };
       // Keys can contain secrets, so they appear in the client's error but not in the audit log.
-      const text = user.refusal?.text ?? formatDenial(user, { ...denial!, target: method });
-      this.#config.audit.refused("denied", fields, text);
+      const text = user.rejection?.text ?? formatDenial(user, { ...denial!, target: method });
+      this.#config.audit.denied("denied", fields, text);
     }
-    return refusal;
+    return rejection;
   }
 }
 
-function refusalFor(user: User, denial: Denial | null): Refusal | null {
-  if (user.refusal !== null || denial === null) return user.refusal;
+function toRejection(user: User, denial: Denial | null): RequestRejection | null {
+  if (user.rejection !== null || denial === null) return user.rejection;
   return { status: RpcStatus.PERMISSION_DENIED, text: formatDenial(user, denial) };
 }
 

@@ -33,19 +33,22 @@ export function encodeDocument(document: mprpc.access.v1.Document.$Properties): 
 }
 
 /** Returns all of a role's grants, with prefixes converted to ranges. */
-export function rangeGrantsOf({ grants, range_grants }: Role): RangeGrant[] {
-  const ofPrefixes = grants.map(({ prefix, read, write }) => {
+export function getRangeGrants({ grants, range_grants }: Role): RangeGrant[] {
+  const prefixGrants = grants.map(({ prefix, read, write }) => {
     return { ...prefixRange(prefix), read, write };
   });
-  return [...ofPrefixes, ...range_grants];
+  return [...prefixGrants, ...range_grants];
 }
 
 /** Returns a copy of the role with its grants replaced. Ranges that match a prefix are stored as prefix grants. */
-export function withRangeGrants(role: Role, rights: readonly RangeGrant[]): Role {
-  const isOfPrefix = ({ key, end }: RangeGrant): boolean => equalBytes(prefixRange(key).end, end);
+export function withRangeGrants(role: Role, permissions: readonly RangeGrant[]): Role {
+  const isPrefixGrant = ({ key, end }: RangeGrant): boolean =>
+    equalBytes(prefixRange(key).end, end);
   return {
     ...role,
-    grants: rights.filter(isOfPrefix).map(({ key, read, write }) => ({ prefix: key, read, write })),
-    range_grants: rights.filter((right) => !isOfPrefix(right)),
+    grants: permissions
+      .filter(isPrefixGrant)
+      .map(({ key, read, write }) => ({ prefix: key, read, write })),
+    range_grants: permissions.filter((permission) => !isPrefixGrant(permission)),
   };
 }

@@ -6,14 +6,14 @@ import { encodeAccess } from "../op/entries.js";
 import { nativeVersion } from "../../raft/core/clusterVersions.js";
 import { PendingWrite } from "../service/proposals.js";
 import type { ServiceParts } from "../service/serviceParts.js";
-import { outcomeOf, type PackedOutcome } from "../state/packedOutcome.js";
+import { unpackOutcome, type PackedOutcome } from "../state/packedOutcome.js";
 import { wrongLoginText } from "./accessControl.js";
-import { changedDocument, impossible, type ChangeRequest } from "./accessChange.js";
+import { applyAccessChange, preconditionError, type ChangeRequest } from "./accessChange.js";
 import { decodeDocument, type Secret } from "./accessDocument.js";
 import type { Audit } from "./audit.js";
-import { userNamedIn } from "./clients.js";
+import { getCertificateUser } from "./clients.js";
 import type { Passwords } from "./passwords.js";
-import { Users, type Refusal } from "./users.js";
+import { Users, type RequestRejection } from "./users.js";
 
 export interface AccessServiceConfig extends ServiceParts {
   readonly passwords: Passwords;
@@ -37,13 +37,13 @@ export class AccessService extends Access {
     const { access } = this.#config;
     const { origin } = controller;
     if (origin.isPrivate !== true)
-      throw impossible("password login requires TLS or a local connection");
+      throw preconditionError("password login requires TLS or a local connection");
     const principal = await access.login(user, password, controller.peer);
     if (principal !== null) origin.authenticate?.(principal);
     // Accept unknown users while access control is disabled, so that clients can be given credentials before it is
     // enabled.
-    else if (access.users.areInForce || access.users.find(user) !== undefined) {
-      access.loginRefused(user, controller.peer);
+    else if (access.users.isAuthEnabled || access.users.find(user) !== undefined) {
+      access.auditFailedLogin(user, controller.peer);
       throw new RpcError(RpcStatus.UNAUTHENTICATED, wrongLoginText);
     }
     return {};
@@ -55,23 +55,24 @@ export class AccessService extends Access {
   ): Promise<mprpc.access.v1.ChangeReply.$Properties> {
     const request = message as ChangeRequest;
     const { raft, passwords, audit, access, state } = this.#config;
-    await admitAdministrator(this.#config, "Change", controller);
+    await requireAdmin(this.#config, "Change", controller);
     if (raft.clusterVersion < nativeVersion)
-      throw impossible("users are not supported in C++-compatible mode");
+      throw preconditionError("users are not supported in C++-compatible mode");
     const { add_secret: added } = request;
-    const secret = added && (await passwords.secretOf(added.id, added.password, added.is_token));
-    const { name: user } = access.userOf(controller);
+    const secret =
+      added && (await passwords.createSecret(added.id, added.password, added.is_token));
+    const { name: user } = access.getUser(controller);
     let outcome: PackedOutcome | null;
     // Retry on conflict, and authorize again each time: a concurrent change may have removed this administrator.
     do {
-      await admitAdministrator(this.#config, "Change", controller);
+      await requireAdmin(this.#config, "Change", controller);
       const { if_revision: expected } = request;
       if (expected > 0 && expected !== state.machine.access.revision) return { is_outdated: true };
       outcome = await this.#replace(request, secret, controller);
-    } while (outcome !== null && outcomeOf(outcome) === Outcome.comparedFalse);
+    } while (outcome !== null && unpackOutcome(outcome) === Outcome.comparedFalse);
     if (outcome !== null)
       audit.changed(
-        { user, peer: controller.peer, method: "Change", ...namesIn(request) },
+        { user, peer: controller.peer, method: "Change", ...getAffectedNames(request) },
         "users or roles were changed",
       );
     return {};
@@ -81,7 +82,7 @@ export class AccessService extends Access {
     _request: mprpc.access.v1.ListRequest,
     controller: MprpcController,
   ): Promise<mprpc.access.v1.Document.$Properties> {
-    await admitAdministrator(this.#config, "List", controller);
+    await requireAdmin(this.#config, "List", controller);
     const { roles, users } = decodeDocument(this.#config.state.machine.access.document);
     return {
       roles,
@@ -97,7 +98,7 @@ export class AccessService extends Access {
   ): Promise<PackedOutcome | null> {
     const { state, clock, proposals } = this.#config;
     const { revision, document } = state.machine.access;
-    const changed = changedDocument(decodeDocument(document), request, secret);
+    const changed = applyAccessChange(decodeDocument(document), request, secret);
     this.#checkAdministrators(new Users(decodeDocument(changed)), request, controller);
     return new Promise((resolve) => {
       const done = (outcome: unknown): void => resolve(outcome as PackedOutcome | null);
@@ -108,11 +109,11 @@ export class AccessService extends Access {
 
   /** Prevents a lockout: while access control is enabled, at least one administrator must be able to log in. */
   #checkAdministrators(after: Users, request: ChangeRequest, { origin }: MprpcController): void {
-    const mayEnd = request.ends_rights || !this.#config.access.users.areInForce;
-    if (mayEnd && !after.areInForce) return;
-    const sender = after.find(userNamedIn(origin.identity));
+    const canDisableAuth = request.allow_disable_auth || !this.#config.access.users.isAuthEnabled;
+    if (canDisableAuth && !after.isAuthEnabled) return;
+    const sender = after.find(getCertificateUser(origin.identity));
     if (after.haveAdministratorWithSecret || sender?.isAdmin === true) return;
-    throw impossible("at least one administrator must have a password or a token");
+    throw preconditionError("at least one administrator must have a password or a token");
   }
 }
 
@@ -120,16 +121,16 @@ export class AccessService extends Access {
  * Waits until all earlier changes are applied. @throws RpcError unless this node is the leader and the caller is an
  * administrator.
  */
-export function admitAdministrator(
+export function requireAdmin(
   { reads, access }: Pick<ServiceParts, "reads" | "access">,
   method: string,
   controller: MprpcController,
 ): Promise<void> {
   return new Promise((resolve, reject) =>
     reads.whenUpToDate((isLeader) => {
-      const refusal = isLeader ? access.refusalOf("admin", method, controller) : notLeader;
-      if (refusal === null) resolve();
-      else reject(new RpcError(refusal.status, refusal.text));
+      const rejection = isLeader ? access.authorize("admin", method, controller) : notLeader;
+      if (rejection === null) resolve();
+      else reject(new RpcError(rejection.status, rejection.text));
     }),
   );
 }
@@ -144,17 +145,17 @@ class PendingChange extends PendingWrite {
   }
 
   wrongLeader(): void {
-    this.failForNow(notLeader.status, notLeader.text);
+    this.failRetryable(notLeader.status, notLeader.text);
   }
 }
 
-export const notLeader: Refusal = {
+export const notLeader: RequestRejection = {
   status: RpcStatus.UNAVAILABLE,
   text: "this node is not the leader: try another node",
 };
 
 /** Returns the names of the users and roles that a change affects, as audit log fields. */
-export function namesIn(request: mprpc.access.v1.ChangeRequest.$Properties): object {
+export function getAffectedNames(request: mprpc.access.v1.ChangeRequest.$Properties): object {
   const { set_role, remove_role, set_user, remove_user, add_secret, remove_secret } = request;
   const names = {
     setRole: set_role?.name,

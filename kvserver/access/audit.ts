@@ -1,10 +1,10 @@
 import type { Logger } from "../../lib/logger.js";
 
 /** Minimum interval between audit log lines about denied requests of the same user. */
-const quietMs = 5_000;
+const minIntervalMs = 5_000;
 const maxUsers = 10_000;
 
-interface Told {
+interface LastLogged {
   readonly atMs: number;
   suppressed: number;
 }
@@ -13,7 +13,7 @@ interface Told {
 export class Audit {
   readonly #log: Logger;
   readonly #now: () => number;
-  readonly #told = new Map<string, Told>();
+  readonly #lastLogged = new Map<string, LastLogged>();
 
   constructor(log: Logger, now: () => number) {
     this.#log = log;
@@ -25,21 +25,21 @@ export class Audit {
   }
 
   /** @param user empty for an unknown user, because the client may have sent a password as the user name. */
-  refused(
+  denied(
     audit: "login" | "denied",
     fields: { readonly user: string; readonly peer: string; readonly method: string },
     text: string,
   ): void {
     const name = `${audit} ${fields.user}`;
     const atMs = this.#now();
-    const told = this.#told.get(name);
-    if (told !== undefined && atMs - told.atMs < quietMs) {
-      told.suppressed++;
+    const lastLogged = this.#lastLogged.get(name);
+    if (lastLogged !== undefined && atMs - lastLogged.atMs < minIntervalMs) {
+      lastLogged.suppressed++;
       return;
     }
-    if (this.#told.size >= maxUsers) this.#told.clear();
-    this.#told.set(name, { atMs, suppressed: 0 });
-    const suppressed = told?.suppressed ?? 0;
+    if (this.#lastLogged.size >= maxUsers) this.#lastLogged.clear();
+    this.#lastLogged.set(name, { atMs, suppressed: 0 });
+    const suppressed = lastLogged?.suppressed ?? 0;
     this.#log.warn({ audit, ...fields, ...(suppressed > 0 && { suppressed }) }, text);
   }
 }

@@ -3,20 +3,20 @@ import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
 import type { PeerIdentity, Principal } from "../../rpc/api/peerIdentity.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import type { CallOrigin } from "../../rpc/mprpcController.js";
-import { anyNodeName, nodeIdsIn } from "../../rpc/tls/tlsFolder.js";
-import { everybody, refusedClient, type User, type Users } from "./users.js";
+import { anyNodeName, getCertificateNodeIds } from "../../rpc/tls/tlsDirectory.js";
+import { unrestrictedUser, createDeniedUser, type User, type Users } from "./users.js";
 
 const help = "see docs/guides/security.md";
-const stranger = refusedClient(
+const unauthenticated = createDeniedUser(
   RpcStatus.UNAUTHENTICATED,
   `authentication required: log in, or connect with a client certificate (${help})`,
 );
-const noCertificate = refusedClient(
+const noCertificate = createDeniedUser(
   RpcStatus.UNAUTHENTICATED,
   `no users exist yet: connect with a client certificate to create the first one (${help})`,
 );
-const loginIsGone = refusedClient(RpcStatus.UNAUTHENTICATED, "the login is no longer valid");
-const noSuchUser = refusedClient(
+const revokedLogin = createDeniedUser(RpcStatus.UNAUTHENTICATED, "the login is no longer valid");
+const noSuchUser = createDeniedUser(
   RpcStatus.PERMISSION_DENIED,
   "the certificate names a user that does not exist",
 );
@@ -28,7 +28,7 @@ export class UserPrincipal implements Principal {
   /** Id of the password or token used to log in. Null for certificate authentication and for protocol v1 clients. */
   readonly secretId: Uint8Array | null;
   /** Cached lookup result, valid as long as the current users are `#users`. */
-  #user = everybody;
+  #user = unrestrictedUser;
   #users: Users | null = null;
 
   constructor(name: string, secretId: Uint8Array | null = null) {
@@ -36,7 +36,7 @@ export class UserPrincipal implements Principal {
     this.secretId = secretId;
   }
 
-  userIn(users: Users): User {
+  resolve(users: Users): User {
     if (this.#users === users) return this.#user;
     this.#users = users;
     return (this.#user = this.#find(users));
@@ -47,7 +47,7 @@ export class UserPrincipal implements Principal {
     const id = this.secretId;
     if (id === null) return user ?? noSuchUser;
     // If the secret was revoked, the client can log in again with a new password or token.
-    return user?.secrets.some((secret) => equalBytes(secret.id, id)) === true ? user : loginIsGone;
+    return user?.secrets.some((secret) => equalBytes(secret.id, id)) === true ? user : revokedLogin;
   }
 }
 
@@ -66,33 +66,34 @@ export class UserPrincipal implements Principal {
  *
  * Members get full access because they forward etcd API requests that they have already authorized.
  */
-export function clientOf(origin: CallOrigin, users: Users, v1User: string): User {
+export function resolveUser(origin: CallOrigin, users: Users, v1User: string): User {
   const { principal, identity } = origin;
-  if (principal?.privileged === true) return everybody;
-  if (principal instanceof NodeIdentity) return stranger;
-  if (!users.areInForce) {
+  if (principal?.privileged === true) return unrestrictedUser;
+  if (principal instanceof NodeIdentity) return unauthenticated;
+  if (!users.isAuthEnabled) {
     const isKnown = origin.encrypted !== true || principal instanceof UserPrincipal;
-    return isKnown || isOfUser(identity) ? everybody : noCertificate;
+    return isKnown || isClientCertificate(identity) ? unrestrictedUser : noCertificate;
   }
-  if (principal instanceof UserPrincipal) return principal.userIn(users);
-  const name = origin.revision === 1 ? v1User : userNamedIn(identity);
-  if (name === "") return stranger;
+  if (principal instanceof UserPrincipal) return principal.resolve(users);
+  const name = origin.protocolVersion === 1 ? v1User : getCertificateUser(identity);
+  if (name === "") return unauthenticated;
   const found = new UserPrincipal(name);
   origin.principal = found;
-  return found.userIn(users);
+  return found.resolve(users);
 }
 
 /** Whether the certificate is signed by a trusted CA and is not a node certificate. */
-function isOfUser(identity: PeerIdentity | undefined): boolean {
+function isClientCertificate(identity: PeerIdentity | undefined): boolean {
   if (identity === undefined || !identity.authorized) return false;
   return (
-    nodeIdsIn(identity).length === 0 && !identity.subjectAltNames.includes(`DNS:${anyNodeName}`)
+    getCertificateNodeIds(identity).length === 0 &&
+    !identity.subjectAltNames.includes(`DNS:${anyNodeName}`)
   );
 }
 
 /** Returns the common name of a client certificate, or "" unless it has exactly one. */
-export function userNamedIn(identity: PeerIdentity | undefined): string {
-  if (!isOfUser(identity)) return "";
+export function getCertificateUser(identity: PeerIdentity | undefined): string {
+  if (!isClientCertificate(identity)) return "";
   const names = identity!.subject.split("\n").filter((line) => line.startsWith("CN="));
   return names.length === 1 ? names[0]!.slice(3) : "";
 }

@@ -1,12 +1,12 @@
 import { createHash, createHmac, randomBytes, scrypt, timingSafeEqual } from "node:crypto";
-import { hostOf } from "../../lib/address.js";
+import { getPeerHost } from "../../lib/address.js";
 import { noBytes } from "../../lib/bytes.js";
 import type { Environment } from "../../lib/environment.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { Secret } from "./accessDocument.js";
 
 /** scrypt with N = 2^15 uses 32 MiB and takes about 60 ms. */
-const costOfPasswords = 15;
+const passwordCost = 15;
 const blockSize = 8;
 const hashBytes = 32;
 const maxPasswordChars = 1024;
@@ -14,8 +14,8 @@ const maxPasswordChars = 1024;
 const minTokenChars = 32;
 const maxWaiting = 16;
 /** Per-host limit, so that a brute-force attack from one machine can't lock out other clients. */
-const maxWaitingOfHost = maxWaiting / 2;
-const maxKnown = 10_000;
+const maxWaitingPerHost = maxWaiting / 2;
+const maxCachedLogins = 10_000;
 
 /**
  * Hashes and verifies passwords. Hashes are computed one at a time at a 50% duty cycle, because the same thread pool
@@ -29,7 +29,7 @@ export class Passwords {
   /** Per-process HMAC key, so that cache entries can't be used for offline password guessing. */
   readonly #key = randomBytes(hashBytes);
   /** Cache of successful logins, as HMACs of the credentials. */
-  readonly #known = new Set<string>();
+  readonly #cachedLogins = new Set<string>();
   /** Verifications in flight, keyed by HMAC, so that identical concurrent logins share one. */
   readonly #running = new Map<string, Promise<boolean>>();
   /** Dummy secret for unknown users, so that response time does not reveal whether a user exists. */
@@ -37,12 +37,12 @@ export class Passwords {
     id: randomBytes(16),
     salt: randomBytes(16),
     hash: randomBytes(hashBytes),
-    cost: costOfPasswords,
+    cost: passwordCost,
   };
   #last: Promise<unknown> = Promise.resolve();
   #waiting = 0;
   /** Number of pending verifications per host. */
-  readonly #waitingOf = new Map<string, number>();
+  readonly #waitingByHost = new Map<string, number>();
 
   constructor(environment: Pick<Environment, "now" | "setTimer">) {
     this.#environment = environment;
@@ -59,63 +59,67 @@ export class Passwords {
     peer: string,
   ): Promise<Secret | null> {
     if (password.length > maxPasswordChars) return null;
-    const token = hashOfToken(password);
-    const ofToken = secrets.find(({ cost, hash }) => cost === 0 && isEqual(hash, token));
-    if (ofToken !== undefined) return ofToken;
+    const token = hashToken(password);
+    const tokenSecret = secrets.find(({ cost, hash }) => cost === 0 && isEqual(hash, token));
+    if (tokenSecret !== undefined) return tokenSecret;
     const secret = secrets.find(({ cost }) => cost > 0);
-    const isRight = await this.#check(user, password, secret ?? this.#decoy, peer);
-    return isRight && secret !== undefined ? secret : null;
+    const isValid = await this.#check(user, password, secret ?? this.#decoy, peer);
+    return isValid && secret !== undefined ? secret : null;
   }
 
   /** Hashes a new password or token for storage. */
-  async secretOf(id: Uint8Array, password: string, isToken: boolean): Promise<Secret> {
+  async createSecret(id: Uint8Array, password: string, isToken: boolean): Promise<Secret> {
     const minChars = isToken ? minTokenChars : 1;
     if (password.length < minChars || password.length > maxPasswordChars) {
       const what = isToken ? "a token" : "a password";
       const text = `${what} must have ${minChars} to ${maxPasswordChars} characters`;
       throw new RpcError(RpcStatus.INVALID_ARGUMENT, text);
     }
-    if (isToken) return { id, salt: noBytes, hash: hashOfToken(password), cost: 0 };
+    if (isToken) return { id, salt: noBytes, hash: hashToken(password), cost: 0 };
     const salt = randomBytes(16);
     return {
       id,
       salt,
-      hash: await this.#hash(password, salt, costOfPasswords),
-      cost: costOfPasswords,
+      hash: await this.#hash(password, salt, passwordCost),
+      cost: passwordCost,
     };
   }
 
   #check(user: string, password: string, secret: Secret, peer: string): Promise<boolean> {
-    const proof = createHmac("sha256", this.#key)
+    const cacheKey = createHmac("sha256", this.#key)
       .update(JSON.stringify([user, password]))
       .update(secret.hash)
       .digest("base64");
-    if (this.#known.has(proof)) return Promise.resolve(true);
-    let check = this.#running.get(proof);
+    if (this.#cachedLogins.has(cacheKey)) return Promise.resolve(true);
+    let check = this.#running.get(cacheKey);
     if (check === undefined) {
-      const host = hostOf(peer);
-      const waiting = this.#waitingOf.get(host) ?? 0;
-      if (waiting >= maxWaitingOfHost) throw tooMany();
-      this.#waitingOf.set(host, waiting + 1);
-      check = this.#compare(password, secret, proof).finally(() => {
-        this.#running.delete(proof);
+      const host = getPeerHost(peer);
+      const waiting = this.#waitingByHost.get(host) ?? 0;
+      if (waiting >= maxWaitingPerHost) throw tooMany();
+      this.#waitingByHost.set(host, waiting + 1);
+      check = this.#compare(password, secret, cacheKey).finally(() => {
+        this.#running.delete(cacheKey);
         this.#leave(host);
       });
-      this.#running.set(proof, check);
+      this.#running.set(cacheKey, check);
     }
     return check;
   }
 
   #leave(host: string): void {
-    const waiting = this.#waitingOf.get(host)! - 1;
-    if (waiting === 0) this.#waitingOf.delete(host);
-    else this.#waitingOf.set(host, waiting);
+    const waiting = this.#waitingByHost.get(host)! - 1;
+    if (waiting === 0) this.#waitingByHost.delete(host);
+    else this.#waitingByHost.set(host, waiting);
   }
 
-  async #compare(password: string, { salt, hash, cost }: Secret, proof: string): Promise<boolean> {
+  async #compare(
+    password: string,
+    { salt, hash, cost }: Secret,
+    cacheKey: string,
+  ): Promise<boolean> {
     if (!isEqual(await this.#hash(password, salt, cost), hash)) return false;
-    if (this.#known.size >= maxKnown) this.#known.clear();
-    this.#known.add(proof);
+    if (this.#cachedLogins.size >= maxCachedLogins) this.#cachedLogins.clear();
+    this.#cachedLogins.add(cacheKey);
     return true;
   }
 
@@ -126,7 +130,7 @@ export class Passwords {
     let startedMs = 0;
     const hash = this.#last.then(() => {
       startedMs = this.#environment.now();
-      return hashOfPassword(password, salt, cost);
+      return hashPassword(password, salt, cost);
     });
     const rest = (): Promise<void> => {
       this.#waiting--;
@@ -142,11 +146,11 @@ function tooMany(): RpcError {
   return new RpcError(RpcStatus.UNAVAILABLE, "too many pending logins: retry later");
 }
 
-function hashOfToken(token: string): Buffer {
+function hashToken(token: string): Buffer {
   return createHash("sha256").update(token).digest();
 }
 
-function hashOfPassword(password: string, salt: Uint8Array, cost: number): Promise<Buffer> {
+function hashPassword(password: string, salt: Uint8Array, cost: number): Promise<Buffer> {
   const N = 2 ** cost;
   // Node.js rejects scrypt parameters that need more memory than `maxmem`.
   const options = { N, r: blockSize, p: 1, maxmem: 2 * 128 * N * blockSize };

@@ -17,10 +17,10 @@ export class UserLimits {
   }
 
   /** Charges a request and returns null, or returns an error message if a limit is exceeded. */
-  refusalOf(user: User, bytes: number): string | null {
+  charge(user: User, bytes: number): string | null {
     const { requestsPerSecond, bytesPerSecond } = user;
     if (requestsPerSecond === 0 && bytesPerSecond === 0) return null;
-    const budget = this.#budgetOf(user);
+    const budget = this.#refillBudget(user);
     if (requestsPerSecond > 0 && budget.requests < 1)
       return `user "${user.name}" exceeded the rate limit of ${requestsPerSecond} requests per second`;
     // A request may overdraw the budget; otherwise one larger than the bucket would never be accepted.
@@ -33,15 +33,15 @@ export class UserLimits {
 
   /** False while the user's byte budget is exhausted. */
   hasBytesLeft(user: User): boolean {
-    return user.bytesPerSecond === 0 || this.#budgetOf(user).bytes > 0;
+    return user.bytesPerSecond === 0 || this.#refillBudget(user).bytes > 0;
   }
 
   /** Charges the size of a reply to the user's budget. */
-  replied(user: User, bytes: number): void {
-    if (user.bytesPerSecond > 0) this.#budgetOf(user).bytes -= bytes;
+  chargeReply(user: User, bytes: number): void {
+    if (user.bytesPerSecond > 0) this.#refillBudget(user).bytes -= bytes;
   }
 
-  #budgetOf({ name, requestsPerSecond, bytesPerSecond }: User): Budget {
+  #refillBudget({ name, requestsPerSecond, bytesPerSecond }: User): Budget {
     const atMs = this.#now();
     const old = this.#budgets.get(name);
     const seconds = old === undefined ? 1 : (atMs - old.atMs) / 1000;

@@ -2,7 +2,7 @@ import { noBytes } from "../../lib/bytes.js";
 import { prefixRange } from "../../proto/keyValue.js";
 import type { RpcStatus } from "../../rpc/api/status.js";
 import {
-  rangeGrantsOf,
+  getRangeGrants,
   type AccessDocument,
   type Role,
   type Secret,
@@ -11,7 +11,7 @@ import {
 import { KeyRanges } from "./keyRanges.js";
 
 /** The status code and message of a rejected request. */
-export interface Refusal {
+export interface RequestRejection {
   readonly status: RpcStatus;
   readonly text: string;
 }
@@ -29,7 +29,7 @@ export interface User {
   readonly requestsPerSecond: number;
   readonly bytesPerSecond: number;
   /** If set, every request from this client is rejected with this error. */
-  readonly refusal: Refusal | null;
+  readonly rejection: RequestRejection | null;
 }
 
 const noKeys = new KeyRanges([]);
@@ -43,14 +43,14 @@ const nobody: User = {
   secrets: [],
   requestsPerSecond: 0,
   bytesPerSecond: 0,
-  refusal: null,
+  rejection: null,
 };
 
 /** The user that all clients act as while access control is disabled. */
-export const everybody: User = { ...nobody, isAdmin: true, read: allKeys, write: allKeys };
+export const unrestrictedUser: User = { ...nobody, isAdmin: true, read: allKeys, write: allKeys };
 
-export function refusedClient(status: RpcStatus, text: string): User {
-  return { ...nobody, refusal: { status, text } };
+export function createDeniedUser(status: RpcStatus, text: string): User {
+  return { ...nobody, rejection: { status, text } };
 }
 
 /** An indexed view of the users and roles in one version of the access document. */
@@ -59,7 +59,7 @@ export class Users {
    * Access control is enabled once an administrator exists. Until then all requests are allowed, so that users and
    * credentials can be set up before enforcement starts.
    */
-  readonly areInForce: boolean;
+  readonly isAuthEnabled: boolean;
   readonly #roles: ReadonlyMap<string, Role>;
   readonly #entries: ReadonlyMap<string, UserEntry>;
   /** Cache of users, populated lazily. */
@@ -68,14 +68,14 @@ export class Users {
   constructor({ roles, users }: AccessDocument) {
     this.#roles = new Map(roles.map((role) => [role.name, role]));
     this.#entries = new Map(users.map((user) => [user.name, user]));
-    this.areInForce = users.some((user) => this.#isAdmin(user));
+    this.isAuthEnabled = users.some((user) => this.#isAdmin(user));
   }
 
   find(name: string): User | undefined {
     const known = this.#users.get(name);
     const entry = this.#entries.get(name);
     if (known !== undefined || entry === undefined) return known;
-    const user = this.#userOf(entry);
+    const user = this.#createUser(entry);
     this.#users.set(name, user);
     return user;
   }
@@ -88,27 +88,27 @@ export class Users {
   }
 
   #isAdmin(user: UserEntry): boolean {
-    return user.admin || this.#rolesOf(user).some(({ admin }) => admin);
+    return user.admin || this.#getRoles(user).some(({ admin }) => admin);
   }
 
-  #rolesOf({ roles }: UserEntry): Role[] {
+  #getRoles({ roles }: UserEntry): Role[] {
     return roles.flatMap((name) => this.#roles.get(name) ?? []);
   }
 
-  #userOf(entry: UserEntry): User {
+  #createUser(entry: UserEntry): User {
     const isAdmin = this.#isAdmin(entry);
-    const grants = this.#rolesOf(entry).flatMap(rangeGrantsOf);
-    const keysOf = (may: "read" | "write"): KeyRanges =>
+    const grants = this.#getRoles(entry).flatMap(getRangeGrants);
+    const getKeyRanges = (may: "read" | "write"): KeyRanges =>
       isAdmin ? allKeys : new KeyRanges(grants.filter((grant) => grant[may]));
     return {
       name: entry.name,
       isAdmin,
-      read: keysOf("read"),
-      write: keysOf("write"),
+      read: getKeyRanges("read"),
+      write: getKeyRanges("write"),
       secrets: entry.secrets,
       requestsPerSecond: entry.requests_per_second,
       bytesPerSecond: entry.bytes_per_second,
-      refusal: null,
+      rejection: null,
     };
   }
 }

@@ -3,15 +3,21 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import { createServer as createTlsServer } from "node:https";
 import type { AddressInfo } from "node:net";
 import { extname } from "node:path";
-import { messageOf } from "../../lib/errors.js";
+import { getErrorMessage } from "../../lib/errors.js";
 import type { TlsFiles } from "../../rpc/tls/tlsFiles.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
-import { HttpProblem, refuseOtherSites, visitorOf, type GateConfig, type Visitor } from "./gate.js";
+import {
+  HttpError,
+  rejectCrossSite,
+  identifyCaller,
+  type HttpAuthConfig,
+  type HttpCaller,
+} from "./httpAuth.js";
 
 /** Handles requests for one path. A string result is sent as plain text, anything else as JSON. */
-export type Handler = (query: URLSearchParams, visitor: Visitor) => unknown;
+export type Handler = (query: URLSearchParams, visitor: HttpCaller) => unknown;
 
-export interface AdminServerConfig extends GateConfig {
+export interface AdminServerConfig extends HttpAuthConfig {
   /** Health checks by path. They require no authentication, so that load balancers can use them. */
   readonly health: Readonly<Record<string, () => string>>;
   /** Request handlers by path. */
@@ -19,7 +25,7 @@ export interface AdminServerConfig extends GateConfig {
   /** Paths that loopback clients may request without authentication, even if access control is enabled. */
   readonly localPaths: readonly string[];
   /** Calls `send` for each new event. Returns a function that unsubscribes. */
-  readonly follow: (visitor: Visitor, send: (event: unknown) => void) => () => void;
+  readonly subscribe: (visitor: HttpCaller, send: (event: unknown) => void) => () => void;
   /** Null for plain HTTP. */
   readonly tls: TlsFiles | null;
   readonly onError: (error: unknown) => void;
@@ -48,15 +54,15 @@ const headers = {
 /** Read-only HTTP server for the admin UI, the JSON API and Prometheus. */
 export class AdminServer {
   readonly #config: AdminServerConfig;
-  readonly #files = pageFiles();
+  readonly #files = loadUiAssets();
   readonly #server: Server;
 
   private constructor(config: AdminServerConfig) {
     this.#config = config;
     const { tls } = config;
-    const answer = (request: IncomingMessage, response: ServerResponse): void =>
-      void this.#answer(request, response);
-    if (tls === null) this.#server = createServer(answer);
+    const handle = (request: IncomingMessage, response: ServerResponse): void =>
+      void this.#handle(request, response);
+    if (tls === null) this.#server = createServer(handle);
     else {
       let credentials = tls.load();
       const options = {
@@ -64,7 +70,7 @@ export class AdminServer {
         requestCert: true,
         rejectUnauthorized: false,
       } as const;
-      const server = createTlsServer({ ...options, ...credentials }, answer);
+      const server = createTlsServer({ ...options, ...credentials }, handle);
       // Reload the certificate on each new connection. If the new files are invalid, keep the current one.
       server.on("connection", () => {
         try {
@@ -110,12 +116,12 @@ export class AdminServer {
     });
   }
 
-  async #answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
+  async #handle(request: IncomingMessage, response: ServerResponse): Promise<void> {
     response.on("error", () => {});
     try {
       await this.#route(request, response);
     } catch (error) {
-      const { status, text } = problemOf(error);
+      const { status, text } = toHttpError(error);
       if (status === 500) this.#config.onError(error);
       if (status === 401) response.setHeader("WWW-Authenticate", 'Basic realm="mprpc"');
       const isApi = request.url?.startsWith("/api/") === true;
@@ -125,30 +131,30 @@ export class AdminServer {
 
   async #route(request: IncomingMessage, response: ServerResponse): Promise<void> {
     if (request.method !== "GET" && request.method !== "HEAD")
-      throw new HttpProblem(405, "the admin API is read-only: use GET");
+      throw new HttpError(405, "the admin API is read-only: use GET");
     const path = (request.url ?? "").replace(/^\/+/, "");
     const { pathname, searchParams } = new URL(`http://localhost/${path}`);
     const { health, routes, localPaths, hostNames } = this.#config;
     if (Object.hasOwn(health, pathname)) return send(response, 200, `${health[pathname]!()}\n`);
-    refuseOtherSites(request, hostNames());
-    const visitor = await visitorOf(request, this.#config);
+    rejectCrossSite(request, hostNames());
+    const visitor = await identifyCaller(request, this.#config);
     const isOpen = visitor.isLocal && localPaths.includes(pathname);
-    if (!visitor.mayLook && !isOpen)
-      throw new HttpProblem(401, visitor.user.refusal?.text ?? "authentication required");
+    if (!visitor.canViewStatus && !isOpen)
+      throw new HttpError(401, visitor.user.rejection?.text ?? "authentication required");
     if (pathname === "/api/events") return this.#stream(visitor, response);
     if (Object.hasOwn(routes, pathname))
       return send(response, 200, await routes[pathname]!(searchParams, visitor));
     const file = this.#files.get(pathname === "/" ? "/index.html" : pathname);
-    if (file === undefined) throw new HttpProblem(404, `not found: ${pathname}`);
+    if (file === undefined) throw new HttpError(404, `not found: ${pathname}`);
     response.writeHead(200, { ...headers, "Content-Type": file.type }).end(file.bytes);
   }
 
-  #stream(visitor: Visitor, response: ServerResponse): void {
+  #stream(visitor: HttpCaller, response: ServerResponse): void {
     // If the client disconnected during authentication, "close" has already fired and the subscription would leak.
     if (response.destroyed) return;
     response.writeHead(200, { ...headers, "Content-Type": "text/event-stream" });
-    const stop = this.#config.follow(visitor, (event) => {
-      if (!visitor.mayLook) response.end();
+    const stop = this.#config.subscribe(visitor, (event) => {
+      if (!visitor.canViewStatus) response.end();
       // Drop the event under backpressure; the next one supersedes it.
       else if (!response.writableNeedDrain) response.write(`data: ${JSON.stringify(event)}\n\n`);
     });
@@ -163,25 +169,25 @@ function send(response: ServerResponse, status: number, body: unknown): void {
   response.end(isText ? body : JSON.stringify(body));
 }
 
-function problemOf(error: unknown): { status: number; text: string } {
-  if (error instanceof HttpProblem) return { status: error.status, text: error.message };
+function toHttpError(error: unknown): { status: number; text: string } {
+  if (error instanceof HttpError) return { status: error.status, text: error.message };
   if (error instanceof RpcError && error.status === RpcStatus.UNAVAILABLE)
     return { status: 503, text: error.message };
-  return { status: 500, text: `internal error: ${messageOf(error)}` };
+  return { status: 500, text: `internal error: ${getErrorMessage(error)}` };
 }
 
 /** Loads the built UI assets, keyed by URL path. Their location depends on whether this runs from source or dist/. */
-function pageFiles(): Map<string, { readonly type: string; readonly bytes: Buffer }> {
-  for (const folder of [
+function loadUiAssets(): Map<string, { readonly type: string; readonly bytes: Buffer }> {
+  for (const directory of [
     new URL("../../dist/ui/", import.meta.url),
     new URL("../../ui/", import.meta.url),
   ])
     try {
-      const names = readdirSync(folder).filter((name) => extname(name) in types);
+      const names = readdirSync(directory).filter((name) => extname(name) in types);
       return new Map(
         names.map((name) => [
           `/${name}`,
-          { type: types[extname(name)]!, bytes: readFileSync(new URL(name, folder)) },
+          { type: types[extname(name)]!, bytes: readFileSync(new URL(name, directory)) },
         ]),
       );
     } catch {

@@ -1,9 +1,9 @@
 /** Findings about connectivity and leadership, based only on what the nodes have reported. */
-import { isBrief, type NodeAnswer, type NodeStatus } from "../../proto/status.js";
+import { isBrief, type NodeStatusReply, type NodeStatus } from "../../proto/status.js";
 import type { Finding } from "./api/types.js";
-import { expired } from "./certificates.js";
+import { describeExpired } from "./certificates.js";
 import { findCause } from "./connectionErrors.js";
-import { directoryOf, logOf } from "./disks.js";
+import { guessDataDirectory, describeLogLocation } from "./disks.js";
 import { getQuorum, type BrokenLink, type Reachability } from "./reachability.js";
 
 const maxListedLinks = 4;
@@ -11,7 +11,7 @@ const cppWarning = "a restart erases the data of a C++ node (docs/guides/migrati
 
 export function availabilityFindings(
   reachability: Reachability,
-  answers: readonly NodeAnswer[],
+  reports: readonly NodeStatusReply[],
   voters: readonly number[],
 ): Finding[] {
   const { nodes } = reachability;
@@ -19,8 +19,8 @@ export function availabilityFindings(
   if (silent.length === nodes.length) return [describeNoConnection(nodes)];
   const hasLeader = isLeaderKnown(reachability, voters);
   return [
-    ...(hasLeader ? [] : [describeNoLeader(reachability, answers, voters)]),
-    ...silent.map((node) => describeSilentNode(node, reachability, answers, hasLeader)),
+    ...(hasLeader ? [] : [describeNoLeader(reachability, reports, voters)]),
+    ...silent.map((node) => describeSilentNode(node, reachability, reports, hasLeader)),
     ...linkFindings(reachability),
     ...(hasLeader ? voters.filter((id) => reachability.isJoining(id)).map(describeJoining) : []),
     ...nodes.flatMap(({ id }) => (reachability.isStalled(id) ? [describeStalled(id)] : [])),
@@ -36,7 +36,7 @@ function describeNoConnection(nodes: readonly NodeStatus[]): Finding {
     severity: isRejection ? "warning" : "critical",
     what: "Can't connect to any node, so the state of the cluster is unknown",
     why: problem,
-    doNext: advice,
+    remedy: advice,
   };
 }
 
@@ -57,7 +57,7 @@ function isLeaderKnown(reachability: Reachability, voters: readonly number[]): b
 
 function describeNoLeader(
   reachability: Reachability,
-  answers: readonly NodeAnswer[],
+  reports: readonly NodeStatusReply[],
   voters: readonly number[],
 ): Finding {
   const quorum = getQuorum(voters.length);
@@ -68,12 +68,12 @@ function describeNoLeader(
     id: "no-leader",
     severity: "critical",
     what: "The cluster has no leader and is unavailable",
-    doNext: "Resolve the other findings. The nodes then elect a leader automatically",
+    remedy: "Resolve the other findings. The nodes then elect a leader automatically",
   } as const;
   const awaited = voters.filter((id) =>
     joining.some((from) => reachability.reaches(from, id) === false),
   );
-  const isNew = answers.every(
+  const isNew = reports.every(
     ({ status }) => (status.Joining || isBrief(status)) && status.Term === 0,
   );
   if (isNew && awaited.length > 0)
@@ -81,9 +81,9 @@ function describeNoLeader(
       ...finding,
       what: `The cluster is new, and is waiting for ${formatNodes(awaited)}`,
       why: "nodes without data elect their first leader only after they have heard from every voter. A majority is not enough, because a missing node might hold the data of an existing cluster",
-      doNext: awaited.every((id) => missing.includes(id))
+      remedy: awaited.every((id) => missing.includes(id))
         ? `Start ${formatNodes(awaited)}. If already started, see the other findings`
-        : finding.doNext,
+        : finding.remedy,
     };
   const unseen = voters.filter((id) => !reachability.responds(id));
   if (running < quorum)
@@ -93,13 +93,13 @@ function describeNoLeader(
         what: `No leader and no quorum can be reached from here: ${formatNodes(missing)} can't be contacted`,
       }),
       why: `only ${running} of ${voters.length} voters can be reached, and a quorum is ${quorum}${unseen.length >= quorum ? ". The others are either down or on the other side of a network partition" : ""}`,
-      doNext: `Bring back ${formatNodes(missing)}: see the other findings`,
+      remedy: `Bring back ${formatNodes(missing)}: see the other findings`,
     };
   if (joining.length > 0 && running - joining.length < quorum && !isNew)
     return {
       ...finding,
       why: `there is no data on ${formatNodes(joining)}. A node without data does not vote until a leader has brought it up to date, and the other running voters are fewer than the quorum of ${quorum}`,
-      doNext:
+      remedy:
         "Start the voters that have data, and check that each node uses its own data directory (--data-dir). Do not delete any data directory",
     };
   if (reachability.getFaultTolerance(voters).max < 0)
@@ -110,14 +110,14 @@ function describeNoLeader(
   return {
     ...finding,
     why: `${running} of ${voters.length} voters are running, which is a quorum: an election may be in progress`,
-    doNext: "Check again in a few seconds. If there is still no leader, read the logs of the nodes",
+    remedy: "Check again in a few seconds. If there is still no leader, read the logs of the nodes",
   };
 }
 
 function describeSilentNode(
   { id: node, problem }: NodeStatus,
   reachability: Reachability,
-  answers: readonly NodeAnswer[],
+  reports: readonly NodeStatusReply[],
   hasLeader: boolean,
 ): Finding {
   const ownProblems = problem === null ? [] : [problem];
@@ -133,9 +133,9 @@ function describeSilentNode(
       id: "node-unreachable",
       what: `Node ${node} can be reached only by other nodes, not from here`,
       why: `it is running. The error here: ${cause.problem}`,
-      doNext: cause.advice,
+      remedy: cause.advice,
     };
-  if (/certificate has expired/.test(cause.problem)) return expired(node);
+  if (/certificate has expired/.test(cause.problem)) return describeExpired(node);
   const isConfirmed = peerProblems.length > 0;
   const down = {
     ...finding,
@@ -145,27 +145,27 @@ function describeSilentNode(
   };
   const advice = (isConfirmed ? cause.peerAdvice : undefined) ?? cause.advice;
   if (cause.isRejection)
-    return { ...down, what: `Connections to node ${node} are rejected`, doNext: advice };
+    return { ...down, what: `Connections to node ${node} are rejected`, remedy: advice };
   const isMixed = reachability.nodes.some(
     (each) => each.cppRole !== undefined || each.status?.AllowsCppNodes,
   );
   if (isMixed)
     return {
       ...down,
-      doNext: `${advice}. Do not restart it before you know the cause: ${cppWarning}`,
+      remedy: `${advice}. Do not restart it before you know the cause: ${cppWarning}`,
     };
   const steps = [
     advice,
     'If its process has exited, the last line of its log and its exit code say why (docs/guides/cluster.md, "Exit codes"); then start it again',
   ];
-  const directory = directoryOf(node, answers);
+  const directory = guessDataDirectory(node, reports);
   if (directory !== null)
     steps.push(
-      `If its machine is set up like the others, its data is in ${directory}, and its log in ${logOf(directory)}`,
+      `If its machine is set up like the others, its data is in ${directory}, and its log in ${describeLogLocation(directory)}`,
     );
   if (isConfirmed && hasLeader)
     steps.push("If you know that its machine is lost, replace the node (docs/guides/members.md)");
-  return { ...down, doNext: steps.join(". ") };
+  return { ...down, remedy: steps.join(". ") };
 }
 
 /** Links to a node that is down are covered by the finding about that node. */
@@ -196,13 +196,13 @@ function linkFindings(reachability: Reachability): Finding[] {
   return [...findings, { id: "links-broken", what, ...explainLinks(others) }];
 }
 
-function explainLinks(links: readonly BrokenLink[]): Pick<Finding, "severity" | "why" | "doNext"> {
+function explainLinks(links: readonly BrokenLink[]): Pick<Finding, "severity" | "why" | "remedy"> {
   const { problem, advice, peerAdvice } = findCause(links.map((link) => link.problem));
   const { from, to } = links.find((link) => link.problem === problem)!;
   return {
     severity: "warning",
     why: `node ${from} reports about node ${to}: ${problem}`,
-    doNext: peerAdvice ?? advice,
+    remedy: peerAdvice ?? advice,
   };
 }
 
@@ -213,7 +213,7 @@ function describeJoining(node: number): Finding {
     node,
     what: `Node ${node} does not vote yet`,
     why: "it started without data, and counts toward a quorum only after the leader has brought it up to date",
-    doNext: "Wait, and do not stop another node in the meantime",
+    remedy: "Wait, and do not stop another node in the meantime",
   };
 }
 
@@ -224,7 +224,7 @@ function describeStalled(node: number): Finding {
     node,
     what: `Node ${node} does not acknowledge the leader's requests`,
     why: "the leader reaches it, but has had no response to heartbeats or entries for an election timeout",
-    doNext: `Check the disk, the CPU load and the log of node ${node}`,
+    remedy: `Check the disk, the CPU load and the log of node ${node}`,
   };
 }
 
@@ -237,7 +237,7 @@ function cppFindings(nodes: readonly NodeStatus[]): Finding[] {
       severity: "notice",
       what: `The C++ implementation runs on ${formatNodes(ids)}`,
       why: "C++ nodes respond to requests, but report neither their status nor which peers they reach",
-      doNext: `Nothing. Keep these nodes running: ${cppWarning}`,
+      remedy: `Nothing. Keep these nodes running: ${cppWarning}`,
     },
   ];
 }

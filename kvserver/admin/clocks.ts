@@ -34,7 +34,7 @@ export function clockFindings(nodes: readonly NodeStatus[]): Finding[] {
         severity: "warning",
         what: `The cluster's clock is ${describeSkew(mostPrecise, localClock)} this machine's`,
         why: `either this machine or the cluster has the wrong time. ${impact}`,
-        doNext: "Check time synchronization on this machine and on the nodes (timedatectl)",
+        remedy: "Check time synchronization on this machine and on the nodes (timedatectl)",
       },
     ];
   const majority = clocks.find(
@@ -48,7 +48,7 @@ export function clockFindings(nodes: readonly NodeStatus[]): Finding[] {
       node: clock.id,
       what: `The clock of node ${clock.id} is ${describeSkew(clock, majority)} the other nodes`,
       why: `most nodes agree to within ${formatDuration(maxSkewMs)}. ${impact}`,
-      doNext: `Check time synchronization on the machine of node ${clock.id} (timedatectl). No restart is required`,
+      remedy: `Check time synchronization on the machine of node ${clock.id} (timedatectl). No restart is required`,
     }));
   const [other] = findSkewed(mostPrecise);
   if (other === undefined) return [];
@@ -59,7 +59,7 @@ export function clockFindings(nodes: readonly NodeStatus[]): Finding[] {
       severity: "warning",
       what: `The clock of node ${a.id} is ${describeSkew(a, b)} that of node ${b.id}`,
       why: `no majority of the nodes agrees on the time, so it is unknown which clock is right. ${impact}`,
-      doNext: "Check time synchronization on all nodes (timedatectl)",
+      remedy: "Check time synchronization on all nodes (timedatectl)",
     },
   ];
 }

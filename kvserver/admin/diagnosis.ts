@@ -1,6 +1,6 @@
 import {
   isBrief,
-  type NodeAnswer,
+  type NodeStatusReply,
   type NodeStatus,
   type ServerStatus,
 } from "../../proto/status.js";
@@ -20,7 +20,7 @@ export interface Verdict {
   /** One-line summary, such as "Healthy. Tolerates 1 node failure." */
   readonly sentence: string;
   /** Number of additional voter failures that are certain to be tolerated: see `Reachability.getFaultTolerance`. */
-  readonly mayFail: number;
+  readonly faultTolerance: number;
   /** Sorted by severity, most severe first. */
   readonly findings: readonly Finding[];
 }
@@ -28,7 +28,7 @@ export interface Verdict {
 /** Fraction of a limit at which a warning is raised. */
 const nearlyFull = 0.8;
 /** A rolling upgrade causes at most this many elections in ten minutes. */
-const usualElections = 5;
+const maxExpectedElections = 5;
 /** With any of these findings, the effect of the next failure depends on which node fails, and when. */
 const uncertainFindings = new Set(["links-broken", "node-cut-off", "node-behind", "node-stalled"]);
 const severities: readonly Severity[] = ["critical", "warning", "notice", "ok"];
@@ -42,10 +42,10 @@ const severities: readonly Severity[] = ["critical", "warning", "notice", "ok"];
  * - notice: no immediate action is required.
  */
 export function diagnose(nodes: readonly NodeStatus[], nowMs: number): Verdict {
-  const answers = nodes.flatMap(({ id, address, status }) =>
+  const reports = nodes.flatMap(({ id, address, status }) =>
     status === null ? [] : [{ id, address, status }],
   );
-  const newest = answers.reduce<ServerStatus | null>(
+  const newest = reports.reduce<ServerStatus | null>(
     (best, { status }) => (best === null || status.CommitIndex > best.CommitIndex ? status : best),
     null,
   );
@@ -54,31 +54,31 @@ export function diagnose(nodes: readonly NodeStatus[], nowMs: number): Verdict {
   const reachability = new Reachability(nodes);
   const tolerance = reachability.getFaultTolerance(voters);
   const findings = [
-    ...availabilityFindings(reachability, answers, voters),
-    ...secrecyFindings(answers),
-    ...loadFindings(answers),
-    ...answers.flatMap((answer) => [
-      ...certificateFindings(answer, nowMs),
-      ...connectionFindings(answer),
-      ...backupFindings(answer),
-      ...watcherFindings(answer),
+    ...availabilityFindings(reachability, reports, voters),
+    ...permissionFindings(reports),
+    ...loadFindings(reports),
+    ...reports.flatMap((report) => [
+      ...certificateFindings(report, nowMs),
+      ...connectionFindings(report),
+      ...backupFindings(report),
+      ...watcherFindings(report),
     ]),
-    ...followerFindings(answers),
-    ...dataFindings(answers),
+    ...followerFindings(reports),
+    ...dataFindings(reports),
     ...clockFindings(nodes),
-    ...versionFindings(answers),
-  ].sort((a, b) => rankOf(a) - rankOf(b));
+    ...versionFindings(reports),
+  ].sort((a, b) => getRank(a) - getRank(b));
   const severity = findings[0]?.severity ?? "ok";
-  const sentence = sentenceOf(findings, voters.length, tolerance);
-  return { severity, sentence, mayFail: Math.max(0, tolerance.min), findings };
+  const sentence = formatSummary(findings, voters.length, tolerance);
+  return { severity, sentence, faultTolerance: Math.max(0, tolerance.min), findings };
 }
 
 /** Sort key, most severe first. A client flood precedes findings of equal severity, because it may be their cause. */
-function rankOf({ id, severity }: Finding): number {
+function getRank({ id, severity }: Finding): number {
   return 2 * severities.indexOf(severity) - (id === "client-flood" ? 1 : 0);
 }
 
-function sentenceOf(
+function formatSummary(
   findings: readonly Finding[],
   voters: number,
   { min, max }: FaultTolerance,
@@ -86,16 +86,16 @@ function sentenceOf(
   const [worst] = findings;
   if (worst?.id === "cannot-connect") return `${worst.what}.`;
   // An expired certificate affects only one node; the rest of the cluster stays available.
-  const felt = findings.find(
+  const clientFacing = findings.find(
     ({ id, severity }) => severity === "critical" && id !== "certificate-expired",
   );
   const state =
-    felt !== undefined
-      ? `${felt.what}.`
+    clientFacing !== undefined
+      ? `${clientFacing.what}.`
       : worst?.severity === "critical" || worst?.severity === "warning"
-        ? `The cluster is available, but ${inSentence(worst, findings)}.`
+        ? `The cluster is available, but ${formatClause(worst, findings)}.`
         : "Healthy.";
-  if (felt?.id === "no-leader") return state;
+  if (clientFacing?.id === "no-leader") return state;
   if (voters === 1) return `${state} A single-node cluster tolerates no node failure.`;
   const isCertain = findings.every(({ id }) => !uncertainFindings.has(id));
   if (max <= 0)
@@ -106,21 +106,21 @@ function sentenceOf(
 }
 
 /** Formats a finding as a clause of the summary, merging all unresponsive nodes into one clause. */
-function inSentence({ id, what }: Finding, findings: readonly Finding[]): string {
+function formatClause({ id, what }: Finding, findings: readonly Finding[]): string {
   const down = findings.filter((finding) => finding.id === "node-down").map(({ node }) => node!);
   if (id === "node-down" && down.length > 1) return `${formatNodes(down)} are not responding`;
-  return lowered({ what });
+  return lowercaseTitle({ what });
 }
 
-function lowered({ what }: Pick<Finding, "what">): string {
+function lowercaseTitle({ what }: Pick<Finding, "what">): string {
   return `${what.charAt(0).toLowerCase()}${what.slice(1)}`;
 }
 
 /** A client that is not allowed to see the status must not conclude that the cluster is healthy. */
-function secrecyFindings(answers: readonly NodeAnswer[]): Finding[] {
-  const brief = answers.filter(({ status }) => isBrief(status)).map(({ id }) => id);
+function permissionFindings(reports: readonly NodeStatusReply[]): Finding[] {
+  const brief = reports.filter(({ status }) => isBrief(status)).map(({ id }) => id);
   if (brief.length === 0) return [];
-  const isPartial = brief.length < answers.length;
+  const isPartial = brief.length < reports.length;
   return [
     {
       id: "status-denied",
@@ -129,7 +129,7 @@ function secrecyFindings(answers: readonly NodeAnswer[]): Finding[] {
         ? `This client is not allowed to see the status of ${formatNodes(brief)}`
         : "This client is not allowed to see the cluster status",
       why: "the detailed status requires read permission for all keys; other clients see only which node is the leader",
-      doNext: isPartial
+      remedy: isPartial
         ? "The other nodes accept this client's credentials, so check the clock and ca.crt on the nodes that do not"
         : "Authenticate as a user with read permission for all keys (--login or --certs)",
     },
@@ -137,36 +137,36 @@ function secrecyFindings(answers: readonly NodeAnswer[]): Finding[] {
 }
 
 /** A client flood can slow down disks and trigger elections, so those findings are merged into the flood finding. */
-function loadFindings(answers: readonly NodeAnswer[]): Finding[] {
-  const [floods, disks] = [floodFindings(answers), diskFindings(answers)];
-  const elections = electionFindings(answers);
+function loadFindings(reports: readonly NodeStatusReply[]): Finding[] {
+  const [floods, disks] = [floodFindings(reports), diskFindings(reports)];
+  const elections = electionFindings(reports);
   const [flood] = floods;
   if (flood?.id !== "client-flood") return [...floods, ...disks, ...elections];
   const effects = [...disks.filter(({ id }) => id === "disk-slow"), ...elections];
   const others = disks.filter((finding) => !effects.includes(finding));
   if (effects.length === 0) return [flood, ...others];
-  const why = `${flood.why}. Possible side effects: ${effects.map(lowered).join("; ")}`;
+  const why = `${flood.why}. Possible side effects: ${effects.map(lowercaseTitle).join("; ")}`;
   return [{ ...flood, why }, ...others];
 }
 
-function electionFindings(answers: readonly NodeAnswer[]): Finding[] {
+function electionFindings(reports: readonly NodeStatusReply[]): Finding[] {
   // Use the lower median, because a node that rejoins skips many terms and overcounts.
-  const seen = answers.map(({ status }) => status.Load?.Elections ?? 0).sort((a, b) => a - b);
+  const seen = reports.map(({ status }) => status.Load?.Elections ?? 0).sort((a, b) => a - b);
   const elections = seen[Math.floor((seen.length - 1) / 2)] ?? 0;
-  if (elections <= usualElections) return [];
+  if (elections <= maxExpectedElections) return [];
   return [
     {
       id: "many-elections",
       severity: "warning",
       what: `The cluster has held ${elections} elections in the last ten minutes`,
       why: "requests stall during each election. Followers start an election when the leader's heartbeats do not arrive in time",
-      doNext:
+      remedy:
         'Check the recent leaders ("Recent events" in the admin UI) for CPU, disk or network overload',
     },
   ];
 }
 
-function connectionFindings({ id, status: { Load } }: NodeAnswer): Finding[] {
+function connectionFindings({ id, status: { Load } }: NodeStatusReply): Finding[] {
   if (Load === null || Load.Connections < nearlyFull * Load.MaxConnections) return [];
   return [
     {
@@ -175,13 +175,13 @@ function connectionFindings({ id, status: { Load } }: NodeAnswer): Finding[] {
       node: id,
       what: `Node ${id} is ${Load.Connections >= Load.MaxConnections ? "at" : "near"} its connection limit (${Load.Connections} of ${Load.MaxConnections})`,
       why: "at the limit, the node rejects new connections",
-      doNext:
+      remedy:
         "Identify the clients that hold the connections (ss -tn on that machine), or raise maxConnections and the file descriptor limit (ulimit -n)",
     },
   ];
 }
 
-function backupFindings({ id, status: { BackupProblem } }: NodeAnswer): Finding[] {
+function backupFindings({ id, status: { BackupProblem } }: NodeStatusReply): Finding[] {
   if (BackupProblem === "") return [];
   return [
     {
@@ -190,19 +190,19 @@ function backupFindings({ id, status: { BackupProblem } }: NodeAnswer): Finding[
       node: id,
       what: `The last scheduled backup of node ${id} has failed`,
       why: BackupProblem,
-      doNext: `Free up space in the backupDir of node ${id}, or change that setting. The node retries every minute`,
+      remedy: `Free up space in the backupDir of node ${id}, or change that setting. The node retries every minute`,
     },
   ];
 }
 
-function followerFindings(answers: readonly NodeAnswer[]): Finding[] {
-  const leader = answers.find(({ status }) => status.Role === "leader");
+function followerFindings(reports: readonly NodeStatusReply[]): Finding[] {
+  const leader = reports.find(({ status }) => status.Role === "leader");
   if (leader === undefined) return [];
   const findings: Finding[] = [];
-  for (const { NodeId, MatchIndex, State, Answers } of leader.status.Peers) {
-    if (!answers.some(({ id }) => id === NodeId)) continue;
+  for (const { NodeId, MatchIndex, State, Reachable } of leader.status.Peers) {
+    if (!reports.some(({ id }) => id === NodeId)) continue;
     const behind = leader.status.LastLogIndex - MatchIndex;
-    if (Answers && behind > maxLagEntries)
+    if (Reachable && behind > maxLagEntries)
       findings.push({
         id: "node-behind",
         severity: "warning",
@@ -212,15 +212,15 @@ function followerFindings(answers: readonly NodeAnswer[]): Finding[] {
           State === "snapshot"
             ? "it is receiving a snapshot, because the entries it needs have been compacted"
             : "its disk or network can't keep up with the write rate, or it has just started",
-        doNext: `Wait. If the lag does not decrease, check the disk and the network of node ${NodeId}`,
+        remedy: `Wait. If the lag does not decrease, check the disk and the network of node ${NodeId}`,
       });
   }
   return findings;
 }
 
-function dataFindings(answers: readonly NodeAnswer[]): Finding[] {
+function dataFindings(reports: readonly NodeStatusReply[]): Finding[] {
   const findings: Finding[] = [];
-  const leader = answers.find(({ status }) => status.Role === "leader") ?? answers[0];
+  const leader = reports.find(({ status }) => status.Role === "leader") ?? reports[0];
   const { DataBytes = 0, MaxDataBytes = 0 } = leader?.status ?? {};
   if (MaxDataBytes > 0 && DataBytes >= nearlyFull * MaxDataBytes) {
     const isFull = DataBytes >= MaxDataBytes;
@@ -232,17 +232,17 @@ function dataFindings(answers: readonly NodeAnswer[]): Finding[] {
         ? `Storage is full (${usage}): writes are rejected`
         : `Storage is nearly full (${usage})`,
       why: "at the limit (maxDataBytes), the cluster rejects writes that add data. Reads and deletes still work",
-      doNext:
+      remedy:
         'Delete keys, or raise maxDataBytes on every node (docs/guides/cluster.md, "Storage quota")',
     });
   }
-  findings.push(...differenceFindings(answers));
+  findings.push(...divergenceFindings(reports));
   return findings;
 }
 
 /** Reports the last consistency check, according to the node with the highest applied index: see `StateChecks`. */
-function differenceFindings(answers: readonly NodeAnswer[]): Finding[] {
-  const newest = answers.toSorted((a, b) => b.status.LastApplied - a.status.LastApplied)[0];
+function divergenceFindings(reports: readonly NodeStatusReply[]): Finding[] {
+  const newest = reports.toSorted((a, b) => b.status.LastApplied - a.status.LastApplied)[0];
   const nodes = newest?.status.DifferingNodes ?? [];
   if (nodes.length === 0) return [];
   const isMinority = nodes.length <= (newest!.status.Voters.length - 1) / 2;
@@ -257,7 +257,7 @@ function differenceFindings(answers: readonly NodeAnswer[]): Finding[] {
       why: isMinority
         ? "it differs from the data of the majority, which indicates a bug or memory corruption"
         : "no majority agrees, so the correct state is unknown. No data was modified",
-      doNext: isMinority
+      remedy: isMinority
         ? "The node rebuilds its state from the others automatically. If this recurs, run a memory test on its machine"
         : 'Start the nodes that are down: once a majority agrees, the divergent nodes are rebuilt automatically. Otherwise compare the nodes (docs/guides/cluster.md, "Replica divergence")',
     },

@@ -1,5 +1,5 @@
-import { hostOf } from "../../lib/address.js";
-import type { LoadStatus, NodeAnswer } from "../../proto/status.js";
+import { getPeerHost } from "../../lib/address.js";
+import type { LoadStatus, NodeStatusReply } from "../../proto/status.js";
 import { formatBytes } from "../../lib/bytes.js";
 import type { Finding } from "./api/types.js";
 
@@ -7,7 +7,7 @@ import type { Finding } from "./api/types.js";
 const maxBusy = 0.85;
 /** Median queue wait above which a node is considered overloaded even at a lower utilization. */
 const maxQueueMs = 20;
-const busyMaxWithQueue = 0.5;
+const maxBusyWithQueue = 0.5;
 /** Minimum share of all requests or bytes for a client to be reported as the cause of an overload. */
 const floodShare = 0.5;
 /** Clients below both rates are never blamed, because a node can also be overloaded by CPU starvation. */
@@ -26,35 +26,35 @@ interface Client {
 }
 
 /** Reports overloaded nodes, and the responsible client if a single one dominates the load. */
-export function floodFindings(answers: readonly NodeAnswer[]): Finding[] {
-  const busy = answers.flatMap(({ id, status: { Load } }) => {
-    const state = Load === null ? null : stateOf(id, Load);
+export function floodFindings(reports: readonly NodeStatusReply[]): Finding[] {
+  const busy = reports.flatMap(({ id, status: { Load } }) => {
+    const state = Load === null ? null : describeOverload(id, Load);
     return state === null ? [] : [{ id, state }];
   });
   const [first] = busy;
   if (first === undefined) return [];
-  const clients = clientsOf(answers);
+  const clients = aggregateClients(reports);
   const sum = (name: "AllCallsPerS" | "AllBytesPerS"): number =>
-    answers.reduce((total, { status }) => total + (status.Load?.[name] ?? 0), 0);
+    reports.reduce((total, { status }) => total + (status.Load?.[name] ?? 0), 0);
   const [allCalls, allBytes] = [sum("AllCallsPerS"), sum("AllBytesPerS")];
-  const shareOf = ({ callsPerS, bytesPerS }: Client): number =>
+  const getShare = ({ callsPerS, bytesPerS }: Client): number =>
     Math.max(callsPerS / allCalls || 0, bytesPerS / allBytes || 0);
-  const [client] = clients.toSorted((a, b) => shareOf(b) - shareOf(a));
+  const [client] = clients.toSorted((a, b) => getShare(b) - getShare(a));
   // Client details are redacted for non-administrators.
   const isHidden = client === undefined;
-  if (isHidden || shareOf(client) < floodShare || !sendsMuch(client))
+  if (isHidden || getShare(client) < floodShare || !isHeavyClient(client))
     return busy.map(({ id, state }) => ({
       id: "node-busy",
       severity: "warning",
       node: id,
       what: `Node ${id} is overloaded`,
       why: isHidden ? state : `${state}, and no single client dominates the load`,
-      doNext:
+      remedy:
         'Identify the busiest clients (mprpc top), or spread reads across the other nodes (docs/guides/data-model.md, "Reads")',
     }));
   const { name, user, connections, callsPerS, bytesPerS, busiest } = client;
   const rate = `${count(callsPerS)} requests and ${formatBytes(bytesPerS)} per second`;
-  const measure = shareOf(client) === callsPerS / allCalls ? "requests" : "bytes";
+  const measure = getShare(client) === callsPerS / allCalls ? "requests" : "bytes";
   const over = connections === 1 ? "" : ` over ${connections} connections`;
   const port = busiest.peer.slice(busiest.peer.lastIndexOf(":") + 1);
   const limit =
@@ -65,30 +65,30 @@ export function floodFindings(answers: readonly NodeAnswer[]): Finding[] {
       severity: "warning",
       node: first.id,
       what: `The ${name} is flooding the cluster`,
-      why: `it sends ${rate}${over}, ${percent(shareOf(client))} of all ${measure}, and ${first.state}. This delays other clients`,
-      doNext: `Stop the client: on ${hostOf(busiest.peer)}, "ss -tnp sport = :${port}" shows the process${limit}`,
+      why: `it sends ${rate}${over}, ${percent(getShare(client))} of all ${measure}, and ${first.state}. This delays other clients`,
+      remedy: `Stop the client: on ${getPeerHost(busiest.peer)}, "ss -tnp sport = :${port}" shows the process${limit}`,
     },
   ];
 }
 
-function sendsMuch({ callsPerS, bytesPerS }: Client): boolean {
+function isHeavyClient({ callsPerS, bytesPerS }: Client): boolean {
   return callsPerS >= floodCallsPerS || bytesPerS >= floodBytesPerS;
 }
 
 /** Describes a node's overload symptoms, or returns null if it is not overloaded. */
-function stateOf(id: number, { Busy, RejectedPerS, Stages }: LoadStatus): string | null {
+function describeOverload(id: number, { Busy, RejectedPerS, Stages }: LoadStatus): string | null {
   if (RejectedPerS >= 1) return `node ${id} rejects ${count(RejectedPerS)} requests per second`;
   const queueMs = Stages.find(({ Name }) => Name === "queue")?.P50Ms ?? 0;
-  if (Busy < (queueMs > maxQueueMs ? busyMaxWithQueue : maxBusy)) return null;
+  if (Busy < (queueMs > maxQueueMs ? maxBusyWithQueue : maxBusy)) return null;
   const state = `node ${id} is busy ${percent(Busy)} of the time`;
   return Busy < maxBusy ? `${state}, with a median queue wait of ${count(queueMs)} ms` : state;
 }
 
-function clientsOf(answers: readonly NodeAnswer[]): Client[] {
+function aggregateClients(reports: readonly NodeStatusReply[]): Client[] {
   const clients = new Map<string, Client>();
-  for (const { status } of answers)
+  for (const { status } of reports)
     for (const { Peer, User, CallsPerS, BytesPerS } of status.Load?.Clients ?? []) {
-      const name = User === "" ? `client ${hostOf(Peer)}` : `user ${User}`;
+      const name = User === "" ? `client ${getPeerHost(Peer)}` : `user ${User}`;
       const busiest = { peer: Peer, callsPerS: CallsPerS };
       const client = clients.get(name) ?? {
         name,

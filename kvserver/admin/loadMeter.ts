@@ -1,5 +1,5 @@
 import { performance, type EventLoopUtilization } from "node:perf_hooks";
-import { RecentTimes } from "../../lib/measure.js";
+import { HistogramWindow } from "../../lib/measure.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
@@ -17,7 +17,7 @@ export interface LoadMeterConfig {
   readonly provider: Pick<RpcProvider, "clients" | "maxConnections">;
   readonly load: () => ProviderLoad;
   readonly watches: WatchHub;
-  readonly access: Pick<AccessControl, "userOfOrigin">;
+  readonly access: Pick<AccessControl, "getUserForOrigin">;
   readonly busyKeys: Pick<BusyKeys, "readCount">;
 }
 
@@ -27,7 +27,7 @@ interface Counts {
   readonly busyTime: EventLoopUtilization;
   readonly reads: number;
   readonly writes: number;
-  readonly refused: number;
+  readonly rejected: number;
   readonly watchEvents: number;
   readonly calls: ReadonlyMap<CallOrigin, { readonly calls: number; readonly bytes: number }>;
 }
@@ -39,8 +39,8 @@ const stages = ["queue", "disk", "network", "apply", "total"] as const;
 /** Periodically derives rates and quantiles from the node's counters. The request path only increments the counters. */
 export class LoadMeter {
   readonly #config: LoadMeterConfig;
-  readonly #stages: readonly (readonly [name: string, times: RecentTimes])[];
-  readonly #syncs: RecentTimes;
+  readonly #stages: readonly (readonly [name: string, times: HistogramWindow])[];
+  readonly #syncs: HistogramWindow;
   #last: Counts;
   #beforeLast: Counts;
   /** Samples of the Raft term over the last ten minutes, oldest first. */
@@ -50,8 +50,8 @@ export class LoadMeter {
   constructor(config: LoadMeterConfig) {
     this.#config = config;
     const { putTimes } = config.raft;
-    this.#stages = stages.map((name) => [name, new RecentTimes(putTimes[name])]);
-    this.#syncs = new RecentTimes(config.persister.syncTimes);
+    this.#stages = stages.map((name) => [name, new HistogramWindow(putTimes[name])]);
+    this.#syncs = new HistogramWindow(config.persister.syncTimes);
     this.#last = this.#beforeLast = this.#count();
     this.advance();
   }
@@ -94,7 +94,7 @@ export class LoadMeter {
       ReadsPerS: (now.reads - before.reads) / seconds,
       WritesPerS: (now.writes - before.writes) / seconds,
       WatchEventsPerS: (now.watchEvents - before.watchEvents) / seconds,
-      RejectedPerS: (now.refused - before.refused) / seconds,
+      RejectedPerS: (now.rejected - before.rejected) / seconds,
       Stages: this.#stages.map(([Name, times]) => ({
         Name,
         P50Ms: times.quantileMs(0.5),
@@ -133,7 +133,7 @@ export class LoadMeter {
       .sort((a, b) => b.CallsPerS - a.CallsPerS || b.BytesPerS - a.BytesPerS)
       .map(({ origin, ...rates }) => ({
         Peer: origin.peer,
-        User: this.#config.access.userOfOrigin(origin).name,
+        User: this.#config.access.getUserForOrigin(origin).name,
         ...rates,
       }));
   }
@@ -150,7 +150,7 @@ export class LoadMeter {
       busyTime: performance.eventLoopUtilization(),
       reads: busyKeys.readCount + (gets?.ended[RpcStatus.OK] ?? 0),
       // Excludes rejections due to user rate limits or the storage quota, which don't indicate overload.
-      refused: load.refused + raft.putTimes.refusedCount,
+      rejected: load.rejected + raft.putTimes.rejectedCount,
       writes: raft.putTimes.commandCount,
       watchEvents: watches.eventCount,
       calls: new Map(

@@ -2,7 +2,7 @@ import type { Metric, Registry } from "prom-client";
 import { bucketLimitsMs, type Histogram } from "../../lib/measure.js";
 import { replicated } from "../../proto/limits.js";
 import type { Persister } from "../../raft/persister/persister.js";
-import { votersOf } from "../../raft/core/members.js";
+import { getVoterIds } from "../../raft/core/members.js";
 import type { Raft } from "../../raft/raft.js";
 import { statusFromNumber, statusName } from "../../rpc/api/status.js";
 import type { ProviderLoad, RpcProvider } from "../../rpc/rpcProvider.js";
@@ -51,12 +51,12 @@ export class Metrics {
   }
 
   async text(): Promise<string> {
-    this.#families = new Map(this.#look().map((family) => [family.name, family]));
-    this.#registry ??= this.#makeRegistry();
+    this.#families = new Map(this.#collect().map((family) => [family.name, family]));
+    this.#registry ??= this.#createRegistry();
     return (await this.#registry).metrics();
   }
 
-  async #makeRegistry(): Promise<Registry> {
+  async #createRegistry(): Promise<Registry> {
     const { Registry, collectDefaultMetrics } = await import("prom-client");
     const registry = new Registry();
     for (const name of this.#families.keys()) {
@@ -68,11 +68,16 @@ export class Metrics {
     return registry;
   }
 
-  #look(): Family[] {
-    return [...this.#ofRequests(), ...this.#ofRaft(), ...this.#ofStore(), ...this.#ofCluster()];
+  #collect(): Family[] {
+    return [
+      ...this.#requestMetrics(),
+      ...this.#raftMetrics(),
+      ...this.#storeMetrics(),
+      ...this.#clusterMetrics(),
+    ];
   }
 
-  #ofRequests(): Family[] {
+  #requestMetrics(): Family[] {
     const { raft, provider, load, kvServer, persister } = this.#config;
     const { putTimes } = raft;
     const { methods, receivedBytes, sentBytes } = load();
@@ -123,7 +128,7 @@ export class Metrics {
     ];
   }
 
-  #ofRaft(): Family[] {
+  #raftMetrics(): Family[] {
     const { raft, kvServer } = this.#config;
     const { role, term, commitIndex, lastLogIndex, followers } = raft.status();
     const behind = followers.map(({ id, matchIndex }): Value => [
@@ -148,11 +153,11 @@ export class Metrics {
     ];
   }
 
-  #ofStore(): Family[] {
+  #storeMetrics(): Family[] {
     const { kvServer, persister } = this.#config;
     const { machine, dataLimit } = kvServer;
     const { CertificateExpiresAtMs, CaExpiresAtMs } = kvServer.status;
-    const ends = [
+    const expiries = [
       [CertificateExpiresAtMs, "own"],
       [CaExpiresAtMs, "ca"],
     ] as const;
@@ -192,22 +197,24 @@ export class Metrics {
       gauge(
         "mprpc_certificate_expiry_timestamp_seconds",
         "Certificate expiry time, in seconds since the Unix epoch.",
-        ...ends.flatMap(([ms, certificate]): Value[] => (ms ? [[ms / 1000, { certificate }]] : [])),
+        ...expiries.flatMap(([ms, certificate]): Value[] =>
+          ms ? [[ms / 1000, { certificate }]] : [],
+        ),
       ),
     ];
   }
 
   /** Metrics derived from the diagnosis, which the admin UI and `mprpc doctor` also show. */
-  #ofCluster(): Family[] {
-    const { findings, mayFail } = this.#config.view.verdict(true);
+  #clusterMetrics(): Family[] {
+    const { findings, faultTolerance } = this.#config.view.verdict(true);
     return [
       gauge("mprpc_voters", "Number of voting members.", [
-        votersOf(this.#config.raft.members).length,
+        getVoterIds(this.#config.raft.members).length,
       ]),
       gauge(
         "mprpc_fault_tolerance",
         "Number of additional voter failures that the cluster can tolerate.",
-        [mayFail],
+        [faultTolerance],
       ),
       gauge(
         "mprpc_finding",

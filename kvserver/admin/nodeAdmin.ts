@@ -1,25 +1,25 @@
 import { lookup } from "node:dns/promises";
 import { hostname } from "node:os";
 import { formatAddress, parseAddress } from "../../lib/address.js";
-import { deniedInRange, formatDenial } from "../access/requestRights.js";
+import { checkRangeAccess, formatDenial } from "../access/permissions.js";
 import { noBytes } from "../../lib/bytes.js";
-import { messageOf } from "../../lib/errors.js";
+import { getErrorMessage } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
 import { isLoopback } from "../../lib/loopback.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
-import { Complaints } from "../../raft/transport/complaints.js";
+import { ThrottledLog } from "../../raft/transport/throttledLog.js";
 import type { ProviderLoad, RpcProvider } from "../../rpc/rpcProvider.js";
 import type { KvServer } from "../kvServer.js";
 import { nodeDefaults, type NodeOptions } from "../options.js";
 import type { NodeSecurity } from "../process/nodeSecurity.js";
 import { AdminServer, type Handler } from "./adminServer.js";
-import { keyPage, keyView } from "./api/keys.js";
-import { leasesOf } from "./api/leases.js";
-import { overviewOf } from "./api/overview.js";
-import type { Forecasts, Series, Timeline } from "./api/types.js";
+import { listKeys, getKeyView } from "./api/keys.js";
+import { listLeases } from "./api/leases.js";
+import { buildOverview } from "./api/overview.js";
+import type { Forecasts, Series, TimelineResponse } from "./api/types.js";
 import { ClusterView } from "./clusterView.js";
-import { HttpProblem } from "./gate.js";
+import { HttpError } from "./httpAuth.js";
 import { LoadMeter } from "./loadMeter.js";
 import { Metrics } from "./metrics.js";
 
@@ -64,7 +64,7 @@ export class NodeAdmin {
     const { options, log, security, kvServer, raft } = this.#config;
     const { files, isInsecure } = security;
     const { adminHost, adminPort } = { ...nodeDefaults, ...options };
-    const complaints = new Complaints((fields, text) => log.warn(fields, text));
+    const warnings = new ThrottledLog((fields, text) => log.warn(fields, text));
     const port = adminPort < 0 ? this.#config.port + 1000 : adminPort;
     if (port === 0) return;
     try {
@@ -85,13 +85,13 @@ export class NodeAdmin {
           },
           routes: { "/metrics": () => this.#metrics.text(), ...this.#api() },
           localPaths: ["/metrics"],
-          follow: (visitor, send) => {
-            const sendNow = (): void => send(overviewOf(this.view, visitor.user.isAdmin));
+          subscribe: (visitor, send) => {
+            const sendNow = (): void => send(buildOverview(this.view, visitor.user.isAdmin));
             sendNow();
-            return this.view.follow(sendNow);
+            return this.view.subscribe(sendNow);
           },
           tls,
-          onError: (err) => complaints.add({ err }, "admin server error"),
+          onError: (err) => warnings.add({ err }, "admin server error"),
         },
         address,
         port,
@@ -100,7 +100,7 @@ export class NodeAdmin {
       const url = `${tls === null ? "http" : "https"}://${formatAddress(address, server.port)}/`;
       log.info({ node: raft.id, url }, "admin server is listening");
     } catch (error) {
-      const text = `admin server is disabled: can't listen on port ${port} of ${adminHost}: ${messageOf(error)}`;
+      const text = `admin server is disabled: can't listen on port ${port} of ${adminHost}: ${getErrorMessage(error)}`;
       log.warn({ node: raft.id }, text);
     }
   }
@@ -114,28 +114,33 @@ export class NodeAdmin {
     const { view } = this;
     const { kvServer } = this.#config;
     return {
-      "/api/overview": (_, { user }) => overviewOf(view, user.isAdmin),
+      "/api/overview": (_, { user }) => buildOverview(view, user.isAdmin),
       "/api/series": (): Series => ({ points: view.points }),
-      "/api/timeline": (): Timeline => ({ events: view.timeline.events }),
+      "/api/timeline": (): TimelineResponse => ({ events: view.timeline.events }),
       "/api/forecast": (): Forecasts => ({
         forecasts: view.trends.forecasts(view.latest, view.verdict(false).findings),
       }),
-      "/api/leases": (_, { user }) => leasesOf(kvServer, user),
+      "/api/leases": (_, { user }) => listLeases(kvServer, user),
       "/api/keys": (query, { user }) => {
         if (user.read.isEmpty)
-          throw new HttpProblem(
+          throw new HttpError(
             403,
-            user.refusal?.text ?? "you have no read permission for any key",
+            user.rejection?.text ?? "you have no read permission for any key",
           );
-        return keyPage(kvServer, user, bytesOf(query, "prefix"), bytesOf(query, "after"));
+        return listKeys(
+          kvServer,
+          user,
+          getBytesParam(query, "prefix"),
+          getBytesParam(query, "after"),
+        );
       },
       "/api/key": async (query, { user }) => {
-        const key = bytesOf(query, "key");
-        const denial = deniedInRange("read", { key, end: noBytes }, user);
+        const key = getBytesParam(query, "key");
+        const denial = checkRangeAccess("read", { key, end: noBytes }, user);
         if (denial !== null)
-          throw new HttpProblem(403, user.refusal?.text ?? formatDenial(user, denial));
-        const found = await keyView(kvServer, key);
-        if (found === null) throw new HttpProblem(404, "key not found");
+          throw new HttpError(403, user.rejection?.text ?? formatDenial(user, denial));
+        const found = await getKeyView(kvServer, key);
+        if (found === null) throw new HttpError(404, "key not found");
         return found;
       },
     };
@@ -143,7 +148,7 @@ export class NodeAdmin {
 
   #live(): string {
     if (this.#config.raft.isRunning) return "ok";
-    throw new HttpProblem(503, "the node is stopping");
+    throw new HttpError(503, "the node is stopping");
   }
 
   #ready(): string {
@@ -155,7 +160,7 @@ export class NodeAdmin {
         : raft.leaderHint === 0
           ? "the node has no leader"
           : null;
-    if (problem !== null) throw new HttpProblem(503, problem);
+    if (problem !== null) throw new HttpError(503, problem);
     return "ok";
   }
 
@@ -168,6 +173,6 @@ export class NodeAdmin {
   }
 }
 
-function bytesOf(query: URLSearchParams, name: string): Buffer {
+function getBytesParam(query: URLSearchParams, name: string): Buffer {
   return Buffer.from(query.get(name) ?? "", "base64url");
 }

@@ -1,4 +1,4 @@
-import { messageOf } from "../../lib/errors.js";
+import { getErrorMessage } from "../../lib/errors.js";
 import { measureClock, toStatus, type NodeStatus } from "../../proto/status.js";
 import { raftKVRpcProctoc } from "../../proto/index.js";
 import type { Raft } from "../../raft/raft.js";
@@ -18,7 +18,7 @@ export interface Observation {
 }
 
 /** Returns the leader with the highest term. */
-export function leaderOf(nodes: readonly NodeStatus[]): NodeStatus | undefined {
+export function findLeader(nodes: readonly NodeStatus[]): NodeStatus | undefined {
   return nodes
     .filter(({ status }) => status?.Role === "leader")
     .sort((a, b) => b.status!.Term - a.status!.Term)[0];
@@ -57,7 +57,7 @@ async function fetchStatus(
     );
     return { id, address, status, problem: null, ...measureClock(status, sentMs) };
   } catch (error) {
-    return { id, address, status: null, problem: messageOf(error) };
+    return { id, address, status: null, problem: getErrorMessage(error) };
   }
 }
 

@@ -69,7 +69,7 @@ export class Reachability {
     return this.nodes.some(
       (leader) =>
         this.reaches(leader.id, id) === true &&
-        leader.status!.Peers.some(({ NodeId, Answers }) => NodeId === id && !Answers),
+        leader.status!.Peers.some(({ NodeId, Reachable }) => NodeId === id && !Reachable),
     );
   }
 

@@ -2,7 +2,7 @@ import type { NodeStatus } from "../../proto/status.js";
 import type { Members } from "../../raft/core/members.js";
 import type { TimelineEvent } from "./api/types.js";
 import type { Verdict } from "./diagnosis.js";
-import { leaderOf, type Observation } from "./observer.js";
+import { findLeader, type Observation } from "./observer.js";
 
 const maxEvents = 500;
 const roleChanges = {
@@ -73,7 +73,7 @@ export class Timeline {
   }
 
   #compareLeader(nodes: readonly NodeStatus[], atMs: number): void {
-    const leader = leaderOf(nodes);
+    const leader = findLeader(nodes);
     if (leader === undefined || (leader.status!.Term === this.#term && leader.id === this.#leader))
       return;
     const { Term } = leader.status!;

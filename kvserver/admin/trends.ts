@@ -1,8 +1,8 @@
 import type { ServerStatus } from "../../proto/status.js";
 import { formatBytes } from "../../lib/bytes.js";
 import type { Finding, Forecast } from "./api/types.js";
-import { exchange, renewal } from "./certificates.js";
-import { leaderOf, type Observation } from "./observer.js";
+import { caRotationAdvice, getRenewalAdvice } from "./certificates.js";
+import { findLeader, type Observation } from "./observer.js";
 
 interface Sample {
   readonly atMs: number;
@@ -21,7 +21,7 @@ export class Trends {
   readonly #samples = new Map<string, Sample[]>();
   #sampledMs = 0;
 
-  observed({ atMs, nodes }: Observation): void {
+  record({ atMs, nodes }: Observation): void {
     if (atMs - this.#sampledMs < sampleMs) return;
     this.#sampledMs = atMs;
     for (const { id, status } of nodes) {
@@ -46,12 +46,12 @@ export class Trends {
       if (!status.DiskIsLow && status.DiskFreeBytes > 0)
         forecasts.push(this.#diskForecast(id, status, atMs));
     }
-    const leader = leaderOf(nodes)?.status;
+    const leader = findLeader(nodes)?.status;
     if (leader)
       forecasts.push(this.#dataForecast(leader, atMs), this.#historyForecast(leader, atMs));
     const ahead = forecasts.filter((forecast) => forecast.atMs === null || forecast.atMs > atMs);
     return [
-      ...findings.filter(isOver).map(({ what, why, doNext }) => ({ what, atMs, why, doNext })),
+      ...findings.filter(hasOccurred).map(({ what, why, remedy }) => ({ what, atMs, why, remedy })),
       ...ahead.sort((a, b) => (a.atMs ?? Infinity) - (b.atMs ?? Infinity)),
     ];
   }
@@ -61,7 +61,7 @@ export class Trends {
       what: `The disk of node ${id} fills up`,
       atMs: this.#zeroAt(`disk ${id}`, nowMs),
       why: `${formatBytes(DiskFreeBytes)} free`,
-      doNext: `Free up space on the disk of node ${id}, or enlarge it`,
+      remedy: `Free up space on the disk of node ${id}, or enlarge it`,
     };
   }
 
@@ -70,7 +70,7 @@ export class Trends {
       what: "Storage fills up",
       atMs: this.#zeroAt("data", nowMs),
       why: `${formatBytes(DataBytes)} of ${formatBytes(MaxDataBytes)} used`,
-      doNext: "Delete keys, or raise maxDataBytes on all nodes",
+      remedy: "Delete keys, or raise maxDataBytes on all nodes",
     };
   }
 
@@ -86,7 +86,7 @@ export class Trends {
       what: "Old revisions are compacted",
       atMs: null,
       why: `the history uses ${formatBytes(HistoryBytes)} and covers ${reach}`,
-      doNext: "No action is required. Watchers that are disconnected for longer must resynchronize",
+      remedy: "No action is required. Watchers that are disconnected for longer must resynchronize",
     };
   }
 
@@ -110,7 +110,7 @@ export class Trends {
 }
 
 /** Whether the finding reports an expired certificate or exhausted capacity. */
-function isOver({ id, severity }: Finding): boolean {
+function hasOccurred({ id, severity }: Finding): boolean {
   if (id === "data-full") return severity === "critical";
   return id === "disk-full" || id === "certificate-expired";
 }
@@ -118,15 +118,15 @@ function isOver({ id, severity }: Finding): boolean {
 function certificateForecast(id: number, status: ServerStatus): Forecast[] {
   const { CertificateExpiresAtMs, CaExpiresAtMs } = status;
   if (CertificateExpiresAtMs === 0) return [];
-  const doNext = renewal(id);
+  const remedy = getRenewalAdvice(id);
   const why = "node certificates are valid for one year, CA certificates for ten";
   return [
-    { what: `The certificate of node ${id} expires`, atMs: CertificateExpiresAtMs, why, doNext },
+    { what: `The certificate of node ${id} expires`, atMs: CertificateExpiresAtMs, why, remedy },
     {
       what: `The CA certificate of node ${id} expires`,
       atMs: CaExpiresAtMs,
       why,
-      doNext: exchange,
+      remedy: caRotationAdvice,
     },
   ];
 }

@@ -1,12 +1,12 @@
-import { isBrief, type NodeAnswer } from "../../proto/status.js";
+import { isBrief, type NodeStatusReply } from "../../proto/status.js";
 import type { Finding } from "./api/types.js";
 
 /** Reports nodes that run different releases, or builds of one release that support different cluster versions. */
-export function versionFindings(answers: readonly NodeAnswer[]): Finding[] {
-  const detailed = answers.filter(({ status }) => !isBrief(status));
+export function versionFindings(reports: readonly NodeStatusReply[]): Finding[] {
+  const detailed = reports.filter(({ status }) => !isBrief(status));
   const supportDiffers = new Set(detailed.map(({ status }) => status.KnownVersion)).size > 1;
   const nodesByVersion = new Map<string, number[]>();
-  for (const { id, status } of supportDiffers ? detailed : answers) {
+  for (const { id, status } of supportDiffers ? detailed : reports) {
     const support = supportDiffers ? ` (up to cluster version ${status.KnownVersion})` : "";
     const version = `${status.Version || "an unknown version"}${support}`;
     nodesByVersion.set(version, [...(nodesByVersion.get(version) ?? []), id]);
@@ -22,7 +22,7 @@ export function versionFindings(answers: readonly NodeAnswer[]): Finding[] {
       severity: "notice",
       what: "The nodes run different software versions",
       why: `${groups.join("; ")}. This is expected only during a rolling upgrade: new features stay disabled until all nodes support them`,
-      doNext:
+      remedy:
         'Upgrade the remaining nodes one at a time (docs/guides/cluster.md, "Upgrading a cluster")',
     },
   ];

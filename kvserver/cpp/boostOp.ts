@@ -4,7 +4,7 @@
  * TypeScript leaders append ` session <first unfinished> <log time>`, which C++ nodes ignore. An op without a log time
  * was therefore written by a C++ leader.
  */
-import { latin1Of } from "../../lib/bytes.js";
+import { toLatin1 } from "../../lib/bytes.js";
 import type { OpName } from "../../proto/operations.js";
 import { OpCodecError, type Op } from "../op/op.js";
 import { archiveFirstByte, ArchiveError, ArchiveReader, ArchiveWriter } from "./boostArchive.js";
@@ -101,7 +101,7 @@ function sessionPart({ firstUnfinished, logTimeMs }: Op): string {
 /** Parses the session trailer. Any other trailing data is ignored, as on C++ nodes. */
 function readSessionPart(rest: Uint8Array): [firstUnfinished: number, logTimeMs: number] {
   if (rest.length === 0 || rest.length > maxSessionPartChars) return [0, 0];
-  const text = latin1Of(rest);
+  const text = toLatin1(rest);
   const [, first, time] = /^ session ([0-9]{1,16}) ([0-9]{1,16})$/.exec(text) ?? [];
   const numbers = [Number(first), Number(time)] as const;
   return numbers.every((number) => Number.isSafeInteger(number)) ? [...numbers] : [0, 0];

@@ -1,4 +1,4 @@
-import { latin1Of } from "../../lib/bytes.js";
+import { toLatin1 } from "../../lib/bytes.js";
 import { Outcome } from "../../proto/keyValue.js";
 import type { Op } from "../op/op.js";
 import { packOutcome } from "../state/packedOutcome.js";
@@ -65,5 +65,5 @@ export class CppLeaderOps {
 }
 
 function toRequestKey(clientId: Uint8Array, requestId: number): string {
-  return `${requestId} ${latin1Of(clientId)}`;
+  return `${requestId} ${toLatin1(clientId)}`;
 }

@@ -29,7 +29,7 @@ function base36(number: number, digits: number): string {
 }
 
 /** Returns the length of the ClientId in an incarnation name, or -1 if `name` is not one. */
-export function clientIdBytesOf(name: Uint8Array): number {
+export function getClientIdLength(name: Uint8Array): number {
   const bytes = name.length - incarnationSuffixBytes;
   return name[bytes] === hash && name[bytes + 1 + termDigits] === dot ? bytes : -1;
 }
@@ -51,14 +51,14 @@ export function stampedId({ operation, requestId, key, value }: Op): number {
 
 /** Returns the request ID used for deduplication, which is stamped if the session is an incarnation. */
 export function toSessionRequestId(op: Op): number {
-  const isStamped = clientIdBytesOf(op.clientId) >= 0 && Math.abs(op.requestId) <= maxStampableId;
+  const isStamped = getClientIdLength(op.clientId) >= 0 && Math.abs(op.requestId) <= maxStampableId;
   return isStamped ? stampedId(op) : op.requestId;
 }
 
 /** Returns the incarnations of the op's ClientId whose last write is identical to `op`. */
 export function findIncarnations(sessions: Sessions, op: Op): Uint8Array[] {
   return sessions.findByLastRequest(stampedId(op)).filter((name) => {
-    const bytes = clientIdBytesOf(name);
+    const bytes = getClientIdLength(name);
     return bytes >= 0 && equalBytes(name.subarray(0, bytes), op.clientId);
   });
 }

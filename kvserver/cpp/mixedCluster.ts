@@ -6,14 +6,14 @@
 import { noBytes } from "../../lib/bytes.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { refuse } from "../../rpc/server/refuse.js";
+import { rejectCall } from "../../rpc/server/rejectCall.js";
 import { encodeBoostOp } from "./boostOp.js";
 import { Outcome } from "../../proto/keyValue.js";
 import type { Op } from "../op/op.js";
 import type { PendingWrite } from "../service/proposals.js";
 import { packOutcome } from "../state/packedOutcome.js";
 
-type Done = (response: unknown) => void;
+type ReplyCallback = (response: unknown) => void;
 
 const nothing = { key: noBytes, value: noBytes, clientId: noBytes };
 const numbers = { requestId: 0, firstUnfinished: 0, logTimeMs: 0 };
@@ -22,11 +22,11 @@ const numbers = { requestId: 0, firstUnfinished: 0, logTimeMs: 0 };
 export const mixedNoop = encodeBoostOp({ operation: "Get", ...nothing, ...numbers });
 
 /** Rejects a write that C++ replicas would skip. Returns true if it was rejected. */
-export function refusesWrite(op: Op, write: PendingWrite): boolean {
+export function rejectIncompatibleWrite(op: Op, write: PendingWrite): boolean {
   if (op.clientId.length === 0 || op.requestId <= 0) {
     const text =
       "in a cluster with C++ nodes, a write requires a ClientId and a RequestId of at least 1";
-    write.refuse(RpcStatus.INVALID_ARGUMENT, text);
+    write.reject(RpcStatus.INVALID_ARGUMENT, text);
   } else if (op.firstUnfinished > 0) {
     // The session was opened before the cluster had C++ nodes.
     write.applied(packOutcome(Outcome.sessionExpired, 0));
@@ -35,7 +35,7 @@ export function refusesWrite(op: Op, write: PendingWrite): boolean {
 }
 
 /** Rejects OpenSession: a session's writes may be logged out of order, and C++ nodes would skip some of them. */
-export function refuseSession(controller: MprpcController, done: Done): void {
+export function rejectSession(controller: MprpcController, done: ReplyCallback): void {
   const text = "sessions are not supported in a cluster with C++ nodes (commandCodec=boost)";
-  refuse(controller, done, RpcStatus.UNIMPLEMENTED, text);
+  rejectCall(controller, done, RpcStatus.UNIMPLEMENTED, text);
 }

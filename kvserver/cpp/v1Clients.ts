@@ -8,12 +8,12 @@ import { Outcome } from "../../proto/keyValue.js";
 import type { KvOptions } from "../options.js";
 import { V1Sessions, type SessionsOwner } from "./v1Sessions.js";
 
-type Done = (response: unknown) => void;
+type ReplyCallback = (response: unknown) => void;
 
 /** The subset of `KvServer` used to serve protocol v1 clients. */
 export interface V1Server extends SessionsOwner {
-  write(op: Op, controller: MprpcController, done: Done): void;
-  answerWrongLeader(done: Done): void;
+  write(op: Op, controller: MprpcController, done: ReplyCallback): void;
+  replyWrongLeader(done: ReplyCallback): void;
 }
 
 interface Timeout {
@@ -42,12 +42,12 @@ export class V1Clients {
     this.#sessions = new V1Sessions(server);
   }
 
-  write(op: Op, controller: MprpcController, done: Done): void {
-    const answer = this.withDeadline(done);
+  write(op: Op, controller: MprpcController, done: ReplyCallback): void {
+    const respond = this.withDeadline(done);
     this.#sessions.assign(op, controller, (assigned) => {
-      if (assigned === "wrongLeader") this.#server.answerWrongLeader(answer);
-      else if (assigned === "applied") answer(writeReply(Outcome.ok));
-      else this.#server.write(assigned, controller, answer);
+      if (assigned === "wrongLeader") this.#server.replyWrongLeader(respond);
+      else if (assigned === "applied") respond(writeReply(Outcome.ok));
+      else this.#server.write(assigned, controller, respond);
     });
   }
 
@@ -57,8 +57,8 @@ export class V1Clients {
   }
 
   /** Adds a server-side timeout. Protocol v1 calls have no deadline, and the client blocks until it gets a response. */
-  withDeadline(done: Done): Done {
-    const timeout = this.#afterTimeout(() => this.#server.answerWrongLeader(done));
+  withDeadline(done: ReplyCallback): ReplyCallback {
+    const timeout = this.#afterTimeout(() => this.#server.replyWrongLeader(done));
     return (response) => {
       if (timeout.task === null) return;
       timeout.task = null;
@@ -70,7 +70,7 @@ export class V1Clients {
    * Replaces an oversized reply with an error, because a C++ clerk would read the overflow as the reply to its next
    * call. The clerk retries any error immediately and indefinitely, so the error is delayed to throttle it.
    */
-  withSmallReply(done: Done): Done {
+  withSmallReply(done: ReplyCallback): ReplyCallback {
     return (response) => {
       const { Value } = response as { readonly Value?: Uint8Array };
       const bytes = okReplyBytes + varintBytes(Value?.length ?? 0) + (Value?.length ?? 0);

@@ -1,4 +1,4 @@
-import { latin1Of } from "../../lib/bytes.js";
+import { toLatin1 } from "../../lib/bytes.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
 import { copyBytes } from "../store/freshBytes.js";
 import { findIncarnations, incarnationName, maxStampableId } from "./incarnations.js";
@@ -71,7 +71,7 @@ export class V1Sessions {
       return assigned(op);
     const { term } = this.#owner.leadership();
     const { origin } = controller;
-    const bound = this.#sessionOf(origin, op.clientId, term);
+    const bound = this.#findSession(origin, op.clientId, term);
     if (bound !== null) return assigned({ ...op, clientId: bound });
     const mayBeRetry = this.#readTerms.get(origin) !== term;
     // Copy the bytes: the connection may reuse its buffer while the write is deferred.
@@ -106,7 +106,7 @@ export class V1Sessions {
   }
 
   /** Returns the connection's session, or null before its first write in `term`. */
-  #sessionOf(origin: CallOrigin, clientId: Uint8Array, term: number): Uint8Array | null {
+  #findSession(origin: CallOrigin, clientId: Uint8Array, term: number): Uint8Array | null {
     const binding = term === this.#term ? this.#bindings.get(origin) : undefined;
     if (binding === undefined || Buffer.compare(binding.clientId, clientId) !== 0) return null;
     return binding.name;
@@ -119,15 +119,15 @@ export class V1Sessions {
 
   #bind(origin: CallOrigin, clientId: Uint8Array, retried: Uint8Array[], term: number): Uint8Array {
     if (term !== this.#term) this.#begin(term);
-    const bound = this.#sessionOf(origin, clientId, term);
+    const bound = this.#findSession(origin, clientId, term);
     if (bound !== null) return bound;
-    this.#forget(origin);
+    this.#unbind(origin);
     const name =
-      retried.find((candidate) => !this.#live.has(latin1Of(candidate))) ??
+      retried.find((candidate) => !this.#live.has(toLatin1(candidate))) ??
       incarnationName(clientId, term, ++this.#count);
     this.#bindings.set(origin, { clientId, name });
-    this.#live.add(latin1Of(name));
-    origin.onEnded = (finished) => this.#ended(origin, finished);
+    this.#live.add(toLatin1(name));
+    origin.onClosed = (finished) => this.#onDisconnected(origin, finished);
     return name;
   }
 
@@ -138,16 +138,16 @@ export class V1Sessions {
     this.#live.clear();
   }
 
-  #ended(origin: CallOrigin, finished: boolean): void {
-    const name = this.#forget(origin);
+  #onDisconnected(origin: CallOrigin, finished: boolean): void {
+    const name = this.#unbind(origin);
     if (name !== null && finished) this.#owner.closeSession(name);
   }
 
-  #forget(origin: CallOrigin): Uint8Array | null {
+  #unbind(origin: CallOrigin): Uint8Array | null {
     const binding = this.#bindings.get(origin);
     if (binding === undefined) return null;
     this.#bindings.delete(origin);
-    this.#live.delete(latin1Of(binding.name));
+    this.#live.delete(toLatin1(binding.name));
     return binding.name;
   }
 }

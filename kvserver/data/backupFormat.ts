@@ -33,14 +33,14 @@ export class BackupError extends Error {
   /** File offset at which the corruption was detected. */
   readonly offset: number;
 
-  constructor(explanation: string, file: string, offset: number, advice = damagedAdvice) {
+  constructor(explanation: string, file: string, offset: number, advice = corruptBackupAdvice) {
     super(`${explanation}; ${advice} (${file} at byte ${offset})`);
     this.file = file;
     this.offset = offset;
   }
 }
 
-const damagedAdvice = "nothing was imported: use another copy of the backup";
+const corruptBackupAdvice = "nothing was imported: use another copy of the backup";
 
 export interface BackupHeader {
   /** The last log entry included in the backup. */
@@ -90,9 +90,9 @@ export function decodeBackupHeader(bytes: Uint8Array, file: string): BackupHeade
       "create one with mprpc backup or mprpc data export",
     );
   }
-  const isWhole =
+  const isIntact =
     bytes.length === backupHeaderBytes && headerCrc(bytes) === crc32c(bytes, 0, HEADER_CRC_AT);
-  if (!isWhole) throw new BackupError("header checksum mismatch", file, 0);
+  if (!isIntact) throw new BackupError("header checksum mismatch", file, 0);
   const format = getU32(bytes, 8);
   if (format !== fileFormat)
     throw new BackupError("unsupported backup format", file, 8, describeUnsupportedFormat(format));

@@ -10,12 +10,12 @@ import {
   type StartingPoint,
 } from "../../raft/persister/inspection.js";
 import { segmentSequence } from "../../raft/persister/log/segment.js";
-import { snapshotOfName } from "../../raft/persister/snapshot/snapshotFormat.js";
-import { errnoOf } from "../../lib/errors.js";
+import { parseSnapshotName } from "../../raft/persister/snapshot/snapshotFormat.js";
+import { getErrorCode } from "../../lib/errors.js";
 import { StorageError } from "../../raft/persister/disk/storageError.js";
 import { type StorageFs, withFile } from "../../raft/persister/disk/storageFs.js";
-import { Progress } from "./progress.js";
-import type { DataWorld } from "./world.js";
+import { ProgressBar } from "./progress.js";
+import type { DataContext } from "./context.js";
 
 /** The maximum segment size, which bounds the record size. */
 const maxRecordBytes = 2 ** 30;
@@ -25,12 +25,12 @@ const maxRecordBytes = 2 ** 30;
  * @throws StorageError LOCKED if another process holds the lock; UNUSABLE if it is not a data directory.
  */
 export async function whileLocked<T>(
-  { fs }: DataWorld,
+  { fs }: DataContext,
   directory: string,
   work: () => Promise<T>,
 ): Promise<T> {
   // Check before locking, because locking creates a file in the directory.
-  mustBeOfNode(directory, await namesIn(fs, directory));
+  checkDataDirectory(directory, await listDirectory(fs, directory));
   const unlock = await lock(fs, directory);
   try {
     return await work();
@@ -45,19 +45,19 @@ export async function inspect(
   options: Pick<InspectionOptions, "readsSnapshots">,
 ): Promise<Inspection> {
   const inspection = await inspectDirectory(fs, directory, { maxRecordBytes, ...options });
-  if (inspection === null) throw notOfNode(directory, "");
+  if (inspection === null) throw notDataDirectoryError(directory, "");
   return inspection;
 }
 
 /** Like `inspect`, but also verifies every snapshot block and shows progress. */
 export async function inspectAll(
-  world: DataWorld,
+  context: DataContext,
   directory: string,
-  doing: string,
+  label: string,
 ): Promise<Inspection> {
-  const progress = new Progress(world, doing, await bytesToRead(directory, world));
+  const progress = new ProgressBar(context, label, await bytesToRead(directory, context));
   try {
-    return await inspect(progress.watch(world.fs), directory, { readsSnapshots: true });
+    return await inspect(progress.watch(context.fs), directory, { readsSnapshots: true });
   } finally {
     progress.clear();
   }
@@ -65,9 +65,9 @@ export async function inspectAll(
 
 /** Returns the latest intact snapshot, or null. */
 export function newestSnapshot({ snapshots }: Inspection): SnapshotReport | null {
-  const whole = snapshots.filter(({ isWhole }) => isWhole);
-  whole.sort((a, b) => b.meta.index - a.meta.index || b.meta.term - a.meta.term);
-  return whole[0] ?? null;
+  const intact = snapshots.filter(({ isIntact: isWhole }) => isWhole);
+  intact.sort((a, b) => b.meta.index - a.meta.index || b.meta.term - a.meta.term);
+  return intact[0] ?? null;
 }
 
 /** Returns the latest membership, which takes effect even if it is uncommitted (Raft §6). */
@@ -76,20 +76,20 @@ export function membersAfter({ snapshot, entries }: StartingPoint): Members | un
   return entry === undefined ? snapshot?.members : decodeMembers(entry.command);
 }
 
-async function bytesToRead(directory: string, { fs }: DataWorld): Promise<number> {
+async function bytesToRead(directory: string, { fs }: DataContext): Promise<number> {
   let bytes = 0;
   for (const name of await fs.list(directory)) {
-    if (segmentSequence(name) === null && snapshotOfName(name) === null) continue;
+    if (segmentSequence(name) === null && parseSnapshotName(name) === null) continue;
     bytes += await withFile(fs, join(directory, name), "read", (file) => file.size());
   }
   return bytes;
 }
 
-async function namesIn(fs: StorageFs, directory: string): Promise<string[]> {
+async function listDirectory(fs: StorageFs, directory: string): Promise<string[]> {
   try {
     return await fs.list(directory);
   } catch (error) {
-    if (!(error instanceof StorageError) || errnoOf(error.cause) !== "ENOENT") throw error;
+    if (!(error instanceof StorageError) || getErrorCode(error.cause) !== "ENOENT") throw error;
     throw new StorageError("UNUSABLE", "there is no such directory", { file: directory });
   }
 }
@@ -109,16 +109,16 @@ async function lock(fs: StorageFs, directory: string): Promise<() => Promise<voi
   }
 }
 
-function mustBeOfNode(directory: string, names: readonly string[]): void {
+function checkDataDirectory(directory: string, names: readonly string[]): void {
   if (names.some((name) => /^(identity$|wal-|snapshot-)/.test(name))) return;
   const nodes = names.filter((name) => /^node\d+$/.test(name)).sort();
-  throw notOfNode(
+  throw notDataDirectoryError(
     directory,
     nodes.length === 0 ? "" : `; did you mean its subdirectory ${nodes.join(" or ")}?`,
   );
 }
 
-function notOfNode(directory: string, hint: string): StorageError {
+function notDataDirectoryError(directory: string, hint: string): StorageError {
   return new StorageError("UNUSABLE", `not a node's data directory${hint}`, {
     file: directory,
   });

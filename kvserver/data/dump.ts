@@ -3,12 +3,12 @@ import { exitCodes } from "../../lib/commandLine.js";
 import type { AccessRecord } from "../state/accessRecord.js";
 import type { VersionRecord } from "../state/snapshotRecords.js";
 import { ignoreRecords } from "../state/stateParser.js";
-import { describeDamage, formatDamage } from "./damage.js";
+import { describeCorruption, formatCorruption } from "./corruption.js";
 import { inspect, newestSnapshot, whileLocked } from "./directory.js";
-import { entryLine, valueField } from "./entryLine.js";
+import { formatEntry, valueField } from "./formatEntry.js";
 import { escapeBytes } from "../../lib/escape.js";
 import { readState, snapshotChunks } from "./readState.js";
-import { DataError, Interrupted, type DataWorld } from "./world.js";
+import { DataError, Interrupted, type DataContext } from "./context.js";
 
 export interface DumpCommand {
   readonly directory: string;
@@ -25,40 +25,40 @@ export interface DumpCommand {
 const outputChars = 64 * 1024;
 
 /** Resolves to the exit code. */
-export function dump(command: DumpCommand, world: DataWorld): Promise<number> {
+export function dump(command: DumpCommand, context: DataContext): Promise<number> {
   const { directory, state } = command;
-  return whileLocked(world, directory, () =>
-    state ? dumpState(command, world) : dumpLog(command, world),
+  return whileLocked(context, directory, () =>
+    state ? dumpState(command, context) : dumpLog(command, context),
   );
 }
 
 /** Prints all readable entries, including those after a corrupt region, and then reports the corruption. */
-async function dumpLog(command: DumpCommand, world: DataWorld): Promise<number> {
-  const inspection = await inspect(world.fs, command.directory, { readsSnapshots: false });
-  const lines = new Lines(world);
+async function dumpLog(command: DumpCommand, context: DataContext): Promise<number> {
+  const inspection = await inspect(context.fs, command.directory, { readsSnapshots: false });
+  const lines = new Lines(context);
   for (const { entries } of inspection.logs) {
     for (const entry of entries) {
       if (entry.index < command.from || entry.index > command.to) continue;
-      await lines.add(entryLine(entry, command.keysOnly));
+      await lines.add(formatEntry(entry, command.keysOnly));
     }
   }
   await lines.flush();
-  for (const error of inspection.damages) {
-    world.writeErr(formatDamage(describeDamage(error, inspection.start !== null)));
+  for (const error of inspection.errors) {
+    context.writeErr(formatCorruption(describeCorruption(error, inspection.start !== null)));
   }
-  return inspection.damages.length === 0 ? 0 : exitCodes.damaged;
+  return inspection.errors.length === 0 ? 0 : exitCodes.corrupt;
 }
 
-async function dumpState(command: DumpCommand, world: DataWorld): Promise<number> {
+async function dumpState(command: DumpCommand, context: DataContext): Promise<number> {
   const { directory, keysOnly } = command;
-  const inspection = await inspect(world.fs, directory, { readsSnapshots: false });
+  const inspection = await inspect(context.fs, directory, { readsSnapshots: false });
   const { identity } = inspection;
   const newest = newestSnapshot(inspection);
   if (newest === null || identity === null) {
     throw new DataError(`${directory} has no intact snapshot; omit --state to dump its log`);
   }
-  const lines = new Lines(world);
-  const chunks = snapshotChunks(world.fs, newest, identity.storageId);
+  const lines = new Lines(context);
+  const chunks = snapshotChunks(context.fs, newest, identity.storageId);
   const pair = ({ key, value }: VersionRecord): void =>
     lines.gather(`key=${escapeBytes(key)} ${valueField(value, keysOnly)}`);
   // Print only the revision, so that the dump does not leak password hashes.
@@ -68,11 +68,11 @@ async function dumpState(command: DumpCommand, world: DataWorld): Promise<number
 }
 
 class Lines {
-  readonly #world: DataWorld;
+  readonly #context: DataContext;
   #text = "";
 
-  constructor(world: DataWorld) {
-    this.#world = world;
+  constructor(context: DataContext) {
+    this.#context = context;
   }
 
   async add(line: string): Promise<void> {
@@ -85,9 +85,9 @@ class Lines {
   }
 
   async flush(): Promise<void> {
-    if (this.#world.signal.aborted) throw new Interrupted();
+    if (this.#context.signal.aborted) throw new Interrupted();
     const text = this.#text;
     this.#text = "";
-    if (text !== "") await this.#world.writeOut(text);
+    if (text !== "") await this.#context.writeOut(text);
   }
 }

@@ -1,5 +1,5 @@
 /** `mprpc data export`: creates a backup from a data directory. */
-import { clusterVersionOf } from "../../raft/core/clusterVersions.js";
+import { parseClusterVersion } from "../../raft/core/clusterVersions.js";
 import type { SnapshotMeta } from "../../raft/core/types.js";
 import type { Inspection, StartingPoint } from "../../raft/persister/inspection.js";
 import type { Identity } from "../../raft/persister/identity.js";
@@ -7,11 +7,11 @@ import type { StorageFs } from "../../raft/persister/disk/storageFs.js";
 import { restoreState } from "../state/stateRestore.js";
 import { KvStateMachine } from "../state/stateMachine.js";
 import { captureState } from "../state/stateSnapshot.js";
-import { describeDamage, placeOf } from "./damage.js";
+import { describeCorruption, formatLocation } from "./corruption.js";
 import { inspectAll, newestSnapshot, whileLocked } from "./directory.js";
 import { snapshotChunks } from "./readState.js";
-import { DataError, type DataWorld } from "./world.js";
-import { describeBackup, mustBeFree, writeBackup, type BackupSource } from "./writeBackup.js";
+import { DataError, type DataContext } from "./context.js";
+import { describeBackup, checkOutputFile, writeBackup, type BackupSource } from "./writeBackup.js";
 
 export interface ExportCommand {
   readonly directory: string;
@@ -23,22 +23,24 @@ export interface ExportCommand {
 }
 
 /** Resolves to the exit code. */
-export async function exportState(command: ExportCommand, world: DataWorld): Promise<number> {
+export async function exportState(command: ExportCommand, context: DataContext): Promise<number> {
   const { directory, file, throughLog } = command;
-  await mustBeFree(command, world);
-  return whileLocked(world, directory, async () => {
-    const inspection = await inspectAll(world, directory, "check");
-    const source = throughLog ? logSource(inspection, world) : snapshotSource(inspection, world);
-    warn(inspection, throughLog, world);
-    const summary = await writeBackup(source, file, world);
-    await world.writeOut(describeBackup(file, source.meta, summary));
-    warnOfMissing(inspection, source.meta, world);
+  await checkOutputFile(command, context);
+  return whileLocked(context, directory, async () => {
+    const inspection = await inspectAll(context, directory, "check");
+    const source = throughLog
+      ? logSource(inspection, context)
+      : snapshotSource(inspection, context);
+    warn(inspection, throughLog, context);
+    const summary = await writeBackup(source, file, context);
+    await context.writeOut(describeBackup(file, source.meta, summary));
+    warnOfMissing(inspection, source.meta, context);
     return 0;
   });
 }
 
 /** Exports the latest snapshot, which contains only committed entries. */
-function snapshotSource(inspection: Inspection, world: DataWorld): BackupSource {
+function snapshotSource(inspection: Inspection, context: DataContext): BackupSource {
   const { directory, identity } = inspection;
   const newest = newestSnapshot(inspection);
   if (newest === null || identity === null) {
@@ -51,30 +53,30 @@ function snapshotSource(inspection: Inspection, world: DataWorld): BackupSource 
     storageId,
     file: newest.file,
     bytes: newest.size ?? 0,
-    chunks: (progress) => snapshotChunks(progress.watch(world.fs), newest, storageId),
+    chunks: (progress) => snapshotChunks(progress.watch(context.fs), newest, storageId),
   };
 }
 
 /** Exports the state after replaying the entire log, committed or not, in memory. */
-function logSource(inspection: Inspection, world: DataWorld): BackupSource {
-  const { identity, start, damages, directory } = inspection;
+function logSource(inspection: Inspection, context: DataContext): BackupSource {
+  const { identity, start, errors: damages, directory } = inspection;
   if (start === null || identity === null) {
     const [first] = damages;
     if (first !== undefined) throw first;
     throw new DataError(`${directory} has no data: its log was never initialized`);
   }
   return {
-    meta: endOf(start),
+    meta: getLastEntry(start),
     storageId: identity.storageId,
     throughLog: true,
     file: directory,
     bytes: newestSnapshot(inspection)?.size ?? 0,
-    chunks: (progress) => stateAfter(start, inspection, identity, progress.watch(world.fs)),
+    chunks: (progress) => stateAfter(start, inspection, identity, progress.watch(context.fs)),
   };
 }
 
 /** Returns the last entry that a node would recover from the directory. */
-export function endOf({ snapshot, last, logIsObsolete }: StartingPoint): SnapshotMeta {
+export function getLastEntry({ snapshot, last, logIsObsolete }: StartingPoint): SnapshotMeta {
   return snapshot !== null && (logIsObsolete || snapshot.index >= last.index) ? snapshot : last;
 }
 
@@ -98,34 +100,38 @@ export async function machineAfter(
       : await restoreState(snapshotChunks(fs, newest, storageId));
   for (const entry of start.entries) {
     if (entry.index <= (start.snapshot?.index ?? 0)) continue;
-    const raised = clusterVersionOf(entry);
+    const raised = parseClusterVersion(entry);
     if (raised !== undefined) machine.raiseVersion(raised);
     else if (entry.type === undefined) machine.apply(entry.command, entry.index);
   }
   return machine;
 }
 
-function warn({ damages, logs, start }: Inspection, throughLog: boolean, world: DataWorld): void {
+function warn(
+  { errors: damages, logs, start }: Inspection,
+  throughLog: boolean,
+  context: DataContext,
+): void {
   for (const error of damages) {
-    const damage = describeDamage(error, start !== null);
-    const text = `${damage.what} (${placeOf(damage)})`;
-    world.writeErr(`mprpc: the backup omits corrupt data: ${text}\n`);
+    const corruption = describeCorruption(error, start !== null);
+    const text = `${corruption.what} (${formatLocation(corruption)})`;
+    context.writeErr(`mprpc: the backup omits corrupt data: ${text}\n`);
   }
   if (throughLog) {
-    world.writeErr(
+    context.writeErr(
       "mprpc: the last entries of the log may never have been committed; see --help\n",
     );
   }
   if (logs.some(({ hardState }) => hardState.joining === true)) {
     const why = "this node is still joining, and may lack acknowledged data";
-    world.writeErr(`mprpc: ${why}; export from another node's directory\n`);
+    context.writeErr(`mprpc: ${why}; export from another node's directory\n`);
   }
 }
 
 /** Warns when the log has newer entries than the backup. */
-function warnOfMissing({ logs }: Inspection, meta: SnapshotMeta, world: DataWorld): void {
+function warnOfMissing({ logs }: Inspection, meta: SnapshotMeta, context: DataContext): void {
   const last = logs.at(-1)?.last;
   if (last === undefined || last.index <= meta.index) return;
   const rest = `entries ${meta.index + 1} to ${last.index} of the log are not in the backup`;
-  world.writeErr(`mprpc: ${rest}; --through-log includes them (see --help)\n`);
+  context.writeErr(`mprpc: ${rest}; --through-log includes them (see --help)\n`);
 }

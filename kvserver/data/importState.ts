@@ -4,7 +4,7 @@
  */
 import { MprpcConfig } from "../../config/index.js";
 import { readSettings } from "../settings.js";
-import { listens } from "./listens.js";
+import { isPortOpen } from "./portProbe.js";
 import { firstVersion, nativeVersion } from "../../raft/core/clusterVersions.js";
 import type { SnapshotMeta } from "../../raft/core/types.js";
 import type { WalPersisterOptions } from "../../raft/persister/walPersister.js";
@@ -14,17 +14,17 @@ import { StateParser } from "../state/stateParser.js";
 import { BackupError, backupHeaderBytes } from "./backupFormat.js";
 import { BackupReader } from "./backupReader.js";
 import {
-  beginningOf,
+  computeLogStart,
   moveWhenWritten,
-  mustBeEmpty,
+  checkEmptyDirectory,
   newDirectory,
   revisionAfter,
   writeDirectory,
   type NewDirectory,
 } from "./newDirectory.js";
-import { Progress } from "./progress.js";
+import { ProgressBar } from "./progress.js";
 import { withoutHistory } from "./readState.js";
-import { DataError, type DataWorld } from "./world.js";
+import { DataError, type DataContext } from "./context.js";
 
 export interface ImportCommand {
   readonly file: string;
@@ -35,15 +35,15 @@ export interface ImportCommand {
 }
 
 /** Resolves to the exit code. */
-export async function importState(command: ImportCommand, world: DataWorld): Promise<number> {
-  const nodeList = MprpcConfig.loadFile(command.configPath);
-  const { storage, kv } = readSettings(nodeList, world.env);
-  const targets = targetsOf(command, nodeList);
-  for (const { directory } of targets) await mustBeEmpty(directory);
-  if (command.nodeId !== null) await othersMustBeStopped(command.nodeId, nodeList);
+export async function importState(command: ImportCommand, context: DataContext): Promise<number> {
+  const config = MprpcConfig.loadFile(command.configPath);
+  const { storage, kv } = readSettings(config, context.env);
+  const targets = getTargets(command, config);
+  for (const { directory } of targets) await checkEmptyDirectory(directory);
+  if (command.nodeId !== null) await checkPeersStopped(command.nodeId, config);
   if (kv.commandCodec === "boost") {
     const why = "C++ nodes can't load a snapshot";
-    world.writeErr(`mprpc: ${why}, so none can join this cluster\n`);
+    context.writeErr(`mprpc: ${why}, so none can join this cluster\n`);
   }
   // The history ID is left unset. The first leader picks a random one, so two restores of one backup differ.
   const mode =
@@ -51,18 +51,18 @@ export async function importState(command: ImportCommand, world: DataWorld): Pro
       ? {}
       : { clusterVersion: { ...firstVersion, version: nativeVersion } };
   const beginnings = await moveWhenWritten(targets, (target) =>
-    make(command.file, target, mode, storage, world),
+    importNode(command.file, target, mode, storage, context),
   );
   for (const [at, { directory }] of targets.entries()) {
     const { index, term } = beginnings[at]!;
-    await world.writeOut(`${directory}: log starts after entry ${index} of term ${term}\n`);
+    await context.writeOut(`${directory}: log starts after entry ${index} of term ${term}\n`);
   }
   return 0;
 }
 
-function targetsOf({ dataDir, nodeId }: ImportCommand, nodeList: MprpcConfig): NewDirectory[] {
-  if (nodeId !== null) nodeList.mustHave(nodeId);
-  const ids = nodeId === null ? nodeList.nodes.map(({ id }) => id) : [nodeId];
+function getTargets({ dataDir, nodeId }: ImportCommand, config: MprpcConfig): NewDirectory[] {
+  if (nodeId !== null) config.requireNode(nodeId);
+  const ids = nodeId === null ? config.nodes.map(({ id }) => id) : [nodeId];
   return ids.map((id) => newDirectory(dataDir, id));
 }
 
@@ -70,10 +70,10 @@ function targetsOf({ dataDir, nodeId }: ImportCommand, nodeList: MprpcConfig): N
  * A restored node's log is ahead of any running cluster's, so the node would win the election and overwrite the live
  * data with the backup.
  */
-async function othersMustBeStopped(id: number, { nodes }: MprpcConfig): Promise<void> {
+async function checkPeersStopped(id: number, { nodes }: MprpcConfig): Promise<void> {
   const others = nodes.filter((node) => node.id !== id);
-  const answers = await Promise.all(others.map(({ host, port }) => listens(host, port)));
-  const running = others.find((_, at) => answers[at]);
+  const isListening = await Promise.all(others.map(({ host, port }) => isPortOpen(host, port)));
+  const running = others.find((_, at) => isListening[at]);
   if (running === undefined) return;
   throw new DataError(
     `node ${running.id} is running, but a restore creates a new cluster: stop all nodes first. ` +
@@ -81,19 +81,19 @@ async function othersMustBeStopped(id: number, { nodes }: MprpcConfig): Promise<
   );
 }
 
-async function make(
+async function importNode(
   file: string,
   target: NewDirectory,
   mode: Pick<SnapshotMeta, "clusterVersion">,
   storage: Partial<WalPersisterOptions>,
-  world: DataWorld,
+  context: DataContext,
 ): Promise<SnapshotMeta> {
-  const size = await withFile(world.fs, file, "read", (opened) => opened.size());
-  const progress = new Progress(world, `node ${target.id}`, size);
-  const backup = await BackupReader.open(progress.watch(world.fs), file);
+  const size = await withFile(context.fs, file, "read", (opened) => opened.size());
+  const progress = new ProgressBar(context, `node ${target.id}`, size);
+  const backup = await BackupReader.open(progress.watch(context.fs), file);
   try {
-    const beginning = beginningOf(backup.header.meta, backup.trailer.digest);
-    await writeDirectory(target, { ...beginning, ...mode }, stateOf(backup, file), storage);
+    const beginning = computeLogStart(backup.header.meta, backup.trailer.digest);
+    await writeDirectory(target, { ...beginning, ...mode }, readBackupState(backup, file), storage);
     return beginning;
   } finally {
     progress.clear();
@@ -106,7 +106,7 @@ async function make(
  *
  * The new cluster's first log entry sets the cluster version and a new history ID.
  */
-async function* stateOf(
+async function* readBackupState(
   backup: BackupReader,
   file: string,
 ): AsyncGenerator<Uint8Array, void, undefined> {

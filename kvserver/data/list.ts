@@ -1,47 +1,51 @@
 /** `mprpc data list`: a summary of a data directory. */
 import path from "node:path";
-import { hexOf } from "../../lib/bytes.js";
+import { toHex } from "../../lib/bytes.js";
 import type { Inspection, LogReport, SegmentReport } from "../../raft/persister/inspection.js";
 import { exitCodes } from "../../lib/commandLine.js";
-import { describeDamage, formatDamage, type Damage } from "./damage.js";
+import { describeCorruption, formatCorruption, type Corruption } from "./corruption.js";
 import { inspect, whileLocked } from "./directory.js";
-import type { DataWorld } from "./world.js";
+import type { DataContext } from "./context.js";
 
 /** Resolves to the exit code. */
-export async function list(directory: string, json: boolean, world: DataWorld): Promise<number> {
-  const inspection = await whileLocked(world, directory, () =>
-    inspect(world.fs, directory, { readsSnapshots: false }),
+export async function list(
+  directory: string,
+  json: boolean,
+  context: DataContext,
+): Promise<number> {
+  const inspection = await whileLocked(context, directory, () =>
+    inspect(context.fs, directory, { readsSnapshots: false }),
   );
-  const damages = inspection.damages.map((error) =>
-    describeDamage(error, inspection.start !== null),
+  const corruptions = inspection.errors.map((error) =>
+    describeCorruption(error, inspection.start !== null),
   );
-  await world.writeOut(json ? asJson(inspection, damages) : asText(inspection, damages));
-  return damages.length === 0 ? 0 : exitCodes.damaged;
+  await context.writeOut(json ? asJson(inspection, corruptions) : asText(inspection, corruptions));
+  return corruptions.length === 0 ? 0 : exitCodes.corrupt;
 }
 
-function asText(inspection: Inspection, damages: readonly Damage[]): string {
+function asText(inspection: Inspection, corruptions: readonly Corruption[]): string {
   const { directory, identity, segments, snapshots, logs, torn } = inspection;
   const rows: [string, string][] = [["directory", directory]];
   if (identity !== null) {
-    rows.push(["node", String(identity.nodeId)], ["storage id", hexOf(identity.storageId)]);
+    rows.push(["node", String(identity.nodeId)], ["storage id", toHex(identity.storageId)]);
     if (!identity.initialised)
       rows.push(["log", "not initialized: no write was ever acknowledged"]);
   }
   for (const log of logs) rows.push(...logRows(log));
   for (const segment of segments) rows.push(["segment", segmentLine(segment)]);
-  for (const { meta, file, size, isWhole } of snapshots) {
+  for (const { meta, file, size, isIntact: isWhole } of snapshots) {
     const bytes = size === null ? "unreadable" : `${size} bytes of state`;
     const whole = isWhole ? "" : ", corrupt";
-    const place = `up to entry ${meta.index} (term ${meta.term})`;
-    rows.push(["snapshot", `${path.basename(file)}  ${place}, ${bytes}${whole}`]);
+    const location = `up to entry ${meta.index} (term ${meta.term})`;
+    rows.push(["snapshot", `${path.basename(file)}  ${location}, ${bytes}${whole}`]);
   }
   if (torn !== null) {
-    const place = `${path.basename(torn.file)} at byte ${torn.offset}`;
+    const location = `${path.basename(torn.file)} at byte ${torn.offset}`;
     const what = "incomplete final write, never acknowledged; the node truncates it at startup";
-    rows.push(["torn", `${place}, ${torn.bytes} bytes: ${what}`]);
+    rows.push(["torn", `${location}, ${torn.bytes} bytes: ${what}`]);
   }
   const text = rows.map(([name, value]) => `${name.padEnd(11)} ${value}\n`).join("");
-  return text + damages.map(formatDamage).join("");
+  return text + corruptions.map(formatCorruption).join("");
 }
 
 function logRows({ hardState, last, entries }: LogReport): [string, string][] {
@@ -67,11 +71,11 @@ function segmentLine({ file, fileBytes, end, ...segment }: SegmentReport): strin
   return `${path.basename(file)}  ${end} of ${fileBytes} bytes used, ${notes.join(", ")}`;
 }
 
-function asJson(inspection: Inspection, damages: readonly Damage[]): string {
+function asJson(inspection: Inspection, corruptions: readonly Corruption[]): string {
   const { directory, identity, segments, snapshots, logs, torn, start } = inspection;
   const report = {
     directory,
-    identity: identity === null ? null : { ...identity, storageId: hexOf(identity.storageId) },
+    identity: identity === null ? null : { ...identity, storageId: toHex(identity.storageId) },
     logs: logs.map(({ hardState, last, entries }) => ({
       term: hardState.term,
       votedFor: hardState.votedFor,
@@ -82,7 +86,7 @@ function asJson(inspection: Inspection, damages: readonly Damage[]): string {
     segments,
     snapshots: snapshots.map(({ meta, ...snapshot }) => ({ ...meta, ...snapshot })),
     torn,
-    damages,
+    damages: corruptions,
     startable: start !== null,
   };
   return `${JSON.stringify(report, null, 2)}\n`;

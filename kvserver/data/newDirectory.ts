@@ -5,12 +5,12 @@
  */
 import { readdir, rm } from "node:fs/promises";
 import path from "node:path";
-import { errnoOf } from "../../lib/errors.js";
+import { getErrorCode } from "../../lib/errors.js";
 import { platform } from "../../lib/platform.js";
 import type { SnapshotMeta } from "../../raft/core/types.js";
 import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
 import { WalPersister, type WalPersisterOptions } from "../../raft/persister/walPersister.js";
-import { DataError } from "./world.js";
+import { DataError } from "./context.js";
 
 /** A node's data directory, and the temporary path where it is built. */
 export interface NewDirectory {
@@ -35,7 +35,7 @@ const revisionStep = 1e11;
  *   form a cluster, instead of silently diverging.
  * @param digest a digest of the data; the first three bytes are used.
  */
-export function beginningOf({ index, term }: SnapshotMeta, digest: Uint8Array): SnapshotMeta {
+export function computeLogStart({ index, term }: SnapshotMeta, digest: Uint8Array): SnapshotMeta {
   const partOfData = digest[0]! * 2 ** 16 + digest[1]! * 2 ** 8 + digest[2]!;
   return {
     index: (Math.floor(index / indexStep) + 1) * indexStep,
@@ -76,7 +76,7 @@ export async function moveWhenWritten<T>(
 /** Writes `state` as a snapshot at `beginning`, and an empty log that continues after it. */
 export async function writeDirectory(
   { id, temporary }: NewDirectory,
-  beginning: SnapshotMeta,
+  logStart: SnapshotMeta,
   state: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
   storage: Partial<WalPersisterOptions> = {},
 ): Promise<void> {
@@ -85,12 +85,12 @@ export async function writeDirectory(
   const persister = await WalPersister.open(temporary, { ...storage, nodeId: id });
   try {
     // The first leader will be elected in the next term.
-    const hardState = { term: beginning.term, votedFor: -1 };
+    const hardState = { term: logStart.term, votedFor: -1 };
     await new Promise<void>((resolve, reject) => {
       persister.onFailure = reject;
       persister.save({ hardState, entries: [] }, resolve);
     });
-    const writer = await persister.createSnapshot(beginning, "local");
+    const writer = await persister.createSnapshot(logStart, "local");
     try {
       for await (const chunk of state) await writer.write(chunk);
       await writer.commit();
@@ -98,18 +98,18 @@ export async function writeDirectory(
       await writer.abort();
       throw error;
     }
-    await persister.resetLog(beginning);
+    await persister.resetLog(logStart);
   } finally {
     await persister.close();
   }
 }
 
 /** @throws DataError if the directory exists and is not empty. */
-export async function mustBeEmpty(directory: string): Promise<void> {
+export async function checkEmptyDirectory(directory: string): Promise<void> {
   try {
     if ((await readdir(directory)).length === 0) return;
   } catch (error) {
-    if (errnoOf(error) === "ENOENT") return;
+    if (getErrorCode(error) === "ENOENT") return;
     throw error;
   }
   throw notEmpty(directory);
@@ -119,7 +119,7 @@ async function moveTo(temporary: string, directory: string): Promise<void> {
   try {
     await platform.rename(temporary, directory);
   } catch (error) {
-    throw errnoOf(error) === "ENOTEMPTY" ? notEmpty(directory) : error;
+    throw getErrorCode(error) === "ENOTEMPTY" ? notEmpty(directory) : error;
   }
 }
 

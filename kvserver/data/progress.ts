@@ -1,15 +1,15 @@
 /** Reports the progress of a long operation: a progress bar on a TTY, periodic lines otherwise. */
 import { formatBytes } from "../../lib/bytes.js";
 import type { StorageFs } from "../../raft/persister/disk/storageFs.js";
-import { Interrupted, type DataWorld } from "./world.js";
+import { Interrupted, type DataContext } from "./context.js";
 
 const intervalMsOnTty = 100;
 const intervalMsElsewhere = 5_000;
 const barColumns = 24;
 
-export class Progress {
-  readonly #world: DataWorld;
-  readonly #doing: string;
+export class ProgressBar {
+  readonly #context: DataContext;
+  readonly #label: string;
   readonly #totalBytes: number;
   readonly #startedAt: number;
   #nextAt: number;
@@ -17,11 +17,11 @@ export class Progress {
   #isShown = false;
 
   /** @param label the name of the operation, such as "verify" or "export". */
-  constructor(world: DataWorld, doing: string, totalBytes: number) {
-    this.#world = world;
-    this.#doing = doing;
+  constructor(context: DataContext, label: string, totalBytes: number) {
+    this.#context = context;
+    this.#label = label;
     this.#totalBytes = totalBytes;
-    this.#startedAt = world.now();
+    this.#startedAt = context.now();
     this.#nextAt = this.#startedAt + this.#interval;
   }
 
@@ -44,9 +44,9 @@ export class Progress {
 
   /** Adds `bytes` to the progress. @throws Interrupted after Ctrl-C. */
   advance(bytes: number): void {
-    if (this.#world.signal.aborted) throw new Interrupted();
+    if (this.#context.signal.aborted) throw new Interrupted();
     this.#bytes += bytes;
-    const now = this.#world.now();
+    const now = this.#context.now();
     if (now < this.#nextAt) return;
     this.#nextAt = now + this.#interval;
     this.#show(now);
@@ -54,28 +54,28 @@ export class Progress {
 
   /** Removes the bar from the terminal. */
   clear(): void {
-    if (this.#isShown && this.#world.stderrIsTty) this.#world.writeErr("\r\x1b[K");
+    if (this.#isShown && this.#context.stderrIsTty) this.#context.writeErr("\r\x1b[K");
     this.#isShown = false;
   }
 
   get #interval(): number {
-    return this.#world.stderrIsTty ? intervalMsOnTty : intervalMsElsewhere;
+    return this.#context.stderrIsTty ? intervalMsOnTty : intervalMsElsewhere;
   }
 
   #show(now: number): void {
     this.#isShown = true;
     const line = this.#line((now - this.#startedAt) / 1000);
-    this.#world.writeErr(this.#world.stderrIsTty ? `\r${line}\x1b[K` : `${line}\n`);
+    this.#context.writeErr(this.#context.stderrIsTty ? `\r${line}\x1b[K` : `${line}\n`);
   }
 
   #line(seconds: number): string {
     const part = this.#totalBytes === 0 ? 1 : Math.min(1, this.#bytes / this.#totalBytes);
     const full = Math.round(part * barColumns);
-    const bar = this.#world.stderrIsTty
+    const bar = this.#context.stderrIsTty
       ? ` [${"#".repeat(full)}${" ".repeat(barColumns - full)}]`
       : "";
     const percent = `${Math.floor(part * 100)}%`.padStart(5);
     const amount = `${formatBytes(this.#bytes)} of ${formatBytes(this.#totalBytes)}`;
-    return `${this.#doing}${bar}${percent}  ${amount}, ${formatBytes(this.#bytes / seconds)}/s`;
+    return `${this.#label}${bar}${percent}  ${amount}, ${formatBytes(this.#bytes / seconds)}/s`;
   }
 }

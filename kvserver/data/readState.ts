@@ -1,5 +1,5 @@
 /** Streams the key-value state from a snapshot file, holding one chunk in memory at a time. */
-import { damaged } from "../../raft/persister/disk/storageError.js";
+import { corruptionError } from "../../raft/persister/disk/storageError.js";
 import type { StorageFs } from "../../raft/persister/disk/storageFs.js";
 import type { SnapshotReport } from "../../raft/persister/inspection.js";
 import { snapshotHeaderBytes } from "../../raft/persister/snapshot/snapshotFormat.js";
@@ -52,7 +52,7 @@ export async function readState(
     parser.finish();
   } catch (error) {
     if (!(error instanceof SnapshotFormatError)) throw error;
-    throw damaged(error.message, file, offset);
+    throw corruptionError(error.message, file, offset);
   }
 }
 

@@ -6,7 +6,7 @@ import { randomBytes } from "node:crypto";
 import path from "node:path";
 import { parseAddress } from "../../lib/address.js";
 import { clusterIdBytes } from "../../raft/core/clusterVersions.js";
-import { votersOf, type Member, type Members } from "../../raft/core/members.js";
+import { getVoterIds, type Member, type Members } from "../../raft/core/members.js";
 import type { ClusterVersion, SnapshotMeta } from "../../raft/core/types.js";
 import { storageIdBytes, type Identity } from "../../raft/persister/identity.js";
 import type { Inspection, StartingPoint } from "../../raft/persister/inspection.js";
@@ -16,16 +16,16 @@ import { formatTable } from "../../lib/table.js";
 import { decodeHeader, encodeHeader, headerBytes } from "../state/snapshotRecords.js";
 import { captureState } from "../state/stateSnapshot.js";
 import { inspectAll, membersAfter, whileLocked } from "./directory.js";
-import { endOf, machineAfter } from "./exportState.js";
+import { getLastEntry, machineAfter } from "./exportState.js";
 import {
-  beginningOf,
+  computeLogStart,
   moveWhenWritten,
-  mustBeEmpty,
+  checkEmptyDirectory,
   newDirectory,
   revisionAfter,
   writeDirectory,
 } from "./newDirectory.js";
-import { DataError, type DataWorld } from "./world.js";
+import { DataError, type DataContext } from "./context.js";
 
 export interface RecoverCommand {
   /** The data directories of the surviving nodes. */
@@ -45,65 +45,65 @@ interface Source {
 }
 
 /** Resolves to the exit code. */
-export async function recover(command: RecoverCommand, world: DataWorld): Promise<number> {
+export async function recover(command: RecoverCommand, context: DataContext): Promise<number> {
   const { directories, dataDir, confirm } = command;
-  await mustBeEmpty(dataDir);
+  await checkEmptyDirectory(dataDir);
   const work = async (): Promise<number> => {
     const inspections: Inspection[] = [];
     for (const directory of directories)
-      inspections.push(await inspectAll(world, directory, "check"));
-    const sources = inspections.flatMap(sourceOf);
-    const newest = newestOf(sources);
-    await world.writeOut(tableOf(inspections, newest));
+      inspections.push(await inspectAll(context, directory, "check"));
+    const sources = inspections.flatMap(toSource);
+    const newest = findNewest(sources);
+    await context.writeOut(formatSources(inspections, newest));
     if (newest === undefined)
       throw new DataError("none of these directories is usable: see the errors above");
-    await world.writeOut(`\n${judge(sources, newest)}\n`);
+    await context.writeOut(`\n${describeDataLoss(sources, newest)}\n`);
     const question = `Create a new cluster from ${newest.inspection.directory}?`;
     if (!(await confirm(question))) throw new DataError("cancelled: no cluster was created");
-    const member = await make(newest, dataDir, world);
-    const hasJoined = await keepPlace(newest, member, dataDir);
-    await world.writeOut(nextSteps(member, hasJoined, dataDir));
+    const member = await createCluster(newest, dataDir, context);
+    const hasJoined = await writeJoinRecord(newest, member, dataDir);
+    await context.writeOut(nextSteps(member, hasJoined, dataDir));
     return 0;
   };
   // Nest the locks, so that all directories stay locked until the work is done.
   const locked = directories.reduce(
-    (inner, directory) => () => whileLocked(world, directory, inner),
+    (inner, directory) => () => whileLocked(context, directory, inner),
     work,
   );
   return locked();
 }
 
-function sourceOf(inspection: Inspection): Source[] {
+function toSource(inspection: Inspection): Source[] {
   const { identity, start } = inspection;
   return identity === null || start === null
     ? []
-    : [{ inspection, identity, start, last: endOf(start) }];
+    : [{ inspection, identity, start, last: getLastEntry(start) }];
 }
 
 /** Picks the most up-to-date log, as in an election (Raft §5.4.1): highest term, then highest index. */
-function newestOf(sources: readonly Source[]): Source | undefined {
+function findNewest(sources: readonly Source[]): Source | undefined {
   return sources.toSorted(({ last: a }, { last: b }) => b.term - a.term || b.index - a.index)[0];
 }
 
 // --- output
 
-function tableOf(inspections: readonly Inspection[], newest: Source | undefined): string {
+function formatSources(inspections: readonly Inspection[], newest: Source | undefined): string {
   const rows = inspections.map((inspection) => {
     const { directory, identity } = inspection;
-    const [source] = sourceOf(inspection);
+    const [source] = toSource(inspection);
     const node = identity === null ? "?" : String(identity.nodeId);
     return [directory, node, source ? `${source.last.index} of term ${source.last.term}` : "-"];
   });
   const notes = inspections.map((inspection) => {
     if (inspection === newest?.inspection) return "the newest log";
-    if (sourceOf(inspection).length > 0) return null;
-    return inspection.damages[0]?.message ?? "nothing was ever stored";
+    if (toSource(inspection).length > 0) return null;
+    return inspection.errors[0]?.message ?? "nothing was ever stored";
   });
   return formatTable(["DIRECTORY", "NODE", "LAST ENTRY"], rows, notes);
 }
 
 /** Describes which acknowledged writes may have been lost. */
-function judge(sources: readonly Source[], { start, last }: Source): string {
+function describeDataLoss(sources: readonly Source[], { start, last }: Source): string {
   // A node that is still joining may have lost entries that it had acknowledged.
   const nodes = new Set(
     sources
@@ -115,7 +115,7 @@ function judge(sources: readonly Source[], { start, last }: Source): string {
     const most = 2 * nodes.size - 1;
     return `No acknowledged write is missing if the cluster had at most ${most} nodes. If it had more, writes after entry ${last.index} may be missing.`;
   }
-  const voters = votersOf(members);
+  const voters = getVoterIds(members);
   const groups = members.oldVoters.length === 0 ? [voters] : [voters, members.oldVoters];
   const isMajority = (group: readonly number[]): boolean =>
     2 * group.filter((id) => nodes.has(id)).length > group.length;
@@ -141,15 +141,19 @@ Nodes with certificates also need --certs DIR.
 // --- the new cluster
 
 /** Writes the new cluster's data directory and key. Returns its only member. */
-async function make(source: Source, dataDir: string, world: DataWorld): Promise<Member> {
+async function createCluster(
+  source: Source,
+  dataDir: string,
+  context: DataContext,
+): Promise<Member> {
   const { inspection, identity, start, last } = source;
-  const machine = await machineAfter(start, inspection, identity, world.fs);
+  const machine = await machineAfter(start, inspection, identity, context.fs);
   // A new history ID stops old watches from resuming. A C++-compatible cluster gets its ID when it migrates.
   const { version } = machine.clusterVersion;
   const clusterVersion: ClusterVersion = { version, id: randomBytes(clusterIdBytes) };
   if (version > 1) machine.raiseVersion(clusterVersion);
-  const beginning = beginningOf(last, randomBytes(3));
-  const members = aloneIn(membersAfter(start), identity.nodeId, beginning.index);
+  const beginning = computeLogStart(last, randomBytes(3));
+  const members = toSingleMember(membersAfter(start), identity.nodeId, beginning.index);
   const meta = { ...beginning, members, ...(version > 1 && { clusterVersion }) };
   await moveWhenWritten([newDirectory(dataDir, identity.nodeId)], (target) =>
     writeDirectory(target, meta, withLaterRevision(captureState(machine, false))),
@@ -162,7 +166,11 @@ async function make(source: Source, dataDir: string, world: DataWorld): Promise<
  * A node that joined the old cluster with `--join` may not be in any config file, so it gets a join record for the new
  * cluster too. Returns false for an initial member.
  */
-async function keepPlace({ start }: Source, member: Member, dataDir: string): Promise<boolean> {
+async function writeJoinRecord(
+  { start }: Source,
+  member: Member,
+  dataDir: string,
+): Promise<boolean> {
   const { id, addresses } = member;
   const old = membersAfter(start);
   if (old?.members.find((each) => each.id === id)?.storageId === undefined) return false;
@@ -176,7 +184,7 @@ async function keepPlace({ start }: Source, member: Member, dataDir: string): Pr
   return true;
 }
 
-function aloneIn(old: Members | undefined, id: number, index: number): Members {
+function toSingleMember(old: Members | undefined, id: number, index: number): Members {
   const member = old?.members.find((each) => each.id === id) ?? { id, addresses: [] };
   const { addresses, certificateId } = member as Member;
   const alone: Member = { id, role: "voter", addresses, ...(certificateId && { certificateId }) };

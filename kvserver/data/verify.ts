@@ -4,17 +4,17 @@ import { StorageError } from "../../raft/persister/disk/storageError.js";
 import { exitCodes } from "../../lib/commandLine.js";
 import type { VersionRecord } from "../state/snapshotRecords.js";
 import { ignoreRecords } from "../state/stateParser.js";
-import { describeDamage, formatDamage, type Damage } from "./damage.js";
+import { describeCorruption, formatCorruption, type Corruption } from "./corruption.js";
 import { inspectAll, newestSnapshot, whileLocked } from "./directory.js";
-import { readEntry } from "./entryLine.js";
+import { readEntry } from "./formatEntry.js";
 import { KeyOrder, readState, snapshotChunks } from "./readState.js";
-import type { DataWorld } from "./world.js";
+import type { DataContext } from "./context.js";
 
 interface Verdict {
   readonly good: boolean;
   /** True if a node could start from this directory. */
   readonly startable: boolean;
-  readonly damages: readonly Damage[];
+  readonly corruptions: readonly Corruption[];
   /** Number of intact entries, and how many of their commands can't be decoded. */
   readonly entries: number;
   readonly unreadableCommands: number;
@@ -24,23 +24,29 @@ interface Verdict {
 }
 
 /** Resolves to the exit code. */
-export async function verify(directory: string, json: boolean, world: DataWorld): Promise<number> {
-  const verdict = await whileLocked(world, directory, () => judge(directory, world));
-  await world.writeOut(json ? `${JSON.stringify(verdict, null, 2)}\n` : asText(directory, verdict));
-  return verdict.good ? 0 : exitCodes.damaged;
+export async function verify(
+  directory: string,
+  json: boolean,
+  context: DataContext,
+): Promise<number> {
+  const verdict = await whileLocked(context, directory, () => verifyDirectory(directory, context));
+  await context.writeOut(
+    json ? `${JSON.stringify(verdict, null, 2)}\n` : asText(directory, verdict),
+  );
+  return verdict.good ? 0 : exitCodes.corrupt;
 }
 
-async function judge(directory: string, world: DataWorld): Promise<Verdict> {
-  const inspection = await inspectAll(world, directory, "verify");
+async function verifyDirectory(directory: string, context: DataContext): Promise<Verdict> {
+  const inspection = await inspectAll(context, directory, "verify");
   const { logs, torn, start } = inspection;
-  const keys = await countKeys(world, inspection);
-  const damages = inspection.damages.map((error) => describeDamage(error, start !== null));
-  if (keys instanceof StorageError) damages.push(describeDamage(keys, false));
+  const keys = await countKeys(context, inspection);
+  const corruptions = inspection.errors.map((error) => describeCorruption(error, start !== null));
+  if (keys instanceof StorageError) corruptions.push(describeCorruption(keys, false));
   const entries = logs.flatMap((log) => log.entries);
   return {
-    good: damages.length === 0,
+    good: corruptions.length === 0,
     startable: start !== null,
-    damages,
+    corruptions,
     entries: entries.length,
     unreadableCommands: entries.filter((entry) => readEntry(entry) === null).length,
     keys: typeof keys === "number" ? keys : null,
@@ -50,7 +56,7 @@ async function judge(directory: string, world: DataWorld): Promise<Verdict> {
 
 /** Returns the latest snapshot's key count, the error if it is corrupt, or null if there is no snapshot. */
 async function countKeys(
-  { fs }: DataWorld,
+  { fs }: DataContext,
   inspection: Inspection,
 ): Promise<number | StorageError | null> {
   const { identity } = inspection;
@@ -73,7 +79,7 @@ async function countKeys(
 }
 
 function asText(directory: string, verdict: Verdict): string {
-  const { good, damages, entries, unreadableCommands, keys, tornBytes } = verdict;
+  const { good, corruptions, entries, unreadableCommands, keys, tornBytes } = verdict;
   const snapshot = keys === null ? "no snapshot" : `a snapshot of ${keys} keys`;
   const notes = [`${entries} entries, ${snapshot}`];
   if (tornBytes > 0) {
@@ -83,5 +89,5 @@ function asText(directory: string, verdict: Verdict): string {
     notes.push(`${unreadableCommands} undecodable commands, which have no effect`);
   }
   const head = `${good ? "good" : "CORRUPT"}    ${directory}: ${notes.join("; ")}\n`;
-  return head + damages.map(formatDamage).join("");
+  return head + corruptions.map(formatCorruption).join("");
 }

@@ -9,9 +9,9 @@ import type { SnapshotMeta } from "../../raft/core/types.js";
 import { storageIdBytes } from "../../raft/persister/identity.js";
 import { BackupReader } from "./backupReader.js";
 import { BackupWriter, type BackupSummary } from "./backupWriter.js";
-import { Progress } from "./progress.js";
+import { ProgressBar } from "./progress.js";
 import { readState, withoutHistory } from "./readState.js";
-import { DataError, type DataWorld } from "./world.js";
+import { DataError, type DataContext } from "./context.js";
 
 const noStorageId = new Uint8Array(storageIdBytes);
 
@@ -27,24 +27,24 @@ export interface BackupSource {
   readonly file: string;
   /** Estimated total size, for the progress bar. */
   readonly bytes: number;
-  readonly chunks: (progress: Progress) => AsyncIterable<Uint8Array>;
+  readonly chunks: (progress: ProgressBar) => AsyncIterable<Uint8Array>;
 }
 
 /** Writes a backup to a temporary file, verifies it, and then renames it to `file`. */
 export async function writeBackup(
   source: BackupSource,
   file: string,
-  world: DataWorld,
+  context: DataContext,
 ): Promise<BackupSummary> {
   const temporary = `${file}.${process.pid}.tmp`;
   try {
-    const summary = await write(source, temporary, world);
-    await readBack(temporary, summary, world);
-    await world.fs.rename(temporary, file);
-    await world.fs.syncDirectory(dirname(resolve(file)));
+    const summary = await write(source, temporary, context);
+    await readBack(temporary, summary, context);
+    await context.fs.rename(temporary, file);
+    await context.fs.syncDirectory(dirname(resolve(file)));
     return summary;
   } catch (error) {
-    await world.fs.unlink(temporary).catch(() => {});
+    await context.fs.unlink(temporary).catch(() => {});
     throw error;
   }
 }
@@ -52,10 +52,10 @@ export async function writeBackup(
 async function write(
   { meta, storageId = noStorageId, throughLog = false, file, bytes, chunks }: BackupSource,
   path: string,
-  world: DataWorld,
+  context: DataContext,
 ): Promise<BackupSummary> {
-  const progress = new Progress(world, "backup", bytes);
-  const writer = await BackupWriter.create(world.fs, path);
+  const progress = new ProgressBar(context, "backup", bytes);
+  const writer = await BackupWriter.create(context.fs, path);
   try {
     let keys = 0;
     const visitor = withoutHistory(
@@ -78,9 +78,9 @@ async function write(
 }
 
 /** Rereads the backup, so that a bad write is detected now instead of at restore time. */
-async function readBack(path: string, summary: BackupSummary, world: DataWorld): Promise<void> {
-  const progress = new Progress(world, "read back", summary.fileBytes);
-  const reader = await BackupReader.open(progress.watch(world.fs), path);
+async function readBack(path: string, summary: BackupSummary, context: DataContext): Promise<void> {
+  const progress = new ProgressBar(context, "read back", summary.fileBytes);
+  const reader = await BackupReader.open(progress.watch(context.fs), path);
   try {
     const payloads = reader.payloads();
     while ((await payloads.next()).done !== true) continue;
@@ -91,9 +91,9 @@ async function readBack(path: string, summary: BackupSummary, world: DataWorld):
 }
 
 /** @throws DataError if the file exists, unless `force` is set. */
-export async function mustBeFree(
+export async function checkOutputFile(
   { file, force }: { readonly file: string; readonly force: boolean },
-  { fs }: Pick<DataWorld, "fs">,
+  { fs }: Pick<DataContext, "fs">,
 ): Promise<void> {
   const names = await fs.list(dirname(resolve(file)));
   if (!names.includes(basename(file)) || force) return;

@@ -5,17 +5,17 @@ import { endOfKeys, type Range } from "../../proto/keyValue.js";
 import { equalBytes, noBytes } from "../../lib/bytes.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
-import { changedDocument, type ChangeRequest } from "../access/accessChange.js";
+import { applyAccessChange, type ChangeRequest } from "../access/accessChange.js";
 import {
   decodeDocument,
-  rangeGrantsOf,
+  getRangeGrants,
   withRangeGrants,
   type AccessDocument,
   type RangeGrant,
   type Role,
   type UserEntry,
 } from "../access/accessDocument.js";
-import { namesIn } from "../access/accessService.js";
+import { getAffectedNames } from "../access/accessService.js";
 import type { UserPrincipal } from "../access/clients.js";
 import { Users } from "../access/users.js";
 import type { AccessRecord } from "../state/accessRecord.js";
@@ -57,7 +57,7 @@ export class AuthService extends Auth {
     if (!this.#areInForce) throw etcdError("authNotEnabled");
     const principal = await access.login(name, password, peer);
     if (principal === null) {
-      access.loginRefused(name, peer);
+      access.auditFailedLogin(name, peer);
       throw etcdError("authFailed");
     }
     const token = this.#tokens.make(principal as UserPrincipal);
@@ -85,11 +85,14 @@ export class AuthService extends Auth {
     return this.#change(controller, ({ users, roles }) => {
       if (!this.#areInForce) return null;
       const others = roles.filter(({ name }) => name !== root);
-      if (new Users({ users, roles: others }).areInForce)
+      if (new Users({ users, roles: others }).isAuthEnabled)
         throw unsupported(
           'disabling authentication while there are admins without the "root" role',
         );
-      return { set_role: { ...roleIn({ users, roles }, root), admin: false }, ends_rights: true };
+      return {
+        set_role: { ...roleIn({ users, roles }, root), admin: false },
+        allow_disable_auth: true,
+      };
     });
   }
 
@@ -197,7 +200,7 @@ export class AuthService extends Auth {
     controller: MprpcController,
   ): Promise<etcdserverpb.AuthRoleGetResponse.$Properties> {
     const role = roleIn(await this.#document(controller), name);
-    const perm = rangeGrantsOf(role).sort(compareRanges).map(permissionOf);
+    const perm = getRangeGrants(role).sort(compareRanges).map(permissionOf);
     return { header: this.#store.header(), perm };
   }
 
@@ -230,7 +233,7 @@ export class AuthService extends Auth {
       const { permType = 0, key, range_end } = perm;
       const range = permittedRange(key ?? noBytes, range_end ?? noBytes);
       const grant = { ...range, read: permType !== Type.WRITE, write: permType !== Type.READ };
-      const others = rangeGrantsOf(role).filter((each) => compareRanges(each, range) !== 0);
+      const others = getRangeGrants(role).filter((each) => compareRanges(each, range) !== 0);
       const grants = [...others, grant].sort(compareRanges);
       return { set_role: withRangeGrants(role, grants), sets_range_grants: true };
     });
@@ -243,7 +246,7 @@ export class AuthService extends Auth {
     return this.#change(controller, (document) => {
       const role = roleIn(document, name);
       const range = permittedRange(key, range_end);
-      const grants = rangeGrantsOf(role);
+      const grants = getRangeGrants(role);
       const others = grants.filter((each) => compareRanges(each, range) !== 0);
       if (others.length === grants.length) throw etcdError("permissionNotGranted");
       return { set_role: withRangeGrants(role, others), sets_range_grants: true };
@@ -253,7 +256,7 @@ export class AuthService extends Auth {
   // --- helpers
 
   get #areInForce(): boolean {
-    return this.#store.kvServer.access.users.areInForce;
+    return this.#store.kvServer.access.users.isAuthEnabled;
   }
 
   /** @throws RpcError if `name` is "root" (user or role) and authentication is enabled. */
@@ -283,10 +286,10 @@ export class AuthService extends Auth {
       const change = { ...wanted, if_revision: before.revision };
       const { access } = this.#store.kvServer;
       // Look up the caller first, because the change may delete that user.
-      const user = access.userOf(controller);
+      const user = access.getUser(controller);
       const { is_outdated } = await this.#store.callLeader(AccessMethods.Change, change);
       if (is_outdated && !(await this.#isDone(change, before))) continue;
-      access.changed(user, controller, "Auth", namesIn(change));
+      access.changed(user, controller, "Auth", getAffectedNames(change));
       return { header: this.#store.header() };
     }
   }
@@ -301,7 +304,7 @@ export class AuthService extends Auth {
     const user = decodeDocument(now.document).users.find(({ name }) => name === added?.user);
     const secret = user?.secrets.find(({ id }) => equalBytes(id, added!.id)) ?? null;
     if (added !== null && secret === null) return false;
-    const changed = changedDocument(decodeDocument(before.document), request, secret);
+    const changed = applyAccessChange(decodeDocument(before.document), request, secret);
     return equalBytes(changed, now.document);
   }
 }

@@ -1,5 +1,5 @@
 import type { RangeToRead } from "../../clerk/list.js";
-import { latin1Of, noBytes } from "../../lib/bytes.js";
+import { toLatin1, noBytes } from "../../lib/bytes.js";
 import {
   areOverlapping,
   OperationKind,
@@ -14,7 +14,7 @@ import { etcdError } from "./errors.js";
 import type { etcdserverpb } from "./gen/messages.js";
 import { leaseIdOf } from "./leaseIds.js";
 import { keyValueOf } from "./keyValue.js";
-import { answerOf, RangeQuery, rangeOf } from "./ranges.js";
+import { buildRangeResponse, RangeQuery, rangeOf } from "./ranges.js";
 import type { Store } from "./store.js";
 import {
   deleteOperation,
@@ -38,7 +38,7 @@ export interface Plan {
 export const noPlan: Plan = { taken: new Map(), past: new Map() };
 
 /** Builds the response to one operation from the result of the Write. */
-type Answer = (outcome: WriteOutcome) => ResponseOp | Promise<ResponseOp>;
+type ResponseBuilder = (outcome: WriteOutcome) => ResponseOp | Promise<ResponseOp>;
 
 /**
  * Translates one branch of an etcd transaction into store operations, and their results into etcd responses.
@@ -52,13 +52,13 @@ export class Branch {
   readonly #plan: Plan;
   /** The branch's operations, with nested transactions flattened. */
   readonly #all: readonly RequestOp[];
-  readonly #answers: readonly Answer[];
+  readonly #builders: readonly ResponseBuilder[];
 
   constructor(requests: readonly RequestOp[], plan: Plan = noPlan) {
     this.#requests = requests;
     this.#plan = plan;
     this.#all = flatten(requests, plan);
-    this.#answers = this.#all.map((request, at) => this.#translate(request, at));
+    this.#builders = this.#all.map((request, at) => this.#translate(request, at));
   }
 
   get writes(): boolean {
@@ -66,10 +66,14 @@ export class Branch {
   }
 
   /** Builds the responses after `operations` have been applied. */
-  async answer(store: Store, reply: KvReply, controller: MprpcController): Promise<ResponseOp[]> {
+  async buildResponse(
+    store: Store,
+    reply: KvReply,
+    controller: MprpcController,
+  ): Promise<ResponseOp[]> {
     const outcome = new WriteOutcome(store, reply, controller, this.operations);
     const responses: ResponseOp[] = [];
-    for (const answer of this.#answers) responses.push(await answer(outcome));
+    for (const buildResponse of this.#builders) responses.push(await buildResponse(outcome));
     return nest(this.#requests, this.#plan, responses.values());
   }
 
@@ -77,18 +81,18 @@ export class Branch {
     return this.operations.push(operation) - 1;
   }
 
-  #translate(request: RequestOp, at: number): Answer {
+  #translate(request: RequestOp, at: number): ResponseBuilder {
     const { request_range, request_put, request_delete_range } = request;
     if (request_put) return this.#put(request_put);
     if (request_delete_range) return this.#delete(request_delete_range, at);
     return this.#range(request_range!, at);
   }
 
-  #put(request: etcdserverpb.PutRequest): Answer {
-    const place = this.#add(putOperation(request));
+  #put(request: etcdserverpb.PutRequest): ResponseBuilder {
+    const index = this.#add(putOperation(request));
     return (outcome) => {
       outcome.hasChanged = true;
-      const [previous] = request.prev_kv ? outcome.resultAt(place).entries : [];
+      const [previous] = request.prev_kv ? outcome.resultAt(index).entries : [];
       const { header } = outcome;
       const prev_kv = previous === undefined ? {} : { prev_kv: keyValueOf(previous) };
       return { response_put: { header, ...prev_kv } };
@@ -96,20 +100,20 @@ export class Branch {
   }
 
   /** Skips keys that an earlier operation has already deleted. */
-  #delete(request: etcdserverpb.DeleteRangeRequest, at: number): Answer {
+  #delete(request: etcdserverpb.DeleteRangeRequest, at: number): ResponseBuilder {
     const writes = this.#writesTo(request, 0, at);
     // etcd allows a put and a delete of one key in different nested transactions. The store does not.
     if (writes.some(({ request_put }) => request_put)) throw etcdError("duplicateKey");
     const earlier = writes.map((write) => rangeWritten(write)!);
     const operation = deleteOperation(request);
     const parts = without(operation, earlier).map((range) => ({ ...operation, ...range }));
-    const places = parts.map((part) => this.#add(part));
+    const indexes = parts.map((part) => this.#add(part));
     return async (outcome) => {
       let deleted = 0;
       const entries: KvEntry[] = [];
-      for (const [i, place] of places.entries()) {
-        deleted += outcome.resultAt(place).count;
-        if (request.prev_kv) entries.push(...(await outcome.entriesAt(place, parts[i]!, true)));
+      for (const [i, index] of indexes.entries()) {
+        deleted += outcome.resultAt(index).count;
+        if (request.prev_kv) entries.push(...(await outcome.entriesAt(index, parts[i]!, true)));
       }
       if (deleted > 0) outcome.hasChanged = true;
       const { header } = outcome;
@@ -118,32 +122,32 @@ export class Branch {
     };
   }
 
-  #range(request: etcdserverpb.RangeRequest, at: number): Answer {
+  #range(request: etcdserverpb.RangeRequest, at: number): ResponseBuilder {
     const past = this.#plan.past.get(request);
     if (past !== undefined) return ({ header }) => ({ response_range: { ...past, header } });
     const query = new RangeQuery(request);
     const earlier = this.#writesTo(request, 0, at);
     const previous = this.#writesTo(request, at + 1).length > 0;
     if (previous && earlier.length > 0) return this.#rangeBetween(query, earlier);
-    const places = query.reads.map((read) =>
+    const indexes = query.reads.map((read) =>
       this.#add({ kind: OperationKind.read, read, previous }),
     );
     return async (outcome) => {
       const { store, controller, header } = outcome;
-      const results = places.map((place) => outcome.resultAt(place));
+      const results = indexes.map((index) => outcome.resultAt(index));
       const revision = outcome.revision(previous);
-      const response = await answerOf(store, query, results, revision, controller);
+      const response = await buildRangeResponse(store, query, results, revision, controller);
       return { response_range: { header, ...response } };
     };
   }
 
-  #rangeBetween(query: RangeQuery, earlier: readonly RequestOp[]): Answer {
+  #rangeBetween(query: RangeQuery, earlier: readonly RequestOp[]): ResponseBuilder {
     const { range: read } = query;
-    const place = this.#add({ kind: OperationKind.read, read, previous: true });
+    const index = this.#add({ kind: OperationKind.read, read, previous: true });
     return async (outcome) => {
-      const before = await outcome.entriesAt(place, read, true);
+      const before = await outcome.entriesAt(index, read, true);
       const entries = afterWrites(before, earlier, outcome.revision(false));
-      return { response_range: { header: outcome.header, ...query.answerAll(entries) } };
+      return { response_range: { header: outcome.header, ...query.buildResponseFromAll(entries) } };
     };
   }
 
@@ -179,9 +183,9 @@ class WriteOutcome {
     this.controller = controller;
     this.#reply = reply;
     const hasChanged = operations.some(
-      ({ kind }, place) =>
+      ({ kind }, index) =>
         kind === OperationKind.put ||
-        (kind === OperationKind.delete && this.resultAt(place).count > 0),
+        (kind === OperationKind.delete && this.resultAt(index).count > 0),
     );
     this.#before = hasChanged ? reply.revision - 1 : reply.revision;
   }
@@ -196,19 +200,19 @@ class WriteOutcome {
   }
 
   /** @throws RpcError if the Write was retried and the results of its first execution are no longer available. */
-  resultAt(place: number): Result {
-    const result = this.#reply.results[place];
+  resultAt(index: number): Result {
+    const result = this.#reply.results[index];
     if (result === undefined) throw etcdError("timeout");
     return result;
   }
 
   /** Returns all entries of a result, fetching further pages if the reply was truncated. */
   async entriesAt(
-    place: number,
+    index: number,
     read: RangeToRead,
     previous: boolean,
   ): Promise<readonly KvEntry[]> {
-    const { entries, more } = this.resultAt(place);
+    const { entries, more } = this.resultAt(index);
     if (!more) return entries;
     return this.store.readRest(read, entries, this.revision(previous), this.controller);
   }
@@ -245,12 +249,12 @@ function afterWrites(
   writes: readonly RequestOp[],
   revision: number,
 ): KvEntry[] {
-  const entries = new Map(before.map((entry) => [latin1Of(entry.key), entry]));
+  const entries = new Map(before.map((entry) => [toLatin1(entry.key), entry]));
   for (const write of writes) {
     const { request_put: put } = write;
     if (put) {
-      const old = entries.get(latin1Of(put.key));
-      entries.set(latin1Of(put.key), {
+      const old = entries.get(toLatin1(put.key));
+      entries.set(toLatin1(put.key), {
         key: put.key,
         value: put.ignore_value ? old!.value : put.value,
         createRevision: old?.createRevision ?? revision,

@@ -1,4 +1,4 @@
-import type { Member, Members } from "../../clerk/calls/members.js";
+import type { ClusterMember, MemberList } from "../../clerk/calls/members.js";
 import { ClusterMembers } from "../../clerk/members.js";
 import { parseAddress } from "../../lib/address.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
@@ -21,7 +21,7 @@ export class ClusterService extends Cluster {
   }
 
   override async MemberList(): Promise<etcdserverpb.MemberListResponse.$Properties> {
-    return this.#answer(await this.#members.list());
+    return this.#toResponse(await this.#members.list());
   }
 
   /** Registers a new member. The node itself then joins with `mprpc server --join`. */
@@ -44,7 +44,7 @@ export class ClusterService extends Cluster {
   ): Promise<etcdserverpb.MemberRemoveResponse.$Properties> {
     await this.#store.mustBeAdmin("MemberRemove", controller);
     const id = await this.#find(ID);
-    return this.#answer(
+    return this.#toResponse(
       await this.#change("MemberRemove", controller, () => this.#members.remove(id)),
     );
   }
@@ -55,7 +55,7 @@ export class ClusterService extends Cluster {
   ): Promise<etcdserverpb.MemberPromoteResponse.$Properties> {
     await this.#store.mustBeAdmin("MemberPromote", controller);
     const id = await this.#find(ID);
-    return this.#answer(
+    return this.#toResponse(
       await this.#change("MemberPromote", controller, () => this.#members.promote(id)),
     );
   }
@@ -70,7 +70,7 @@ export class ClusterService extends Cluster {
     change: () => Promise<T>,
   ): Promise<T> {
     const { access } = this.#store.kvServer;
-    const user = access.userOf(controller);
+    const user = access.getUser(controller);
     const changed = await change().catch((error: unknown) => {
       throw toEtcdError(error);
     });
@@ -85,14 +85,14 @@ export class ClusterService extends Cluster {
     return found.id;
   }
 
-  #answer({ members }: Members): Header & { members: etcdserverpb.Member.$Properties[] } {
+  #toResponse({ members }: MemberList): Header & { members: etcdserverpb.Member.$Properties[] } {
     return {
       header: this.#store.header(0),
       members: members.map((member) => this.#describe(member)),
     };
   }
 
-  #describe({ id, role, addresses, reachable }: Member): etcdserverpb.Member.$Properties {
+  #describe({ id, role, addresses, reachable }: ClusterMember): etcdserverpb.Member.$Properties {
     const member = {
       ID: memberIdOf(id),
       peerURLs: addresses.map((address) => `http://${address}`),

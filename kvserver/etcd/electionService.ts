@@ -6,7 +6,7 @@ import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { v3electionpb } from "./gen/messages.js";
 import { Election, ElectionDescriptor, ElectionMethods } from "./gen/services.js";
 import { leaseIdOf } from "./leaseIds.js";
-import { deletion, Queue } from "./queue.js";
+import { deletion, EtcdWaitQueue } from "./queue.js";
 import { keyValueOf } from "./keyValue.js";
 import { numberOf } from "./ranges.js";
 import type { Store } from "./store.js";
@@ -29,28 +29,28 @@ export class ElectionService extends Election {
   }
 
   override async Campaign(
-    { name, lease: given, value }: v3electionpb.CampaignRequest,
+    { name, lease: requestedLease, value }: v3electionpb.CampaignRequest,
     controller: MprpcController,
   ): Promise<v3electionpb.CampaignResponse.$Properties> {
-    const queue = new Queue(this.#store, name, controller);
-    const place = await queue.join(given, value);
-    const { key, lease, revision, found } = place;
+    const queue = new EtcdWaitQueue(this.#store, name, controller);
+    const position = await queue.join(requestedLease, value);
+    const { key, lease, revision, found } = position;
     const rev = BigInt(revision);
     const leader = { name, key, rev, lease };
     if (found !== undefined && Buffer.compare(found.value, value) !== 0)
       await this.#proclaim(leader, value, controller);
     // The candidate's key may have been deleted during the wait. etcd omits this check, so two of its clients can both
     // consider themselves the leader.
-    if ((await queue.waitForTurn(place)) === undefined)
+    if ((await queue.waitUntilFirst(position)) === undefined)
       throw new RpcError(RpcStatus.UNKNOWN, "election: not leader");
-    return { header: this.#store.header(place.joinedAt), leader };
+    return { header: this.#store.header(position.joinedAt), leader };
   }
 
   override async Proclaim(
     { leader, value }: v3electionpb.ProclaimRequest,
     controller: MprpcController,
   ): Promise<v3electionpb.ProclaimResponse.$Properties> {
-    const revision = await this.#proclaim(givenKey(leader), value, controller);
+    const revision = await this.#proclaim(requireLeaderKey(leader), value, controller);
     return { header: this.#store.header(revision) };
   }
 
@@ -58,7 +58,7 @@ export class ElectionService extends Election {
     { name }: v3electionpb.LeaderRequest,
     controller: MprpcController,
   ): Promise<v3electionpb.LeaderResponse.$Properties> {
-    const { at, entries } = await new Queue(this.#store, name, controller).entries();
+    const { at, entries } = await new EtcdWaitQueue(this.#store, name, controller).entries();
     const [leader] = entries;
     if (leader === undefined) throw new RpcError(RpcStatus.UNKNOWN, "election: no leader");
     return this.#response(at, leader);
@@ -69,20 +69,20 @@ export class ElectionService extends Election {
     { name }: v3electionpb.LeaderRequest,
     controller: MprpcController,
   ): AsyncGenerator<v3electionpb.LeaderResponse.$Properties, void, undefined> {
-    const queue = new Queue(this.#store, name, controller);
-    let told = 0;
+    const queue = new EtcdWaitQueue(this.#store, name, controller);
+    let lastSent = 0;
     for (;;) {
       const { at, entries } = await queue.entries();
       const leader = entries[0] ?? (await queue.firstToJoin(at + 1));
       if (leader === undefined) continue;
       const { key, modRevision } = leader;
       const revision = Math.max(at, modRevision);
-      if (modRevision !== told) yield this.#response(revision, leader);
-      told = modRevision;
+      if (modRevision !== lastSent) yield this.#response(revision, leader);
+      lastSent = modRevision;
       for await (const entry of queue.changes({ key, end: noBytes }, revision + 1)) {
         if (entry.version === 0) break;
-        told = entry.modRevision;
-        yield this.#response(told, entry);
+        lastSent = entry.modRevision;
+        yield this.#response(lastSent, entry);
       }
     }
   }
@@ -91,8 +91,8 @@ export class ElectionService extends Election {
     { leader }: v3electionpb.ResignRequest,
     controller: MprpcController,
   ): Promise<v3electionpb.ResignResponse.$Properties> {
-    const { name, key, rev } = givenKey(leader);
-    const queue = new Queue(this.#store, name, controller);
+    const { name, key, rev } = requireLeaderKey(leader);
+    const queue = new EtcdWaitQueue(this.#store, name, controller);
     const reply = await queue.replace({ key, revision: numberOf(rev) }, deletion(key));
     return { header: this.#store.header(reply.revision) };
   }
@@ -103,7 +103,7 @@ export class ElectionService extends Election {
     controller: MprpcController,
   ): Promise<number> {
     const put = { kind: OperationKind.put, key, value, lease: leaseIdOf(lease) };
-    const queue = new Queue(this.#store, name, controller);
+    const queue = new EtcdWaitQueue(this.#store, name, controller);
     const reply = await queue.replace({ key, revision: numberOf(rev) }, put);
     if (reply.outcome === Outcome.ok) return reply.revision;
     throw new RpcError(RpcStatus.UNKNOWN, "election: not leader");
@@ -114,7 +114,9 @@ export class ElectionService extends Election {
   }
 }
 
-function givenKey(leader: v3electionpb.LeaderKey.$Properties | null | undefined): LeaderKey {
+function requireLeaderKey(
+  leader: v3electionpb.LeaderKey.$Properties | null | undefined,
+): LeaderKey {
   if (leader) return leader as LeaderKey;
   throw new RpcError(RpcStatus.UNKNOWN, '"leader" field must be provided');
 }

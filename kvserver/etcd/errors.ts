@@ -103,7 +103,7 @@ export function cancelReasonOf({ status, message }: RpcError): string {
 }
 
 /** Creates the etcd error for a request that the store rejected as unauthorized or invalid. */
-export function refusalError(status: RpcStatus, text: string): RpcError {
+export function rejectionError(status: RpcStatus, text: string): RpcError {
   if (status === RpcStatus.PERMISSION_DENIED) return etcdError("permissionDenied");
   if (status === RpcStatus.UNAUTHENTICATED) return etcdError("userEmpty");
   return new RpcError(status, `etcdserver: ${text}`);

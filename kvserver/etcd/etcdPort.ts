@@ -9,7 +9,7 @@ import { realEnvironment } from "../../lib/environment.js";
 import type { Logger } from "../../lib/logger.js";
 import type { Raft } from "../../raft/raft.js";
 import type { ClusterKey } from "../../raft/transport/clusterKey.js";
-import { complaintsOfCalls } from "../../raft/transport/complaints.js";
+import { createCallErrorLogger } from "../../raft/transport/throttledLog.js";
 import type { MethodDescriptor } from "../../rpc/api/service.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
@@ -79,7 +79,7 @@ export class EtcdPort {
     const provider = new RpcProvider({
       ...rpc,
       ...(tls && { tls }),
-      onError: complaintsOfCalls(log, "etcd API call failed"),
+      onError: createCallErrorLogger(log, "etcd API call failed"),
     });
     const services = [
       new KvService(store),

@@ -1,5 +1,5 @@
 import type { Calls } from "../../clerk/calls/calls.js";
-import { WriteCall, wholeReply, type Steps } from "../../clerk/calls/requests.js";
+import { WriteCall, rawReply, type Steps } from "../../clerk/calls/requests.js";
 import type { Attempt, ServerNode } from "../../clerk/calls/serverNode.js";
 import type { KvReply } from "../../proto/keyValue.js";
 import { RpcStatus } from "../../rpc/api/status.js";
@@ -9,7 +9,7 @@ import type { LeaderPut } from "./leaderPut.js";
 import { LocalNode } from "./localCalls.js";
 
 /** This node's view of user permissions. */
-export interface Rights {
+export interface Permissions {
   /** Returns the current term if this node is the leader and has applied all earlier user changes, otherwise 0. */
   leaderTerm(): number;
   /** Calls `go` once a quorum has confirmed that this node's user data is current. */
@@ -18,7 +18,7 @@ export interface Rights {
   check(steps: Steps, controller: MprpcController): void;
 }
 
-const refused = { status: RpcStatus.PERMISSION_DENIED, text: "rejected the write", sent: false };
+const rejected = { status: RpcStatus.PERMISSION_DENIED, text: "rejected the write", sent: false };
 
 /**
  * An etcd client's write that is forwarded to the leader. The leader trusts this node, so this node must check the
@@ -30,23 +30,28 @@ const refused = { status: RpcStatus.PERMISSION_DENIED, text: "rejected the write
  */
 export class EtcdWrite extends WriteCall<KvReply> {
   /** The error to return to the client if the permission recheck failed. */
-  refusal: unknown = null;
+  rejection: unknown = null;
   readonly #controller: MprpcController;
-  readonly #rights: Rights;
+  readonly #permissions: Permissions;
   /** The permission check is valid only on this node and in this term. 0 means it is valid on any node. */
   #term = 0;
 
-  constructor(steps: Steps, controller: MprpcController, rights: Rights, timeoutMs: number) {
-    super("write", steps, wholeReply, { timeoutMs });
+  constructor(
+    steps: Steps,
+    controller: MprpcController,
+    permissions: Permissions,
+    timeoutMs: number,
+  ) {
+    super("write", steps, rawReply, { timeoutMs });
     this.#controller = controller;
-    this.#rights = rights;
+    this.#permissions = permissions;
   }
 
   /** Checks permissions, then submits the call. `resolve` and `reject` must already be set. */
   submitTo(calls: Calls): void {
-    this.#term = this.#rights.leaderTerm();
+    this.#term = this.#permissions.leaderTerm();
     if (this.#term > 0) this.#checkAndSubmit(calls);
-    else this.#rights.whenUpToDate(() => this.#checkAndSubmit(calls), this.reject);
+    else this.#permissions.whenUpToDate(() => this.#checkAndSubmit(calls), this.reject);
   }
 
   /** Resumes a failed `LeaderPut`, whose permissions this node checked as the leader of `term`. */
@@ -60,7 +65,7 @@ export class EtcdWrite extends WriteCall<KvReply> {
 
   #checkAndSubmit(calls: Calls): void {
     try {
-      this.#rights.check(this, this.#controller);
+      this.#permissions.check(this, this.#controller);
       calls.submit(this);
     } catch (error) {
       this.reject(error as Error);
@@ -69,27 +74,28 @@ export class EtcdWrite extends WriteCall<KvReply> {
 
   override send(node: ServerNode, timeoutMs: number): Attempt {
     const isChecked =
-      this.#term === 0 || (node instanceof LocalNode && this.#rights.leaderTerm() === this.#term);
+      this.#term === 0 ||
+      (node instanceof LocalNode && this.#permissions.leaderTerm() === this.#term);
     return isChecked ? super.send(node, timeoutMs) : this.#checkAndSend(node, timeoutMs);
   }
 
   #checkAndSend(node: ServerNode, timeoutMs: number): Attempt {
     const done = this.done!;
-    const refuse = (error: unknown): void => {
+    const deny = (error: unknown): void => {
       // A permission error implies that the write was not applied, so report a timeout if it may have been.
-      this.refusal = this.ambiguous ? etcdError("timeout") : error;
-      queueMicrotask(() => done(null, refused));
+      this.rejection = this.ambiguous ? etcdError("timeout") : error;
+      queueMicrotask(() => done(null, rejected));
     };
     const attempt = new DelayedAttempt();
-    this.#rights.whenUpToDate(() => {
+    this.#permissions.whenUpToDate(() => {
       try {
-        this.#rights.check(this, this.#controller);
+        this.#permissions.check(this, this.#controller);
       } catch (error) {
-        return refuse(error);
+        return deny(error);
       }
       this.#term = 0;
       attempt.start(() => super.send(node, timeoutMs));
-    }, refuse);
+    }, deny);
     return attempt;
   }
 }

@@ -30,7 +30,7 @@ const maxRevisions = 4096;
 /** Maximum number of cached events per revision. Kept small because lookup is a linear scan. */
 const maxEventsOfRevision = 8;
 /** Larger events are not cached: converting them is cheap compared with sending them. */
-const maxRememberedBytes = 4096;
+const maxCachedBytes = 4096;
 
 /** Converts a store's events and caches the results for other watchers. */
 export class Events {
@@ -68,7 +68,7 @@ export class Events {
     );
     if (same !== undefined) return same.event;
     const event = converted(found);
-    if (event.bytes.length > maxRememberedBytes || ofRevision.length === maxEventsOfRevision)
+    if (event.bytes.length > maxCachedBytes || ofRevision.length === maxEventsOfRevision)
       return event;
     if (this.#last.size === maxRevisions) this.#last = new Map();
     this.#last.set(modRevision, [...ofRevision, { key: Uint8Array.from(key), hasPrevious, event }]);

@@ -163,7 +163,7 @@ export class KvService extends KV {
       return { header: this.#store.header() };
     }
     const reply = await this.#store.write(
-      { operations: [{ kind: OperationKind.forget, number }] },
+      { operations: [{ kind: OperationKind.compact, number }] },
       controller,
     );
     return { header: this.#store.header(reply.revision) };

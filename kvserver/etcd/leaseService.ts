@@ -24,9 +24,9 @@ export class LeaseService extends Lease {
     request: etcdserverpb.LeaseGrantRequest,
     controller: MprpcController,
   ): Promise<etcdserverpb.LeaseGrantResponse.$Properties> {
-    const asked = numberOf(request.TTL);
-    if (asked > maxTtlSeconds) throw etcdError("ttlTooLarge");
-    const seconds = Math.max(minTtlSeconds, asked);
+    const requested = numberOf(request.TTL);
+    if (requested > maxTtlSeconds) throw etcdError("ttlTooLarge");
+    const seconds = Math.max(minTtlSeconds, requested);
     const id = request.ID === 0n ? newLeaseNumber() : request.ID;
     const grant = { kind: OperationKind.grant, lease: leaseIdOf(id), ttlMs: seconds * 1000 };
     const { revision } = await this.#store.write({ operations: [grant] }, controller);
@@ -69,7 +69,7 @@ export class LeaseService extends Lease {
     if (leftMs === 0 || lease === 0) return { header, ID, TTL: -1n };
     const { data } = this.#store.kvServer.machine;
     const found = keys
-      ? Array.from(this.#leases.keysOf(lease, data), (key) => Uint8Array.from(key))
+      ? Array.from(this.#leases.getKeys(lease, data), (key) => Uint8Array.from(key))
       : [];
     // Renewing a lease requires write permission on its keys, but listing them requires read permission.
     if (keys) this.#store.mustRead(found, controller);
@@ -88,7 +88,7 @@ export class LeaseService extends Lease {
     controller: MprpcController,
   ): Promise<etcdserverpb.LeaseLeasesResponse.$Properties> {
     await this.#store.catchUp(controller);
-    const ids = Array.from(this.#leases.allShared(), (lease) => this.#leases.idOf(lease));
+    const ids = Array.from(this.#leases.allShared(), (lease) => this.#leases.getId(lease));
     const leases = ids
       .filter((id) => id.length === leaseIdBytes)
       .map((id) => ({ ID: leaseNumberOf(id) }));

@@ -16,7 +16,7 @@ export function callLocally<Req, Res>(
 ): void {
   const own = service.descriptor.methods[method.index]!;
   let hasReturned = false;
-  const answer = (response: unknown): void => {
+  const respond = (response: unknown): void => {
     let reply: Res | null = null;
     if (!controller.failed()) {
       reply = method.response.decode(Buffer.from(encoded(own.response, response)));
@@ -26,10 +26,10 @@ export function callLocally<Req, Res>(
   };
   try {
     const received = own.request.decode(Buffer.from(encoded(own.request, request)));
-    service.callMethod(own, controller, received, answer);
+    service.callMethod(own, controller, received, respond);
   } catch (error) {
     controller.setThrown(error);
-    answer(null);
+    respond(null);
   }
   hasReturned = true;
 }
@@ -49,7 +49,7 @@ export function encoded<Init>(codec: Codec<unknown, Init>, message: Init): Buffe
 
 /** The origin of a node's in-process calls to itself. */
 export const ownOrigin: CallOrigin = {
-  revision: 2,
+  protocolVersion: 2,
   peer: "this node",
   principal: { privileged: true },
 };
@@ -62,7 +62,7 @@ export class LocalNode extends RaftServerRpcUtil {
 }
 
 class LocalChannel implements ServerChannel {
-  readonly revision = 2;
+  readonly protocolVersion = 2;
   onConnected: () => void = () => {};
   readonly #services: ReadonlyMap<string, RpcService>;
 

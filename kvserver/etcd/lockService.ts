@@ -5,7 +5,7 @@ import type { MprpcController } from "../../rpc/mprpcController.js";
 import type { v3lockpb } from "./gen/messages.js";
 import { errorOfInnerClient, etcdError } from "./errors.js";
 import { Lock, LockDescriptor, LockMethods } from "./gen/services.js";
-import { deletion, Queue } from "./queue.js";
+import { deletion, EtcdWaitQueue } from "./queue.js";
 import type { Store } from "./store.js";
 
 const descriptor = withMethods(LockDescriptor, [{ ...LockMethods.Lock, waits: true }]);
@@ -27,9 +27,9 @@ export class LockService extends Lock {
     { name, lease }: v3lockpb.LockRequest,
     controller: MprpcController,
   ): Promise<v3lockpb.LockResponse.$Properties> {
-    const queue = new Queue(this.#store, name, controller);
+    const queue = new EtcdWaitQueue(this.#store, name, controller);
     const place = await queue.join(lease, noBytes);
-    const at = await queue.waitForTurn(place);
+    const at = await queue.waitUntilFirst(place);
     if (at === undefined) throw new RpcError(RpcStatus.UNKNOWN, "mutex: session is expired");
     return { header: this.#store.header(at), key: place.key };
   }

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { restOf, type RangeToRead } from "../../clerk/list.js";
+import { getRemainingRange, type RangeToRead } from "../../clerk/list.js";
 import { noBytes } from "../../lib/bytes.js";
 import { crc32c } from "../../lib/crc32c.js";
 import { endOfKeys, type KvEntry, type Result } from "../../proto/keyValue.js";
@@ -78,11 +78,11 @@ export class MaintenanceService extends Maintenance {
 
   /** The hash differs from etcd's, but is the same on all nodes. */
   override async HashKV(
-    { revision: asked }: etcdserverpb.HashKVRequest,
+    { revision: requested }: etcdserverpb.HashKVRequest,
     controller: MprpcController,
   ): Promise<etcdserverpb.HashKVResponse.$Properties> {
     await this.#store.mustBeAdmin("HashKV", controller);
-    let revision = numberOf(asked);
+    let revision = numberOf(requested);
     let hash = hashOfNothing;
     let range: RangeToRead | null = { key: noBytes, end: endOfKeys };
     while (range !== null) {
@@ -90,7 +90,7 @@ export class MaintenanceService extends Maintenance {
       const [{ entries, more }] = reply.results as [Result];
       ({ revision } = reply);
       for (const entry of entries) hash = hashOf(entry, hash);
-      range = more ? restOf(range, entries) : null;
+      range = more ? getRemainingRange(range, entries) : null;
     }
     const compact_revision = BigInt(this.#store.kvServer.machine.data.floor);
     return { header: this.#store.header(), hash, compact_revision };
@@ -108,14 +108,14 @@ export class MaintenanceService extends Maintenance {
     await this.#store.mustBeAdmin("MoveLeader", controller);
     const { raft } = this.#store;
     if (!raft.getState().isLeader) throw etcdError("notLeader");
-    const targetLeads = (): boolean => BigInt(raft.leaderHint) === targetID;
-    if (targetLeads()) return { header: this.#store.header() };
+    const isTargetLeader = (): boolean => BigInt(raft.leaderHint) === targetID;
+    if (isTargetLeader()) return { header: this.#store.header() };
     // ID 0 would map to node -1, which Raft interprets as any follower.
     if (targetID === 0n || !raft.transferLeadership(Number(targetID) - 1))
       throw etcdError("badTransferee");
     // The target must catch up and then win an election. Each step may take an election timeout plus disk latency.
     const untilMs = performance.now() + 2 * raft.transferTimeoutMs;
-    while (!targetLeads()) {
+    while (!isTargetLeader()) {
       if (!raft.isRunning) throw etcdError("stopped");
       if (performance.now() > untilMs) throw etcdError("transferTimeout");
       await sleep(pollMs);

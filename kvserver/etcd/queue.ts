@@ -14,7 +14,7 @@ import {
 import { watchReplyCodec, type Init } from "../../proto/keyValueCodecs.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
-import { messagesReturned } from "../../rpc/streams/streamSource.js";
+import { toAsyncIterable } from "../../rpc/streams/streamSource.js";
 import type { Steps } from "../../clerk/calls/requests.js";
 import type { EncodedReply } from "../watch/events.js";
 import { errorOfInnerClient } from "./errors.js";
@@ -25,7 +25,7 @@ import type { Store } from "./store.js";
 const leaseMs = 60_000;
 
 /** A client's position in the wait queue of a lock or election. */
-export interface Place {
+export interface QueuePosition {
   readonly key: Uint8Array;
   readonly lease: bigint;
   /** The key's create revision. The client with the oldest key is the holder. */
@@ -40,7 +40,7 @@ export interface Place {
  * The wait queue of the lock or election `name`. Uses the same layout as etcd's clients: one key per client, named
  * `<name>/<lease ID in hex>`.
  */
-export class Queue {
+export class EtcdWaitQueue {
   readonly #store: Store;
   readonly #controller: MprpcController;
   readonly #prefix: Buffer;
@@ -52,8 +52,8 @@ export class Queue {
   }
 
   /** Joins the queue. A client that has already joined with this lease keeps its position. */
-  async join(given: bigint, value: Uint8Array): Promise<Place> {
-    const lease = given === 0n ? await this.#newLease() : given;
+  async join(requestedLease: bigint, value: Uint8Array): Promise<QueuePosition> {
+    const lease = requestedLease === 0n ? await this.#newLease() : requestedLease;
     const key = Buffer.concat([this.#prefix, Buffer.from(lease.toString(16))]);
     const put = { kind: OperationKind.put, key, value, lease: leaseIdOf(lease) };
     const read = { kind: OperationKind.read, read: { key } };
@@ -68,7 +68,7 @@ export class Queue {
    * Waits until no older key remains, and returns the revision at which this was observed. Returns undefined if the
    * client's own key was deleted, for example because its lease expired. Deletes the key if the client cancels.
    */
-  async waitForTurn({ key, revision }: Place): Promise<number | undefined> {
+  async waitUntilFirst({ key, revision }: QueuePosition): Promise<number | undefined> {
     try {
       for (;;) {
         const { at, entries } = await this.entries();
@@ -115,7 +115,7 @@ export class Queue {
   async *changes(range: Range, from: number): AsyncGenerator<KvEntry, void, undefined> {
     const controller = this.#controller;
     const source = this.#store.watch({ ranges: [range], from }, controller);
-    for await (const reply of await messagesReturned(source, controller)) {
+    for await (const reply of await toAsyncIterable(source, controller)) {
       const { outcome, events } = reply as EncodedReply;
       if (outcome !== Outcome.ok) return;
       for (const encoded of events)
@@ -125,8 +125,11 @@ export class Queue {
   }
 
   /** Applies `step` only if the client's key still has its original create revision. */
-  async replace(place: Pick<Place, "key" | "revision">, step: Init<KvOperation>): Promise<KvReply> {
-    const steps = { compares: [isOf(place.key, place.revision)], operations: [step] };
+  async replace(
+    position: Pick<QueuePosition, "key" | "revision">,
+    step: Init<KvOperation>,
+  ): Promise<KvReply> {
+    const steps = { compares: [isOf(position.key, position.revision)], operations: [step] };
     return this.#write(steps);
   }
 

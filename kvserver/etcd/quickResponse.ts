@@ -34,9 +34,9 @@ export class QuickResponse {
     const { key, value, createRevision, modRevision, version } = found;
     writer.uint32(10).bytes(key);
     writer.field(16, createRevision).field(24, modRevision).field(32, version);
-    if (value.length > 0) writer.uint32(42).lend(value);
+    if (value.length > 0) writer.uint32(42).borrow(value);
     if (found.lease === 0) return;
-    const lease = leaseNumberOf(this.#store.kvServer.machine.leases.idIn(found));
+    const lease = leaseNumberOf(this.#store.kvServer.machine.leases.getIdForVersion(found));
     if (lease !== 0n) writer.uint32(48).bigInt64(lease);
   }
 }
@@ -96,6 +96,6 @@ export class EventsResponse {
     this.#store.writeHeader(writer, this.#revision);
     if (this.#watchId !== 0n) writer.uint32(16).bigInt64(this.#watchId);
     if (this.#fragment) writer.uint32(56).bool(true);
-    for (const part of this.#events) writer.lendRaw(part);
+    for (const part of this.#events) writer.borrowRaw(part);
   }
 }

@@ -66,13 +66,13 @@ export class RangeQuery {
   }
 
   /** Builds the response from all entries of the range, given in key order. */
-  answerAll(entries: KvEntry[]): etcdserverpb.RangeResponse.$Properties {
+  buildResponseFromAll(entries: KvEntry[]): etcdserverpb.RangeResponse.$Properties {
     if (this.#request.count_only) return { count: BigInt(entries.length) };
-    return this.answer(this.#isReverse ? entries.toReversed() : entries, entries.length);
+    return this.buildResponse(this.#isReverse ? entries.toReversed() : entries, entries.length);
   }
 
   /** Builds the response from the results of `reads`. */
-  answer(
+  buildResponse(
     entries: readonly KvEntry[],
     counted: number | undefined,
   ): etcdserverpb.RangeResponse.$Properties {
@@ -140,20 +140,30 @@ export async function readRange(
   revision = 0,
 ): Promise<etcdserverpb.RangeResponse.$Properties> {
   const query = new RangeQuery(request);
-  const asked = numberOf(request.revision);
+  const requested = numberOf(request.revision);
   // Historical reads skip the quorum check, but the response header must carry the latest revision.
-  if (asked > 0 && !request.serializable) await store.catchUp(controller);
+  if (requested > 0 && !request.serializable) await store.catchUp(controller);
   const reply = await store.read(
-    { reads: query.reads, revision: asked > 0 ? asked : revision, stale: request.serializable },
+    {
+      reads: query.reads,
+      revision: requested > 0 ? requested : revision,
+      stale: request.serializable,
+    },
     controller,
   );
-  const response = await answerOf(store, query, reply.results, reply.revision, controller);
-  const newest = asked > 0 ? Math.max(store.revision, reply.revision) : reply.revision;
+  const response = await buildRangeResponse(
+    store,
+    query,
+    reply.results,
+    reply.revision,
+    controller,
+  );
+  const newest = requested > 0 ? Math.max(store.revision, reply.revision) : reply.revision;
   return { header: store.header(newest), ...response };
 }
 
 /** Builds the response to a query from its read results, fetching further pages if they were truncated. */
-export async function answerOf(
+export async function buildRangeResponse(
   store: Store,
   query: RangeQuery,
   results: KvReply["results"],
@@ -167,5 +177,5 @@ export async function answerOf(
   const entries = first.more
     ? await store.readRest(read, first.entries, revision, controller, maxBytes)
     : first.entries;
-  return query.answer(entries, counted?.count);
+  return query.buildResponse(entries, counted?.count);
 }

@@ -1,6 +1,6 @@
 import type { Calls } from "../../clerk/calls/calls.js";
 import { KeepAliveCall, type Steps } from "../../clerk/calls/requests.js";
-import { restOf, type RangeToRead } from "../../clerk/list.js";
+import { getRemainingRange, type RangeToRead } from "../../clerk/list.js";
 import { ChangeCall } from "../../clerk/members.js";
 import { noBytes } from "../../lib/bytes.js";
 import {
@@ -25,10 +25,10 @@ import { MprpcController, type CallOrigin } from "../../rpc/mprpcController.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import type { KvServer } from "../kvServer.js";
 import type { Version } from "../store/versionedStore.js";
-import { everybody } from "../access/users.js";
-import { EtcdWrite, type Rights } from "./etcdWrite.js";
+import { unrestrictedUser } from "../access/users.js";
+import { EtcdWrite, type Permissions } from "./etcdWrite.js";
 import { Events } from "./events.js";
-import { etcdError, refusalError, toEtcdError } from "./errors.js";
+import { etcdError, rejectionError, toEtcdError } from "./errors.js";
 import type { etcdserverpb } from "./gen/messages.js";
 import { bytesOf, LargeReads } from "./largeReads.js";
 import { LeaderPut, plainPut } from "./leaderPut.js";
@@ -69,17 +69,17 @@ export class Store {
     bytes: noBytes,
   };
 
-  readonly #rights: Rights;
+  readonly #permissions: Permissions;
 
   constructor(config: StoreConfig) {
     this.#config = config;
     const { raft, kvServer } = config;
-    this.#rights = {
-      leaderTerm: () => (kvServer.leadsWithUsers ? raft.term : 0),
+    this.#permissions = {
+      leaderTerm: () => (kvServer.isLeaderWithCurrentUsers ? raft.term : 0),
       whenUpToDate: (go, fail) => this.#whenUpToDate(go, fail),
       check: (steps, controller) => {
         controller.origin = this.#originOf(controller);
-        this.#checkRights(steps, controller.origin);
+        this.#checkPermissions(steps, controller.origin);
       },
     };
   }
@@ -96,7 +96,7 @@ export class Store {
     return this.#config.calls;
   }
 
-  get hasRoomForWatch(): boolean {
+  get hasWatchCapacity(): boolean {
     return this.kvServer.watches.size < this.#config.maxWatches;
   }
 
@@ -157,7 +157,7 @@ export class Store {
     let bytes = 0;
     for (const { entries } of results)
       for (const { key, value } of entries) bytes += key.length + value.length;
-    this.kvServer.access.replied(bytes, controller);
+    this.kvServer.access.chargeReply(bytes, controller);
   }
 
   /**
@@ -172,11 +172,12 @@ export class Store {
     done: (revision: number) => void,
   ): boolean {
     const { calls, kvServer } = this.#config;
-    const term = this.#rights.leaderTerm();
-    const session = term > 0 && value.length <= maxLeaderPutBytes ? calls.sessionWithRoom() : null;
+    const term = this.#permissions.leaderTerm();
+    const session =
+      term > 0 && value.length <= maxLeaderPutBytes ? calls.getAvailableSession() : null;
     if (session === null) return false;
     const steps = { operations: [plainPut(key, value)] };
-    this.#rights.check(steps, controller);
+    this.#permissions.check(steps, controller);
     const put = new LeaderPut(session, steps.operations);
     put.send(kvServer.services[1], (revision, isAmbiguous) => {
       if (revision > 0) {
@@ -199,9 +200,9 @@ export class Store {
     done: (reply: KvReply) => void,
     fail: (error: unknown) => void,
   ): EtcdWrite {
-    const call = new EtcdWrite(steps, controller, this.#rights, timeoutMs);
+    const call = new EtcdWrite(steps, controller, this.#permissions, timeoutMs);
     call.resolve = done;
-    call.reject = (error) => fail(call.refusal ?? toEtcdError(error));
+    call.reject = (error) => fail(call.rejection ?? toEtcdError(error));
     return call;
   }
 
@@ -209,21 +210,21 @@ export class Store {
   async mustBeAdmin(method: string, controller: MprpcController): Promise<void> {
     await this.upToDate();
     controller.origin = this.#originOf(controller);
-    const refusal = this.kvServer.access.refusalOf("admin", method, controller);
-    if (refusal !== null) throw refusalError(refusal.status, refusal.text);
+    const rejection = this.kvServer.access.authorize("admin", method, controller);
+    if (rejection !== null) throw rejectionError(rejection.status, rejection.text);
   }
 
   /** @throws RpcError if the client lacks read permission on any of the keys. */
   mustRead(keys: readonly Uint8Array[], controller: MprpcController): void {
     controller.origin = this.#originOf(controller);
     const reads = keys.map((key) => ({ key, end: noBytes }));
-    const refusal = this.kvServer.access.refusalOfRead(reads, controller);
-    if (refusal !== null) throw refusalError(refusal.status, refusal.text);
+    const rejection = this.kvServer.access.authorizeRead(reads, controller);
+    if (rejection !== null) throw rejectionError(rejection.status, rejection.text);
   }
 
   /** Returns true if the client has read permission on the whole keyspace. */
   readsAll(controller: MprpcController): boolean {
-    return this.kvServer.access.userOfOrigin(this.#originOf(controller)).read.isAll;
+    return this.kvServer.access.getUserForOrigin(this.#originOf(controller)).read.isAll;
   }
 
   /**
@@ -240,8 +241,8 @@ export class Store {
     for (;;) {
       const reply = await this.#readOnce({ ...request, anyNode: request.stale !== true }, origin);
       if (reply.outcome === Outcome.ok) return reply;
-      if (reply.outcome === Outcome.revisionGone) throw etcdError("compacted");
-      if (reply.outcome === Outcome.revisionAhead) throw etcdError("futureRevision");
+      if (reply.outcome === Outcome.compacted) throw etcdError("compacted");
+      if (reply.outcome === Outcome.futureRevision) throw etcdError("futureRevision");
       if (performance.now() > untilMs) throw etcdError("timeout");
       await new Promise((resolve) => setTimeout(resolve, retryMs));
     }
@@ -256,10 +257,10 @@ export class Store {
   readKey(
     read: Range,
     controller: MprpcController,
-    answer: (found: Version | undefined | null) => void,
+    respond: (found: Version | undefined | null) => void,
   ): void {
     controller.origin = this.#originOf(controller);
-    this.kvServer.services[1].readKey(read, controller, answer);
+    this.kvServer.services[1].readKey(read, controller, respond);
   }
 
   /**
@@ -276,7 +277,7 @@ export class Store {
     maxBytes = Infinity,
   ): Promise<KvEntry[]> {
     // The read reached its limit, so there are no more pages and no slot is needed.
-    if (restOf(read, entries) === null) return [...entries];
+    if (getRemainingRange(read, entries) === null) return [...entries];
     await this.largeReads.begin(controller);
     const all: KvEntry[] = [];
     let bytes = 0;
@@ -287,7 +288,7 @@ export class Store {
         this.largeReads.count(controller, bytesOf(entry));
         all.push(entry);
       }
-      const rest = page.more ? restOf(read, all) : null;
+      const rest = page.more ? getRemainingRange(read, all) : null;
       if (rest === null) return all;
       if (controller.isCanceled()) throw controller.abortSignal.reason;
       page = (await this.read({ reads: [rest], revision }, controller)).results[0]!;
@@ -301,14 +302,14 @@ export class Store {
   async keepAlive(
     leases: readonly Uint8Array[],
     controller: MprpcController,
-    look = false,
+    queryOnly = false,
   ): Promise<readonly number[]> {
     await this.upToDate();
     controller.origin = this.#originOf(controller);
-    const refusal = this.kvServer.access.refusalOfLeases(leases, controller);
-    if (refusal !== null) throw refusalError(refusal.status, refusal.text);
+    const rejection = this.kvServer.access.authorizeLeases(leases, controller);
+    if (rejection !== null) throw rejectionError(rejection.status, rejection.text);
     return this.calls
-      .run(() => new KeepAliveCall(leases, { timeoutMs }, look))
+      .run(() => new KeepAliveCall(leases, { timeoutMs }, queryOnly))
       .catch((error: unknown) => {
         throw toEtcdError(error);
       });
@@ -333,7 +334,7 @@ export class Store {
     try {
       return this.kvServer.services[1].callStream(watchMethod, controller, decoded);
     } catch (error) {
-      throw error instanceof RpcError ? refusalError(error.status, error.message) : error;
+      throw error instanceof RpcError ? rejectionError(error.status, error.message) : error;
     }
   }
 
@@ -365,12 +366,12 @@ export class Store {
   #originOf(controller: MprpcController): CallOrigin {
     const { origin } = controller;
     const { users } = this.kvServer.access;
-    if (!users.areInForce) return origin;
+    if (!users.isAuthEnabled) return origin;
     const shown = controller.metadata.find(({ key }) => key === "token" || key === "authorization");
     if (shown === undefined) return origin;
     const principal = this.#config.tokens.principalOf(Buffer.from(shown.value).toString());
     // Clients reauthenticate only on this error, which matters if, say, the password was reset to the same value.
-    if (principal === null || principal.userIn(users).refusal !== null)
+    if (principal === null || principal.resolve(users).rejection !== null)
       throw etcdError("invalidToken");
     return { ...origin, principal };
   }
@@ -381,21 +382,21 @@ export class Store {
       controller.origin = origin;
       callLocally(this.kvServer.services[1], readMethod, controller, request, (reply) => {
         if (reply !== null) resolve(reply);
-        else reject(refusalError(controller.status, controller.errorText()));
+        else reject(rejectionError(controller.status, controller.errorText()));
       });
     });
   }
 
   /** Checks permissions locally, because the leader sees only this node's identity. */
-  #checkRights(steps: Steps, origin: CallOrigin): void {
+  #checkPermissions(steps: Steps, origin: CallOrigin): void {
     const { access } = this.kvServer;
-    if (access.userOfOrigin(origin) === everybody) return;
+    if (access.getUserForOrigin(origin) === unrestrictedUser) return;
     const encoded = new ByteWriter();
     writeRequestCodec.encode(steps, encoded);
     const controller = new MprpcController();
     controller.origin = origin;
-    const refusal = access.refusalOfWrite(writeRequestCodec.decode(encoded.take()), controller);
-    if (refusal !== null) throw refusalError(refusal.status, refusal.text);
+    const rejection = access.authorizeWrite(writeRequestCodec.decode(encoded.take()), controller);
+    if (rejection !== null) throw rejectionError(rejection.status, rejection.text);
   }
 }
 

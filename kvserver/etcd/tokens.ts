@@ -1,5 +1,5 @@
 import { timingSafeEqual } from "node:crypto";
-import { hexOf } from "../../lib/bytes.js";
+import { toHex } from "../../lib/bytes.js";
 import type { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { UserPrincipal } from "../access/clients.js";
 
@@ -25,9 +25,9 @@ export class Tokens {
 
   make({ name, secretId }: UserPrincipal): string {
     const key = this.#key();
-    const content = [name, hexOf(secretId!), Date.now() + tokenMs];
-    const text = `${Buffer.from(JSON.stringify(content)).toString("base64url")}.${hexOf(key.keyId)}`;
-    return `${text}.${hexOf(key.sign(text)!)}`;
+    const content = [name, toHex(secretId!), Date.now() + tokenMs];
+    const text = `${Buffer.from(JSON.stringify(content)).toString("base64url")}.${toHex(key.keyId)}`;
+    return `${text}.${toHex(key.sign(text)!)}`;
   }
 
   /** Returns null for an invalid or expired token. */
@@ -45,8 +45,8 @@ export class Tokens {
   #read(token: string): Known | null {
     const [content = "", keyId = "", signature = ""] = token.split(".");
     const expected = this.#key().sign(`${content}.${keyId}`, Buffer.from(keyId, "hex"));
-    const given = Buffer.from(signature, "hex");
-    if (expected?.length !== given.length || !timingSafeEqual(expected, given)) return null;
+    const actual = Buffer.from(signature, "hex");
+    if (expected?.length !== actual.length || !timingSafeEqual(expected, actual)) return null;
     const [name, secretId, untilMs] = JSON.parse(Buffer.from(content, "base64url").toString()) as [
       string,
       string,

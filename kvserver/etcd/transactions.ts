@@ -1,5 +1,5 @@
 import type { RangeToRead } from "../../clerk/list.js";
-import { latin1Of, noBytes } from "../../lib/bytes.js";
+import { toLatin1, noBytes } from "../../lib/bytes.js";
 import {
   areOverlapping,
   existence,
@@ -73,7 +73,7 @@ function keysWrittenBy(operations: readonly RequestOp[]): Written {
     written.deletes.push(...branches.flatMap(({ deletes }) => deletes));
   }
   for (const { request_put } of operations)
-    if (request_put) written.put([latin1Of(request_put.key)]);
+    if (request_put) written.put([toLatin1(request_put.key)]);
   return written;
 }
 
@@ -111,7 +111,7 @@ export async function runTransaction(
   const steps = { compares, operations: then.operations, otherwise: otherwise.operations };
   const reply = await store.write(steps, controller);
   const succeeded = reply.outcome === Outcome.ok;
-  const responses = await (succeeded ? then : otherwise).answer(store, reply, controller);
+  const responses = await (succeeded ? then : otherwise).buildResponse(store, reply, controller);
   return { header: store.header(reply.revision), succeeded, responses };
 }
 
@@ -141,7 +141,7 @@ async function runPlanned(
       store.largeReads.end(controller);
       continue;
     }
-    const responses = await branch.answer(store, reply, controller);
+    const responses = await branch.buildResponse(store, reply, controller);
     return { header: store.header(reply.revision), succeeded, responses };
   }
 }

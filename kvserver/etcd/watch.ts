@@ -93,7 +93,7 @@ export class Watch implements StreamOutput {
   }
 
   showProgress(): void {
-    this.#store.kvServer.watches.showProgress(this.#source!);
+    this.#store.kvServer.watches.sendProgress(this.#source!);
   }
 
   // --- called by the store
@@ -109,9 +109,9 @@ export class Watch implements StreamOutput {
       return this.#stream.compacted(this.#id, revision);
     }
     // The store's first reply only confirms that the watch has started.
-    const isNews = events.length > 0 || (this.#request.progress_notify && this.reached > 0);
+    const hasUpdate = events.length > 0 || (this.#request.progress_notify && this.reached > 0);
     this.reached = revision;
-    if (isNews) this.#sendNews(events, revision);
+    if (hasUpdate) this.#sendUpdate(events, revision);
     this.#stream.reached();
   }
 
@@ -126,7 +126,7 @@ export class Watch implements StreamOutput {
     this.#stream.compacted(this.#id, oldestChange(this.#store.kvServer.machine.data));
   }
 
-  #sendNews(encoded: EncodedReply["events"], revision: number): void {
+  #sendUpdate(encoded: EncodedReply["events"], revision: number): void {
     const { fragment } = this.#request;
     // Common case: unfiltered events are encoded once and shared by all watchers.
     if (this.#wants === null && !fragment)

@@ -2,7 +2,7 @@ import { withMethods, type Codec, type RpcService } from "../../rpc/api/service.
 import type { MethodDescriptor, StreamSource } from "../../rpc/api/service.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { refuse } from "../../rpc/server/refuse.js";
+import { rejectCall } from "../../rpc/server/rejectCall.js";
 import { EventsResponse } from "./quickResponse.js";
 import type { etcdserverpb } from "./gen/messages.js";
 import { WatchDescriptor, WatchMethods, WatchResponseCodec } from "./gen/services.js";
@@ -35,7 +35,7 @@ export class WatchService implements RpcService {
     _request: unknown,
     done: (response: unknown) => void,
   ): void {
-    refuse(controller, done, RpcStatus.UNIMPLEMENTED, "Watch is a streaming method");
+    rejectCall(controller, done, RpcStatus.UNIMPLEMENTED, "Watch is a streaming method");
   }
 
   callStream(

@@ -6,7 +6,7 @@ import { equalBytes } from "../../lib/bytes.js";
 import { Fifo } from "../../rpc/connection/fifo.js";
 import { watchLimits } from "../options.js";
 import { hasLeader } from "../service/linearizableReads.js";
-import { cancelReasonOf, etcdError, refusalError } from "./errors.js";
+import { cancelReasonOf, etcdError, rejectionError } from "./errors.js";
 import type { etcdserverpb } from "./gen/messages.js";
 import { requiresLeader } from "./leaderCheck.js";
 import { rangeOf } from "./ranges.js";
@@ -19,7 +19,7 @@ const firstKey = Uint8Array.of(0);
 /** Maximum number of watches per stream. */
 const maxWatches = 10_000;
 /** Backpressure: requests are not read while more than this many control responses are queued. */
-const maxAnswers = 100;
+const maxQueuedResponses = 100;
 
 /**
  * One etcd Watch stream. Each of its watches is backed by a store watch, whose events are forwarded as fast as the
@@ -33,7 +33,7 @@ export class WatchStream implements StreamSource, WatchOwner {
   /** Watches with pending events that are blocked by backpressure, in FIFO order. */
   readonly #waiting = new Set<Watch>();
   /** Queued control responses, which take priority over events. */
-  readonly #answers = new Fifo<WatchResponse>();
+  readonly #responses = new Fifo<WatchResponse>();
   #output: StreamOutput | null = null;
   /** Called when the queue of control responses has drained. */
   #taken: () => void = () => {};
@@ -85,7 +85,7 @@ export class WatchStream implements StreamSource, WatchOwner {
   }
 
   get #isReady(): boolean {
-    return this.#output!.ready && this.#answers.length === 0;
+    return this.#output!.ready && this.#responses.length === 0;
   }
 
   send(response: WatchResponse): void {
@@ -98,13 +98,13 @@ export class WatchStream implements StreamSource, WatchOwner {
     if (reached < this.#progressDue) return;
     const revision = reached === Infinity ? this.#progressDue : reached;
     this.#progressDue = 0;
-    this.#answer({ header: this.#store.header(revision), watch_id: noWatch });
+    this.#respond({ header: this.#store.header(revision), watch_id: noWatch });
   }
 
   ended(id: bigint, { status, text }: { readonly status: RpcStatus; readonly text: string }): void {
     this.#watches.delete(id);
     if (status === RpcStatus.PERMISSION_DENIED || status === RpcStatus.UNAUTHENTICATED)
-      return this.#cancelled(id, cancelReasonOf(refusalError(status, text)));
+      return this.#cancelled(id, cancelReasonOf(rejectionError(status, text)));
     // The node is stopping or has no leader. Close the stream so that the client fails over.
     if (requiresLeader(this.#controller) && !hasLeader(this.#store.raft))
       this.#controller.setThrown(etcdError("noLeader"));
@@ -115,7 +115,7 @@ export class WatchStream implements StreamSource, WatchOwner {
   compacted(id: bigint, revision: number): void {
     this.#watches.delete(id);
     const header = this.#store.header(0);
-    this.#answer({
+    this.#respond({
       header,
       watch_id: id,
       canceled: true,
@@ -133,7 +133,7 @@ export class WatchStream implements StreamSource, WatchOwner {
         if (create_request) await this.#create(create_request as etcdserverpb.WatchCreateRequest);
         else if (cancel_request) this.#cancel(cancel_request.watch_id ?? 0n);
         else if (progress_request) this.#progress();
-        if (this.#answers.length > maxAnswers)
+        if (this.#responses.length > maxQueuedResponses)
           await new Promise<void>((resolve) => (this.#taken = resolve));
       }
       // The stream stays open after a half-close: the client still receives events.
@@ -147,11 +147,11 @@ export class WatchStream implements StreamSource, WatchOwner {
     const range = rangeOf(request.key.length === 0 ? firstKey : request.key, request.range_end);
     const isEmpty =
       range.end.length > 0 && !equalBytes(range.end, endOfKeys) && equalBytes(range.key, range.end);
-    if (isEmpty) return this.#refuse("mvcc: watcher range is empty");
-    if (this.#watches.size === maxWatches || !this.#store.hasRoomForWatch)
-      return this.#refuse("etcdserver: too many requests");
+    if (isEmpty) return this.#rejectWatch("mvcc: watcher range is empty");
+    if (this.#watches.size === maxWatches || !this.#store.hasWatchCapacity)
+      return this.#rejectWatch("etcdserver: too many requests");
     if (request.watch_id !== 0n && this.#watches.has(request.watch_id))
-      return this.#refuse("mvcc: duplicate watch ID provided on the WatchStream");
+      return this.#rejectWatch("mvcc: duplicate watch ID provided on the WatchStream");
     const id = request.watch_id === 0n ? this.#newId() : request.watch_id;
     let watch: Watch;
     try {
@@ -165,10 +165,10 @@ export class WatchStream implements StreamSource, WatchOwner {
     } catch (error) {
       // UNAVAILABLE (no leader) fails the whole stream, so that the client fails over.
       if (!(error instanceof RpcError) || error.status === RpcStatus.UNAVAILABLE) throw error;
-      return this.#refuse(cancelReasonOf(error));
+      return this.#rejectWatch(cancelReasonOf(error));
     }
     this.#watches.set(id, watch);
-    this.#answer({ header: this.#store.header(), watch_id: id, created: true });
+    this.#respond({ header: this.#store.header(), watch_id: id, created: true });
     watch.start();
   }
 
@@ -189,7 +189,7 @@ export class WatchStream implements StreamSource, WatchOwner {
     this.#watches.delete(id);
     this.#waiting.delete(watch);
     watch.stop();
-    this.#answer({ header: this.#store.header(), watch_id: id, canceled: true });
+    this.#respond({ header: this.#store.header(), watch_id: id, canceled: true });
     this.reached();
   }
 
@@ -204,9 +204,9 @@ export class WatchStream implements StreamSource, WatchOwner {
     for (const watch of this.#watches.values()) watch.showProgress();
   }
 
-  #refuse(reason: string): void {
+  #rejectWatch(reason: string): void {
     const header = this.#store.header();
-    this.#answer({
+    this.#respond({
       header,
       watch_id: noWatch,
       created: true,
@@ -217,20 +217,20 @@ export class WatchStream implements StreamSource, WatchOwner {
 
   #cancelled(id: bigint, reason: string): void {
     const header = this.#store.header();
-    this.#answer({ header, watch_id: id, canceled: true, cancel_reason: reason });
+    this.#respond({ header, watch_id: id, canceled: true, cancel_reason: reason });
   }
 
   // --- sending
 
-  #answer(response: WatchResponse): void {
-    this.#answers.push(response);
+  #respond(response: WatchResponse): void {
+    this.#responses.push(response);
     this.#flush();
   }
 
   #flush(): void {
-    while (this.#answers.length > 0 && this.#output!.ready)
-      this.#output!.send(this.#answers.shift());
-    if (this.#answers.length === 0) this.#taken();
+    while (this.#responses.length > 0 && this.#output!.ready)
+      this.#output!.send(this.#responses.shift());
+    if (this.#responses.length === 0) this.#taken();
   }
 
   #end(): void {

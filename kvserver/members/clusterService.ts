@@ -3,7 +3,7 @@ import { nativeVersion } from "../../raft/core/clusterVersions.js";
 import { membersBusy } from "../../raft/core/leader.js";
 import {
   encodeMembers,
-  votersOf,
+  getVoterIds,
   type Member,
   type MemberRole,
   type Members,
@@ -12,9 +12,9 @@ import type { Raft } from "../../raft/raft.js";
 import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { nodeIdsIn } from "../../rpc/tls/tlsFolder.js";
-import { impossible } from "../access/accessChange.js";
-import { admitAdministrator, notLeader } from "../access/accessService.js";
+import { getCertificateNodeIds } from "../../rpc/tls/tlsDirectory.js";
+import { preconditionError } from "../access/accessChange.js";
+import { requireAdmin, notLeader } from "../access/accessService.js";
 import type { Audit } from "../access/audit.js";
 import type { ServiceParts } from "../service/serviceParts.js";
 import { addMember, promoteMember, removeMember, type NewMember } from "./plan.js";
@@ -70,10 +70,10 @@ export class ClusterService extends Cluster {
     const { addresses, stays_learner, replaces, storage_id } = request;
     const { principal, encrypted, identity } = controller.origin;
     const isNode = storage_id !== "" && principal instanceof NodeIdentity;
-    const [certificateId] = nodeIdsIn(identity);
+    const [certificateId] = getCertificateNodeIds(identity);
     if (isNode && encrypted === true && certificateId === undefined)
       throw new RpcError(RpcStatus.UNAUTHENTICATED, noCertificateText);
-    if (!isNode) await admitAdministrator(this.#config, "AddMember", controller);
+    if (!isNode) await requireAdmin(this.#config, "AddMember", controller);
     const wanted: NewMember = {
       addresses,
       storageId: storage_id || undefined,
@@ -94,7 +94,7 @@ export class ClusterService extends Cluster {
     { id }: mprpc.cluster.v1.PromoteMemberRequest,
     controller: MprpcController,
   ): Promise<MemberList> {
-    await admitAdministrator(this.#config, "PromoteMember", controller);
+    await requireAdmin(this.#config, "PromoteMember", controller);
     return this.#change("PromoteMember", controller, (now) => promoteMember(now, id));
   }
 
@@ -102,21 +102,23 @@ export class ClusterService extends Cluster {
     { id, force }: mprpc.cluster.v1.RemoveMemberRequest,
     controller: MprpcController,
   ): Promise<MemberList> {
-    await admitAdministrator(this.#config, "RemoveMember", controller);
-    const answers = (member: number): boolean => this.#answers(member);
-    await this.#hearFromOthersThan(id);
-    return this.#change("RemoveMember", controller, (now) => removeMember(now, id, answers, force));
+    await requireAdmin(this.#config, "RemoveMember", controller);
+    const isResponsive = (member: number): boolean => this.#isResponsive(member);
+    await this.#waitForOtherVoters(id);
+    return this.#change("RemoveMember", controller, (now) =>
+      removeMember(now, id, isResponsive, force),
+    );
   }
 
   /**
    * Waits up to an election timeout for the other voters to respond, since a new leader has no reachability data yet.
    */
-  async #hearFromOthersThan(id: number): Promise<void> {
+  async #waitForOtherVoters(id: number): Promise<void> {
     const { raft, environment } = this.#config;
     const until = environment.now() + raft.options.maxElectionTimeoutMs;
-    const others = votersOf(raft.members).filter((voter) => voter !== id);
-    const isDone = (): boolean => others.every((voter) => this.#answers(voter));
-    await this.#whileLeading(raft.term, () => isDone() || environment.now() > until);
+    const others = getVoterIds(raft.members).filter((voter) => voter !== id);
+    const isDone = (): boolean => others.every((voter) => this.#isResponsive(voter));
+    await this.#waitAsLeader(raft.term, () => isDone() || environment.now() > until);
   }
 
   /** Proposes the configuration returned by `planned`, and resolves once it is committed. */
@@ -129,15 +131,15 @@ export class ClusterService extends Cluster {
     const { term, isLeader } = raft.getState();
     if (!isLeader) throw new RpcError(notLeader.status, notLeader.text);
     const until = environment.now() + maxEarlierChangeMs;
-    await this.#whileLeading(term, () => isSettled(raft) || environment.now() > until);
+    await this.#waitAsLeader(term, () => isSettled(raft) || environment.now() > until);
     const now = raft.members;
     const next = planned(now);
     // A retry must wait for the original request's entry to commit, because it could still be overwritten.
     const index = next === now ? now.index : raft.changeMembers(next);
-    if (typeof index === "string") throw refused(index);
-    await this.#whileLeading(term, () => raft.committedMembers.index >= index);
+    if (typeof index === "string") throw toChangeError(index);
+    await this.#waitAsLeader(term, () => raft.committedMembers.index >= index);
     if (next === now) return this.ListMembers();
-    const { name: user } = access.userOf(controller);
+    const { name: user } = access.getUser(controller);
     const ids = next.members.map(({ id }) => id);
     const fields = { user, peer: controller.peer, method, members: ids };
     audit.changed(fields, "cluster membership changed");
@@ -145,7 +147,7 @@ export class ClusterService extends Cluster {
   }
 
   /** Polls until `isDone`. @throws RpcError if this node is no longer the leader in `term`. */
-  async #whileLeading(term: number, isDone: () => boolean): Promise<void> {
+  async #waitAsLeader(term: number, isDone: () => boolean): Promise<void> {
     const { raft, environment } = this.#config;
     while (!isDone()) {
       await new Promise<void>((resolve) => environment.setTimer(pollMs, resolve));
@@ -155,10 +157,10 @@ export class ClusterService extends Cluster {
     }
   }
 
-  #answers(id: number): boolean {
+  #isResponsive(id: number): boolean {
     const { raft } = this.#config;
     const follower = raft.status().followers.find((each) => each.id === id);
-    return id === raft.id || (follower !== undefined && raft.answers(follower));
+    return id === raft.id || (follower !== undefined && raft.isResponsive(follower));
   }
 
   #describe(member: Member): mprpc.cluster.v1.Member.$Properties {
@@ -172,17 +174,17 @@ export class ClusterService extends Cluster {
       addresses: [...member.addresses],
       becomes_voter: member.becomesVoter === true,
       replaces: (member.replaces ?? -1) + 1,
-      answers: isLeader && this.#answers(member.id),
+      reachable: isLeader && this.#isResponsive(member.id),
       behind: isLeader ? lastLogIndex - matchIndex : 0,
     };
   }
 }
 
 /** Maps transient failures to UNAVAILABLE, which a joining node retries; it treats other rejections as fatal. */
-function refused(why: string): RpcError {
-  const { isChanging, takesNoEntries } = membersBusy;
-  const isTemporary = why === isChanging || why === takesNoEntries;
-  return isTemporary ? new RpcError(RpcStatus.UNAVAILABLE, why) : impossible(why);
+function toChangeError(why: string): RpcError {
+  const { isChanging, notAcceptingWrites: notAcceptingWrites } = membersBusy;
+  const isTemporary = why === isChanging || why === notAcceptingWrites;
+  return isTemporary ? new RpcError(RpcStatus.UNAVAILABLE, why) : preconditionError(why);
 }
 
 /**

@@ -1,6 +1,6 @@
-import { everywhere, parseAddress } from "../../lib/address.js";
+import { wildcardHosts, parseAddress } from "../../lib/address.js";
 import type { Member, Members } from "../../raft/core/members.js";
-import { impossible } from "../access/accessChange.js";
+import { preconditionError } from "../access/accessChange.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 
 /** Maximum number of removed members' certificate ids kept on the deny list. */
@@ -26,79 +26,85 @@ export interface NewMember {
  * Adds a learner, or updates an existing one: an administrator can add a node before it starts, or designate an
  * existing learner to replace another member.
  */
-export function addMember(now: Members, wanted: NewMember): { id: number; next: Members } {
+export function addMember(current: Members, wanted: NewMember): { id: number; next: Members } {
   const { addresses, storageId, certificateId, replaces } = wanted;
-  const repeated = now.members.find((member) => member.storageId === storageId);
-  if (storageId !== undefined && repeated !== undefined) return { id: repeated.id, next: now };
-  if (addresses.length === 0) throw impossible("a member needs at least one address");
+  const duplicate = current.members.find((member) => member.storageId === storageId);
+  if (storageId !== undefined && duplicate !== undefined)
+    return { id: duplicate.id, next: current };
+  if (addresses.length === 0) throw preconditionError("a member needs at least one address");
   for (const address of addresses) checkAddress(address);
-  checkCertificate(now, certificateId);
-  const old = replaces === undefined ? undefined : mustHave(now, replaces);
-  const place = now.members.find(
+  checkCertificate(current, certificateId);
+  const old = replaces === undefined ? undefined : requireMember(current, replaces);
+  const existing = current.members.find(
     (member) => member !== old && member.addresses.some((address) => addresses.includes(address)),
   );
-  const isFree = storageId === undefined || place?.storageId === undefined;
-  if (place !== undefined && (place.role !== "learner" || !isFree)) throw taken(place);
-  if (place !== undefined && storageId === undefined && old === undefined)
-    return { id: place.id, next: now };
+  const isFree = storageId === undefined || existing?.storageId === undefined;
+  if (existing !== undefined && (existing.role !== "learner" || !isFree))
+    throw addressInUseError(existing);
+  if (existing !== undefined && storageId === undefined && old === undefined)
+    return { id: existing.id, next: current };
   const member: Member = {
-    ...(place ?? { id: now.nextId, addresses }),
-    ...(place !== undefined && old === undefined ? { role: "learner" } : roleOf(now, wanted, old)),
+    ...(existing ?? { id: current.nextId, addresses }),
+    ...(existing !== undefined && old === undefined
+      ? { role: "learner" }
+      : getInitialRole(current, wanted, old)),
     ...(storageId !== undefined && { storageId, addresses }),
     ...(certificateId !== undefined && { certificateId }),
   };
   // A replaced learner is removed immediately; a replaced voter stays until its successor has caught up.
   const leaves = (other: Member): boolean =>
-    other === place || (other === old && old.role === "learner");
-  const members = [...now.members.filter((other) => !leaves(other)), member];
-  const nextId = Math.max(now.nextId, member.id + 1);
-  return { id: member.id, next: { ...withFormer(now, old), members, nextId } };
+    other === existing || (other === old && old.role === "learner");
+  const members = [...current.members.filter((other) => !leaves(other)), member];
+  const nextId = Math.max(current.nextId, member.id + 1);
+  return { id: member.id, next: { ...withFormer(current, old), members, nextId } };
 }
 
-export function promoteMember(now: Members, id: number): Members {
-  const member = mustHave(now, id);
-  if (member.role === "voter" || member.becomesVoter === true) return now;
-  return withChanged(now, member, { ...member, becomesVoter: true });
+export function promoteMember(current: Members, id: number): Members {
+  const member = requireMember(current, id);
+  if (member.role === "voter" || member.becomesVoter === true) return current;
+  return withChanged(current, member, { ...member, becomesVoter: true });
 }
 
 /**
- * @param answers whether a member has recently responded to the leader.
+ * @param isResponsive whether a member has recently responded to the leader.
  * @param force remove the member even if the cluster loses its quorum.
  */
 export function removeMember(
-  now: Members,
+  current: Members,
   id: number,
-  answers: (id: number) => boolean,
+  isResponsive: (id: number) => boolean,
   force: boolean,
 ): Members {
-  if (id >= 0 && id < now.nextId && !now.members.some((member) => member.id === id)) return now;
-  const removed = mustHave(now, id);
-  const members = now.members
+  if (id >= 0 && id < current.nextId && !current.members.some((member) => member.id === id))
+    return current;
+  const removed = requireMember(current, id);
+  const members = current.members
     .filter((member) => member !== removed)
     .map((member) => (member.replaces === id ? withoutReplaces(member) : member));
   const voters = members.filter(({ role }) => role === "voter");
-  if (voters.length === 0) throw impossible(`node ${id} is the last voter: add another one first`);
-  const up = voters.filter((voter) => answers(voter.id)).length;
+  if (voters.length === 0)
+    throw preconditionError(`node ${id} is the last voter: add another one first`);
+  const up = voters.filter((voter) => isResponsive(voter.id)).length;
   if (removed.role === "voter" && up <= voters.length / 2 && !force) {
     const text = `only ${up} of the ${voters.length} remaining voters are reachable, which is not a quorum`;
-    throw impossible(
+    throw preconditionError(
       `${text}: the cluster would become unavailable. Start or replace the others first`,
     );
   }
-  return { ...withFormer(now, removed), members };
+  return { ...withFormer(current, removed), members };
 }
 
 /** Applies the addresses and certificate ids that members have reported. Returns `now` if nothing changed. */
-export function withNews(
-  now: Members,
-  newsOf: (id: number) => {
+export function withPeerUpdates(
+  current: Members,
+  getUpdate: (id: number) => {
     readonly addresses: readonly string[] | undefined;
     readonly certificateId: string | undefined;
   },
 ): Members {
-  let next = now;
-  for (const member of now.members) {
-    const { addresses = member.addresses, certificateId = member.certificateId } = newsOf(
+  let next = current;
+  for (const member of current.members) {
+    const { addresses = member.addresses, certificateId = member.certificateId } = getUpdate(
       member.id,
     );
     if (addresses.join() === member.addresses.join() && certificateId === member.certificateId)
@@ -109,8 +115,8 @@ export function withNews(
   return next;
 }
 
-function roleOf(
-  now: Members,
+function getInitialRole(
+  current: Members,
   { staysLearner }: NewMember,
   old: Member | undefined,
 ): Pick<Member, "role" | "becomesVoter" | "replaces"> {
@@ -123,8 +129,9 @@ function roleOf(
       ...(replaces !== undefined && { replaces }),
     };
   }
-  const other = now.members.find(({ replaces }) => replaces === old.id);
-  if (other !== undefined) throw impossible(`node ${other.id} is already replacing node ${old.id}`);
+  const other = current.members.find(({ replaces }) => replaces === old.id);
+  if (other !== undefined)
+    throw preconditionError(`node ${other.id} is already replacing node ${old.id}`);
   return { role: "learner", becomesVoter: true, replaces: old.id };
 }
 
@@ -133,41 +140,43 @@ function withoutReplaces(member: Member): Member {
   return replaces === undefined ? member : kept;
 }
 
-function withChanged(now: Members, member: Member, changed: Member): Members {
-  return { ...now, members: now.members.map((each) => (each === member ? changed : each)) };
+function withChanged(current: Members, member: Member, changed: Member): Members {
+  return { ...current, members: current.members.map((each) => (each === member ? changed : each)) };
 }
 
 /** Adds a removed member's certificate to the deny list, so that no new node can join with it. */
-function withFormer(now: Members, old: Member | undefined): Members {
-  if (old?.certificateId === undefined) return now;
-  const formerCertificates = [...(now.formerCertificates ?? []), old.certificateId];
-  return { ...now, formerCertificates: formerCertificates.slice(-maxFormerCertificates) };
+function withFormer(current: Members, old: Member | undefined): Members {
+  if (old?.certificateId === undefined) return current;
+  const formerCertificates = [...(current.formerCertificates ?? []), old.certificateId];
+  return { ...current, formerCertificates: formerCertificates.slice(-maxFormerCertificates) };
 }
 
 function checkAddress(address: string): void {
   const host = parseAddress(address)?.host;
   if (host === undefined)
-    throw impossible(`${JSON.stringify(address)} is not of the form HOST:PORT`);
-  if (everywhere.includes(host))
-    throw impossible(`other nodes can't connect to ${address}: use a routable address`);
+    throw preconditionError(`${JSON.stringify(address)} is not of the form HOST:PORT`);
+  if (wildcardHosts.includes(host))
+    throw preconditionError(`other nodes can't connect to ${address}: use a routable address`);
 }
 
-function checkCertificate(now: Members, certificateId: string | undefined): void {
+function checkCertificate(current: Members, certificateId: string | undefined): void {
   if (certificateId === undefined) return;
-  const owner = now.members.find((member) => member.certificateId === certificateId);
-  const isFormer = now.formerCertificates?.includes(certificateId) === true;
+  const owner = current.members.find((member) => member.certificateId === certificateId);
+  const isFormer = current.formerCertificates?.includes(certificateId) === true;
   if (owner === undefined && !isFormer) return;
   const whose = owner === undefined ? "a node that was removed" : `node ${owner.id}`;
-  throw impossible(`this is the certificate of ${whose}: a new node needs its own certificate`);
+  throw preconditionError(
+    `this is the certificate of ${whose}: a new node needs its own certificate`,
+  );
 }
 
-function mustHave({ members }: Members, id: number): Member {
+function requireMember({ members }: Members, id: number): Member {
   const member = members.find((each) => each.id === id);
   if (member !== undefined) return member;
   throw new RpcError(RpcStatus.NOT_FOUND, `node ${id} is not a member`);
 }
 
-function taken({ id, addresses }: Member): RpcError {
-  const cure = `replace it (--replace ${id}), or remove it first`;
-  return impossible(`node ${id} already has the address ${addresses.join(", ")}: ${cure}`);
+function addressInUseError({ id, addresses }: Member): RpcError {
+  const advice = `replace it (--replace ${id}), or remove it first`;
+  return preconditionError(`node ${id} already has the address ${addresses.join(", ")}: ${advice}`);
 }

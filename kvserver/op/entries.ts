@@ -77,12 +77,12 @@ export function encodeCheck(logTimeMs: number, check: StateCheck): Uint8Array {
 }
 
 /** Returns a command's log time in ms. Not valid for an `Op`. */
-export function logTimeOf(command: Uint8Array): number {
+export function getLogTime(command: Uint8Array): number {
   return getU48(command, 1);
 }
 
 /** Decodes a Write command without copying its byte fields. @throws RpcError if it is malformed. */
-export function requestOf(command: Uint8Array): ReceivedWrite {
+export function decodeWrite(command: Uint8Array): ReceivedWrite {
   return writeRequestCodec.decodePart!(command, headBytes, command.length);
 }
 
@@ -95,13 +95,13 @@ export function expiredLeases(command: Uint8Array): Uint8Array[] {
 }
 
 /** Decodes an Access command. The document is a zero-copy view. */
-export function accessOf(command: Uint8Array): { expected: number; document: Uint8Array } {
+export function decodeAccess(command: Uint8Array): { expected: number; document: Uint8Array } {
   const document = command.subarray(headBytes + revisionBytes);
   return { expected: getU48(command, headBytes), document };
 }
 
 /** Decodes a Check command without copying its byte fields. */
-export function checkOf(command: Uint8Array): mprpc.maintenance.v1.StateCheck {
+export function decodeCheck(command: Uint8Array): mprpc.maintenance.v1.StateCheck {
   return mprpc.maintenance.v1.StateCheck.decode(command.subarray(headBytes));
 }
 

@@ -23,7 +23,7 @@ export function decodeOp(command: Uint8Array): Op {
 }
 
 /** Returns true if the first byte identifies an `Op`. See `entries.ts` for the other command types. */
-export function beginsAsOp(command: Uint8Array): boolean {
+export function isOpCommand(command: Uint8Array): boolean {
   return command[0] === operationTag || isBoostOp(command);
 }
 
@@ -39,7 +39,7 @@ const logTimeMsTag = 0x38;
 function encodeCompactOp(op: Op): Uint8Array {
   const number = operations.indexOf(op.operation);
   if (number <= 0) throw new OpCodecError(`${op.operation} can't be encoded`);
-  refuseUnsafe(op);
+  checkSafeIntegers(op);
   const command = freshBytes(compactBytes(op));
   command[0] = operationTag;
   command[1] = number;
@@ -52,7 +52,7 @@ function encodeCompactOp(op: Op): Uint8Array {
   return command;
 }
 
-function refuseUnsafe(op: Op): void {
+function checkSafeIntegers(op: Op): void {
   if (
     Number.isSafeInteger(op.requestId) &&
     Number.isSafeInteger(op.firstUnfinished) &&

@@ -18,7 +18,7 @@ const cursor: ByteCursor = { at: 0 };
  * Fast-path decoder for plain puts, the most common command; three times as fast as `decodeWrite`. Returns null for any
  * other Write, or if the field order differs from the Clerk's; the caller then falls back to `decodeWrite`.
  */
-export function plainPutIn(command: Uint8Array): PlainPut | null {
+export function decodePlainPut(command: Uint8Array): PlainPut | null {
   cursor.at = headBytes;
   // The `buffer` getter costs as much as creating a view, so call it only once.
   const { buffer } = command;

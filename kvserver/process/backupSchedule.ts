@@ -1,12 +1,12 @@
 import { join } from "node:path";
 import { formatBytes } from "../../lib/bytes.js";
-import { messageOf } from "../../lib/errors.js";
+import { getErrorMessage } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
 import { snapshotFits } from "../../raft/persister/disk/diskReserve.js";
 import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
 import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
-import type { DataWorld } from "../data/world.js";
+import type { DataContext } from "../data/context.js";
 import { writeBackup } from "../data/writeBackup.js";
 import { nodeDefaults, type NodeOptions } from "../options.js";
 import { hasLeader } from "../service/linearizableReads.js";
@@ -21,7 +21,7 @@ export interface BackupScheduleConfig {
 }
 
 /** Interval between checks for a due backup. */
-const lookMs = 1_000;
+const checkIntervalMs = 1_000;
 const minuteMs = 60_000;
 /** Delay before retrying a failed backup. */
 const retryMs = minuteMs;
@@ -33,40 +33,40 @@ const retryMs = minuteMs;
 export class BackupSchedule {
   readonly #config: BackupScheduleConfig;
   readonly #options: NodeOptions;
-  readonly #ending = new AbortController();
+  readonly #abort = new AbortController();
   readonly #timer: NodeJS.Timeout | undefined;
   /** Due time of the next backup on the monotonic clock, which is immune to wall-clock changes. */
   #nextMs = 0;
-  #making: Promise<void> | null = null;
+  #running: Promise<void> | null = null;
 
   constructor(config: BackupScheduleConfig) {
     this.#config = config;
     this.#options = { ...nodeDefaults, ...config.options };
     if (this.#options.backupDir !== "")
-      this.#timer = setInterval(() => this.#look(), lookMs).unref();
+      this.#timer = setInterval(() => this.#check(), checkIntervalMs).unref();
   }
 
   /** Aborts any backup in progress and removes its partial file. */
   async stop(): Promise<void> {
     clearInterval(this.#timer);
-    this.#ending.abort();
-    await this.#making;
+    this.#abort.abort();
+    await this.#running;
   }
 
-  #look(): void {
+  #check(): void {
     const { raft, maintenance, log } = this.#config;
-    if (this.#making !== null || performance.now() < this.#nextMs || !hasLeader(raft)) return;
-    this.#making = this.#makeIfDue()
+    if (this.#running !== null || performance.now() < this.#nextMs || !hasLeader(raft)) return;
+    this.#running = this.#runIfDue()
       .catch((error: unknown) => {
-        if (this.#ending.signal.aborted) return;
+        if (this.#abort.signal.aborted) return;
         this.#nextMs = performance.now() + retryMs;
-        maintenance.backupProblem = messageOf(error);
+        maintenance.backupProblem = getErrorMessage(error);
         log.error({ node: raft.id, err: error }, "scheduled backup failed");
       })
-      .finally(() => (this.#making = null));
+      .finally(() => (this.#running = null));
   }
 
-  async #makeIfDue(): Promise<void> {
+  async #runIfDue(): Promise<void> {
     const { backupDir, backupIntervalMinutes } = this.#options;
     await nodeFs.makeDirectory(backupDir);
     const everyMs = backupIntervalMinutes * minuteMs;
@@ -76,26 +76,26 @@ export class BackupSchedule {
       this.#nextMs = performance.now() + everyMs - ageMs;
       return;
     }
-    await this.#make();
+    await this.#takeBackup();
     this.#nextMs = performance.now() + everyMs;
     await this.#removeOld();
   }
 
-  async #make(): Promise<void> {
+  async #takeBackup(): Promise<void> {
     const { raft, persister, maintenance, log } = this.#config;
     const { backupDir } = this.#options;
-    const { signal } = this.#ending;
-    const goOn = (): boolean => !signal.aborted;
-    const state = await maintenance.stateForBackup({ allowStale: false, goOn });
+    const { signal } = this.#abort;
+    const shouldContinue = (): boolean => !signal.aborted;
+    const state = await maintenance.stateForBackup({ allowStale: false, shouldContinue });
     try {
       const freeBytes = await nodeFs.freeBytes(backupDir);
       // Respect the disk reserve, because the data directory may be on the same disk.
       if (!snapshotFits(state.bytes, { ...persister.space, freeBytes }))
         throw new Error(`not enough space in ${backupDir}: only ${formatBytes(freeBytes)} free`);
-      const file = join(backupDir, `node${raft.id}-${timeForName()}.backup`);
+      const file = join(backupDir, `node${raft.id}-${formatFileTimestamp()}.backup`);
       const source = { ...state, file: "the state of this node", chunks: () => state.chunks };
-      const summary = await writeBackup(source, file, worldOf(signal));
-      maintenance.backupEnded();
+      const summary = await writeBackup(source, file, createSilentContext(signal));
+      maintenance.backupCompleted();
       log.info({ node: raft.id, file, ...summary }, "backup completed");
     } finally {
       state.close();
@@ -124,18 +124,18 @@ export class BackupSchedule {
       return [{ name, atMs: Date.UTC(year, month! - 1, day, hour, minute, second) }];
     });
     const nowMs = Date.now();
-    const isOfFuture = ({ atMs }: { readonly atMs: number }): boolean => atMs > nowMs;
-    return [...backups.filter(isOfFuture), ...backups.filter((backup) => !isOfFuture(backup))];
+    const isInFuture = ({ atMs }: { readonly atMs: number }): boolean => atMs > nowMs;
+    return [...backups.filter(isInFuture), ...backups.filter((backup) => !isInFuture(backup))];
   }
 }
 
 /** Formats the current time for use in a file name, such as 20270131T100000Z. */
-export function timeForName(): string {
+export function formatFileTimestamp(): string {
   return new Date().toISOString().replaceAll(/[-:]|\.\d+/g, "");
 }
 
 /** Creates a context that discards progress output. */
-function worldOf(signal: AbortSignal): DataWorld {
+function createSilentContext(signal: AbortSignal): DataContext {
   return {
     fs: nodeFs,
     now: () => performance.now(),

@@ -7,28 +7,28 @@ import { mkdir } from "node:fs/promises";
 import { networkInterfaces } from "node:os";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { everywhere, formatAddress, parseAddress } from "../../lib/address.js";
+import { wildcardHosts, formatAddress, parseAddress } from "../../lib/address.js";
 import { ConfigError } from "../../lib/configError.js";
-import { messageOf } from "../../lib/errors.js";
+import { getErrorMessage } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
 import { isLoopback, isLoopbackHost } from "../../lib/loopback.js";
 import { Cluster_Stub } from "../../proto/index.js";
 import { decodeMembers, type Members } from "../../raft/core/members.js";
 import { storageIdBytes } from "../../raft/persister/identity.js";
 import type { ClusterKey } from "../../raft/transport/clusterKey.js";
-import { Complaints } from "../../raft/transport/complaints.js";
+import { ThrottledLog } from "../../raft/transport/throttledLog.js";
 import { NodeHandshake } from "../../raft/transport/nodeHandshake.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
-import { clientTlsOf } from "../../rpc/tls/tlsFolder.js";
+import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
 import { defaultNodePort } from "../options.js";
 import type { Settings } from "../settings.js";
-import { readJoined, writeJoined, type Joined } from "./joinedFile.js";
-import { knownVersion, type NewNode } from "./node.js";
-import type { Place } from "./place.js";
+import { readJoined, writeJoined, type JoinState } from "./joinedFile.js";
+import { knownVersion, type BootstrapMode } from "./node.js";
+import type { NodeBootstrap } from "./nodeBootstrap.js";
 import { checkCanServe } from "./preflight.js";
-import { mustBeUnused } from "./setAside.js";
+import { assertNotInUse } from "./quarantine.js";
 
 export interface JoinOptions {
   /** Addresses of one or more existing members. */
@@ -59,7 +59,7 @@ const maxConnectMs = 2_000;
 const maxAddMs = 15_000;
 
 /** Status codes that are retried; all others are fatal. */
-const temporary: ReadonlySet<RpcStatus> = new Set([
+const retryableStatuses: ReadonlySet<RpcStatus> = new Set([
   RpcStatus.UNAVAILABLE,
   RpcStatus.DEADLINE_EXCEEDED,
   RpcStatus.CANCELLED,
@@ -73,7 +73,7 @@ const temporary: ReadonlySet<RpcStatus> = new Set([
 export async function joinCluster(
   options: JoinOptions,
   context: JoinContext,
-): Promise<{ place: Place; storageId: Uint8Array; newNode: NewNode }> {
+): Promise<{ bootstrap: NodeBootstrap; storageId: Uint8Array; newNode: BootstrapMode }> {
   const { dataDir, certs, settings } = context;
   if (settings.kv.commandCodec === "boost") {
     const problem =
@@ -82,13 +82,13 @@ export async function joinCluster(
   }
   const before = await readJoined(dataDir);
   // If the node is already running, report that rather than the busy port.
-  if (before?.id !== undefined) await mustBeUnused(path.join(dataDir, `node${before.id}`));
+  if (before?.id !== undefined) await assertNotInUse(path.join(dataDir, `node${before.id}`));
   const own = await ownAddress(options, before);
   const site = { ...own.listen, source: { name: "--listen", line: 0 }, nodes: [] };
-  const address = await checkCanServe({ place: site, certs, settings }, site.port);
+  const address = await checkCanServe({ bootstrap: site, certs, settings }, site.port);
   if (before?.id === undefined) await checkReachable(address, options);
   const storageId = before?.storageId ?? randomBytes(storageIdBytes).toString("hex");
-  let joined: Joined = { ...before, storageId, port: own.listen.port };
+  let joined: JoinState = { ...before, storageId, port: own.listen.port };
   await mkdir(dataDir, { recursive: true });
   await writeJoined(dataDir, joined);
   if (joined.id === undefined) {
@@ -100,14 +100,14 @@ export async function joinCluster(
   // A new member can't have lost any state, so it may vote immediately. This holds only for its first start.
   const newNode = joined.isUsed === true ? "join" : "newCluster";
   await writeJoined(dataDir, { ...joined, isUsed: true });
-  const place: Place = {
+  const bootstrap: NodeBootstrap = {
     id: joined.id!,
     ...site,
     addresses: own.addresses,
     members: joined.members!,
     seeds: options.seeds,
   };
-  return { place, storageId: Buffer.from(storageId, "hex"), newNode };
+  return { bootstrap, storageId: Buffer.from(storageId, "hex"), newNode };
 }
 
 interface OwnAddress {
@@ -118,13 +118,13 @@ interface OwnAddress {
 /** Determines the listen and advertised addresses. The host may change between starts; a member keeps its port. */
 async function ownAddress(
   { seeds, listen, advertise }: JoinOptions,
-  before: Joined | null,
+  before: JoinState | null,
 ): Promise<OwnAddress> {
-  const isKnown = listen !== undefined && !everywhere.includes(listen.host);
+  const isKnown = listen !== undefined && !wildcardHosts.includes(listen.host);
   // Also try the known members, because the seeds may have been replaced and may no longer resolve.
   const members = before?.members?.members.flatMap(({ addresses }) => addresses) ?? [];
   const others = [...seeds, ...members.flatMap((address) => parseAddress(address) ?? [])];
-  const host = isKnown ? listen.host : await hostTowards(others);
+  const host = isKnown ? listen.host : await findLocalAddress(others);
   const port = listen?.port ?? ((before?.id !== undefined && before.port) || defaultNodePort);
   const addresses = advertise.length > 0 ? advertise : [formatAddress(host, port)];
   return { listen: listen ?? { host, port }, addresses };
@@ -155,7 +155,7 @@ async function checkReachable(address: string, { seeds, advertise }: JoinOptions
  * Finds the local address that routes to the other nodes. They need not be running, because connecting a UDP socket
  * sends no packets.
  */
-async function hostTowards(others: readonly ServerAddress[]): Promise<string> {
+async function findLocalAddress(others: readonly ServerAddress[]): Promise<string> {
   let problem: unknown;
   for (const { host, port } of others) {
     try {
@@ -172,7 +172,7 @@ async function hostTowards(others: readonly ServerAddress[]): Promise<string> {
       problem = error;
     }
   }
-  const text = `can't determine this machine's network address: ${messageOf(problem)}; specify it with --listen`;
+  const text = `can't determine this machine's network address: ${getErrorMessage(problem)}; specify it with --listen`;
   throw new ConfigError("--join", 0, text);
 }
 
@@ -184,10 +184,15 @@ async function addToCluster(
   { key, certs, settings, version, log }: JoinContext,
 ): Promise<{ id: number; members: Members }> {
   const allowPlain = settings.node.insecure === true;
-  const tls = certs === undefined ? undefined : { ...clientTlsOf(certs), allowPlain };
-  const complaints = new Complaints((fields, text) => log.warn(fields, text));
+  const tls = certs === undefined ? undefined : { ...createClientTlsOptions(certs), allowPlain };
+  const warnings = new ThrottledLog((fields, text) => log.warn(fields, text));
   const nodeId = Buffer.from(storageId, "hex");
-  const raft = { clusterVersion: 1, knownVersion, memberKnows: ignore, nodeConnected: ignore };
+  const raft = {
+    clusterVersion: 1,
+    knownVersion,
+    setSupportedVersion: ignore,
+    nodeConnected: ignore,
+  };
   const credentials = new NodeHandshake({ key, me: -1, nodeId, version, raft }).credentialsFor(
     null,
   );
@@ -197,7 +202,7 @@ async function addToCluster(
     replaces: (replaces ?? -1) + 1,
     storage_id: storageId,
   };
-  const candidates = new Map(seeds.map((seed) => [textOf(seed), seed]));
+  const candidates = new Map(seeds.map((seed) => [formatServer(seed), seed]));
   for (;;) {
     let problem = "";
     for (const [text, { host, port }] of candidates) {
@@ -208,24 +213,24 @@ async function addToCluster(
         log.info({ node: id }, `joined the cluster as node ${id}`);
         return { id, members: decodeMembers(record) };
       } catch (error) {
-        if (!(error instanceof RpcError) || !temporary.has(error.status)) throw error;
+        if (!(error instanceof RpcError) || !retryableStatuses.has(error.status)) throw error;
         problem = `${text}: ${error.message}`;
         const known = await stub.ListMembers({}, { timeoutMs: maxConnectMs }).catch(() => null);
         for (const address of known?.members.flatMap((member) => member.addresses ?? []) ?? []) {
           const parsed = parseAddress(address);
           // Map iteration also visits entries added during the loop.
-          if (parsed !== null) candidates.set(textOf(parsed), parsed);
+          if (parsed !== null) candidates.set(formatServer(parsed), parsed);
         }
       } finally {
         channel.close();
       }
     }
-    complaints.add({}, `can't join the cluster yet; retrying: ${problem}`);
+    warnings.add({}, `can't join the cluster yet; retrying: ${problem}`);
     await sleep(retryMs);
   }
 }
 
-function textOf({ host, port }: ServerAddress): string {
+function formatServer({ host, port }: ServerAddress): string {
   return formatAddress(host, port);
 }
 

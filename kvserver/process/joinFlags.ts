@@ -1,5 +1,5 @@
 /** The `mprpc server` flags for joining a cluster. */
-import { everywhere, formatAddress, parseAddress } from "../../lib/address.js";
+import { wildcardHosts, formatAddress, parseAddress } from "../../lib/address.js";
 import { parseInteger, UsageError, type Values } from "../../lib/commandLine.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
 import type { JoinOptions } from "./join.js";
@@ -13,11 +13,11 @@ export const joinFlags = {
 } as const;
 
 /** Returns undefined unless the flags request a join. @param isNew false if `-i` selects a node of the config file. */
-export function joinOptionsOf(
+export function parseJoinOptions(
   { join, listen, advertise, learner, replace }: Values<typeof joinFlags>,
   isNew: boolean,
 ): JoinOptions | undefined {
-  const seeds = isNew ? addressesOf("--join", join) : [];
+  const seeds = isNew ? parseAddressList("--join", join) : [];
   if (seeds.length === 0) {
     if ([listen, advertise, learner, replace].every((value) => value === undefined))
       return undefined;
@@ -29,11 +29,11 @@ export function joinOptionsOf(
     throw new UsageError(
       "--learner and --replace are mutually exclusive: a replacement inherits its role",
     );
-  const [own, second] = addressesOf("--listen", listen);
+  const [own, second] = parseAddressList("--listen", listen);
   if (second !== undefined)
     throw new UsageError("--listen takes one address; 0.0.0.0:PORT listens on all interfaces");
-  const advertised = addressesOf("--advertise", advertise);
-  const wildcard = advertised.find(({ host }) => everywhere.includes(host));
+  const advertised = parseAddressList("--advertise", advertise);
+  const wildcard = advertised.find(({ host }) => wildcardHosts.includes(host));
   if (wildcard !== undefined)
     throw new UsageError(
       `--advertise: other nodes can't connect to ${wildcard.host}: use a routable address`,
@@ -48,7 +48,7 @@ export function joinOptionsOf(
 }
 
 /** Parses a comma-separated list of addresses. */
-export function addressesOf(flag: string, text = ""): ServerAddress[] {
+export function parseAddressList(flag: string, text = ""): ServerAddress[] {
   return text
     .split(",")
     .filter((part) => part !== "")

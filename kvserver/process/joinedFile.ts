@@ -3,14 +3,14 @@ import { existsSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import path from "node:path";
 import { ConfigError } from "../../lib/configError.js";
-import { errnoOf, messageOf } from "../../lib/errors.js";
+import { getErrorCode, getErrorMessage } from "../../lib/errors.js";
 import type { Members } from "../../raft/core/members.js";
 import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
 import { replaceFile } from "../../raft/persister/disk/storageFs.js";
-import { isSetAside } from "./setAside.js";
+import { isQuarantined } from "./quarantine.js";
 
 /** The content of `joined.json`. */
-export interface Joined {
+export interface JoinState {
   /** Hexadecimal id of the data directory. The cluster uses it to deduplicate retried join requests. */
   readonly storageId: string;
   readonly port: number;
@@ -23,25 +23,25 @@ export interface Joined {
 }
 
 /** Returns null if the node has not joined yet. */
-export async function readJoined(dataDir: string): Promise<Joined | null> {
-  const file = fileIn(dataDir);
-  let joined: Joined;
+export async function readJoined(dataDir: string): Promise<JoinState | null> {
+  const file = getJoinedPath(dataDir);
+  let joined: JoinState;
   try {
-    joined = JSON.parse(await readFile(file, "utf8")) as Joined;
+    joined = JSON.parse(await readFile(file, "utf8")) as JoinState;
   } catch (error) {
-    if (errnoOf(error) === "ENOENT") return null;
-    throw new ConfigError(file, 0, messageOf(error), { cause: error });
+    if (getErrorCode(error) === "ENOENT") return null;
+    throw new ConfigError(file, 0, getErrorMessage(error), { cause: error });
   }
   if (joined.id === undefined) return joined;
   const directory = path.join(dataDir, `node${joined.id}`);
-  return existsSync(directory) || isSetAside(directory) ? joined : null;
+  return existsSync(directory) || isQuarantined(directory) ? joined : null;
 }
 
-export function writeJoined(dataDir: string, joined: Joined): Promise<void> {
+export function writeJoined(dataDir: string, joined: JoinState): Promise<void> {
   const text = Buffer.from(`${JSON.stringify(joined, null, 2)}\n`);
-  return replaceFile(nodeFs, fileIn(dataDir), (written) => written.write(text, 0));
+  return replaceFile(nodeFs, getJoinedPath(dataDir), (written) => written.write(text, 0));
 }
 
-function fileIn(dataDir: string): string {
+function getJoinedPath(dataDir: string): string {
   return path.join(dataDir, "joined.json");
 }

@@ -101,7 +101,7 @@ class Launcher {
 
   #startAll(): void {
     const { nodes, dataDir, print } = this.#config;
-    print(`Starting ${countOf(nodes.length, "node")}; data and logs in ${dataDir}`);
+    print(`Starting ${formatCount(nodes.length, "node")}; data and logs in ${dataDir}`);
     for (const node of nodes) {
       const child = new ChildNode(
         node.id,
@@ -109,20 +109,20 @@ class Launcher {
         join(dataDir, `node${node.id}.log`),
       );
       this.#children.push(child);
-      void child.ended.then(() => this.#childEnded(child));
+      void child.ended.then(() => this.#onChildExit(child));
       print(`  node ${node.id}  ${formatAddress(node.host, node.port)}  pid ${child.pid ?? "-"}`);
     }
   }
 
   /** Returns the node that exited during startup, or null once a leader is elected or a signal arrives. */
   async #waitForLeader(): Promise<ChildNode | null> {
-    let told = false;
+    let hasWarned = false;
     while (this.#stopRequests === 0) {
       const failed = this.#failed();
       if (failed !== undefined) return failed;
-      if (await this.#lookForLeader()) return null;
-      if (!told && performance.now() - this.#startedAt > this.#timing.noLeaderMs) {
-        told = true;
+      if (await this.#pollLeader()) return null;
+      if (!hasWarned && performance.now() - this.#startedAt > this.#timing.noLeaderMs) {
+        hasWarned = true;
         this.#config.print("No leader yet; still waiting");
       }
       await this.#wait(this.#timing.pollMs);
@@ -130,19 +130,21 @@ class Launcher {
     return null;
   }
 
-  async #lookForLeader(): Promise<boolean> {
+  async #pollLeader(): Promise<boolean> {
     const { nodes, queryStatus, print, hints } = this.#config;
-    const answers = await Promise.all(
+    const statuses = await Promise.all(
       nodes.map((node) => queryStatus(node).catch(() => undefined)),
     );
-    const leader = answers.findIndex(
+    const leader = statuses.findIndex(
       (status, id) => status?.role === "leader" && this.#isOwn(id, status),
     );
     if (leader < 0 || this.#stopRequests > 0) return false;
     if (this.#failed() !== undefined) return false;
     this.#leaderFound = true;
     const seconds = ((performance.now() - this.#startedAt) / 1000).toFixed(1);
-    print(`Ready after ${seconds} s: node ${leader} is the leader (term ${answers[leader]?.term})`);
+    print(
+      `Ready after ${seconds} s: node ${leader} is the leader (term ${statuses[leader]?.term})`,
+    );
     if (hints.length > 0) print("Try:");
     for (const hint of hints) print(`  ${hint}`);
     print("Press Ctrl-C to stop the nodes");
@@ -153,16 +155,16 @@ class Launcher {
     return processId === undefined || processId === this.#children[id]?.pid;
   }
 
-  #complain(line: string): void {
+  #printError(line: string): void {
     (this.#config.printError ?? this.#config.print)(line);
   }
 
-  #childEnded(child: ChildNode): void {
+  #onChildExit(child: ChildNode): void {
     this.#wake();
     if (child.exited?.wasRemoved === true)
-      this.#complain(`Node ${child.id} was removed from the cluster: its data can be deleted`);
+      this.#printError(`Node ${child.id} was removed from the cluster: its data can be deleted`);
     else if (this.#leaderFound && this.#stopRequests === 0)
-      this.#complain(`Node ${child.id} exited ${reason(child)}`);
+      this.#printError(`Node ${child.id} exited ${reason(child)}`);
   }
 
   /**
@@ -174,7 +176,7 @@ class Launcher {
   }
 
   async #giveUp(failed: ChildNode): Promise<number> {
-    this.#complain(`Node ${failed.id} exited during startup ${reason(failed)}`);
+    this.#printError(`Node ${failed.id} exited during startup ${reason(failed)}`);
     await this.#stopAll();
     return 1;
   }
@@ -192,7 +194,7 @@ class Launcher {
 
   async #stopAll(): Promise<number> {
     const running = this.#running();
-    if (running.length > 0) this.#config.print(`Stopping ${countOf(running.length, "node")}`);
+    if (running.length > 0) this.#config.print(`Stopping ${formatCount(running.length, "node")}`);
     for (const child of running) child.stop();
     const deadline = performance.now() + this.#timing.graceMs;
     while (this.#running().length > 0 && performance.now() < deadline) {
@@ -229,6 +231,6 @@ function reason({ exited, logFile }: ChildNode): string {
   return `${exited?.how ?? ""}${error} (log: ${logFile})`;
 }
 
-function countOf(count: number, what: string): string {
+function formatCount(count: number, what: string): string {
   return count === 1 ? `1 ${what}` : `${count} ${what}s`;
 }

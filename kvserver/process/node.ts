@@ -4,7 +4,7 @@ import { ConfigError, formatAddress, type Logger } from "../../config/index.js";
 import { nativeVersion } from "../../raft/core/clusterVersions.js";
 import { WalPersister } from "../../raft/persister/walPersister.js";
 import type { ClusterKey } from "../../raft/transport/clusterKey.js";
-import { complaintsOfCalls } from "../../raft/transport/complaints.js";
+import { createCallErrorLogger } from "../../raft/transport/throttledLog.js";
 import type { CppCluster } from "../../raft/cpp/cppCluster.js";
 import { PeerDirectory } from "../../raft/transport/peerDirectory.js";
 import { NodeHandshake } from "../../raft/transport/nodeHandshake.js";
@@ -17,20 +17,20 @@ import { rpcDefaults } from "../../rpc/options.js";
 import { RpcProvider, type ProviderLoad } from "../../rpc/rpcProvider.js";
 import { traceService } from "../../rpc/tracing.js";
 import { HealthService, ReflectionService } from "../../rpc/services/index.js";
-import { turn } from "../../lib/tick.js";
+import { tick } from "../../lib/tick.js";
 import { mixedNoop } from "../cpp/mixedCluster.js";
 import { KvServer } from "../kvServer.js";
 import { hasLeader } from "../service/linearizableReads.js";
-import { withNews } from "../members/plan.js";
+import { withPeerUpdates } from "../members/plan.js";
 import { NodeAdmin } from "../admin/nodeAdmin.js";
 import type { EtcdPort } from "../etcd/etcdPort.js";
 import type { Settings } from "../settings.js";
 import { BackupSchedule } from "./backupSchedule.js";
 import { NodeSecurity } from "./nodeSecurity.js";
 import { Peers } from "./peers.js";
-import type { Place } from "./place.js";
-import { isSetAside, replaced, setAside } from "./setAside.js";
-import { ForgottenError, RemovedError } from "./storageExitCode.js";
+import type { NodeBootstrap } from "./nodeBootstrap.js";
+import { isQuarantined, clearRebuildMarker, quarantine } from "./quarantine.js";
+import { DataLostError, RemovedError } from "./storageExitCode.js";
 import { isBoostOp } from "../cpp/boostOp.js";
 import { platform } from "../../lib/platform.js";
 
@@ -47,14 +47,14 @@ const removedNodeDrainMs = 8_000;
  * - "newCluster": vote immediately. Also used by a new member, which has no state to lose.
  * - "rebuild": quarantine the old directory, then proceed as for "join".
  */
-export type NewNode = "join" | "newCluster" | "rebuild";
+export type BootstrapMode = "join" | "newCluster" | "rebuild";
 
 export interface NodeConfig {
   /** The node's id, addresses and initial members. */
-  readonly place: Place;
+  readonly bootstrap: NodeBootstrap;
   /** Parent data directory. This node's files are in its `node<id>` subdirectory. */
   readonly dataDir: string;
-  readonly newNode: NewNode;
+  readonly newNode: BootstrapMode;
   /** Id to assign to a new data directory. Default: random. */
   readonly storageId?: Uint8Array | undefined;
   /** The cluster's shared secret, or a getter to support key rotation; null for a single-node cluster. */
@@ -80,7 +80,7 @@ const cppConnections = {
   firstRequestTimeoutMs: cppFirstRequestTimeoutMs,
 };
 /** Interval between checks for address and certificate updates reported by members. */
-const newsMs = 1_000;
+const peerUpdateIntervalMs = 1_000;
 const drainPollMs = 50;
 /** Grace period for in-flight calls at shutdown. */
 const closeGraceMs = 1_000;
@@ -95,7 +95,7 @@ export class KvNode {
   #admin: NodeAdmin | null = null;
   #backups: BackupSchedule | null = null;
   #etcdPort: EtcdPort | null = null;
-  #news: NodeJS.Timeout | undefined;
+  #peerUpdateTimer: NodeJS.Timeout | undefined;
   readonly #health = new HealthService();
   #stopping: Promise<void> | null = null;
   #onFailure: ((error: Error) => void) | null = null;
@@ -122,25 +122,25 @@ export class KvNode {
    *   cluster key or a certificate is missing.
    */
   static async start(config: NodeConfig): Promise<KvNode> {
-    const { place, dataDir, storageId, settings, log, version } = config;
-    const { id, members, source } = place;
+    const { bootstrap, dataDir, storageId, settings, log, version } = config;
+    const { id, members, source } = bootstrap;
     if (config.clusterKey === null && members.members.length > 1)
       throw new ConfigError(source.name, 0, "a multi-node cluster requires a cluster key");
     const security = new NodeSecurity(config);
     const address = await security.address();
     const directory = path.join(dataDir, `node${id}`);
-    if (config.newNode === "rebuild") await setAside(directory, log);
+    if (config.newNode === "rebuild") await quarantine(directory, log);
     const persister = await WalPersister.open(directory, {
       ...settings.storage,
       nodeId: id,
       newNodeVotes: config.newNode === "newCluster",
-      clusterIsOld: isSetAside(directory),
+      clusterExists: isQuarantined(directory),
       ...(storageId && { randomBytes: () => storageId }),
       // Run late in the tick, so that requests to followers are sent before the event loop blocks on the local disk.
-      schedule: (task) => turn.late(task),
+      schedule: (task) => tick.late(task),
       log: (message) => log.warn({ node: id }, message),
     });
-    await replaced(directory);
+    await clearRebuildMarker(directory);
     const cppCluster = settings.kv.commandCodec === "boost" ? await loadCppCluster(config) : null;
     const raft = new Raft({
       options: settings.raft,
@@ -165,8 +165,8 @@ export class KvNode {
       ...(tls && { tls }),
       ...(cppCluster === null ? {} : cppConnections),
       ...settings.rpc,
-      maxConnections: connectionsMaxOf(settings, log),
-      onError: complaintsOfCalls(log, "a call failed"),
+      maxConnections: getMaxConnections(settings, log),
+      onError: createCallErrorLogger(log, "a call failed"),
     });
     const node = new KvNode(raft, kvServer, provider, persister);
     try {
@@ -224,47 +224,59 @@ export class KvNode {
     address: string,
     cppCluster: CppCluster | null,
   ): Promise<void> {
-    const { place, settings, clusterKey: key, version, log, connect } = config;
-    const { id: me, seeds } = place;
+    const { bootstrap, settings, clusterKey: key, version, log, connect } = config;
+    const { id: me, seeds } = bootstrap;
     const { raft } = this;
     const { dataLimit } = this.kvServer;
     this.#provider.notifyService(cppCluster?.raftService(raft, log) ?? new RaftService(raft, log));
-    const book = new PeerDirectory(me, place.members, place.addresses);
+    const peerDirectory = new PeerDirectory(me, bootstrap.members, bootstrap.addresses);
     const nodeId = this.#persister.storageId;
     const handshake =
       key === null
         ? null
-        : new NodeHandshake({ key, book, me, nodeId, version, raft, dataLimit, log });
+        : new NodeHandshake({
+            key,
+            directory: peerDirectory,
+            me,
+            nodeId,
+            version,
+            raft,
+            dataLimit,
+            log,
+          });
     if (handshake !== null) this.#provider.notifyService(handshake);
     for (const service of this.kvServer.services)
       this.#provider.notifyService(traceService(service));
     this.#provider.notifyService(this.#health);
     this.#provider.notifyService(new ReflectionService(this.#provider));
     // Listen first, so that a port conflict fails the startup before any peer is contacted.
-    await this.#provider.run(address, place.port);
+    await this.#provider.run(address, bootstrap.port);
     const { rpc, raft: raftOptions } = settings;
     const options = { rpc, raft: raftOptions, appendEntries: newAppendEntriesMethod(), log };
-    const peers = handshake && new Peers({ book, handshake, security, options, connect });
+    const peers = handshake && new Peers({ peerDirectory, handshake, security, options, connect });
     this.#peers = peers;
-    const stubOf = (id: number): RaftPeer | null => {
-      if (id === me || handshake === null || book.find(id) === undefined) return null;
+    const createStub = (id: number): RaftPeer | null => {
+      if (id === me || handshake === null || peerDirectory.find(id) === undefined) return null;
       return cppCluster?.peer(id, handshake, options, isBoostOp, log) ?? peers!.connect(id);
     };
-    book.onRemoved = () => void this.#drainAndFail(new RemovedError(me, config.dataDir));
-    book.hasNoData = () => raft.isJoining;
-    book.onOldCluster = () => raft.clusterIsOld();
-    book.onForgotten = (members) => {
+    peerDirectory.onRemoved = () => void this.#drainAndFail(new RemovedError(me, config.dataDir));
+    peerDirectory.hasNoData = () => raft.isJoining;
+    peerDirectory.onExistingCluster = () => raft.reportExistingCluster();
+    peerDirectory.onLostMembership = (members) => {
       // Ignore this until Raft is running: before that, the peer directory has not seen the members in the log.
-      if (raft.isRunning) this.#fail(new ForgottenError(me, config.dataDir, members));
+      if (raft.isRunning) this.#fail(new DataLostError(me, config.dataDir, members));
     };
-    raft.onMembers = () => this.#followMembers(book);
+    raft.onMembers = () => this.#followMembers(peerDirectory);
     raft.init(
-      Array.from({ length: place.members.nextId }, (_, id) => stubOf(id)),
+      Array.from({ length: bootstrap.members.nextId }, (_, id) => createStub(id)),
       me,
       this.#persister,
       this.kvServer.applyChan,
     );
-    this.#news = setInterval(() => this.#logNews(book), newsMs).unref();
+    this.#peerUpdateTimer = setInterval(
+      () => this.#proposePeerUpdates(peerDirectory),
+      peerUpdateIntervalMs,
+    ).unref();
     if (cppCluster !== null) return;
     peers?.findLeader(seeds, () => hasLeader(raft));
     this.#backups = new BackupSchedule({
@@ -276,7 +288,8 @@ export class KvNode {
     });
     // The admin server is disabled in clusters with C++ nodes, which can't report their status.
     await this.#openAdmin(config, security);
-    if (settings.node.etcdPort) await this.#openEtcdPort(config, security, handshake, book);
+    if (settings.node.etcdPort)
+      await this.#openEtcdPort(config, security, handshake, peerDirectory);
   }
 
   /** Request statistics, summed over the RPC port and the etcd port. */
@@ -287,22 +300,22 @@ export class KvNode {
       clients: [...load.clients, ...etcd.clients],
       receivedBytes: load.receivedBytes + etcd.receivedBytes,
       sentBytes: load.sentBytes + etcd.sentBytes,
-      refused: load.refused + etcd.refused,
+      rejected: load.rejected + etcd.rejected,
       methods: [...load.methods, ...etcd.methods],
     };
   }
 
   /** Opens the etcd port. Its code is loaded lazily, because most clusters don't use it. */
   async #openEtcdPort(
-    { place, settings, clusterKey: key, log }: NodeConfig,
+    { bootstrap, settings, clusterKey: key, log }: NodeConfig,
     security: NodeSecurity,
     handshake: NodeHandshake | null,
-    book: PeerDirectory,
+    peerDirectory: PeerDirectory,
   ): Promise<void> {
     if (key === null)
       throw new ConfigError("etcdPort", 0, "etcd authentication requires a cluster key");
     const { EtcdPort } = await import("../etcd/etcdPort.js");
-    const tls = security.tlsTo(null, book);
+    const tls = security.tlsTo(null, peerDirectory);
     this.#etcdPort = await EtcdPort.open({
       options: settings.node,
       rpc: settings.rpc,
@@ -312,7 +325,7 @@ export class KvNode {
       raft: this.raft,
       kvServer: this.kvServer,
       clusterKey: typeof key === "function" ? key : () => key,
-      address: { host: place.host, port: place.port },
+      address: { host: bootstrap.host, port: bootstrap.port },
       channel: {
         ...(handshake && { credentials: handshake.credentialsFor(null) }),
         ...(tls && { tls }),
@@ -320,10 +333,13 @@ export class KvNode {
     });
   }
 
-  async #openAdmin({ place, settings, log }: NodeConfig, security: NodeSecurity): Promise<void> {
+  async #openAdmin(
+    { bootstrap, settings, log }: NodeConfig,
+    security: NodeSecurity,
+  ): Promise<void> {
     this.#admin = new NodeAdmin({
       options: settings.node,
-      port: place.port,
+      port: bootstrap.port,
       raft: this.raft,
       kvServer: this.kvServer,
       persister: this.#persister,
@@ -336,32 +352,32 @@ export class KvNode {
   }
 
   /** On the leader, proposes the address and certificate updates that members have reported in their handshakes. */
-  #logNews(book: PeerDirectory): void {
+  #proposePeerUpdates(peerDirectory: PeerDirectory): void {
     const { members } = this.raft;
     if (!this.raft.getState().isLeader || members.index === 0) return;
-    const next = withNews(members, (id) => ({
-      addresses: book.toldBy(id),
-      certificateId: book.certificateIdOf(id),
+    const next = withPeerUpdates(members, (id) => ({
+      addresses: peerDirectory.getAdvertisedAddresses(id),
+      certificateId: peerDirectory.getCertificateId(id),
     }));
     // Raft rejects this while another change is in progress; the next interval retries it.
     if (next !== members) this.raft.changeMembers(next);
   }
 
-  #followMembers(book: PeerDirectory): void {
+  #followMembers(peerDirectory: PeerDirectory): void {
     const { members, committedMembers } = this.raft;
-    book.logHas(members, committedMembers, this.raft.status().commitIndex);
+    peerDirectory.updateFromLog(members, committedMembers, this.raft.status().commitIndex);
     const ids = new Set(members.members.map(({ id }) => id));
-    this.#peers?.membersAre(ids);
-    this.kvServer.dataLimit.membersAre(ids);
+    this.#peers?.retainMembers(ids);
+    this.kvServer.dataLimit.retainMembers(ids);
   }
 
   async #shutDown(): Promise<void> {
     this.#health.shutdown();
     this.#peers?.stop();
-    clearInterval(this.#news);
+    clearInterval(this.#peerUpdateTimer);
     await this.#admin?.stop();
     await this.#backups?.stop();
-    await this.#handOver();
+    await this.#transferLeadership();
     this.kvServer.watches.stop();
     await this.#etcdPort?.stop(closeGraceMs);
     await this.#provider.close(closeGraceMs);
@@ -374,7 +390,7 @@ export class KvNode {
    * Transfers leadership, to avoid an election timeout without a leader. Waits until the new leader is known, so that
    * clients can be redirected, and has committed an entry, which is faster while this node still acknowledges.
    */
-  async #handOver(): Promise<void> {
+  async #transferLeadership(): Promise<void> {
     const { raft } = this;
     if (!raft.transferLeadership()) return;
     const until = performance.now() + maxHandoverMs;
@@ -383,29 +399,29 @@ export class KvNode {
 }
 
 /** File descriptors reserved for the WAL, snapshots and peer connections. */
-const ownFiles = 256;
+const reservedFileDescriptors = 256;
 
 /** Caps the connection limit to the available file descriptors, because running out of them is fatal for storage. */
-export function connectionsThatFit(wanted: number, maxFiles: number): number {
-  const kept = Math.min(ownFiles, Math.ceil(maxFiles / 2));
+export function capConnections(wanted: number, maxFiles: number): number {
+  const kept = Math.min(reservedFileDescriptors, Math.ceil(maxFiles / 2));
   return Math.max(1, Math.min(wanted, maxFiles - kept));
 }
 
-function connectionsMaxOf({ rpc }: Settings, log: Logger): number {
+function getMaxConnections({ rpc }: Settings, log: Logger): number {
   const wanted = rpc.maxConnections ?? rpcDefaults.maxConnections;
   const maxFiles = platform.maxOpenFiles();
-  const maxConnections = connectionsThatFit(wanted, maxFiles);
+  const maxConnections = capConnections(wanted, maxFiles);
   if (maxConnections < wanted)
     log.warn({ maxFiles, maxConnections }, "connection limit reduced to fit ulimit -n");
   return maxConnections;
 }
 
-export function describeNode({ id, host, port }: Place): string {
+export function describeNode({ id, host, port }: NodeBootstrap): string {
   return `node ${id} on ${formatAddress(host, port)}`;
 }
 
 /** Lazily loads the C++ compatibility code, which native clusters don't need. */
-async function loadCppCluster({ place, settings }: NodeConfig): Promise<CppCluster> {
+async function loadCppCluster({ bootstrap, settings }: NodeConfig): Promise<CppCluster> {
   const { CppCluster } = await import("../../raft/cpp/cppCluster.js");
-  return CppCluster.of(place.nodes, settings.node.cppSourceAddresses);
+  return CppCluster.of(bootstrap.nodes, settings.node.cppSourceAddresses);
 }

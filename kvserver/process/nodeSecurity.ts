@@ -1,7 +1,7 @@
 import { X509Certificate } from "node:crypto";
 import { lookup } from "node:dns/promises";
 import { ConfigError } from "../../lib/configError.js";
-import { messageOf } from "../../lib/errors.js";
+import { getErrorMessage } from "../../lib/errors.js";
 import type { Logger } from "../../lib/logger.js";
 import { isLoopback } from "../../lib/loopback.js";
 import type { PortSecurity } from "../service/serviceParts.js";
@@ -10,17 +10,17 @@ import type { TlsFiles } from "../../rpc/tls/tlsFiles.js";
 import {
   anyNodeName,
   getCertificateExpiry,
-  clientTlsOf,
-  nodeNameOf,
-  tlsFolder,
-} from "../../rpc/tls/tlsFolder.js";
+  createClientTlsOptions,
+  getNodeDnsName,
+  tlsDirectory,
+} from "../../rpc/tls/tlsDirectory.js";
 import type { ClientTlsOptions, ServerTlsOptions } from "../../rpc/tls/tlsOptions.js";
 import type { Settings } from "../settings.js";
-import type { Place } from "./place.js";
+import type { NodeBootstrap } from "./nodeBootstrap.js";
 
 export interface NodeSecurityOptions {
   /** `id` is absent for a node that has not joined yet. */
-  readonly place: Pick<Place, "host" | "source" | "nodes"> & { readonly id?: number };
+  readonly bootstrap: Pick<NodeBootstrap, "host" | "source" | "nodes"> & { readonly id?: number };
   /** The directory with this node's certificate, its private key and the cluster's CA certificate. */
   readonly certs?: string | undefined;
   readonly settings: Settings;
@@ -39,7 +39,7 @@ export class NodeSecurity {
     const { certs, settings } = options;
     this.#options = options;
     this.#insecure = settings.node.insecure === true;
-    this.#files = certs === undefined ? null : tlsFolder(certs);
+    this.#files = certs === undefined ? null : tlsDirectory(certs);
     if (certs !== undefined) this.#checkCertificate(certs);
   }
 
@@ -48,11 +48,11 @@ export class NodeSecurity {
    * @throws ConfigError if it would expose the data to the network without TLS, unless `insecure` is set.
    */
   async address(): Promise<string> {
-    const { place, log } = this.#options;
-    const { id, host, source } = place;
+    const { bootstrap, log } = this.#options;
+    const { id, host, source } = bootstrap;
     const node = id === undefined ? "the new node" : `node ${id}`;
     const { address } = await lookup(host).catch((error: unknown) => {
-      throw new ConfigError(source.name, source.line, `${host}: ${messageOf(error)}`);
+      throw new ConfigError(source.name, source.line, `${host}: ${getErrorMessage(error)}`);
     });
     if (!isLoopback(address) && this.#insecure) {
       const text = `insecure=true: ${node} accepts unencrypted connections on ${address}`;
@@ -94,27 +94,30 @@ export class NodeSecurity {
   }
 
   /** Returns TLS options that verify the certificate of `member`, or accept any node certificate if it is null. */
-  tlsTo(member: number | null, book: PeerDirectory): ClientTlsOptions | undefined {
+  tlsTo(member: number | null, peerDirectory: PeerDirectory): ClientTlsOptions | undefined {
     const { certs } = this.#options;
     if (certs === undefined) return undefined;
-    const options = { ...clientTlsOf(certs), allowPlain: this.#insecure };
+    const options = { ...createClientTlsOptions(certs), allowPlain: this.#insecure };
     if (member === null) return options;
-    return { ...options, servername: () => nodeNameOf(book.certificateIdOf(member) ?? "none") };
+    return {
+      ...options,
+      servername: () => getNodeDnsName(peerDirectory.getCertificateId(member) ?? "none"),
+    };
   }
 
   /** Returns the security-related fields of the node's status. */
   status(): PortSecurity {
-    const ends = this.#files === null ? null : getCertificateExpiry(this.#files);
+    const expiry = this.#files === null ? null : getCertificateExpiry(this.#files);
     return {
-      certificateExpiresAtMs: ends?.ownMs ?? 0,
-      caExpiresAtMs: ends?.authorityMs ?? 0,
-      insecure: ends === null || this.#insecure,
+      certificateExpiresAtMs: expiry?.ownMs ?? 0,
+      caExpiresAtMs: expiry?.caMs ?? 0,
+      insecure: expiry === null || this.#insecure,
     };
   }
 
   #checkCertificate(certs: string): void {
-    const { place, settings } = this.#options;
-    const { id, nodes, source } = place;
+    const { bootstrap, settings } = this.#options;
+    const { id, nodes, source } = bootstrap;
     const missing = nodes.find(({ nodeId }) => nodeId === undefined);
     if (missing !== undefined) {
       const advice = `add it with "npx mprpc cert node", then copy the config file to all machines`;
@@ -129,7 +132,7 @@ export class NodeSecurity {
     if (cert === undefined)
       throw new ConfigError(certs, 0, `tls.crt is missing: create it with "npx mprpc cert node"`);
     const own = nodes.find((node) => node.id === id)?.nodeId;
-    const name = own === undefined ? anyNodeName : nodeNameOf(own);
+    const name = own === undefined ? anyNodeName : getNodeDnsName(own);
     if (new X509Certificate(cert).checkHost(name) !== undefined) return;
     const problem =
       own === undefined
@@ -143,6 +146,6 @@ function loadFiles(files: TlsFiles, certs: string): ReturnType<TlsFiles["load"]>
   try {
     return files.load();
   } catch (error) {
-    throw new ConfigError(certs, 0, messageOf(error), { cause: error });
+    throw new ConfigError(certs, 0, getErrorMessage(error), { cause: error });
   }
 }

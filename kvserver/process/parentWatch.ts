@@ -38,32 +38,32 @@ const sameSignalMs = 500;
  */
 export class ScriptSignals implements SignalSource {
   readonly #listeners = new EventEmitter();
-  #heardAt = -Infinity;
+  #lastSignalAt = -Infinity;
 
   constructor() {
     const parent = process.ppid;
     const timer = setInterval(() => {
       if (!platform.hasLostParent(parent)) return;
       clearInterval(timer);
-      if (this.#heardAt === -Infinity) this.#hear("SIGTERM");
+      if (this.#lastSignalAt === -Infinity) this.#onSignal("SIGTERM");
     }, parentCheckMs);
     timer.unref();
   }
 
   on(signal: NodeJS.Signals, listener: () => void): void {
     this.#listeners.on(signal, listener);
-    process.on(signal, this.#hear);
+    process.on(signal, this.#onSignal);
   }
 
   off(signal: NodeJS.Signals, listener: () => void): void {
     this.#listeners.off(signal, listener);
-    process.off(signal, this.#hear);
+    process.off(signal, this.#onSignal);
   }
 
-  readonly #hear = (signal: NodeJS.Signals): void => {
+  readonly #onSignal = (signal: NodeJS.Signals): void => {
     const now = performance.now();
-    if (now - this.#heardAt < sameSignalMs) return;
-    this.#heardAt = now;
+    if (now - this.#lastSignalAt < sameSignalMs) return;
+    this.#lastSignalAt = now;
     this.#listeners.emit(signal);
   };
 }

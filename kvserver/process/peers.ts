@@ -11,7 +11,7 @@ const minSearchMs = 1_000;
 const maxSearchMs = 8_000;
 
 export interface PeersConfig {
-  readonly book: PeerDirectory;
+  readonly peerDirectory: PeerDirectory;
   readonly handshake: NodeHandshake;
   readonly security: NodeSecurity;
   readonly options: Omit<PeerOptions, "credentials" | "tls">;
@@ -27,23 +27,23 @@ export class Peers {
 
   constructor(config: PeersConfig) {
     this.#config = config;
-    config.book.onMoved = (member) => this.#peers.get(member)?.reconnect?.();
+    config.peerDirectory.onMoved = (member) => this.#peers.get(member)?.reconnect?.();
   }
 
   /** Implements `RaftConfig.connect`. Raft closes the stub when the peer is removed from the cluster. */
   connect(id: number): RaftPeer {
-    const { book, handshake, security, options, connect = connectTo } = this.#config;
+    const { peerDirectory, handshake, security, options, connect = connectTo } = this.#config;
     const peer = connect(id, {
       ...options,
-      addresses: () => book.addressesOf(id),
+      addresses: () => peerDirectory.getAddresses(id),
       credentials: handshake.credentialsFor(id),
-      tls: security.tlsTo(id, book),
+      tls: security.tlsTo(id, peerDirectory),
     });
     this.#peers.set(id, peer);
     return peer;
   }
 
-  membersAre(ids: ReadonlySet<number>): void {
+  retainMembers(ids: ReadonlySet<number>): void {
     for (const id of this.#peers.keys()) if (!ids.has(id)) this.#peers.delete(id);
   }
 
@@ -58,18 +58,18 @@ export class Peers {
    * removal.
    */
   findLeader(seeds: readonly ServerAddress[], isLeaderKnown: () => boolean): void {
-    const { book } = this.#config;
+    const { peerDirectory } = this.#config;
     let ms = minSearchMs;
-    const look = (): void => {
+    const discover = (): void => {
       if (isLeaderKnown()) ms = minSearchMs;
       else {
-        for (const seed of seeds) this.#ask(null, () => [seed]);
-        for (const id of this.#peers.keys()) this.#ask(id, () => book.addressesOf(id));
+        for (const seed of seeds) this.#probe(null, () => [seed]);
+        for (const id of this.#peers.keys()) this.#probe(id, () => peerDirectory.getAddresses(id));
         ms = Math.min(2 * ms, maxSearchMs);
       }
-      this.#search = setTimeout(look, ms).unref();
+      this.#search = setTimeout(discover, ms).unref();
     };
-    this.#search = setTimeout(look, ms).unref();
+    this.#search = setTimeout(discover, ms).unref();
   }
 
   stop(): void {
@@ -77,9 +77,9 @@ export class Peers {
   }
 
   /** Connects only to perform the handshake, which exchanges membership and addresses. */
-  #ask(member: number | null, addresses: () => readonly ServerAddress[]): void {
-    const { book, handshake, security } = this.#config;
-    const tls = security.tlsTo(member, book);
+  #probe(member: number | null, addresses: () => readonly ServerAddress[]): void {
+    const { peerDirectory, handshake, security } = this.#config;
+    const tls = security.tlsTo(member, peerDirectory);
     const credentials = handshake.credentialsFor(member);
     const channel = new MprpcChannel({ addresses, credentials, ...(tls && { tls }) });
     // Keep the channel open while it is trying the next address.

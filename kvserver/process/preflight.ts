@@ -6,13 +6,13 @@ import { once } from "node:events";
 import { createServer, type Server } from "node:net";
 import { formatAddress } from "../../lib/address.js";
 import { ConfigError } from "../../lib/configError.js";
-import { errnoOf, messageOf } from "../../lib/errors.js";
+import { getErrorCode, getErrorMessage } from "../../lib/errors.js";
 import { silentLogger } from "../../lib/logger.js";
-import { votersOf } from "../../raft/core/members.js";
+import { getVoterIds } from "../../raft/core/members.js";
 import { nodeFs } from "../../raft/persister/disk/nodeFs.js";
 import { inspect, membersAfter } from "../data/directory.js";
 import { NodeSecurity, type NodeSecurityOptions } from "./nodeSecurity.js";
-import type { Place } from "./place.js";
+import type { NodeBootstrap } from "./nodeBootstrap.js";
 
 /**
  * Checks the certificate, and that the node can safely listen on its ports. The admin port is optional, so it is not
@@ -24,17 +24,22 @@ export async function checkCanServe(
   options: Omit<NodeSecurityOptions, "log">,
   port: number,
 ): Promise<string> {
-  const { place, settings } = options;
+  const { bootstrap, settings } = options;
   // Suppress warnings here, because the actual startup logs them.
   const security = new NodeSecurity({ ...options, log: silentLogger });
   const address = await security.address();
   const probes: Server[] = [];
-  const probe = async (host: string, wanted: number, source: Place["source"]): Promise<void> => {
+  const probe = async (
+    host: string,
+    wanted: number,
+    source: NodeBootstrap["source"],
+  ): Promise<void> => {
     try {
       probes.push(createServer((socket) => socket.destroy()).listen(wanted, host));
       await once(probes.at(-1)!, "listening");
     } catch (error) {
-      const reason = errnoOf(error) === "EADDRINUSE" ? "the port is in use" : messageOf(error);
+      const reason =
+        getErrorCode(error) === "EADDRINUSE" ? "the port is in use" : getErrorMessage(error);
       const advice =
         source.name === "--listen" ? "with --listen HOST:PORT" : "in the configuration";
       const problem = `can't listen on ${formatAddress(host, wanted)}: ${reason}. Choose another address ${advice}`;
@@ -42,7 +47,7 @@ export async function checkCanServe(
     }
   };
   try {
-    await probe(address, port, place.source);
+    await probe(address, port, bootstrap.source);
     if (settings.node.etcdPort) {
       const { resolveEtcdAddress } = await import("../etcd/etcdPort.js");
       const etcd = await resolveEtcdAddress(settings.node, port, security);
@@ -59,13 +64,16 @@ export async function checkCanServe(
  * directory is missing or corrupt, since the voters are then unknown.
  * @throws ConfigError
  */
-export async function checkHasOtherVoters(directory: string, place: Place): Promise<void> {
+export async function checkHasOtherVoters(
+  directory: string,
+  bootstrap: NodeBootstrap,
+): Promise<void> {
   const inspection = await inspect(nodeFs, directory, { readsSnapshots: false }).catch(() => null);
   const start = inspection?.start ?? null;
   if (start === null || start.hardState.joining === true) return;
-  const members = membersAfter(start) ?? place.members;
-  if ([...votersOf(members), ...members.oldVoters].some((id) => id !== place.id)) return;
-  const problem = `node ${place.id} is the only voter according to ${directory}, so no other node can send it the data`;
+  const members = membersAfter(start) ?? bootstrap.members;
+  if ([...getVoterIds(members), ...members.oldVoters].some((id) => id !== bootstrap.id)) return;
+  const problem = `node ${bootstrap.id} is the only voter according to ${directory}, so no other node can send it the data`;
   const advice =
     'Start it without --rebuild, or use "mprpc restore". If other voters do exist, move the directory away first';
   throw new ConfigError("--rebuild", 0, `${problem}. ${advice}`);

@@ -1,19 +1,19 @@
 import path from "node:path";
 import pino from "pino";
 import { ConfigError, MprpcConfig, type Logger } from "../../config/index.js";
-import { messageOf } from "../../lib/errors.js";
+import { getErrorMessage } from "../../lib/errors.js";
 import { readSettings, type Settings } from "../settings.js";
-import { FollowedFile } from "./followedFile.js";
+import { ReloadableFile } from "./reloadableFile.js";
 import { ClusterKey, isMissing } from "../../raft/transport/clusterKey.js";
 import { exitCodes } from "../../lib/commandLine.js";
 import type { ServerAddress } from "../../rpc/client/dial.js";
 import { joinCluster, type JoinOptions } from "./join.js";
-import { placeIn, type Place } from "./place.js";
+import { createBootstrap, type NodeBootstrap } from "./nodeBootstrap.js";
 import { checkCanServe, checkHasOtherVoters } from "./preflight.js";
-import { mustBeUnused } from "./setAside.js";
-import { StateDiffersError } from "../service/stateChecks.js";
+import { assertNotInUse } from "./quarantine.js";
+import { StateDivergedError } from "../service/stateChecks.js";
 import { storageExitCode } from "./storageExitCode.js";
-import { describeNode, KvNode, type NewNode, type NodeConfig } from "./node.js";
+import { describeNode, KvNode, type BootstrapMode, type NodeConfig } from "./node.js";
 import { packageVersion } from "../../lib/version.js";
 
 export const logLevels = ["trace", "debug", "info", "warn", "error", "fatal", "silent"] as const;
@@ -34,7 +34,7 @@ export interface RunArguments {
   readonly join: JoinOptions | undefined;
   /** Number of nodes in the config file to generate, or null to use an existing file. */
   readonly newNodes: number | null;
-  readonly newNode: NewNode;
+  readonly newNode: BootstrapMode;
   /** Parent directory, with one subdirectory per node. */
   readonly dataDir: string;
   /** Path of the cluster's shared secret: see `ClusterKey`. */
@@ -56,17 +56,20 @@ export interface RunArguments {
  * @throws ConfigError, StorageError or RpcError if the node can't start.
  */
 export async function runNode(args: RunArguments, id: number): Promise<RunningNode> {
-  const nodeList = MprpcConfig.loadFile(args.configPath);
-  nodeList.mustHave(id);
+  const configFile = MprpcConfig.loadFile(args.configPath);
+  configFile.requireNode(id);
   const { clusterKeyFile, seeds } = args;
-  const settings = readSettings(nodeList, process.env, args.settings);
+  const settings = readSettings(configFile, process.env, args.settings);
   // Create a key even for a single-node cluster, so that other nodes can join later.
-  if (nodeList.nodes.length === 1) await ClusterKey.loadOrCreate(clusterKeyFile);
-  const log = makeLogger(args.logLevel);
-  for (const warning of nodeList.warnings) log.warn({}, warning);
-  const place = placeIn(nodeList, id);
-  const keyFile = await FollowedFile.open(clusterKeyFile, loadClusterKey);
-  return start(args, settings, log, keyFile, { ...place, seeds: [...seeds, ...place.seeds] });
+  if (configFile.nodes.length === 1) await ClusterKey.loadOrCreate(clusterKeyFile);
+  const log = createNodeLogger(args.logLevel);
+  for (const warning of configFile.warnings) log.warn({}, warning);
+  const bootstrap = createBootstrap(configFile, id);
+  const keyFile = await ReloadableFile.open(clusterKeyFile, loadClusterKey);
+  return start(args, settings, log, keyFile, {
+    ...bootstrap,
+    seeds: [...seeds, ...bootstrap.seeds],
+  });
 }
 
 /** Like `runNode`, for a node that is joining a cluster or has previously joined one. */
@@ -77,8 +80,8 @@ export async function runJoiningNode(
   const { configPath, certs, dataDir } = args;
   const config = configPath === "" ? noConfigFile : MprpcConfig.loadFile(configPath);
   const settings = readSettings(config, process.env, args.settings);
-  const log = makeLogger(args.logLevel);
-  const keyFile = await FollowedFile.open(args.clusterKeyFile, loadClusterKey);
+  const log = createNodeLogger(args.logLevel);
+  const keyFile = await ReloadableFile.open(args.clusterKeyFile, loadClusterKey);
   const context = {
     dataDir,
     key: keyFile.content,
@@ -87,23 +90,23 @@ export async function runJoiningNode(
     version: packageVersion(),
     log,
   };
-  const { place, storageId, newNode } = await joinCluster(options, context);
+  const { bootstrap, storageId, newNode } = await joinCluster(options, context);
   // A node that is joining for the first time has nothing to rebuild.
   const isRebuilt = args.newNode === "rebuild" && newNode === "join";
   const how = { ...args, newNode: isRebuilt ? args.newNode : newNode };
-  return start(how, settings, log, keyFile, place, storageId);
+  return start(how, settings, log, keyFile, bootstrap, storageId);
 }
 
 async function start(
   { dataDir, newNode, certs }: RunArguments,
   settings: Settings,
   log: Logger,
-  keyFile: FollowedFile<ClusterKey>,
-  place: Place,
+  keyFile: ReloadableFile<ClusterKey>,
+  bootstrap: NodeBootstrap,
   storageId?: Uint8Array,
 ): Promise<RunningNode> {
   const config: NodeConfig = {
-    place,
+    bootstrap,
     dataDir,
     newNode,
     storageId,
@@ -112,17 +115,17 @@ async function start(
     settings,
     log,
     // Audit lines are written regardless of the configured log level.
-    audit: makeLogger("info"),
+    audit: createNodeLogger("info"),
     version: packageVersion(),
   };
   if (newNode === "rebuild") {
-    const directory = path.join(dataDir, `node${place.id}`);
-    await mustBeUnused(directory);
-    await checkCanServe(config, place.port);
-    await checkHasOtherVoters(directory, place);
+    const directory = path.join(dataDir, `node${bootstrap.id}`);
+    await assertNotInUse(directory);
+    await checkCanServe(config, bootstrap.port);
+    await checkHasOtherVoters(directory, bootstrap);
   }
   const running = new RunningNode(await KvNode.start(config), config);
-  log.info({ pid: process.pid }, `${describeNode(place)} is serving`);
+  log.info({ pid: process.pid }, `${describeNode(bootstrap)} is serving`);
   running.follow(keyFile, (key, before) => {
     if (!key.includes(before)) running.reconnect();
   });
@@ -142,7 +145,7 @@ async function loadClusterKey(file: string): Promise<ClusterKey> {
 }
 
 /** Polling interval for the cluster key file. */
-const followMs = 1_000;
+const reloadIntervalMs = 1_000;
 
 export class RunningNode {
   /** Resolves with the exit code of the process. */
@@ -157,7 +160,7 @@ export class RunningNode {
   constructor(node: KvNode, config: NodeConfig) {
     this.#node = node;
     this.#config = config;
-    this.#id = config.place.id;
+    this.#id = config.bootstrap.id;
     this.#log = config.log;
     this.ended = new Promise((resolve) => {
       this.#end = resolve;
@@ -172,7 +175,7 @@ export class RunningNode {
 
   #watch(node: KvNode): void {
     node.onFailure = (error) => {
-      if (error instanceof StateDiffersError && !this.#wasRebuilt && !this.#isStopping)
+      if (error instanceof StateDivergedError && !this.#wasRebuilt && !this.#isStopping)
         void this.#rebuild(error);
       else this.#failed(error);
     };
@@ -182,9 +185,9 @@ export class RunningNode {
    * Restarts the node as if with `--rebuild`. This happens at most once: a second divergence indicates a persistent
    * fault such as bad memory, and repeated rebuilds would fill the disk with quarantined directories.
    */
-  async #rebuild(cause: StateDiffersError): Promise<void> {
+  async #rebuild(cause: StateDivergedError): Promise<void> {
     this.#wasRebuilt = true;
-    this.#complain(`is rebuilding from its peers: ${cause.message}`);
+    this.#printError(`is rebuilding from its peers: ${cause.message}`);
     try {
       await this.#node.stop();
       if (this.#isStopping) return;
@@ -197,27 +200,27 @@ export class RunningNode {
   }
 
   #failed(error: Error): void {
-    this.#complain(`stopped: ${error.message}`);
-    this.#end(storageExitCode(error, exitCodes.broken));
+    this.#printError(`stopped: ${error.message}`);
+    this.#end(storageExitCode(error, exitCodes.internalError));
   }
 
   /** Polls `file` once a second, and calls `changed` with the new content after each change. */
-  follow<T>(file: FollowedFile<T>, changed: (content: T, before: T) => void): void {
-    const look = async (): Promise<void> => {
+  follow<T>(file: ReloadableFile<T>, changed: (content: T, before: T) => void): void {
+    const poll = async (): Promise<void> => {
       const before = file.content;
       try {
         if (!(await file.refresh())) return;
         this.#log.info({}, `reloaded ${file.path}`);
         changed(file.content, before);
       } catch (error) {
-        this.#log.error({}, `${messageOf(error)}; keeping the previous content`);
+        this.#log.error({}, `${getErrorMessage(error)}; keeping the previous content`);
       }
     };
     // Polls never overlap, so a hanging disk blocks at most one thread of the pool that also syncs the WAL.
-    const lookAgain = (): void => {
-      setTimeout(() => void look().then(lookAgain), followMs).unref();
+    const schedulePoll = (): void => {
+      setTimeout(() => void poll().then(schedulePoll), reloadIntervalMs).unref();
     };
-    lookAgain();
+    schedulePoll();
   }
 
   /** Starts a graceful shutdown. `ended` resolves when it is complete. */
@@ -227,7 +230,7 @@ export class RunningNode {
     this.#node.stop().then(
       () => this.#end(0),
       (error: unknown) => {
-        this.#complain(`did not stop cleanly: ${messageOf(error)}`);
+        this.#printError(`did not stop cleanly: ${getErrorMessage(error)}`);
         this.#end(storageExitCode(error));
       },
     );
@@ -235,12 +238,12 @@ export class RunningNode {
 
   #end: (code: number) => void = () => {};
 
-  #complain(what: string): void {
+  #printError(what: string): void {
     process.stderr.write(`node ${this.#id} ${what}\n`);
   }
 }
 
-function makeLogger(level: string): Logger {
+function createNodeLogger(level: string): Logger {
   return pino({ level, base: null }, logOutput());
 }
 

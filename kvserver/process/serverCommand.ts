@@ -18,14 +18,14 @@ import { packageVersion } from "../../lib/version.js";
 import { kvServerRpc_Stub } from "../../proto/index.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
 import { MprpcChannel } from "../../rpc/mprpcChannel.js";
-import { clientTlsOf } from "../../rpc/tls/tlsFolder.js";
+import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
 import { defaultNodePort } from "../options.js";
 import { describeSettings, readSettings } from "../settings.js";
-import { writeConfigWithFreePorts } from "./freeNodeList.js";
+import { writeConfigWithFreePorts } from "./localConfig.js";
 import { launch, type LaunchedStatus, type SignalSource } from "./launcher.js";
-import type { NewNode } from "./node.js";
+import type { BootstrapMode } from "./node.js";
 import { ScriptSignals, stopWhenParentDies } from "./parentWatch.js";
-import { addressesOf, joinFlags, joinOptionsOf } from "./joinFlags.js";
+import { parseAddressList, joinFlags, parseJoinOptions } from "./joinFlags.js";
 import {
   logLevels,
   noConfigFile,
@@ -114,7 +114,7 @@ export const command: Command<typeof flags> = {
   help,
   flags,
   isServer: true,
-  exitCodeOf: storageExitCode,
+  getExitCode: storageExitCode,
   async run(values, operands, terminal) {
     checkOperands("server", [], operands);
     if (values.version === true) {
@@ -142,7 +142,7 @@ export const command: Command<typeof flags> = {
 async function runOne(args: RunArguments, start: () => Promise<RunningNode>): Promise<number> {
   const signals = signalsFor(args);
   // Install handlers before the possibly slow startup, because PID 1 in a container ignores unhandled signals.
-  let stop = endNow;
+  let stop = exitNow;
   for (const signal of stopSignals) signals.on(signal, () => stop());
   const node = await start();
   stop = node.stop;
@@ -150,24 +150,24 @@ async function runOne(args: RunArguments, start: () => Promise<RunningNode>): Pr
   return node.ended;
 }
 
-function endNow(): void {
+function exitNow(): void {
   process.exit(exitCodes.done);
 }
 
 async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
-  const nodeList = MprpcConfig.loadFile(args.configPath);
-  readSettings(nodeList, terminal.env, args.settings);
-  if (args.certs !== undefined) checkFolderOfAll(args.certs, nodeList.nodes);
+  const configFile = MprpcConfig.loadFile(args.configPath);
+  readSettings(configFile, terminal.env, args.settings);
+  if (args.certs !== undefined) checkCertsRoot(args.certs, configFile.nodes);
   await ClusterKey.loadOrCreate(args.clusterKeyFile);
-  for (const warning of nodeList.warnings) terminal.writeErr(`${warning}\n`);
+  for (const warning of configFile.warnings) terminal.writeErr(`${warning}\n`);
   const script = fileURLToPath(new URL("../main.js", import.meta.url));
   const { certs, configPath } = args;
   const client = certs === undefined ? "" : ` --certs ${path.join(certs, "me")}`;
   return launch({
-    nodes: nodeList.nodes,
+    nodes: configFile.nodes,
     dataDir: args.dataDir,
     script: (id) => [script, ...nodeArguments(args, id)],
-    queryStatus: (node) => queryStatus(node, certs && nodeFolder(certs, node.id)),
+    queryStatus: (node) => queryStatus(node, certs && getNodeCertsDirectory(certs, node.id)),
     signals: signalsFor(args),
     hints: [
       ...(certs === undefined ? [] : [`npx mprpc cert client ${certs} me`]),
@@ -180,15 +180,15 @@ async function runAll(args: RunArguments, terminal: Terminal): Promise<number> {
 }
 
 /** Catches the case where `KV_CERTS` points to a client certificate instead of the parent directory of all nodes. */
-function checkFolderOfAll(certs: string, nodes: readonly NodeAddress[]): void {
-  const missing = nodes.find(({ id }) => !existsSync(nodeFolder(certs, id)));
+function checkCertsRoot(certs: string, nodes: readonly NodeAddress[]): void {
+  const missing = nodes.find(({ id }) => !existsSync(getNodeCertsDirectory(certs, id)));
   if (missing === undefined) return;
-  const cure = `create it with "npx mprpc cert node". To start the nodes without certificates, unset KV_CERTS and omit --certs`;
-  throw new ConfigError(certs, 0, `subdirectory node${missing.id} is missing: ${cure}`);
+  const advice = `create it with "npx mprpc cert node". To start the nodes without certificates, unset KV_CERTS and omit --certs`;
+  throw new ConfigError(certs, 0, `subdirectory node${missing.id} is missing: ${advice}`);
 }
 
 /** Returns a node's subdirectory of the certificate directory. */
-function nodeFolder(certs: string, id: number): string {
+function getNodeCertsDirectory(certs: string, id: number): string {
   return path.join(certs, `node${id}`);
 }
 
@@ -197,7 +197,7 @@ async function queryStatus(
   { host, port }: NodeAddress,
   certs: string | undefined,
 ): Promise<LaunchedStatus | undefined> {
-  const tls = certs === undefined ? {} : { tls: clientTlsOf(certs) };
+  const tls = certs === undefined ? {} : { tls: createClientTlsOptions(certs) };
   const channel = new MprpcChannel({ host, port, ...tls });
   try {
     const status = await new kvServerRpc_Stub(channel).Status({}, { timeoutMs: 1_000 });
@@ -216,7 +216,7 @@ function signalsFor({ stopWithParent }: RunArguments): SignalSource {
 /** @throws UsageError */
 export function runArguments(values: ServerFlags, env: Terminal["env"]): RunArguments {
   const nodeId = parseNodeId(values.id);
-  const join = joinOptionsOf(values, nodeId === null);
+  const join = parseJoinOptions(values, nodeId === null);
   if (values.file === undefined && join === undefined)
     throw new UsageError("-f FILE is missing: specify the config file");
   const newNodes = values.nodes === undefined ? null : parseInteger("-n", values.nodes, 1, 100);
@@ -224,7 +224,7 @@ export function runArguments(values: ServerFlags, env: Terminal["env"]): RunArgu
     throw new UsageError(
       "-i and -n are mutually exclusive: -i runs one node of an existing config file",
     );
-  const newNode = newNodeOf(values);
+  const newNode = parseBootstrapMode(values);
   if (newNode === "rebuild" && nodeId === null && join === undefined)
     throw new UsageError("--rebuild requires -i or --join: only one node can be rebuilt at a time");
   if (join !== undefined && (newNodes !== null || newNode === "newCluster"))
@@ -236,11 +236,11 @@ export function runArguments(values: ServerFlags, env: Terminal["env"]): RunArgu
     throw new UsageError(
       "-n and --certs are mutually exclusive: certificates are issued for an existing config file. Unset KV_CERTS and omit --certs",
     );
-  const dataDir = dataDirOf(values["data-dir"], env);
+  const dataDir = resolveDataDir(values["data-dir"], env);
   return {
     configPath: values.file ?? "",
     nodeId,
-    seeds: addressesOf("--join", values.join),
+    seeds: parseAddressList("--join", values.join),
     join,
     newNodes,
     newNode,
@@ -249,8 +249,8 @@ export function runArguments(values: ServerFlags, env: Terminal["env"]): RunArgu
       values["cluster-key"] || env["KV_CLUSTER_KEY"] || path.join(dataDir, "cluster.key"),
     certs,
     stopWithParent: values["stop-with-parent"] === true,
-    logLevel: logLevelOf(values["log-level"], env["KV_LOG_LEVEL"]),
-    settings: settingsOf(values.set),
+    logLevel: parseLogLevel(values["log-level"], env["KV_LOG_LEVEL"]),
+    settings: parseSettingFlags(values.set),
   };
 }
 
@@ -259,7 +259,8 @@ export function nodeArguments(args: RunArguments, nodeId: number): string[] {
   const settings = [...args.settings].flatMap(([key, value]) => ["--set", `${key}=${value}`]);
   const own = ["-f", args.configPath, "-i", String(nodeId), "--data-dir", args.dataDir];
   const key = ["--cluster-key", args.clusterKeyFile];
-  const certs = args.certs === undefined ? [] : ["--certs", nodeFolder(args.certs, nodeId)];
+  const certs =
+    args.certs === undefined ? [] : ["--certs", getNodeCertsDirectory(args.certs, nodeId)];
   const newNode = args.newNode === "newCluster" ? ["--new-cluster"] : [];
   return [...own, ...key, ...certs, "--log-level", args.logLevel, ...newNode, ...settings];
 }
@@ -270,18 +271,18 @@ export function parseNodeId(text: string | undefined): number | null {
 }
 
 /** Returns the parent data directory. An empty flag or variable is treated as unset. */
-export function dataDirOf(flag: string | undefined, env: Terminal["env"]): string {
+export function resolveDataDir(flag: string | undefined, env: Terminal["env"]): string {
   return flag || env["KV_DATA_DIR"] || "./data";
 }
 
-function newNodeOf({ "new-cluster": isNewCluster, rebuild }: ServerFlags): NewNode {
+function parseBootstrapMode({ "new-cluster": isNewCluster, rebuild }: ServerFlags): BootstrapMode {
   if (isNewCluster === true && rebuild === true)
     throw new UsageError("--new-cluster and --rebuild are mutually exclusive");
   if (isNewCluster === true) return "newCluster";
   return rebuild === true ? "rebuild" : "join";
 }
 
-function logLevelOf(flag: string | undefined, variable: string | undefined): LogLevel {
+function parseLogLevel(flag: string | undefined, variable: string | undefined): LogLevel {
   const [name, text] =
     flag === undefined ? ["KV_LOG_LEVEL", variable || "info"] : ["--log-level", flag];
   const level = logLevels.find((each) => each === text);
@@ -291,7 +292,7 @@ function logLevelOf(flag: string | undefined, variable: string | undefined): Log
   );
 }
 
-function settingsOf(texts: readonly string[]): Map<string, string> {
+function parseSettingFlags(texts: readonly string[]): Map<string, string> {
   const settings = new Map<string, string>();
   for (const text of texts) {
     const [, key, value] = /^([^=\s]+)=(.+)$/.exec(text) ?? [];

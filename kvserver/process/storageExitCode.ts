@@ -1,4 +1,4 @@
-import { StateDiffersError } from "../service/stateChecks.js";
+import { StateDivergedError } from "../service/stateChecks.js";
 import path from "node:path";
 import { exitCodes } from "../../lib/commandLine.js";
 import { UnknownVersionError } from "../../raft/core/clusterVersions.js";
@@ -18,8 +18,8 @@ export class RemovedError extends Error {
 }
 
 /** This node bootstrapped a new cluster by mistake: it lost its data, and its config file lists no other node. */
-export class ForgottenError extends Error {
-  override readonly name = "ForgottenError";
+export class DataLostError extends Error {
+  override readonly name = "DataLostError";
 
   constructor(node: number, dataDir: string, { members }: Members) {
     const address = members.find(({ id }) => id !== node)?.addresses[0] ?? "HOST:PORT";
@@ -32,26 +32,26 @@ export class ForgottenError extends Error {
   }
 }
 
-const ofCode: Readonly<Record<StorageErrorCode, number>> = {
+const exitCodeByStorageError: Readonly<Record<StorageErrorCode, number>> = {
   LOCKED: exitCodes.directory,
   UNUSABLE: exitCodes.directory,
   WRONG_NODE: exitCodes.directory,
-  CORRUPT: exitCodes.damaged,
-  MISSING: exitCodes.damaged,
-  FOREIGN: exitCodes.damaged,
-  UNSUPPORTED_FORMAT: exitCodes.damaged,
+  CORRUPT: exitCodes.corrupt,
+  MISSING: exitCodes.corrupt,
+  FOREIGN: exitCodes.corrupt,
+  UNSUPPORTED_FORMAT: exitCodes.corrupt,
   DISK_FULL: exitCodes.diskFull,
   IO: exitCodes.diskFailed,
-  CLOSED: exitCodes.broken,
-  MISUSE: exitCodes.broken,
+  CLOSED: exitCodes.internalError,
+  MISUSE: exitCodes.internalError,
 };
 
 /** Maps an error to an exit code that tells a process supervisor whether a restart can help. */
 export function storageExitCode(error: unknown, otherwise: number = exitCodes.failed): number {
-  const isDamaged = [UnknownVersionError, ForgottenError, StateDiffersError].some(
+  const isCorrupt = [UnknownVersionError, DataLostError, StateDivergedError].some(
     (kind) => error instanceof kind,
   );
-  if (isDamaged) return exitCodes.damaged;
+  if (isCorrupt) return exitCodes.corrupt;
   if (error instanceof RemovedError) return exitCodes.removed;
-  return error instanceof StorageError ? ofCode[error.code] : otherwise;
+  return error instanceof StorageError ? exitCodeByStorageError[error.code] : otherwise;
 }

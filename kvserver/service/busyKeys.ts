@@ -69,7 +69,7 @@ export class BusyKeys {
     const name = Buffer.from(buffer, byteOffset, Math.min(length, maxKeyBytes)).toString("latin1");
     let count = counts.get(name);
     if (count === undefined) {
-      if (counts.size === maxKeys) return forgetOne(counts);
+      if (counts.size === maxKeys) return decrementAll(counts);
       counts.set(name, (count = { reads: 0, writes: 0, weight: 0 }));
     }
     count[what]++;
@@ -78,7 +78,7 @@ export class BusyKeys {
 }
 
 /** Decrements every counter and evicts the keys that reach zero. */
-function forgetOne(counts: Map<string, Count>): void {
+function decrementAll(counts: Map<string, Count>): void {
   for (const [name, count] of counts) {
     count.weight--;
     if (count.weight === 0) counts.delete(name);

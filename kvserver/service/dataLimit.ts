@@ -6,7 +6,7 @@ import {
   type KvOperation,
   type WriteRequest,
 } from "../../proto/keyValue.js";
-import { needsRoom } from "../../proto/operations.js";
+import { growsData } from "../../proto/operations.js";
 import type { KeyRanges } from "../access/keyRanges.js";
 import type { Op } from "../op/op.js";
 import type { KvStateMachine } from "../state/stateMachine.js";
@@ -25,7 +25,7 @@ const memoryShare = 1 / 2;
 export class DataLimit {
   /** This node's own limit. */
   readonly maxOwnBytes: number;
-  readonly #ofOthers = new Map<number, number>();
+  readonly #peerLimits = new Map<number, number>();
   readonly #reserve: LockReserve;
   #maxBytes: number;
 
@@ -42,19 +42,19 @@ export class DataLimit {
   }
 
   /** Records the limit announced by another member. */
-  memberHas(member: number, maxBytes: number): void {
-    this.#ofOthers.set(member, maxBytes);
+  setMemberLimit(member: number, maxBytes: number): void {
+    this.#peerLimits.set(member, maxBytes);
     this.#count();
   }
 
   /** Discards the limits of nodes that are no longer members. */
-  membersAre(ids: ReadonlySet<number>): void {
-    for (const id of this.#ofOthers.keys()) if (!ids.has(id)) this.#ofOthers.delete(id);
+  retainMembers(ids: ReadonlySet<number>): void {
+    for (const id of this.#peerLimits.keys()) if (!ids.has(id)) this.#peerLimits.delete(id);
     this.#count();
   }
 
   #count(): void {
-    this.#maxBytes = Math.min(this.maxOwnBytes, ...this.#ofOthers.values());
+    this.#maxBytes = Math.min(this.maxOwnBytes, ...this.#peerLimits.values());
   }
 
   /**
@@ -62,7 +62,7 @@ export class DataLimit {
    * except on keys that the client may not read, where success would leak the value's length. Locks and leases draw on
    * a reserve.
    */
-  refusalOf(state: AppliedState, write: Op | WriteRequest, readable: KeyRanges): string | null {
+  checkWrite(state: AppliedState, write: Op | WriteRequest, readable: KeyRanges): string | null {
     const { data, dataBytes } = state.machine;
     const isFull = dataBytes >= this.#maxBytes;
     if (!isFull && !data.isNearlyFull) {
@@ -76,7 +76,7 @@ export class DataLimit {
       if (growing.length === 0 || this.#reserve.admit(write, growing, state)) return null;
     } else if (
       readable.includes({ key: write.key, end: noBytes }) &&
-      !needsRoom(data, write.operation, write.key, write.value)
+      !growsData(data, write.operation, write.key, write.value)
     )
       return null;
     return isFull ? dataFullText(dataBytes, this.#maxBytes) : memoryFullText;
@@ -91,7 +91,7 @@ function addsData(
   const { kind, key, value } = operation;
   switch (kind) {
     case OperationKind.put:
-      return !readable.includes(operation) || needsRoom(data, "Put", key, value);
+      return !readable.includes(operation) || growsData(data, "Put", key, value);
     case OperationKind.add:
       return !data.has(key);
     default:

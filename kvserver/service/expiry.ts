@@ -4,7 +4,7 @@ import { replicated } from "../../proto/limits.js";
 import type { Raft } from "../../raft/raft.js";
 import { encodeExpire } from "../op/entries.js";
 import { DeadlineHeap } from "../state/deadlineHeap.js";
-import type { Leases, SharedLeaseObserver } from "../state/leases.js";
+import type { LeaseTable, SharedLeaseObserver } from "../state/leases.js";
 import type { LogClock } from "./logClock.js";
 
 export interface LeaseExpiryConfig {
@@ -12,13 +12,13 @@ export interface LeaseExpiryConfig {
   readonly environment: Environment;
   readonly clock: LogClock;
   readonly state: {
-    readonly machine: { readonly leases: Leases; readonly logTimeMs: number };
+    readonly machine: { readonly leases: LeaseTable; readonly logTimeMs: number };
     readonly lastApplied: number;
   };
 }
 
 /** Interval between expiry checks while any lease exists. */
-const lookMs = 100;
+const checkIntervalMs = 100;
 /** While any lease exists, the log clock is advanced at least this often. */
 const tickMs = 1000;
 /**
@@ -45,14 +45,14 @@ export class LeaseExpiry implements SharedLeaseObserver {
   /** Expiry starts once this index is applied. Infinity if this node is not the leader. */
   #beginsAt = Infinity;
   /** Null until expiry has started. */
-  #leases: Leases | null = null;
+  #leases: LeaseTable | null = null;
   /** Shared leases by deadline, excluding those whose expiry has already been proposed. */
   readonly #shared = new DeadlineHeap();
   /** Indexes of the Expire entries in flight, at most `maxEntriesAhead`. */
   #proposed: number[] = [];
   /** Log time of the last expiry check. */
-  #lookedMs = 0;
-  #cancelLook: (() => void) | null = null;
+  #lastCheckMs = 0;
+  #cancelCheck: (() => void) | null = null;
   /** Total time for which this process was paused. */
   #pausedMs = 0;
   /** Start times of the active holds, earliest first (see `hold`). */
@@ -66,15 +66,15 @@ export class LeaseExpiry implements SharedLeaseObserver {
   }
 
   /** Called when this node loses leadership or is elected, possibly for a consecutive term. */
-  roleChanged(leads: boolean): void {
+  roleChanged(isLeader: boolean): void {
     this.stop();
     // At this point the log ends with this leader's first entry, after all entries from earlier terms.
-    if (leads) this.#beginsAt = this.#raft.status().lastLogIndex;
+    if (isLeader) this.#beginsAt = this.#raft.status().lastLogIndex;
   }
 
   stop(): void {
-    this.#cancelLook?.();
-    this.#cancelLook = null;
+    this.#cancelCheck?.();
+    this.#cancelCheck = null;
     this.#beginsAt = Infinity;
     if (this.#leases !== null) this.#leases.observer = null;
     this.#leases = null;
@@ -87,14 +87,14 @@ export class LeaseExpiry implements SharedLeaseObserver {
     if (this.#proposed.length > 0 && this.#state.lastApplied >= this.#proposed[0]!) {
       this.#proposed = this.#proposed.filter((index) => index > this.#state.lastApplied);
       // One entry may not have covered all leases that were due at the last check.
-      const arePrivateDue = leases.nextPrivateMs <= this.#lookedMs;
+      const arePrivateDue = leases.nextPrivateMs <= this.#lastCheckMs;
       const entries = arePrivateDue ? maxEntriesAhead : 1;
       for (let left = entries - this.#proposed.length; left > 0; left--) this.#expire(leases);
     }
     const hasLeases = leases.privateCount > 0 || this.#shared.size > 0;
-    if (this.#cancelLook !== null || !hasLeases) return;
-    this.#lookedMs = this.#clock.timeMs;
-    this.#lookLater();
+    if (this.#cancelCheck !== null || !hasLeases) return;
+    this.#lastCheckMs = this.#clock.timeMs;
+    this.#scheduleCheck();
   }
 
   /**
@@ -115,7 +115,7 @@ export class LeaseExpiry implements SharedLeaseObserver {
   }
 
   /** Like `renew`, but only reports the remaining lifetimes. */
-  look(ids: readonly Uint8Array[]): number[] | null {
+  peek(ids: readonly Uint8Array[]): number[] | null {
     const leases = this.#leasesOfLeader();
     if (leases === null) return null;
     return ids.map((id) => {
@@ -156,7 +156,7 @@ export class LeaseExpiry implements SharedLeaseObserver {
   // --- expiry
 
   /** Returns null unless this node is the leader and has applied all entries from earlier terms. */
-  #leasesOfLeader(): Leases | null {
+  #leasesOfLeader(): LeaseTable | null {
     if (this.#leases === null && this.#state.lastApplied >= this.#beginsAt) this.#begin();
     return this.#leases;
   }
@@ -171,33 +171,33 @@ export class LeaseExpiry implements SharedLeaseObserver {
     leases.observer = this;
   }
 
-  #lookLater(): void {
-    this.#cancelLook = this.#environment.setTimer(lookMs, () => this.#look());
+  #scheduleCheck(): void {
+    this.#cancelCheck = this.#environment.setTimer(checkIntervalMs, () => this.#checkExpiry());
   }
 
-  #look(): void {
+  #checkExpiry(): void {
     this.#notePause();
-    this.#cancelLook = null;
-    this.#lookedMs = this.#clock.timeMs;
+    this.#cancelCheck = null;
+    this.#lastCheckMs = this.#clock.timeMs;
     if (this.#proposed.length === 0) this.#expire(this.#leases!);
     this.applied();
   }
 
   /** Proposes an Expire entry for the leases due at the last check, or an empty one to advance the log clock. */
-  #expire(leases: Leases): void {
+  #expire(leases: LeaseTable): void {
     const due = this.#takeDue(leases);
-    const isTickDue = this.#lookedMs - this.#state.machine.logTimeMs >= tickMs;
-    if (due.length === 0 && leases.nextPrivateMs > this.#lookedMs && !isTickDue) return;
-    const ids = due.map((lease) => leases.idOf(lease));
+    const isTickDue = this.#lastCheckMs - this.#state.machine.logTimeMs >= tickMs;
+    if (due.length === 0 && leases.nextPrivateMs > this.#lastCheckMs && !isTickDue) return;
+    const ids = due.map((lease) => leases.getId(lease));
     const { index } = this.#raft.start(encodeExpire(this.#clock.timeMs, ids));
     if (index > 0) this.#proposed.push(index);
     // The proposal was rejected. Requeue the leases for the next check; they can be renewed until then.
-    else for (const lease of due) this.#shared.set(lease, this.#awakeMs(this.#lookedMs));
+    else for (const lease of due) this.#shared.set(lease, this.#awakeMs(this.#lastCheckMs));
   }
 
   /** Dequeues the shared leases that were due at the last check, up to about `maxExpiredKeysPerEntry` keys. */
-  #takeDue(leases: Leases): number[] {
-    const untilMs = Math.min(this.#awakeMs(this.#lookedMs), this.#holds[0] ?? Infinity);
+  #takeDue(leases: LeaseTable): number[] {
+    const untilMs = Math.min(this.#awakeMs(this.#lastCheckMs), this.#holds[0] ?? Infinity);
     const due: number[] = [];
     let work = 0;
     while (this.#shared.firstMs <= untilMs && work < replicated.maxExpiredKeysPerEntry) {
@@ -216,11 +216,11 @@ export class LeaseExpiry implements SharedLeaseObserver {
   }
 
   #notePause(): void {
-    if (this.#cancelLook === null) return;
-    const lateMs = this.#clock.timeMs - this.#lookedMs - lookMs;
-    if (lateMs <= lookMs) return;
+    if (this.#cancelCheck === null) return;
+    const lateMs = this.#clock.timeMs - this.#lastCheckMs - checkIntervalMs;
+    if (lateMs <= checkIntervalMs) return;
     this.#pausedMs += lateMs;
-    this.#lookedMs += lateMs;
+    this.#lastCheckMs += lateMs;
   }
 
   /** Converts log time to a time that excludes pauses of this process. */

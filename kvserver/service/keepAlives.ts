@@ -7,16 +7,16 @@ import type { LeaseExpiry } from "./expiry.js";
 export interface KeepAlivesConfig {
   readonly raft: Pick<Raft, "leaseRead" | "leaseHolds" | "readIndex" | "leaderHint">;
   readonly environment: Pick<RaftEnvironment, "schedule">;
-  readonly expiry: Pick<LeaseExpiry, "hold" | "renew" | "look">;
+  readonly expiry: Pick<LeaseExpiry, "hold" | "renew" | "peek">;
   readonly state: Pick<AppliedState, "whenApplied">;
 }
 
-type Done = (reply: KeepAliveReply) => void;
+type KeepAliveCallback = (reply: KeepAliveReply) => void;
 
 /** The calls received in one event-loop iteration. `done[i]` responds to `requests[i]`. */
 interface Batch {
   readonly requests: KeepAliveRequest[];
-  readonly done: Done[];
+  readonly done: KeepAliveCallback[];
 }
 
 /**
@@ -31,7 +31,7 @@ export class KeepAlives {
     this.#config = config;
   }
 
-  call(request: KeepAliveRequest, done: Done): void {
+  call(request: KeepAliveRequest, done: KeepAliveCallback): void {
     const { requests, done: waiting } = this.#arrived;
     if (requests.length === 0) this.#config.environment.schedule(() => this.#confirm());
     requests.push(request);
@@ -43,31 +43,32 @@ export class KeepAlives {
     this.#arrived = { requests: [], done: [] };
     const { raft, expiry, state } = this.#config;
     const release = expiry.hold();
-    const answer = (isLeader: boolean): void => {
+    const respond = (isLeader: boolean): void => {
       release();
-      this.#answer(batch, isLeader);
+      this.#respond(batch, isLeader);
     };
     const lease = raft.leaseRead();
-    if (lease === null) this.#askMajority(answer);
+    if (lease === null) this.#confirmWithQuorum(respond);
     else
       state.whenApplied(lease.index, () => {
-        if (raft.leaseHolds(lease)) answer(true);
-        else this.#askMajority(answer);
+        if (raft.leaseHolds(lease)) respond(true);
+        else this.#confirmWithQuorum(respond);
       });
   }
 
-  #askMajority(answer: (isLeader: boolean) => void): void {
+  #confirmWithQuorum(respond: (isLeader: boolean) => void): void {
     this.#config.raft.readIndex((index) => {
-      if (index < 0) answer(false);
-      else this.#config.state.whenApplied(index, () => answer(true));
+      if (index < 0) respond(false);
+      else this.#config.state.whenApplied(index, () => respond(true));
     });
   }
 
-  #answer({ requests, done }: Batch, isLeader: boolean): void {
+  #respond({ requests, done }: Batch, isLeader: boolean): void {
     const { raft, expiry } = this.#config;
-    for (const [i, { leases, look }] of requests.entries()) {
-      const answer = (): number[] | null => (look ? expiry.look(leases) : expiry.renew(leases));
-      const ttlMs = isLeader ? answer() : null;
+    for (const [i, { leases, queryOnly }] of requests.entries()) {
+      const respond = (): number[] | null =>
+        queryOnly ? expiry.peek(leases) : expiry.renew(leases);
+      const ttlMs = isLeader ? respond() : null;
       if (ttlMs !== null) done[i]!({ outcome: Outcome.ok, leader: 0, ttlMs });
       else done[i]!({ outcome: Outcome.wrongLeader, leader: raft.leaderHint, ttlMs: [] });
     }

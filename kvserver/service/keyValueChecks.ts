@@ -19,16 +19,16 @@ import {
   type WatchRequest,
   type WriteRequest,
 } from "../../proto/keyValue.js";
-import { equalBytes, latin1Of } from "../../lib/bytes.js";
+import { equalBytes, toLatin1 } from "../../lib/bytes.js";
 import { maxLeaseIdBytes } from "../state/sharedLeases.js";
-import { checkClientId, checkKey, checkRequestId, checkValue } from "./refusals.js";
+import { checkClientId, checkKey, checkRequestId, checkValue } from "./requestChecks.js";
 
 export function checkWrite(request: WriteRequest, maxKeyBytes: number): string | null {
   const { clientId, requestId, firstUnfinished, compares, operations, otherwise } = request;
   return (
     checkRequestId(requestId, firstUnfinished) ??
     checkClientId(clientId) ??
-    firstWrong("compares", compares, checkCompare, maxKeyBytes) ??
+    findFirstError("compares", compares, checkCompare, maxKeyBytes) ??
     checkOperations("operations", operations, maxKeyBytes) ??
     checkOperations("otherwise", otherwise, maxKeyBytes)
   );
@@ -38,28 +38,28 @@ export function checkRead(request: ReadRequest, maxKeyBytes: number): string | n
   const { reads, revision, maxAgeMs } = request;
   if (revision < 0) return `the revision must not be negative (got ${revision})`;
   if (maxAgeMs < 0) return `max_age_ms must not be negative (got ${maxAgeMs})`;
-  return firstWrong("reads", reads, checkRangeRead, maxKeyBytes);
+  return findFirstError("reads", reads, checkRangeRead, maxKeyBytes);
 }
 
 export function checkWatch({ ranges, from }: WatchRequest, maxKeyBytes: number): string | null {
   if (from < 0) return `the revision must not be negative (got ${from})`;
   if (ranges.length === 0) return "a watch requires at least one range";
-  return firstWrong("ranges", ranges, checkRange, maxKeyBytes);
+  return findFirstError("ranges", ranges, checkRange, maxKeyBytes);
 }
 
 export function checkKeepAlive({ leases }: KeepAliveRequest): string | null {
-  return firstWrong("leases", leases, checkLeaseId, 0);
+  return findFirstError("leases", leases, checkLeaseId, 0);
 }
 
-function firstWrong<T>(
+function findFirstError<T>(
   name: string,
   items: readonly T[],
   check: (item: T, maxKeyBytes: number) => string | null,
   maxKeyBytes: number,
 ): string | null {
   for (let i = 0; i < items.length; i++) {
-    const wrong = check(items[i]!, maxKeyBytes);
-    if (wrong !== null) return `${name}[${i}]: ${wrong}`;
+    const error = check(items[i]!, maxKeyBytes);
+    if (error !== null) return `${name}[${i}]: ${error}`;
   }
   return null;
 }
@@ -70,8 +70,8 @@ function checkRange(range: Range, maxKeyBytes: number): string | null {
   const { key, end } = range;
   // Paging continues from the last key plus one byte, so a bound may be one byte longer than a key.
   const maxBoundBytes = maxKeyBytes + 1;
-  const wrong = checkKey(key, maxBoundBytes) ?? checkKey(end, maxBoundBytes);
-  if (wrong !== null || end.length === 0 || isOpen(range)) return wrong;
+  const error = checkKey(key, maxBoundBytes) ?? checkKey(end, maxBoundBytes);
+  if (error !== null || end.length === 0 || isOpen(range)) return error;
   return Buffer.compare(end, key) < 0 ? "the range end is before its start key" : null;
 }
 
@@ -108,7 +108,7 @@ function checkCompare(compare: Compare, maxKeyBytes: number): string | null {
 
 // --- operations
 
-function fieldsOf(operation: KvOperation): number {
+function getFieldMask(operation: KvOperation): number {
   const field = operationFields;
   return (
     (operation.key.length > 0 ? field.key : 0) |
@@ -129,10 +129,10 @@ function checkOperations(
   operations: readonly KvOperation[],
   maxKeyBytes: number,
 ): string | null {
-  const wrong = firstWrong(name, operations, checkOperation, maxKeyBytes);
-  if (wrong !== null || operations.length < 2) return wrong;
+  const error = findFirstError(name, operations, checkOperation, maxKeyBytes);
+  if (error !== null || operations.length < 2) return error;
   return (
-    checkForget(name, operations) ??
+    checkCompact(name, operations) ??
     checkDifferentKeys(name, operations) ??
     checkDifferentLeases(name, operations)
   );
@@ -142,27 +142,28 @@ function checkOperation(operation: KvOperation, maxKeyBytes: number): string | n
   const kind = operationKinds[operation.kind] as (typeof operationKinds)[OperationKind] | undefined;
   if (kind === undefined) return `unknown operation kind ${operation.kind}`;
   const { name, fields, needed = 0 } = kind;
-  const given = fieldsOf(operation);
-  if ((given & ~fields) !== 0) return `${name} does not accept ${nameOf(given & ~fields)}`;
-  if ((needed & ~given) !== 0) return `${name} requires ${nameOf(needed & ~given)}`;
+  const present = getFieldMask(operation);
+  if ((present & ~fields) !== 0)
+    return `${name} does not accept ${getFieldName(present & ~fields)}`;
+  if ((needed & ~present) !== 0) return `${name} requires ${getFieldName(needed & ~present)}`;
   const { lease, ttlMs, read, end } = operation;
   if (ttlMs < 0) return `ttl_ms must not be negative (got ${ttlMs})`;
   return (
     (lease.length > 0 ? checkLeaseId(lease) : null) ??
-    (operation.kind === OperationKind.put ? checkLifetime(given) : null) ??
+    (operation.kind === OperationKind.put ? checkLifetime(present) : null) ??
     (read === null ? null : checkRangeRead(read, maxKeyBytes)) ??
     (end.length > 0 ? checkRange(operation, maxKeyBytes) : checkKeyValue(operation, maxKeyBytes))
   );
 }
 
-function nameOf(fields: number): string {
+function getFieldName(fields: number): string {
   return Object.entries(operationFields).find(([, bit]) => (fields & bit) !== 0)![0];
 }
 
 /** `lease`, `ttl_ms` and `keep_lease` are mutually exclusive. */
-function checkLifetime(given: number): string | null {
+function checkLifetime(present: number): string | null {
   const lifetime =
-    given & (operationFields.lease | operationFields.ttl_ms | operationFields.keep_lease);
+    present & (operationFields.lease | operationFields.ttl_ms | operationFields.keep_lease);
   if ((lifetime & (lifetime - 1)) === 0) return null;
   return "PUT accepts only one of `lease`, `ttl_ms` and `keep_lease`";
 }
@@ -175,12 +176,15 @@ function checkKeyValue({ key, value }: KvOperation, maxKeyBytes: number): string
 
 /** A write operation and its index in the request. */
 interface Step {
-  readonly place: number;
+  readonly index: number;
   readonly operation: KvOperation;
 }
 
-function stepsOf(operations: readonly KvOperation[], ...wanted: readonly OperationKind[]): Step[] {
-  const steps = operations.map((operation, place) => ({ place, operation }));
+function selectSteps(
+  operations: readonly KvOperation[],
+  ...wanted: readonly OperationKind[]
+): Step[] {
+  const steps = operations.map((operation, index) => ({ index, operation }));
   return steps.filter(({ operation }) => wanted.includes(operation.kind));
 }
 
@@ -188,37 +192,37 @@ function stepsOf(operations: readonly KvOperation[], ...wanted: readonly Operati
  * After a restart, a node's history may start later than when it first applied an entry. A replayed COMPACT can then
  * fail although it originally succeeded, which would also drop any other operations in its transaction.
  */
-function checkForget(name: string, operations: readonly KvOperation[]): string | null {
-  const place = operations.findIndex(({ kind }) => kind === OperationKind.forget);
-  return place < 0 ? null : `${name}[${place}]: COMPACT must be the only operation`;
+function checkCompact(name: string, operations: readonly KvOperation[]): string | null {
+  const index = operations.findIndex(({ kind }) => kind === OperationKind.compact);
+  return index < 0 ? null : `${name}[${index}]: COMPACT must be the only operation`;
 }
 
 function checkDifferentKeys(name: string, operations: readonly KvOperation[]): string | null {
   const { put, append, add, delete: remove } = OperationKind;
-  const steps = stepsOf(operations, put, append, add, remove).filter(
+  const steps = selectSteps(operations, put, append, add, remove).filter(
     ({ operation }) => !isEmpty(operation),
   );
   steps.sort((a, b) => Buffer.compare(a.operation.key, b.operation.key));
   for (let i = 1; i < steps.length; i++) {
     const [before, after] = [steps[i - 1]!, steps[i]!];
     if (isBeforeEnd(after.operation.key, before.operation))
-      return `${name}[${before.place}] and ${name}[${after.place}] write the same key`;
+      return `${name}[${before.index}] and ${name}[${after.index}] write the same key`;
   }
   return null;
 }
 
 function checkDifferentLeases(name: string, operations: readonly KvOperation[]): string | null {
-  const places = new Map<string, number>();
-  for (const { place, operation } of stepsOf(
+  const indexes = new Map<string, number>();
+  for (const { index, operation } of selectSteps(
     operations,
     OperationKind.grant,
     OperationKind.revoke,
   )) {
-    const id = latin1Of(operation.lease);
-    const before = places.get(id);
+    const id = toLatin1(operation.lease);
+    const before = indexes.get(id);
     if (before !== undefined)
-      return `${name}[${before}] and ${name}[${place}] grant or revoke the same lease`;
-    places.set(id, place);
+      return `${name}[${before}] and ${name}[${index}] grant or revoke the same lease`;
+    indexes.set(id, index);
   }
   return null;
 }

@@ -27,19 +27,19 @@ import {
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { refuse } from "../../rpc/server/refuse.js";
+import { rejectCall } from "../../rpc/server/rejectCall.js";
 import { encodeWrite } from "../op/entries.js";
 import type { Op } from "../op/op.js";
-import { outcomeOf, revisionOf, type PackedOutcome } from "../state/packedOutcome.js";
-import { hasResult, readRanges, readResults, type Reading } from "../state/results.js";
+import { unpackOutcome, unpackRevision, type PackedOutcome } from "../state/packedOutcome.js";
+import { hasResult, readRanges, readResults, type IncrementalRead } from "../state/results.js";
 import type { Version } from "../store/versionedStore.js";
 import { encodedWatchMethod } from "../watch/events.js";
 import type { WatchHub } from "../watch/watchHub.js";
 import type { KeepAlives } from "./keepAlives.js";
 import { checkKeepAlive, checkRead, checkWatch, checkWrite } from "./keyValueChecks.js";
-import { PendingWrite, type Done } from "./proposals.js";
+import { PendingWrite, type ReplyCallback } from "./proposals.js";
 import { maxRequestBytesInFlight, type ServiceParts } from "./serviceParts.js";
-import { checkKey } from "./refusals.js";
+import { checkKey } from "./requestChecks.js";
 import type { SlicedReads } from "./slicedReads.js";
 
 export interface KeyValueServiceConfig extends ServiceParts {
@@ -81,7 +81,7 @@ export class KeyValueService implements RpcService {
     method: MethodDescriptor,
     controller: MprpcController,
     request: unknown,
-    done: Done,
+    done: ReplyCallback,
   ): void {
     switch (method.name) {
       case "Write":
@@ -91,7 +91,12 @@ export class KeyValueService implements RpcService {
       case "KeepAlive":
         return this.#KeepAlive(request as KeepAliveRequest, controller, done);
       default:
-        return refuse(controller, done, RpcStatus.UNIMPLEMENTED, `unknown method ${method.name}`);
+        return rejectCall(
+          controller,
+          done,
+          RpcStatus.UNIMPLEMENTED,
+          `unknown method ${method.name}`,
+        );
     }
   }
 
@@ -102,73 +107,77 @@ export class KeyValueService implements RpcService {
     request: unknown,
   ): StreamSource {
     const { options, watches, access } = this.#config;
-    const wrong = checkWatch(request as WatchRequest, options.maxKeyBytes);
-    if (wrong !== null) throw new RpcError(RpcStatus.INVALID_ARGUMENT, wrong);
-    const refusal = access.refusalOfWatch(request as WatchRequest, controller);
-    if (refusal !== null) throw new RpcError(refusal.status, refusal.text);
+    const invalid = checkWatch(request as WatchRequest, options.maxKeyBytes);
+    if (invalid !== null) throw new RpcError(RpcStatus.INVALID_ARGUMENT, invalid);
+    const rejection = access.authorizeWatch(request as WatchRequest, controller);
+    if (rejection !== null) throw new RpcError(rejection.status, rejection.text);
     return watches.watch(request as WatchRequest, controller, access);
   }
 
   // --- Write
 
-  #Write(request: ReceivedWrite, controller: MprpcController, done: Done): void {
+  #Write(request: ReceivedWrite, controller: MprpcController, done: ReplyCallback): void {
     const { raft, options, state, clock, dataLimit, proposals, access, newLeader } = this.#config;
-    const wrong = checkWrite(request, options.maxKeyBytes);
-    if (wrong !== null) return refuse(controller, done, RpcStatus.INVALID_ARGUMENT, wrong);
+    const invalid = checkWrite(request, options.maxKeyBytes);
+    if (invalid !== null) return rejectCall(controller, done, RpcStatus.INVALID_ARGUMENT, invalid);
     const { isLeader, term } = raft.getState();
-    if (!isLeader) return this.#answerWrongLeader(done);
+    if (!isLeader) return this.#replyWrongLeader(done);
     if (!newLeader.isReady(term))
       return newLeader.whenReady(() => this.#Write(request, controller, done));
-    const refusal = access.refusalOfWrite(request, controller);
-    if (refusal !== null) return refuse(controller, done, refusal.status, refusal.text);
+    const rejection = access.authorizeWrite(request, controller);
+    if (rejection !== null) return rejectCall(controller, done, rejection.status, rejection.text);
     this.#config.busyKeys.add("writes", request.operations);
-    const write = new PendingTransaction(controller, done, this.#answerTo(request, controller));
+    const write = new PendingTransaction(
+      controller,
+      done,
+      this.#createResponder(request, controller),
+    );
     if (raft.clusterVersion < nativeVersion) return this.#writeOp(request, write);
     const { clientId, requestId, firstUnfinished } = request;
     const known = state.machine.sessions.lookup(clientId, requestId, firstUnfinished);
     if (known !== null) return write.applied(known);
-    const full = dataLimit.refusalOf(state, request, access.userOf(controller).read);
-    if (full !== null) return write.failForNow(RpcStatus.RESOURCE_EXHAUSTED, full);
+    const full = dataLimit.checkWrite(state, request, access.getUser(controller).read);
+    if (full !== null) return write.failRetryable(RpcStatus.RESOURCE_EXHAUSTED, full);
     proposals.propose(encodeWrite(clock.timeMs, request.encoded), write);
   }
 
   /** Returns the function that builds the reply once the write has been applied. */
-  #answerTo(request: WriteRequest, controller: MprpcController): Answer {
+  #createResponder(request: WriteRequest, controller: MprpcController): Responder {
     const hasResults = request.operations.some(hasResult);
-    if (!hasResults && !request.otherwise.some(hasResult)) return answerWithoutResults;
+    if (!hasResults && !request.otherwise.some(hasResult)) return replyWithoutResults;
     return (packed, done) => {
-      if (!hasResults && outcomeOf(packed) === Outcome.ok)
-        return answerWithoutResults(packed, done);
+      if (!hasResults && unpackOutcome(packed) === Outcome.ok)
+        return replyWithoutResults(packed, done);
       const reading = readResults(this.#config.state.machine, request, packed, this.#readOptions);
-      const answer = (results: ByteWriter | null): void => {
-        this.#config.access.replied(results?.length ?? 0, controller);
+      const respond = (results: ByteWriter | null): void => {
+        this.#config.access.chargeReply(results?.length ?? 0, controller);
         // For a late retry the results may have been compacted. Still report the outcome.
-        done(replyOf(outcomeOf(packed), revisionOf(packed), results ?? noResults));
+        done(createReply(unpackOutcome(packed), unpackRevision(packed), results ?? noResults));
       };
       // Start reading synchronously, before later writes can evict this revision from the history.
       const results = reading.next();
-      if (results === undefined) this.#finish(reading, controller, done, answer);
-      else answer(results);
+      if (results === undefined) this.#finish(reading, controller, done, respond);
+      else respond(results);
     };
   }
 
   /** Proposes the write as an `Op`, because the log has no transactions in C++-compatible mode. */
   #writeOp(request: WriteRequest, write: PendingWrite): void {
     const { clock, writeOp } = this.#config;
-    const op = opOf(request, clock.timeMs);
+    const op = toOp(request, clock.timeMs);
     if (op !== null) return writeOp(op, write);
     const text =
       "a cluster in C++-compatible mode (a node has commandCodec=boost) accepts only single puts and appends, without leases or TTLs";
-    write.refuse(RpcStatus.FAILED_PRECONDITION, text);
+    write.reject(RpcStatus.FAILED_PRECONDITION, text);
   }
 
   // --- Read
 
-  #Read(request: ReadRequest, controller: MprpcController, done: Done): void {
+  #Read(request: ReadRequest, controller: MprpcController, done: ReplyCallback): void {
     const { options, raft, state, reads } = this.#config;
     const isForAnyNode = request.anyNode || request.maxAgeMs > 0;
-    const wrong = checkRead(request, options.maxKeyBytes);
-    if (wrong !== null) return refuse(controller, done, RpcStatus.INVALID_ARGUMENT, wrong);
+    const invalid = checkRead(request, options.maxKeyBytes);
+    if (invalid !== null) return rejectCall(controller, done, RpcStatus.INVALID_ARGUMENT, invalid);
     // Wait for the first entry: the state is empty at startup and while a snapshot is being installed.
     if (request.stale) return state.whenApplied(1, () => this.#read(request, controller, done));
     // Past revisions are immutable, so reading one needs no quorum check.
@@ -181,13 +190,13 @@ export class KeyValueService implements RpcService {
       // The requested revision may exist on other nodes, so catch up fully before reporting it as a future one.
       const maxAgeMs = revision > 0 ? 0 : request.maxAgeMs;
       return reads.whenRecent(maxAgeMs, (ageMs) => {
-        if (ageMs < 0) this.#answerWrongLeader(done);
+        if (ageMs < 0) this.#replyWrongLeader(done);
         else this.#read(request, controller, (reply) => done(reply && { ...reply, ageMs }));
       });
     }
     reads.whenUpToDate((isLeader) => {
       if (isLeader) this.#read(request, controller, done);
-      else this.#answerWrongLeader(done);
+      else this.#replyWrongLeader(done);
     });
   }
 
@@ -199,45 +208,45 @@ export class KeyValueService implements RpcService {
   readKey(
     read: Range,
     controller: MprpcController,
-    answer: (found: Version | undefined | null) => void,
+    respond: (found: Version | undefined | null) => void,
   ): void {
     const { state, access, busyKeys, options, reads } = this.#config;
-    const fail = (): void => answer(null);
-    const wrong = checkKey(read.key, options.maxKeyBytes);
-    if (wrong !== null) return refuse(controller, fail, RpcStatus.INVALID_ARGUMENT, wrong);
+    const fail = (): void => respond(null);
+    const invalid = checkKey(read.key, options.maxKeyBytes);
+    if (invalid !== null) return rejectCall(controller, fail, RpcStatus.INVALID_ARGUMENT, invalid);
     reads.whenRecent(0, (ageMs) => {
-      if (ageMs < 0) return answer(null);
-      const refusal = access.refusalOfRead([read], controller);
-      if (refusal !== null) return refuse(controller, fail, refusal.status, refusal.text);
+      if (ageMs < 0) return respond(null);
+      const rejection = access.authorizeRead([read], controller);
+      if (rejection !== null) return rejectCall(controller, fail, rejection.status, rejection.text);
       busyKeys.add("reads", [read]);
       const found = state.machine.data.newest(read.key);
-      access.replied(found?.value.length ?? 0, controller);
-      answer(found);
+      access.chargeReply(found?.value.length ?? 0, controller);
+      respond(found);
     });
   }
 
-  #read(request: ReadRequest, controller: MprpcController, done: Done): void {
+  #read(request: ReadRequest, controller: MprpcController, done: ReplyCallback): void {
     const { state, access, busyKeys } = this.#config;
-    const refusal = access.refusalOfRead(request.reads, controller);
-    if (refusal !== null) return refuse(controller, done, refusal.status, refusal.text);
+    const rejection = access.authorizeRead(request.reads, controller);
+    if (rejection !== null) return rejectCall(controller, done, rejection.status, rejection.text);
     busyKeys.add("reads", request.reads);
     const { machine } = state;
     const { floor, revision: newest } = machine.data;
     const revision = request.revision === 0 ? newest : request.revision;
-    if (revision > newest) return done(replyOf(Outcome.revisionAhead, newest));
-    if (revision < floor) return done(replyOf(Outcome.revisionGone, floor));
+    if (revision > newest) return done(createReply(Outcome.futureRevision, newest));
+    if (revision < floor) return done(createReply(Outcome.compacted, floor));
     const { reads } = request;
     const reading = readRanges(machine, reads, revision, this.#readOptions);
-    const answer = (results: ByteWriter | null): void => {
-      if (results === null) return done(replyOf(Outcome.revisionGone, machine.data.floor));
-      access.replied(results.length, controller);
+    const respond = (results: ByteWriter | null): void => {
+      if (results === null) return done(createReply(Outcome.compacted, machine.data.floor));
+      access.chargeReply(results.length, controller);
       const history = machine.isNative ? machine.clusterVersion.id : noBytes;
       done({ outcome: Outcome.ok, revision, results, history } satisfies KvReplyInit);
     };
     // Skip time slicing for a single key: reading the clock would cost more than the read.
     const results = reads.length === 1 && reads[0]!.end.length === 0 ? reading.next() : undefined;
-    if (results === undefined) this.#finish(reading, controller, done, answer);
-    else answer(results);
+    if (results === undefined) this.#finish(reading, controller, done, respond);
+    else respond(results);
   }
 
   get #readOptions(): { maxBytes: number; timeMs: number } {
@@ -246,10 +255,10 @@ export class KeyValueService implements RpcService {
 
   /** Completes a read in time slices. `respond` receives null if the revision is compacted in the meantime. */
   #finish(
-    reading: Reading,
+    reading: IncrementalRead,
     controller: MprpcController,
-    done: Done,
-    answer: (results: ByteWriter | null) => void,
+    done: ReplyCallback,
+    respond: (results: ByteWriter | null) => void,
   ): void {
     this.#config.slicedReads.run((isTimeUp) => {
       if (controller.isCanceled()) {
@@ -258,43 +267,43 @@ export class KeyValueService implements RpcService {
       }
       const results = reading.next(isTimeUp);
       if (results === undefined) return false;
-      answer(results);
+      respond(results);
       return true;
     });
   }
 
   // --- KeepAlive
 
-  #KeepAlive(request: KeepAliveRequest, controller: MprpcController, done: Done): void {
-    const wrong = checkKeepAlive(request);
-    if (wrong !== null) return refuse(controller, done, RpcStatus.INVALID_ARGUMENT, wrong);
+  #KeepAlive(request: KeepAliveRequest, controller: MprpcController, done: ReplyCallback): void {
+    const invalid = checkKeepAlive(request);
+    if (invalid !== null) return rejectCall(controller, done, RpcStatus.INVALID_ARGUMENT, invalid);
     const { raft, access, keepAlives, newLeader } = this.#config;
     const { isLeader, term } = raft.getState();
     if (isLeader && !newLeader.isReady(term))
       return newLeader.whenReady(() => this.#KeepAlive(request, controller, done));
-    const refusal = isLeader ? access.refusalOfLeases(request.leases, controller) : null;
-    if (refusal !== null) return refuse(controller, done, refusal.status, refusal.text);
+    const rejection = isLeader ? access.authorizeLeases(request.leases, controller) : null;
+    if (rejection !== null) return rejectCall(controller, done, rejection.status, rejection.text);
     keepAlives.call(request, done);
   }
 
-  #answerWrongLeader(done: Done): void {
+  #replyWrongLeader(done: ReplyCallback): void {
     this.#config.redirects.redirect((leader) => done(wrongLeaderReply(leader)));
   }
 }
 
-type Answer = (outcome: PackedOutcome, done: Done) => void;
+type Responder = (outcome: PackedOutcome, done: ReplyCallback) => void;
 
 /** A Write call that is waiting for its entry to be applied. */
 class PendingTransaction extends PendingWrite {
-  readonly #answer: Answer;
+  readonly #respond: Responder;
 
-  constructor(controller: MprpcController, done: Done, answer: Answer) {
+  constructor(controller: MprpcController, done: ReplyCallback, respond: Responder) {
     super(controller, done);
-    this.#answer = answer;
+    this.#respond = respond;
   }
 
   applied(outcome: PackedOutcome): void {
-    this.#answer(outcome, this.done);
+    this.#respond(outcome, this.done);
   }
 
   wrongLeader(leader: number): void {
@@ -302,11 +311,11 @@ class PendingTransaction extends PendingWrite {
   }
 }
 
-function answerWithoutResults(packed: PackedOutcome, done: Done): void {
-  done(replyOf(outcomeOf(packed), revisionOf(packed)));
+function replyWithoutResults(packed: PackedOutcome, done: ReplyCallback): void {
+  done(createReply(unpackOutcome(packed), unpackRevision(packed)));
 }
 
-function replyOf(
+function createReply(
   outcome: Outcome,
   revision: number,
   results: ByteWriter | readonly Result[] = noResults,
@@ -319,7 +328,7 @@ function wrongLeaderReply(leader: number): KvReplyInit {
 }
 
 /** Converts the write to an `Op`. Returns null unless it is a single plain put or append. */
-function opOf(request: WriteRequest, logTimeMs: number): Op | null {
+function toOp(request: WriteRequest, logTimeMs: number): Op | null {
   const { clientId, requestId, firstUnfinished, compares, operations, otherwise } = request;
   const [operation] = operations;
   if (operation === undefined || operations.length + compares.length + otherwise.length > 1)

@@ -7,22 +7,22 @@ import {
   type GetArgs,
   type PutAppendArgs,
 } from "../../proto/kvCodecs.js";
-import { writeNamed } from "../../proto/operations.js";
+import { parseWriteOp } from "../../proto/operations.js";
 import { withMethods, type MethodDescriptor, type RpcService } from "../../rpc/api/service.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { refuse } from "../../rpc/server/refuse.js";
+import { rejectCall } from "../../rpc/server/rejectCall.js";
 import { toSessionRequestId } from "../cpp/incarnations.js";
-import { refuseSession, refusesWrite } from "../cpp/mixedCluster.js";
+import { rejectSession, rejectIncompatibleWrite } from "../cpp/mixedCluster.js";
 import { V1Clients } from "../cpp/v1Clients.js";
 import { OpCodecError, type Op } from "../op/op.js";
 import { encodeOp } from "../op/opCodec.js";
-import { outcomeOf, type PackedOutcome } from "../state/packedOutcome.js";
-import { PendingWrite, type Done } from "./proposals.js";
+import { unpackOutcome, type PackedOutcome } from "../state/packedOutcome.js";
+import { PendingWrite, type ReplyCallback } from "./proposals.js";
 import type { Redirects } from "./redirects.js";
-import { checkClientId, checkKey, checkPutAppend } from "./refusals.js";
+import { checkClientId, checkKey, checkPutAppend } from "./requestChecks.js";
 import { maxRequestBytesInFlight, type ServiceParts } from "./serviceParts.js";
-import { statusReply, wholeStatus } from "./statusReply.js";
+import { statusReply, fullStatus } from "./statusReply.js";
 
 type OpenSessionArgs = raftKVRpcProctoc.OpenSessionArgs;
 
@@ -53,7 +53,7 @@ export class KvServerRpcService implements RpcService {
     method: MethodDescriptor,
     controller: MprpcController,
     request: unknown,
-    done: Done,
+    done: ReplyCallback,
   ): void {
     switch (method.name) {
       case "PutAppend":
@@ -67,13 +67,18 @@ export class KvServerRpcService implements RpcService {
       case "RaiseVersion":
         return this.#RaiseVersion(controller, done);
       default:
-        return refuse(controller, done, RpcStatus.UNIMPLEMENTED, `unknown method ${method.name}`);
+        return rejectCall(
+          controller,
+          done,
+          RpcStatus.UNIMPLEMENTED,
+          `unknown method ${method.name}`,
+        );
     }
   }
 
   /** This node's full status, without permission checks. */
   get status(): raftKVRpcProctoc.StatusReply.$Properties {
-    return wholeStatus(this.#parts, this.#version);
+    return fullStatus(this.#parts, this.#version);
   }
 
   /** Called after a batch of log entries has been applied. */
@@ -89,18 +94,18 @@ export class KvServerRpcService implements RpcService {
     this.#v1Clients?.stop();
   }
 
-  #PutAppend(args: PutAppendArgs, controller: MprpcController, done: Done): void {
-    const wrong = checkPutAppend(args, this.#parts.options.maxKeyBytes);
-    if (wrong !== null) return refuse(controller, done, RpcStatus.INVALID_ARGUMENT, wrong);
+  #PutAppend(args: PutAppendArgs, controller: MprpcController, done: ReplyCallback): void {
+    const invalid = checkPutAppend(args, this.#parts.options.maxKeyBytes);
+    if (invalid !== null) return rejectCall(controller, done, RpcStatus.INVALID_ARGUMENT, invalid);
     const { raft, newLeader } = this.#parts;
     const { isLeader, term } = raft.getState();
-    if (!isLeader) return this.#answerWrongLeader(done);
+    if (!isLeader) return this.#replyWrongLeader(done);
     if (!newLeader.isReady(term))
       return newLeader.whenReady(() => this.#PutAppend(args, controller, done));
-    const operation = writeNamed(args.Op)!;
+    const operation = parseWriteOp(args.Op)!;
     const bytes = args.Key.length + args.Value.length;
-    const refusal = this.#parts.access.refusalOfKey(args.Key, operation, controller, bytes);
-    if (refusal !== null) return refuse(controller, done, refusal.status, refusal.text);
+    const rejection = this.#parts.access.authorizeKey(args.Key, operation, controller, bytes);
+    if (rejection !== null) return rejectCall(controller, done, rejection.status, rejection.text);
     const op: Op = {
       operation,
       key: args.Key,
@@ -111,36 +116,36 @@ export class KvServerRpcService implements RpcService {
       logTimeMs: this.#parts.clock.timeMs,
     };
     const write = new PendingPutAppend(controller, done, this.#parts.redirects);
-    if (controller.revision === 2) this.write(op, write);
+    if (controller.protocolVersion === 2) this.write(op, write);
     else this.#v1.write(op, controller, done);
   }
 
   /** Proposes the write and responds once it is applied. A duplicate gets its original outcome. */
   write(op: Op, write: PendingWrite): void {
-    if (this.#isMixed && refusesWrite(op, write)) return;
+    if (this.#isMixed && rejectIncompatibleWrite(op, write)) return;
     const { machine } = this.#parts.state;
     const known = machine.sessions.lookup(op.clientId, toSessionRequestId(op), op.firstUnfinished);
     if (known !== null) return write.applied(known);
-    const { read } = this.#parts.access.userOf(write.controller);
-    const full = this.#parts.dataLimit.refusalOf(this.#parts.state, op, read);
+    const { read } = this.#parts.access.getUser(write.controller);
+    const full = this.#parts.dataLimit.checkWrite(this.#parts.state, op, read);
     if (full === null) this.#propose(op, write);
-    else write.failForNow(RpcStatus.RESOURCE_EXHAUSTED, full);
+    else write.failRetryable(RpcStatus.RESOURCE_EXHAUSTED, full);
   }
 
-  #OpenSession(args: OpenSessionArgs, controller: MprpcController, done: Done): void {
-    const wrong =
+  #OpenSession(args: OpenSessionArgs, controller: MprpcController, done: ReplyCallback): void {
+    const invalid =
       args.ClientId.length === 0 ? "the ClientId is empty" : checkClientId(args.ClientId);
-    if (wrong !== null) return refuse(controller, done, RpcStatus.INVALID_ARGUMENT, wrong);
-    if (this.#isMixed) return refuseSession(controller, done);
+    if (invalid !== null) return rejectCall(controller, done, RpcStatus.INVALID_ARGUMENT, invalid);
+    if (this.#isMixed) return rejectSession(controller, done);
     const { raft, newLeader } = this.#parts;
     const { isLeader, term } = raft.getState();
-    if (!isLeader) return this.#answerWrongLeader(done);
+    if (!isLeader) return this.#replyWrongLeader(done);
     if (!newLeader.isReady(term))
       return newLeader.whenReady(() => this.#OpenSession(args, controller, done));
-    const refusal = this.#parts.access.refusalOf("writer", "OpenSession", controller);
-    if (refusal !== null) return refuse(controller, done, refusal.status, refusal.text);
-    const answer = controller.revision === 2 ? done : this.#v1.withDeadline(done);
-    const write = new PendingPutAppend(controller, answer, this.#parts.redirects);
+    const rejection = this.#parts.access.authorize("writer", "OpenSession", controller);
+    if (rejection !== null) return rejectCall(controller, done, rejection.status, rejection.text);
+    const respond = controller.protocolVersion === 2 ? done : this.#v1.withDeadline(done);
+    const write = new PendingPutAppend(controller, respond, this.#parts.redirects);
     this.#propose(this.#sessionOp("OpenSession", args.ClientId), write);
   }
 
@@ -149,40 +154,44 @@ export class KvServerRpcService implements RpcService {
     return { operation, clientId, ...nothing, logTimeMs: this.#parts.clock.timeMs };
   }
 
-  #Get(args: GetArgs, controller: MprpcController, done: Done): void {
-    const wrong = checkKey(args.Key, this.#parts.options.maxKeyBytes);
-    if (wrong !== null) return refuse(controller, done, RpcStatus.INVALID_ARGUMENT, wrong);
-    const answer = controller.revision === 2 ? done : this.#v1.withSmallReply(done);
+  #Get(args: GetArgs, controller: MprpcController, done: ReplyCallback): void {
+    const invalid = checkKey(args.Key, this.#parts.options.maxKeyBytes);
+    if (invalid !== null) return rejectCall(controller, done, RpcStatus.INVALID_ARGUMENT, invalid);
+    const respond = controller.protocolVersion === 2 ? done : this.#v1.withSmallReply(done);
     const { reads, access, state } = this.#parts;
     reads.whenUpToDate((isLeader) => {
-      if (!isLeader) return this.#answerWrongLeader(answer);
-      const refusal = access.refusalOfKey(args.Key, "Get", controller);
-      if (refusal !== null) return refuse(controller, done, refusal.status, refusal.text);
+      if (!isLeader) return this.#replyWrongLeader(respond);
+      const rejection = access.authorizeKey(args.Key, "Get", controller);
+      if (rejection !== null) return rejectCall(controller, done, rejection.status, rejection.text);
       // No copy is needed, because the reply is encoded before `respond` returns.
       const value = state.machine.data.peek(args.Key);
-      access.replied(value?.length ?? 0, controller);
-      if (controller.revision === 1) this.#v1.readServed(controller.origin);
+      access.chargeReply(value?.length ?? 0, controller);
+      if (controller.protocolVersion === 1) this.#v1.readServed(controller.origin);
       const err = value === undefined ? Err.noKey : Err.ok;
-      answer({ Err: errBytes(err), Value: value ?? noBytes, LeaderHint: 0 });
+      respond({ Err: errBytes(err), Value: value ?? noBytes, LeaderHint: 0 });
     });
   }
 
-  #Status(request: raftKVRpcProctoc.StatusArgs, controller: MprpcController, done: Done): void {
+  #Status(
+    request: raftKVRpcProctoc.StatusArgs,
+    controller: MprpcController,
+    done: ReplyCallback,
+  ): void {
     statusReply(this.#parts, this.#version, controller, request).then(done, (error: unknown) => {
       controller.setThrown(error);
       done(null);
     });
   }
 
-  #RaiseVersion(controller: MprpcController, done: Done): void {
+  #RaiseVersion(controller: MprpcController, done: ReplyCallback): void {
     const { access, raft, newLeader } = this.#parts;
     const { isLeader, term } = raft.getState();
     if (isLeader && !newLeader.isReady(term))
       return newLeader.whenReady(() => this.#RaiseVersion(controller, done));
-    const denied = access.refusalOf("admin", "RaiseVersion", controller);
-    if (denied !== null) return refuse(controller, done, denied.status, denied.text);
-    const refusal = raft.raiseClusterVersion();
-    if (refusal !== null) refuse(controller, done, RpcStatus.FAILED_PRECONDITION, refusal);
+    const denied = access.authorize("admin", "RaiseVersion", controller);
+    if (denied !== null) return rejectCall(controller, done, denied.status, denied.text);
+    const rejection = raft.raiseClusterVersion();
+    if (rejection !== null) rejectCall(controller, done, RpcStatus.FAILED_PRECONDITION, rejection);
     else done({});
   }
 
@@ -194,7 +203,7 @@ export class KvServerRpcService implements RpcService {
     } catch (error) {
       // The configured codec can't represent this operation.
       if (!(error instanceof OpCodecError)) throw error;
-      write.refuse(RpcStatus.INVALID_ARGUMENT, error.message);
+      write.reject(RpcStatus.INVALID_ARGUMENT, error.message);
     }
   }
 
@@ -204,7 +213,7 @@ export class KvServerRpcService implements RpcService {
     return encodeOp({ ...op, logTimeMs: Math.max(1, op.logTimeMs) }, "boost");
   }
 
-  #answerWrongLeader(done: Done): void {
+  #replyWrongLeader(done: ReplyCallback): void {
     this.#parts.redirects.redirect((leader) => done(wrongLeaderReply(leader)));
   }
 
@@ -216,7 +225,7 @@ export class KvServerRpcService implements RpcService {
       machine: () => this.#parts.state.machine,
       write: (op, controller, done) =>
         this.write(op, new PendingPutAppend(controller, done, this.#parts.redirects)),
-      answerWrongLeader: (done) => this.#answerWrongLeader(done),
+      replyWrongLeader: (done) => this.#replyWrongLeader(done),
       // Best effort: if this node is no longer the leader, the session expires through its idle timeout.
       closeSession: (name) =>
         void this.#parts.raft.start(this.#encode(this.#sessionOp("CloseSession", name))),
@@ -228,13 +237,13 @@ export class KvServerRpcService implements RpcService {
 class PendingPutAppend extends PendingWrite {
   readonly #redirects: Redirects;
 
-  constructor(controller: MprpcController, done: Done, redirects: Redirects) {
+  constructor(controller: MprpcController, done: ReplyCallback, redirects: Redirects) {
     super(controller, done);
     this.#redirects = redirects;
   }
 
   applied(outcome: PackedOutcome): void {
-    this.done(writeReply(outcomeOf(outcome)));
+    this.done(writeReply(unpackOutcome(outcome)));
   }
 
   wrongLeader(leader: number): void {
@@ -242,10 +251,10 @@ class PendingPutAppend extends PendingWrite {
   }
 
   /** Protocol v1 has no status codes, so redirect the client instead. */
-  override failForNow(status: RpcStatus, why: string): void {
-    if (this.controller.revision === 1)
+  override failRetryable(status: RpcStatus, why: string): void {
+    if (this.controller.protocolVersion === 1)
       this.#redirects.redirect((leader) => this.wrongLeader(leader));
-    else super.failForNow(status, why);
+    else super.failRetryable(status, why);
   }
 }
 

@@ -30,11 +30,11 @@ export class LinearizableReads {
    */
   whenUpToDate(serve: (isLeader: boolean) => void): void {
     const lease = this.#raft.leaseRead();
-    if (lease === null) return this.#askMajority(serve);
+    if (lease === null) return this.#confirmWithQuorum(serve);
     this.#state.whenApplied(lease.index, () => {
       // The leader lease may have expired during the wait.
       if (this.#raft.leaseHolds(lease)) serve(true);
-      else this.#askMajority(serve);
+      else this.#confirmWithQuorum(serve);
     });
   }
 
@@ -62,7 +62,7 @@ export class LinearizableReads {
     });
   }
 
-  #askMajority(serve: (isLeader: boolean) => void): void {
+  #confirmWithQuorum(serve: (isLeader: boolean) => void): void {
     this.#raft.readIndex((index) => {
       if (index < 0) serve(false);
       else this.#state.whenApplied(index, () => serve(true));

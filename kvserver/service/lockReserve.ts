@@ -1,4 +1,4 @@
-import { equalBytes, latin1Of } from "../../lib/bytes.js";
+import { equalBytes, toLatin1 } from "../../lib/bytes.js";
 import { OperationKind, type KvOperation, type WriteRequest } from "../../proto/keyValue.js";
 import type { AppliedState } from "./appliedState.js";
 
@@ -56,7 +56,7 @@ export class LockReserve {
       const isLease = isGrant(operation);
       // Copied, because the request is a view of the receive buffer.
       const name = Uint8Array.from(isLease ? operation.lease : operation.key);
-      this.#items.set(`${operation.kind} ${latin1Of(name)}`, { isLease, name, index });
+      this.#items.set(`${operation.kind} ${toLatin1(name)}`, { isLease, name, index });
     }
     return true;
   }

@@ -11,7 +11,7 @@ export class LogClock {
   /** The log time at local monotonic time `#baseAt`. */
   #base = 0;
   #baseAt = 0;
-  #leads = false;
+  #isLeader = false;
 
   constructor(now: () => number) {
     this.#now = now;
@@ -20,12 +20,12 @@ export class LogClock {
   /** Starts the clock when this node becomes the leader. `logTimeMs` is the last timestamp in the log. */
   lead(logTimeMs: number): void {
     this.#set(logTimeMs);
-    this.#leads = true;
+    this.#isLeader = true;
   }
 
   /** Stops the clock when this node loses leadership. */
   follow(): void {
-    this.#leads = false;
+    this.#isLeader = false;
   }
 
   /** Advances the clock to an applied entry's timestamp. A new leader may still apply entries from earlier terms. */
@@ -35,7 +35,7 @@ export class LogClock {
 
   /** The timestamp for a new entry, in integer milliseconds. */
   get timeMs(): number {
-    return this.#leads ? this.estimateMs : this.#base;
+    return this.#isLeader ? this.estimateMs : this.#base;
   }
 
   /** Like `timeMs`, but also advances on a follower, where it lags slightly behind the leader's clock. */

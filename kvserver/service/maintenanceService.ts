@@ -58,12 +58,12 @@ export class MaintenanceService extends Maintenance implements BackupReport {
     this.#admit("Backup", controller);
     const { meta, bytes, chunks, close } = await this.stateForBackup({
       allowStale: allow_stale,
-      goOn: () => !controller.isCanceled(),
+      shouldContinue: () => !controller.isCanceled(),
     });
     try {
       // Check again: catching up may have applied a revocation of the user's permissions.
       this.#admit("Backup", controller);
-      const { name: user } = access.userOf(controller);
+      const { name: user } = access.getUser(controller);
       audit.changed({ user, peer: controller.peer, method: "Backup" }, "sending a backup");
       let start: mprpc.maintenance.v1.BackupStart.$Properties | undefined = { ...meta, bytes };
       let crc = 0;
@@ -102,10 +102,10 @@ export class MaintenanceService extends Maintenance implements BackupReport {
    */
   async stateForBackup({
     allowStale,
-    goOn,
+    shouldContinue,
   }: {
     readonly allowStale: boolean;
-    readonly goOn: () => boolean;
+    readonly shouldContinue: () => boolean;
   }): Promise<BackupState> {
     const { reads, environment, state } = this.#config;
     const ageMs = await new Promise<number>((resolve) => reads.whenRecent(0, resolve));
@@ -117,7 +117,7 @@ export class MaintenanceService extends Maintenance implements BackupReport {
       const captured = state.lastApplied > 0 ? state.captureForBackup() : null;
       if (captured !== null) return this.#begin(captured);
       if (environment.now() - this.#readMs > maxIdleMs) this.#capture?.close();
-      if (environment.now() > until || !goOn())
+      if (environment.now() > until || !shouldContinue())
         throw unavailable("this node is busy with a snapshot or another backup");
       await new Promise<void>((resolve) => environment.setTimer(pollMs, resolve));
     }
@@ -125,12 +125,12 @@ export class MaintenanceService extends Maintenance implements BackupReport {
 
   /** @throws RpcError unless the caller is an admin. */
   #admit(method: string, controller: MprpcController): void {
-    const refusal = this.#config.access.refusalOf("admin", method, controller);
-    if (refusal !== null) throw new RpcError(refusal.status, refusal.text);
+    const rejection = this.#config.access.authorize("admin", method, controller);
+    if (rejection !== null) throw new RpcError(rejection.status, rejection.text);
   }
 
   /** Records that a scheduled backup has completed. */
-  backupEnded(): void {
+  backupCompleted(): void {
     this.lastBackupMs = Date.now();
     this.backupProblem = "";
   }

@@ -2,22 +2,22 @@ import type { Persister } from "../../raft/persister/persister.js";
 import type { Raft } from "../../raft/raft.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { refuse } from "../../rpc/server/refuse.js";
+import { rejectCall } from "../../rpc/server/rejectCall.js";
 import type { PackedOutcome } from "../state/packedOutcome.js";
 import type { Redirects } from "./redirects.js";
-import { noSpaceText } from "./refusals.js";
+import { noSpaceText } from "./requestChecks.js";
 import type { WaitApplyCh, Waiter } from "./waitApplyCh.js";
 
-export type Done = (response: unknown) => void;
+export type ReplyCallback = (response: unknown) => void;
 
 /** A client call that writes to the log. Exactly one of its methods is called, which sends the response. */
 export abstract class PendingWrite implements Waiter<PackedOutcome> {
   /** The term of the log entry, or 0 until it is proposed. */
   term = 0;
   readonly controller: MprpcController;
-  protected readonly done: Done;
+  protected readonly done: ReplyCallback;
 
-  constructor(controller: MprpcController, done: Done) {
+  constructor(controller: MprpcController, done: ReplyCallback) {
     this.controller = controller;
     this.done = done;
   }
@@ -29,16 +29,16 @@ export abstract class PendingWrite implements Waiter<PackedOutcome> {
 
   lost(): void {
     const why = "leadership was lost while the request was in flight: it may still take effect";
-    this.failForNow(RpcStatus.UNAVAILABLE, why);
+    this.failRetryable(RpcStatus.UNAVAILABLE, why);
   }
 
   /** Fails the call with a retryable error. */
-  failForNow(status: RpcStatus, why: string): void {
-    this.refuse(status, why);
+  failRetryable(status: RpcStatus, why: string): void {
+    this.reject(status, why);
   }
 
-  refuse(status: RpcStatus, why: string): void {
-    refuse(this.controller, this.done, status, why);
+  reject(status: RpcStatus, why: string): void {
+    rejectCall(this.controller, this.done, status, why);
   }
 }
 
@@ -60,18 +60,18 @@ export class Proposals {
   /** Completes `write` when its entry is applied, or when it is rejected or lost. */
   propose(command: Uint8Array, write: PendingWrite): void {
     const { raft, persister, redirects, waitApplyCh } = this.#config;
-    const { index, term, refusal } = raft.start(command);
+    const { index, term, rejection: refusal } = raft.start(command);
     if (refusal === "tooLarge") {
       const text = `the write's log entry is ${command.length} bytes; the limit is ${raft.maxCommandBytes}`;
-      return write.refuse(RpcStatus.INVALID_ARGUMENT, text);
+      return write.reject(RpcStatus.INVALID_ARGUMENT, text);
     }
-    if (refusal === "handingOver") redirects.handingOver();
+    if (refusal === "handingOver") redirects.transferStarted();
     else if (refusal !== null) {
       const why =
         refusal === "overloaded"
           ? "the leader is overloaded: too much uncommitted data"
           : noSpaceText(raft.id, persister.space);
-      return write.failForNow(RpcStatus.RESOURCE_EXHAUSTED, why);
+      return write.failRetryable(RpcStatus.RESOURCE_EXHAUSTED, why);
     }
     if (index < 0) return redirects.redirect((leader) => write.wrongLeader(leader));
     write.term = term;

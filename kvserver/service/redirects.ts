@@ -2,7 +2,7 @@ import type { RaftEnvironment } from "../../lib/environment.js";
 import type { Raft } from "../../raft/raft.js";
 
 /** @param leader the leader's ID plus 1, or 0 if unknown. */
-type Answer = (leader: number) => void;
+type RedirectCallback = (leader: number) => void;
 
 /**
  * Sends "wrong leader" replies. During a leadership transfer, which usually takes a few milliseconds, they are held
@@ -12,7 +12,7 @@ type Answer = (leader: number) => void;
 export class Redirects {
   readonly #raft: Pick<Raft, "id" | "leaderHint" | "options">;
   readonly #environment: RaftEnvironment;
-  #held: Answer[] = [];
+  #held: RedirectCallback[] = [];
   #cancelTimer: (() => void) | null = null;
 
   constructor(raft: Pick<Raft, "id" | "leaderHint" | "options">, environment: RaftEnvironment) {
@@ -21,13 +21,13 @@ export class Redirects {
   }
 
   /** Calls `respond` immediately, or after the leadership transfer in progress. */
-  redirect(answer: Answer): void {
-    if (this.#cancelTimer !== null && this.#nextLeader === 0) this.#held.push(answer);
-    else answer(this.#raft.leaderHint);
+  redirect(respond: RedirectCallback): void {
+    if (this.#cancelTimer !== null && this.#nextLeader === 0) this.#held.push(respond);
+    else respond(this.#raft.leaderHint);
   }
 
   /** Called when a leadership transfer starts. It times out after the maximum election timeout. */
-  handingOver(): void {
+  transferStarted(): void {
     this.#cancelTimer ??= this.#environment.setTimer(this.#raft.options.maxElectionTimeoutMs, () =>
       this.release(),
     );
@@ -41,7 +41,7 @@ export class Redirects {
   release(): void {
     this.#cancelTimer?.();
     this.#cancelTimer = null;
-    for (const answer of this.#held.splice(0)) answer(this.#raft.leaderHint);
+    for (const respond of this.#held.splice(0)) respond(this.#raft.leaderHint);
   }
 
   /** The leader hint if it points to another node, otherwise 0. */

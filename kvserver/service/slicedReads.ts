@@ -29,7 +29,7 @@ export class SlicedReads {
   #untilMs = 0;
   /** Consecutive run time of the read at the front of `#waiting`. */
   #shareMs = 0;
-  #isTurnSet = false;
+  #isScheduled = false;
   readonly #isTimeUp = (): boolean => this.#environment.now() >= this.#untilMs;
 
   constructor(environment: Pick<Environment, "now" | "setTimer">) {
@@ -37,12 +37,12 @@ export class SlicedReads {
   }
 
   run(slice: Slice): void {
-    if (this.#isTurnSet || !this.#finishes(slice)) this.#waiting.push(slice);
-    this.#setTurn();
+    if (this.#isScheduled || !this.#runSlice(slice)) this.#waiting.push(slice);
+    this.#schedule();
   }
 
   /** Runs and times one slice. Returns true if the read is complete. */
-  #finishes(slice: Slice): boolean {
+  #runSlice(slice: Slice): boolean {
     const startMs = this.#environment.now();
     this.#untilMs = startMs + Math.min(this.#sliceMs, maxTickMs - this.#spentMs);
     const isDone = slice(this.#isTimeUp);
@@ -50,27 +50,27 @@ export class SlicedReads {
     return isDone;
   }
 
-  #setTurn(): void {
-    if (this.#isTurnSet || (this.#waiting.length === 0 && this.#spentMs < maxTickMs)) return;
-    this.#isTurnSet = true;
+  #schedule(): void {
+    if (this.#isScheduled || (this.#waiting.length === 0 && this.#spentMs < maxTickMs)) return;
+    this.#isScheduled = true;
     const pausedMs = this.#environment.now();
-    this.#environment.setTimer(0, () => this.#goOn(this.#environment.now() - pausedMs));
+    this.#environment.setTimer(0, () => this.#resume(this.#environment.now() - pausedMs));
   }
 
-  #goOn(otherWorkMs: number): void {
+  #resume(otherWorkMs: number): void {
     this.#spentMs = 0;
     this.#sliceMs = Math.max(otherWorkMs, minSliceMs);
     for (let left = this.#waiting.length; left > 0 && this.#spentMs < maxTickMs; left--)
       if (this.#runFirst() === "interrupted") break;
-    this.#isTurnSet = false;
-    this.#setTurn();
+    this.#isScheduled = false;
+    this.#schedule();
   }
 
   /** Runs one slice of the first waiting read, and reports whether it ran out of time. */
   #runFirst(): "interrupted" | "ended" {
     const slice = this.#waiting.shift()!;
     const spentBeforeMs = this.#spentMs;
-    const isDone = this.#finishes(slice);
+    const isDone = this.#runSlice(slice);
     const isInterrupted = !isDone && this.#isTimeUp();
     const shareMs = this.#shareMs + this.#spentMs - spentBeforeMs;
     const staysFirst = isInterrupted && shareMs < maxShareMs;

@@ -73,12 +73,12 @@ export class SnapshotTaker {
   readonly #config: SnapshotTakerConfig;
   #since = { bytes: 0, entries: 0 };
   #isTaking = false;
-  #isPutOff = false;
+  #isPostponed = false;
   #waiting: WaitingSnapshot | null = null;
   /** The current or most recent capture for a snapshot or backup. */
   #capture: StateCapture | null = null;
   /** True if the last history-less snapshot was abandoned, because the log grew but the history floor hardly moved. */
-  #hasWaitedInVain = false;
+  #wasAbandoned = false;
 
   constructor(config: SnapshotTakerConfig) {
     this.#config = config;
@@ -92,7 +92,7 @@ export class SnapshotTaker {
     if (this.#isTaking) return;
     const { bytes, historyBytes } = machine.data;
     const hasHistory =
-      this.#hasWaitedInVain || historyBytes <= replicated.maxHistoryBytes * writtenHistoryShare;
+      this.#wasAbandoned || historyBytes <= replicated.maxHistoryBytes * writtenHistoryShare;
     const stateBytes = bytes + (hasHistory ? historyBytes : 0);
     if (!snapshotIsDue(this.#since, stateBytes, this.#config.options)) return;
     if (this.#capture?.isOpen === true && !this.#backupTakesTooLong(stateBytes)) return;
@@ -119,7 +119,7 @@ export class SnapshotTaker {
   #check({ revision, settle }: WaitingSnapshot, { data }: KvStateMachine): void {
     if (data.floor >= revision) settle(true);
     else if (this.#since.bytes > replicated.maxHistoryBytes * waitingHistories) {
-      this.#hasWaitedInVain = true;
+      this.#wasAbandoned = true;
       settle(false);
     }
   }
@@ -127,13 +127,13 @@ export class SnapshotTaker {
   /** Captures the current state and writes it to disk in the background. */
   #take(index: number, machine: KvStateMachine, hasHistory: boolean): void {
     const { raft, log, options } = this.#config;
-    const replaces = hasHistory ? undefined : this.#forgottenUpTo(machine.data.revision);
+    const replaces = hasHistory ? undefined : this.#whenCompacted(machine.data.revision);
     const trailing = {
       maxEntries: hasHistory ? options.trailingEntries : 0,
       maxBytes: options.snapshotLogBytes * trailingShare,
     };
     this.#isTaking = true;
-    this.#hasWaitedInVain = false;
+    this.#wasAbandoned = false;
     this.#since = { bytes: 0, entries: 0 };
     const capture = captureState(machine, hasHistory);
     this.#capture = capture;
@@ -147,7 +147,7 @@ export class SnapshotTaker {
   }
 
   /** Resolves to true once the history is compacted up to `revision`, or to false if the snapshot is abandoned. */
-  #forgottenUpTo(revision: number): Promise<boolean> {
+  #whenCompacted(revision: number): Promise<boolean> {
     return new Promise((resolve) => {
       const settle = (replaces: boolean): void => {
         this.#waiting = null;
@@ -166,9 +166,9 @@ export class SnapshotTaker {
   #hasCapacity(bytes: number): boolean {
     const space = this.#config.space();
     const fits = snapshotFits(bytes, space);
-    if (!fits && !this.#isPutOff)
+    if (!fits && !this.#isPostponed)
       this.#config.log.warn({ ...space, bytes }, "not enough disk space for a snapshot");
-    this.#isPutOff = !fits;
+    this.#isPostponed = !fits;
     return fits;
   }
 }

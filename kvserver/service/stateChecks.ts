@@ -3,10 +3,10 @@ import type { Logger } from "../../lib/logger.js";
 import { noBytes } from "../../lib/bytes.js";
 import { MaintenanceMethods, type mprpc } from "../../proto/index.js";
 import { nativeVersion } from "../../raft/core/clusterVersions.js";
-import { votersOf } from "../../raft/core/members.js";
+import { getVoterIds } from "../../raft/core/members.js";
 import type { Raft } from "../../raft/raft.js";
 import { MprpcController } from "../../rpc/mprpcController.js";
-import { checkOf, encodeCheck } from "../op/entries.js";
+import { decodeCheck, encodeCheck } from "../op/entries.js";
 import { hashPart } from "../state/partHash.js";
 import type { KvStateMachine } from "../state/stateMachine.js";
 import { copyBytes } from "../store/freshBytes.js";
@@ -15,8 +15,8 @@ import type { LogClock } from "./logClock.js";
 type VoterHash = mprpc.maintenance.v1.VoterHash.$Properties;
 
 /** This node's data has diverged from the majority, so the node must stop serving it. */
-export class StateDiffersError extends Error {
-  override readonly name = "StateDiffersError";
+export class StateDivergedError extends Error {
+  override readonly name = "StateDivergedError";
 
   constructor(index: number) {
     super(`this node's data has diverged from the majority at log entry ${index}`);
@@ -74,9 +74,9 @@ export class StateChecks {
     this.#config = config;
   }
 
-  roleChanged(leads: boolean): void {
+  roleChanged(isLeader: boolean): void {
     this.stop();
-    if (leads) this.#lookLater();
+    if (isLeader) this.#scheduleRound();
   }
 
   stop(): void {
@@ -92,7 +92,7 @@ export class StateChecks {
 
   /** Applies a Check command. @throws StateDivergedError */
   applied(index: number, command: Uint8Array, machine: KvStateMachine): void {
-    const { from, compared_index, hashes } = checkOf(command);
+    const { from, compared_index, hashes } = decodeCheck(command);
     this.#compare(compared_index, hashes);
     const { hash, next } = hashPart(machine, from);
     this.#hashes.set(index, hash);
@@ -101,7 +101,7 @@ export class StateChecks {
       this.#hashes.delete(oldest);
     }
     this.#last = { index, from: copyBytes(from), next };
-    if (from.length === 0) this.#begunAt = changesOf(machine);
+    if (from.length === 0) this.#begunAt = countChanges(machine);
   }
 
   #compare(index: number, hashes: readonly VoterHash[]): void {
@@ -110,7 +110,7 @@ export class StateChecks {
       ({ hash }) => known.filter((other) => other.hash === hash).length * 2 > hashes.length,
     )?.hash;
     const own = this.hashAt(index);
-    if (majority && own !== 0 && own !== majority) throw new StateDiffersError(index);
+    if (majority && own !== 0 && own !== majority) throw new StateDivergedError(index);
     const others = majority ? known.filter(({ hash }) => hash !== majority) : hashes;
     const differing = areEqual(known) ? [] : others.map(({ node }) => node!);
     this.#report(index, differing, majority !== undefined);
@@ -132,40 +132,40 @@ export class StateChecks {
 
   // --- leader only
 
-  #lookLater(): void {
+  #scheduleRound(): void {
     const { environment, everyMs } = this.#config;
-    this.#cancel = environment.setTimer(everyMs, () => this.#look());
+    this.#cancel = environment.setTimer(everyMs, () => this.#runRound());
   }
 
-  #look(): void {
-    this.#lookLater();
+  #runRound(): void {
+    this.#scheduleRound();
     const { raft, state } = this.#config;
     if (raft.clusterVersion < nativeVersion || this.#proposed > state.lastApplied) return;
-    const voters = votersOf(raft.committedMembers);
+    const voters = getVoterIds(raft.committedMembers);
     const isDone = this.#last === null || this.#last.index === this.#agreedIndex;
     if (voters.length < 2 || (isDone && !this.#hasMore())) return;
     if (this.#last === null) this.#propose(noBytes, 0, []);
-    else this.#ask(this.#last, voters);
+    else this.#collectHashes(this.#last, voters);
   }
 
   /** Returns true if the current pass is incomplete, or the data has changed since it started. */
   #hasMore(): boolean {
     const isWithin = this.#last !== null && this.#last.next.length > 0;
-    return isWithin || changesOf(this.#config.state.machine) !== this.#begunAt;
+    return isWithin || countChanges(this.#config.state.machine) !== this.#begunAt;
   }
 
   /** Collects all voters' hashes, and continues once each has responded or timed out. */
-  #ask(last: LastCheck, voters: readonly number[]): void {
+  #collectHashes(last: LastCheck, voters: readonly number[]): void {
     const { raft, everyMs } = this.#config;
     const cancel = this.#cancel;
-    const answers = new Map<number, number>();
+    const responses = new Map<number, number>();
     const add = (node: number, hash: number): void => {
-      answers.set(node, hash);
+      responses.set(node, hash);
       // Ignore the results if leadership was lost or a newer round has started.
-      if (answers.size === voters.length && this.#cancel === cancel)
+      if (responses.size === voters.length && this.#cancel === cancel)
         this.#collected(
           last,
-          voters.map((voter) => ({ node: voter, hash: answers.get(voter)! })),
+          voters.map((voter) => ({ node: voter, hash: responses.get(voter)! })),
         );
     };
     for (const node of voters) {
@@ -187,9 +187,9 @@ export class StateChecks {
     // Too few responses to rule out a divergence, so retry in the next round.
     if (isEqual && known.length * 2 <= hashes.length) return;
     if (isEqual && known.length === hashes.length) this.#agreedIndex = last.index;
-    const isNews = !isEqual || this.differing.length > 0;
+    const mustReport = !isEqual || this.differing.length > 0;
     // After a mismatch, the same part is rechecked until all nodes agree.
-    if (isNews || this.#hasMore())
+    if (mustReport || this.#hasMore())
       this.#propose(isEqual ? last.next : last.from, last.index, hashes);
   }
 
@@ -205,6 +205,6 @@ function areEqual(hashes: readonly VoterHash[]): boolean {
 }
 
 /** Returns a counter that increases with every change to the data or the users. */
-function changesOf({ data, access }: KvStateMachine): number {
+function countChanges({ data, access }: KvStateMachine): number {
   return data.revision + access.revision;
 }

@@ -1,11 +1,11 @@
 import path from "node:path";
 import type { raftKVRpcProctoc } from "../../proto/index.js";
 import { redactedClients } from "../../proto/status.js";
-import { votersOf } from "../../raft/core/members.js";
+import { getVoterIds } from "../../raft/core/members.js";
 import { NodeIdentity } from "../../raft/transport/nodeHandshake.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { MprpcController } from "../../rpc/mprpcController.js";
-import { everybody } from "../access/users.js";
+import { unrestrictedUser } from "../access/users.js";
 import { probeLinks, requestStatus } from "./links.js";
 import type { ServiceParts } from "./serviceParts.js";
 
@@ -27,10 +27,10 @@ export async function statusReply(
     throw new RpcError(RpcStatus.PERMISSION_DENIED, "only members may set ForwardTo");
   }
   const isNode = principal instanceof NodeIdentity;
-  const { isAdmin, read } = isNode ? everybody : parts.access.userOf(controller);
+  const { isAdmin, read } = isNode ? unrestrictedUser : parts.access.getUser(controller);
   if (!read.isAll) return briefStatus(parts, version);
   const Links = ProbePeers ? await probeLinks(parts.raft) : [];
-  const status = { ...wholeStatus(parts, version), Links };
+  const status = { ...fullStatus(parts, version), Links };
   return isAdmin || !status.Load
     ? status
     : { ...status, Load: { ...status.Load, ...redactedClients } };
@@ -49,7 +49,7 @@ function briefStatus({ raft }: ServiceParts, version: string): Reply {
   };
 }
 
-export function wholeStatus(parts: ServiceParts, version: string): Reply {
+export function fullStatus(parts: ServiceParts, version: string): Reply {
   const { raft, persister, state: applied, dataLimit, security, load, backups, checks } = parts;
   const state = raft.status();
   const { machine, lastApplied } = applied;
@@ -87,7 +87,7 @@ export function wholeStatus(parts: ServiceParts, version: string): Reply {
     DifferingNodes: [...checks.differing],
     Directory: path.resolve(directory),
     Load: load(),
-    Voters: votersOf(raft.members),
+    Voters: getVoterIds(raft.members),
     Joining: raft.isJoining,
     AllowsCppNodes: parts.options.commandCodec === "boost",
     Peers: state.followers.map((follower) => ({
@@ -95,7 +95,7 @@ export function wholeStatus(parts: ServiceParts, version: string): Reply {
       MatchIndex: follower.matchIndex,
       NextIndex: follower.nextIndex,
       State: follower.joining ? "joining" : follower.state,
-      Answers: raft.answers(follower),
+      Reachable: raft.isResponsive(follower),
     })),
   };
 }

@@ -1,4 +1,4 @@
-import { enlarged } from "../../lib/bytes.js";
+import { copyIntoLarger } from "../../lib/bytes.js";
 
 const minCapacity = 16;
 
@@ -14,7 +14,7 @@ export class DeadlineHeap {
   #deadlines = new Float64Array(minCapacity);
   #orders = new Float64Array(minCapacity);
   /** Maps an item to its heap position plus 1, or 0 if absent. */
-  #places = new Int32Array(minCapacity);
+  #positions = new Int32Array(minCapacity);
 
   get size(): number {
     return this.#size;
@@ -36,65 +36,65 @@ export class DeadlineHeap {
   }
 
   has(item: number): boolean {
-    return item < this.#places.length && this.#places[item] !== 0;
+    return item < this.#positions.length && this.#positions[item] !== 0;
   }
 
   /** Returns an item's deadline. The item must be in the heap. */
   deadlineMs(item: number): number {
-    return this.#deadlines[this.#places[item]! - 1]!;
+    return this.#deadlines[this.#positions[item]! - 1]!;
   }
 
   /** Adds the item, or changes its deadline. Among equal deadlines, the lower `order` comes first. */
   set(item: number, deadlineMs: number, order = 0): void {
     if (!this.has(item)) return this.#add(item, deadlineMs, order);
-    this.#move(this.#places[item]! - 1, item, deadlineMs, order);
+    this.#move(this.#positions[item]! - 1, item, deadlineMs, order);
   }
 
   /** A no-op if the item is not in the heap. */
   remove(item: number): void {
     if (!this.has(item)) return;
-    const place = this.#places[item]! - 1;
-    this.#places[item] = 0;
+    const position = this.#positions[item]! - 1;
+    this.#positions[item] = 0;
     const last = --this.#size;
-    if (place === last) return;
-    this.#move(place, this.#items[last]!, this.#deadlines[last]!, this.#orders[last]!);
+    if (position === last) return;
+    this.#move(position, this.#items[last]!, this.#deadlines[last]!, this.#orders[last]!);
   }
 
   clear(): void {
     this.#size = 0;
-    this.#places.fill(0);
+    this.#positions.fill(0);
   }
 
   /** Returns a lookup function over a copy of the current deadlines. */
   captureDeadlines(): (item: number) => number {
     const deadlines = this.#deadlines.slice(0, this.#size);
-    const places = this.#places.slice();
-    return (item) => deadlines[places[item]! - 1]!;
+    const positions = this.#positions.slice();
+    return (item) => deadlines[positions[item]! - 1]!;
   }
 
   #add(item: number, deadlineMs: number, order: number): void {
     if (this.#size === this.#items.length) {
-      this.#items = enlarged(this.#items, new Int32Array(this.#size * 2));
-      this.#deadlines = enlarged(this.#deadlines, new Float64Array(this.#size * 2));
-      this.#orders = enlarged(this.#orders, new Float64Array(this.#size * 2));
+      this.#items = copyIntoLarger(this.#items, new Int32Array(this.#size * 2));
+      this.#deadlines = copyIntoLarger(this.#deadlines, new Float64Array(this.#size * 2));
+      this.#orders = copyIntoLarger(this.#orders, new Float64Array(this.#size * 2));
     }
-    if (item >= this.#places.length) {
-      const capacity = Math.max(item + 1, this.#places.length * 2);
-      this.#places = enlarged(this.#places, new Int32Array(capacity));
+    if (item >= this.#positions.length) {
+      const capacity = Math.max(item + 1, this.#positions.length * 2);
+      this.#positions = copyIntoLarger(this.#positions, new Int32Array(capacity));
     }
-    this.#rise(this.#size++, item, deadlineMs, order);
+    this.#siftUp(this.#size++, item, deadlineMs, order);
   }
 
   /** Overwrites a heap position with the item, then restores the heap order. */
-  #move(place: number, item: number, deadlineMs: number, order: number): void {
-    if (precedes(deadlineMs, order, this.#deadlines[place]!, this.#orders[place]!))
-      this.#rise(place, item, deadlineMs, order);
-    else this.#sink(place, item, deadlineMs, order);
+  #move(position: number, item: number, deadlineMs: number, order: number): void {
+    if (precedes(deadlineMs, order, this.#deadlines[position]!, this.#orders[position]!))
+      this.#siftUp(position, item, deadlineMs, order);
+    else this.#siftDown(position, item, deadlineMs, order);
   }
 
   /** Sifts the item up from the given position. */
-  #rise(place: number, item: number, deadlineMs: number, order: number): void {
-    let at = place;
+  #siftUp(position: number, item: number, deadlineMs: number, order: number): void {
+    let at = position;
     while (at > 0) {
       const parent = (at - 1) >> 2;
       const parentMs = this.#deadlines[parent]!;
@@ -107,8 +107,8 @@ export class DeadlineHeap {
   }
 
   /** Sifts the item down from the given position. */
-  #sink(place: number, item: number, deadlineMs: number, order: number): void {
-    let at = place;
+  #siftDown(position: number, item: number, deadlineMs: number, order: number): void {
+    let at = position;
     for (;;) {
       const child = this.#earliestChild(at);
       const childMs = this.#deadlines[child]!;
@@ -138,7 +138,7 @@ export class DeadlineHeap {
     this.#items[at] = item;
     this.#deadlines[at] = deadlineMs;
     this.#orders[at] = order;
-    this.#places[item] = at + 1;
+    this.#positions[item] = at + 1;
   }
 }
 

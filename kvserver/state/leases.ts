@@ -1,7 +1,7 @@
 import { replicated } from "../../proto/limits.js";
 import { copyBytes } from "../store/freshBytes.js";
 import type { LeaseListener, Version, VersionedStore } from "../store/versionedStore.js";
-import { compareBytes, enlarged, noBytes } from "../../lib/bytes.js";
+import { compareBytes, copyIntoLarger, noBytes } from "../../lib/bytes.js";
 import { DeadlineHeap } from "./deadlineHeap.js";
 import { SharedLeases, type SharedLease } from "./sharedLeases.js";
 
@@ -42,7 +42,7 @@ const minCapacity = 16;
  *
  * All times are log times. Renewals are not replicated; only the leader tracks them.
  */
-export class Leases implements LeaseListener {
+export class LeaseTable implements LeaseListener {
   observer: SharedLeaseObserver | null = null;
   readonly #maxExpiredKeysPerEntry: number;
   readonly #shared = new SharedLeases();
@@ -73,11 +73,11 @@ export class Leases implements LeaseListener {
   /** Returns the handle of the shared lease `id`, or 0. */
   find(id: Uint8Array): number {
     const row = this.#shared.find(id);
-    return row === 0 ? 0 : numberOfShared(row);
+    return row === 0 ? 0 : toSharedHandle(row);
   }
 
   /** Returns a shared lease's ID as a view that is valid until the next change. Empty for a private lease. */
-  idOf(lease: number): Uint8Array {
+  getId(lease: number): Uint8Array {
     return isSharedLease(lease) ? this.#shared.id(lease >> 1) : noBytes;
   }
 
@@ -85,9 +85,9 @@ export class Leases implements LeaseListener {
    * Like `getId`, but for the lease of any version of a key. Also empty if the lease expired so long ago that its row
    * has been reused.
    */
-  idIn({ lease, modRevision }: Pick<Version, "lease" | "modRevision">): Uint8Array {
-    return isSharedLease(lease) && this.#shared.was(lease >> 1, modRevision)
-      ? this.idOf(lease)
+  getIdForVersion({ lease, modRevision }: Pick<Version, "lease" | "modRevision">): Uint8Array {
+    return isSharedLease(lease) && this.#shared.existedAt(lease >> 1, modRevision)
+      ? this.getId(lease)
       : noBytes;
   }
 
@@ -109,7 +109,7 @@ export class Leases implements LeaseListener {
   }
 
   /** Yields a shared lease's keys, unordered, as views that are valid until the next change. */
-  *keysOf(
+  *getKeys(
     lease: number,
     store: Pick<VersionedStore, "keyOfNode">,
   ): Generator<Uint8Array, void, undefined> {
@@ -118,7 +118,7 @@ export class Leases implements LeaseListener {
 
   /** Yields all shared leases in grant order. */
   *allShared(): Generator<number, void, undefined> {
-    for (const row of this.#shared.inOrder()) yield numberOfShared(row);
+    for (const row of this.#shared.inOrder()) yield toSharedHandle(row);
   }
 
   /**
@@ -179,14 +179,14 @@ export class Leases implements LeaseListener {
 
   capture(): LeasesCapture {
     const shared = this.#shared.copy();
-    const places = shared.places();
+    const positions = shared.positions();
     const deadlineMs = this.#deadlines.captureDeadlines();
     return {
       sharedCount: shared.size,
       shared: shared.records(),
       referenceTo(lease) {
         if (lease === 0) return 0;
-        return isSharedLease(lease) ? -places[lease >> 1]! : deadlineMs(lease >> 1);
+        return isSharedLease(lease) ? -positions[lease >> 1]! : deadlineMs(lease >> 1);
       },
     };
   }
@@ -206,11 +206,11 @@ export class Leases implements LeaseListener {
     if (reference === 0) return 0;
     if (reference > 0) return this.#addPrivate(reference);
     // Restored shared leases occupy consecutive rows, starting at 1.
-    return -reference <= this.#shared.size ? numberOfShared(-reference) : -1;
+    return -reference <= this.#shared.size ? toSharedHandle(-reference) : -1;
   }
 
   #addShared(record: SharedLease, since: number): number {
-    const lease = numberOfShared(this.#shared.add(record, since));
+    const lease = toSharedHandle(this.#shared.add(record, since));
     this.observer?.granted(lease);
     return lease;
   }
@@ -218,7 +218,7 @@ export class Leases implements LeaseListener {
   #addPrivate(deadlineMs: number): number {
     const row = this.#rowsFree.pop() ?? this.#rows++;
     if (row === this.#nodes.length)
-      this.#nodes = enlarged(this.#nodes, new Int32Array(this.#nodes.length * 2));
+      this.#nodes = copyIntoLarger(this.#nodes, new Int32Array(this.#nodes.length * 2));
     this.#deadlines.set(row, deadlineMs);
     return row << 1;
   }
@@ -256,6 +256,6 @@ export function isSharedLease(lease: number): boolean {
   return (lease & 1) === 1;
 }
 
-function numberOfShared(row: number): number {
+function toSharedHandle(row: number): number {
   return (row << 1) | 1;
 }

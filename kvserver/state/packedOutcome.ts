@@ -18,20 +18,20 @@ export function packOutcome(outcome: Outcome, revision: number, changed = true):
   return revision * codes + outcome + (isUnchanged ? unchangedCode : 0);
 }
 
-export function revisionOf(packed: PackedOutcome): number {
+export function unpackRevision(packed: PackedOutcome): number {
   return Math.floor(packed / codes);
 }
 
-export function outcomeOf(packed: PackedOutcome): Outcome {
-  const code = codeOf(packed);
+export function unpackOutcome(packed: PackedOutcome): Outcome {
+  const code = unpackCode(packed);
   return (code < unchangedCode ? code : code - unchangedCode) as Outcome;
 }
 
 /** Returns the store's revision just before the write. */
 export function revisionBefore(packed: PackedOutcome): number {
-  return revisionOf(packed) - (codeOf(packed) < unchangedCode ? 1 : 0);
+  return unpackRevision(packed) - (unpackCode(packed) < unchangedCode ? 1 : 0);
 }
 
-function codeOf(packed: PackedOutcome): number {
-  return packed - revisionOf(packed) * codes;
+function unpackCode(packed: PackedOutcome): number {
+  return packed - unpackRevision(packed) * codes;
 }

@@ -43,7 +43,7 @@ export function hashPart(machine: KvStateMachine, from: Uint8Array): PartHash {
     hash.number(modRevision);
     hash.number(version);
     if (lease !== 0) {
-      hash.bytes(leases.idOf(lease));
+      hash.bytes(leases.getId(lease));
       hash.number(leases.deadlineMs(lease));
     }
     keys++;

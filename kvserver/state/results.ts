@@ -14,8 +14,13 @@ import {
 import { ResultWriter } from "../../proto/keyValueCodecs.js";
 import type { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import type { Cursor, Version, VersionedStore } from "../store/versionedStore.js";
-import { isSharedLease, type Leases } from "./leases.js";
-import { outcomeOf, revisionBefore, revisionOf, type PackedOutcome } from "./packedOutcome.js";
+import { isSharedLease, type LeaseTable } from "./leases.js";
+import {
+  unpackOutcome,
+  revisionBefore,
+  unpackRevision,
+  type PackedOutcome,
+} from "./packedOutcome.js";
 
 /** The subset of `KvStateMachine` needed for reads. */
 export interface ReadableState {
@@ -23,7 +28,7 @@ export interface ReadableState {
     VersionedStore,
     "revision" | "floor" | "newest" | "at" | "range" | "countNow"
   >;
-  readonly leases: Pick<Leases, "idIn" | "deadlineMs">;
+  readonly leases: Pick<LeaseTable, "getIdForVersion" | "deadlineMs">;
 }
 
 export interface ReadOptions {
@@ -40,13 +45,13 @@ interface PlannedRead {
   /** Fill in `Result.count` even without `countOnly`. */
   readonly counts: boolean;
   /** Complete the read in one tick, without time slicing. */
-  readonly atOnce: boolean;
+  readonly isUnsliced: boolean;
 }
 
 /** Keys read per tick, which takes a few milliseconds. */
 const maxKeysPerTick = 4096;
 /** The clock is checked only this often, because reading it costs as much as reading a key. */
-const keysPerLookAtClock = 64;
+const keysPerClockCheck = 64;
 /** Counting keys is this many times as fast as reading them. */
 const keysCountedPerRead = 16;
 const maxCountedKeys = maxKeysPerTick * keysCountedPerRead;
@@ -64,10 +69,10 @@ export function readRanges(
   reads: readonly RangeRead[],
   revision: number,
   options: ReadOptions,
-): Reading {
-  return new Reading(
+): IncrementalRead {
+  return new IncrementalRead(
     state,
-    reads.map((read) => ({ read, revision, counts: read.countOnly, atOnce: false })),
+    reads.map((read) => ({ read, revision, counts: read.countOnly, isUnsliced: false })),
     options,
   );
 }
@@ -78,13 +83,13 @@ export function readResults(
   request: WriteRequest,
   packed: PackedOutcome,
   options: ReadOptions,
-): Reading {
-  const outcome = outcomeOf(packed);
-  if (outcome > Outcome.comparedFalse) return new Reading(state, [], options);
+): IncrementalRead {
+  const outcome = unpackOutcome(packed);
+  if (outcome > Outcome.comparedFalse) return new IncrementalRead(state, [], options);
   const operations = outcome === Outcome.ok ? request.operations : request.otherwise;
-  const isNewest = revisionOf(packed) === state.data.revision;
+  const isNewest = unpackRevision(packed) === state.data.revision;
   const reads = operations.map((operation) => plan(operation, packed, isNewest));
-  return new Reading(state, reads.some((read) => read !== null) ? reads : [], options);
+  return new IncrementalRead(state, reads.some((read) => read !== null) ? reads : [], options);
 }
 
 /** Returns true if the operation produces a result for `readResults` to read. */
@@ -102,18 +107,18 @@ function plan(
   const { kind, key, end, previous, read } = operation;
   if (kind === OperationKind.read) {
     if (read === null) return null;
-    const revision = previous ? before : revisionOf(packed);
-    return { read, revision, counts: read.countOnly, atOnce: false };
+    const revision = previous ? before : unpackRevision(packed);
+    return { read, revision, counts: read.countOnly, isUnsliced: false };
   }
   const isDelete = kind === OperationKind.delete;
   const range = { key, end: isDelete ? end : noBytes };
   const all = { limit: 0, reverse: false, keysOnly: false, countOnly: !previous };
   // Read synchronously: the next write may evict the deleted keys from the history, and their number is bounded.
-  return { read: { ...range, ...all }, revision: before, counts: isDelete, atOnce: isNewest };
+  return { read: { ...range, ...all }, revision: before, counts: isDelete, isUnsliced: isNewest };
 }
 
 /** An incremental read, which runs in slices so that a large range does not block the event loop. */
-export class Reading {
+export class IncrementalRead {
   readonly #state: ReadableState;
   readonly #reads: readonly (PlannedRead | null)[];
   readonly #options: ReadOptions;
@@ -154,7 +159,7 @@ export class Reading {
       }
       if (planned.revision < this.#state.data.floor) return null;
       if (this.#cursor === null) {
-        if (keysLeft <= 0 && !planned.atOnce) return undefined;
+        if (keysLeft <= 0 && !planned.isUnsliced) return undefined;
         this.#results.begin(planned.read.end.length > 0 ? rangeBytesExpected : 0);
         this.#cursor = this.#open(planned);
         // Charge the cost of opening: a historical cursor scans the newer changes, and keys may have been counted.
@@ -162,17 +167,17 @@ export class Reading {
         keysLeft -= age + this.#count / keysCountedPerRead;
       }
       for (let version = this.#cursor.next(); ; version = this.#cursor.next()) {
-        if (version === undefined && planned.atOnce) continue;
+        if (version === undefined && planned.isUnsliced) continue;
         if (version === undefined) return undefined;
         if (version === null || !this.#take(planned, version)) break;
-        if (++keysRead % keysPerLookAtClock === 0 && isTimeUp?.() === true) keysLeft = 0;
-        if (--keysLeft <= 0 && !planned.atOnce) return undefined;
+        if (++keysRead % keysPerClockCheck === 0 && isTimeUp?.() === true) keysLeft = 0;
+        if (--keysLeft <= 0 && !planned.isUnsliced) return undefined;
       }
       this.#finish();
     }
     const { writer } = this.#results;
     // Don't reuse a writer that references borrowed values, or it would pin them until the next read.
-    if (!writer.hasLent) spare = this.#results;
+    if (!writer.hasBorrowed) spare = this.#results;
     return writer;
   }
 
@@ -182,12 +187,12 @@ export class Reading {
     const age = data.revision - revision;
     // Point lookup. At older revisions, a deleted key may require scanning the history, so use a cursor.
     if (end.length === 0 && age < 2)
-      return cursorOf((age === 0 ? data.newest(key) : data.at(key, revision)) ?? null);
+      return createSingleCursor((age === 0 ? data.newest(key) : data.at(key, revision)) ?? null);
     const count =
       countOnly && revision === data.revision ? data.countNow(read, maxCountedKeys) : null;
     if (count === null) return data.range(read, revision, reverse);
     this.#count = count;
-    return cursorOf(null);
+    return createSingleCursor(null);
   }
 
   /** Adds a version to the result. Returns false if the scan can stop. */
@@ -195,7 +200,7 @@ export class Reading {
     if (counts) this.#count++;
     if (read.countOnly) return true;
     if (!this.#more && this.#hasCapacity(read, version)) {
-      this.#results.add(this.#entryOf(read, version));
+      this.#results.add(this.#toEntry(read, version));
       this.#entries++;
     } else this.#more = true;
     return counts || !this.#more;
@@ -209,9 +214,9 @@ export class Reading {
     return true;
   }
 
-  #entryOf({ keysOnly }: RangeRead, found: Version): KvEntry {
+  #toEntry({ keysOnly }: RangeRead, found: Version): KvEntry {
     const { key, createRevision, modRevision, version } = found;
-    const lease = found.lease === 0 ? noBytes : this.#state.leases.idIn(found);
+    const lease = found.lease === 0 ? noBytes : this.#state.leases.getIdForVersion(found);
     return {
       key,
       value: keysOnly ? noBytes : found.value,
@@ -243,7 +248,7 @@ export class Reading {
   }
 }
 
-function cursorOf(version: Version | null): Cursor<Version> {
+function createSingleCursor(version: Version | null): Cursor<Version> {
   let left = version;
   return {
     next() {

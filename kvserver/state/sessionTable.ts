@@ -1,4 +1,4 @@
-import { enlarged, noBytes } from "../../lib/bytes.js";
+import { copyIntoLarger, noBytes } from "../../lib/bytes.js";
 import type { OutcomeWindow } from "./outcomeWindow.js";
 import type { PackedOutcome } from "./packedOutcome.js";
 
@@ -178,11 +178,11 @@ export class SessionTable {
 
   #grow(): void {
     const slots = this.#openedOf.length * 2;
-    this.#openedOf = enlarged(this.#openedOf, new Uint8Array(slots));
-    this.#floorOf = enlarged(this.#floorOf, new Float64Array(slots));
-    this.#floorOutcomeOf = enlarged(this.#floorOutcomeOf, new Float64Array(slots));
-    this.#lastActiveMsOf = enlarged(this.#lastActiveMsOf, new Float64Array(slots));
-    this.#older = enlarged(this.#older, new Int32Array(slots));
-    this.#newer = enlarged(this.#newer, new Int32Array(slots));
+    this.#openedOf = copyIntoLarger(this.#openedOf, new Uint8Array(slots));
+    this.#floorOf = copyIntoLarger(this.#floorOf, new Float64Array(slots));
+    this.#floorOutcomeOf = copyIntoLarger(this.#floorOutcomeOf, new Float64Array(slots));
+    this.#lastActiveMsOf = copyIntoLarger(this.#lastActiveMsOf, new Float64Array(slots));
+    this.#older = copyIntoLarger(this.#older, new Int32Array(slots));
+    this.#newer = copyIntoLarger(this.#newer, new Int32Array(slots));
   }
 }

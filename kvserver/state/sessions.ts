@@ -149,7 +149,7 @@ export class Sessions {
   lookup(clientId: Uint8Array, requestId: number, firstUnfinished: number): PackedOutcome | null {
     const slot = this.#find(clientId);
     if (slot === 0 || (firstUnfinished > 0 && !this.#table.isOpened(slot))) return null;
-    return this.#outcomeOf(slot, requestId);
+    return this.#findOutcome(slot, requestId);
   }
 
   /**
@@ -190,14 +190,14 @@ export class Sessions {
   }
 
   #outcomeOrAdmit(slot: number, id: number): PackedOutcome | null {
-    const outcome = this.#outcomeOf(slot, id);
+    const outcome = this.#findOutcome(slot, id);
     if (outcome !== null) return outcome;
     this.#admittedSlot = slot;
     this.#admittedId = id;
     return null;
   }
 
-  #outcomeOf(slot: number, id: number): PackedOutcome | null {
+  #findOutcome(slot: number, id: number): PackedOutcome | null {
     const floor = this.#table.floor(slot);
     if (id < floor) return finished;
     const outcome =

@@ -1,4 +1,4 @@
-import { enlarged } from "../../lib/bytes.js";
+import { copyIntoLarger } from "../../lib/bytes.js";
 import { ByteHash } from "../store/byteHash.js";
 import { HashIndex } from "../store/hashIndex.js";
 
@@ -87,7 +87,7 @@ export class SharedLeases {
   }
 
   /** Returns true if the row already held its current lease at `revision`, as opposed to an earlier one. */
-  was(lease: number, revision: number): boolean {
+  existedAt(lease: number, revision: number): boolean {
     return revision > this.#since[lease]!;
   }
 
@@ -137,11 +137,11 @@ export class SharedLeases {
   }
 
   /** Maps each lease to its 1-based position in grant order. */
-  places(): Int32Array {
-    const places = new Int32Array(this.#rows);
-    let place = 0;
-    for (const lease of this.inOrder()) places[lease] = ++place;
-    return places;
+  positions(): Int32Array {
+    const positions = new Int32Array(this.#rows);
+    let position = 0;
+    for (const lease of this.inOrder()) positions[lease] = ++position;
+    return positions;
   }
 
   /** Returns a read-only copy, without the keys. */
@@ -182,13 +182,13 @@ export class SharedLeases {
 
   #grow(): void {
     const rows = this.#ttls.length * 2;
-    this.#ids = enlarged(this.#ids, new Uint8Array(rows * maxLeaseIdBytes));
-    this.#idLengths = enlarged(this.#idLengths, new Uint8Array(rows));
-    this.#ttls = enlarged(this.#ttls, new Float64Array(rows));
-    this.#since = enlarged(this.#since, new Float64Array(rows));
-    this.#deadlines = enlarged(this.#deadlines, new Float64Array(rows));
-    this.#older = enlarged(this.#older, new Int32Array(rows));
-    this.#newer = enlarged(this.#newer, new Int32Array(rows));
-    this.#onlyKeys = enlarged(this.#onlyKeys, new Int32Array(rows));
+    this.#ids = copyIntoLarger(this.#ids, new Uint8Array(rows * maxLeaseIdBytes));
+    this.#idLengths = copyIntoLarger(this.#idLengths, new Uint8Array(rows));
+    this.#ttls = copyIntoLarger(this.#ttls, new Float64Array(rows));
+    this.#since = copyIntoLarger(this.#since, new Float64Array(rows));
+    this.#deadlines = copyIntoLarger(this.#deadlines, new Float64Array(rows));
+    this.#older = copyIntoLarger(this.#older, new Int32Array(rows));
+    this.#newer = copyIntoLarger(this.#newer, new Int32Array(rows));
+    this.#onlyKeys = copyIntoLarger(this.#onlyKeys, new Int32Array(rows));
   }
 }

@@ -6,22 +6,22 @@ import { CppLeaderOps, isFromCppLeader } from "../cpp/cppLeaderOps.js";
 import { toSessionRequestId } from "../cpp/incarnations.js";
 import {
   accessKind,
-  accessOf,
+  decodeAccess,
   checkKind,
   expiredLeases,
   expireKind,
-  logTimeOf,
-  requestOf,
+  getLogTime,
+  decodeWrite,
   UnknownCommandError,
   writeKind,
 } from "../op/entries.js";
 import { OpCodecError, type Op } from "../op/op.js";
-import { beginsAsOp, decodeOp } from "../op/opCodec.js";
-import { plainPutIn, type PlainPut } from "../op/plainPut.js";
+import { isOpCommand, decodeOp } from "../op/opCodec.js";
+import { decodePlainPut, type PlainPut } from "../op/plainPut.js";
 import { SkipList } from "../skipList.js";
 import { copyBytes } from "../store/freshBytes.js";
 import { noAccessRecord, type AccessRecord } from "./accessRecord.js";
-import { Leases } from "./leases.js";
+import { LeaseTable } from "./leases.js";
 import { packOutcome, type PackedOutcome } from "./packedOutcome.js";
 import { Sessions } from "./sessions.js";
 import { Transactions } from "./transaction.js";
@@ -36,7 +36,7 @@ const itemOverheadBytes = 128;
  * log are identical (Raft §5.3, State Machine Safety). Reads never modify the state.
  */
 export class KvStateMachine {
-  readonly leases = new Leases();
+  readonly leases = new LeaseTable();
   readonly data = new SkipList(this.leases);
   readonly sessions = new Sessions();
   readonly cppLeaderOps = new CppLeaderOps(this.sessions, (op) => this.#write("Put", op));
@@ -48,7 +48,7 @@ export class KvStateMachine {
   #hasSkipped = false;
 
   constructor() {
-    this.data.countRevisions();
+    this.data.enableRevisions();
   }
 
   get keyCount(): number {
@@ -104,7 +104,7 @@ export class KvStateMachine {
     if (command[0] === expireKind) return this.#expire(command);
     if (command[0] === accessKind) return this.#replaceAccess(command);
     if (command[0] === checkKind) return this.#check(command);
-    if (!beginsAsOp(command)) throw new UnknownCommandError(index);
+    if (!isOpCommand(command)) throw new UnknownCommandError(index);
     const op = this.#decode(command, index);
     if (op === null) return this.#done(Outcome.ok);
     if (isFromCppLeader(command, op)) {
@@ -121,24 +121,24 @@ export class KvStateMachine {
   }
 
   #applyWrite(command: Uint8Array, index: number): PackedOutcome {
-    this.sessions.advanceClock(logTimeOf(command));
-    const put = plainPutIn(command);
+    this.sessions.advanceClock(getLogTime(command));
+    const put = decodePlainPut(command);
     if (put !== null) return this.#write("Put", put);
     const request = this.#request(command, index);
     const known = this.sessions.admit(request.clientId, request.requestId, request.firstUnfinished);
-    return known ?? this.#carriedOut(this.#transactions.carryOut(request));
+    return known ?? this.#commitWrite(this.#transactions.execute(request));
   }
 
   #expire(command: Uint8Array): PackedOutcome {
-    this.sessions.advanceClock(logTimeOf(command));
+    this.sessions.advanceClock(getLogTime(command));
     this.leases.expire(expiredLeases(command), this.logTimeMs, this.data);
     this.data.commit();
     return this.#done(Outcome.ok);
   }
 
   #replaceAccess(command: Uint8Array): PackedOutcome {
-    this.sessions.advanceClock(logTimeOf(command));
-    const { expected, document } = accessOf(command);
+    this.sessions.advanceClock(getLogTime(command));
+    const { expected, document } = decodeAccess(command);
     if (expected !== this.#access.revision) return this.#done(Outcome.comparedFalse);
     this.#access = { revision: expected + 1, document: copyBytes(document) };
     return this.#done(Outcome.ok);
@@ -146,7 +146,7 @@ export class KvStateMachine {
 
   /** A Check only advances the clock here. The hashing is done by `StateChecks`. */
   #check(command: Uint8Array): PackedOutcome {
-    this.sessions.advanceClock(logTimeOf(command));
+    this.sessions.advanceClock(getLogTime(command));
     return this.#done(Outcome.ok);
   }
 
@@ -169,11 +169,11 @@ export class KvStateMachine {
     const known = this.sessions.admit(clientId, requestId, firstUnfinished);
     if (known !== null) return known;
     const fits = applyWrite(this.data, write, key, value);
-    return this.#carriedOut(fits ? Outcome.ok : Outcome.valueTooLarge);
+    return this.#commitWrite(fits ? Outcome.ok : Outcome.valueTooLarge);
   }
 
   /** Commits an admitted write and records its outcome in the session. */
-  #carriedOut(outcome: Outcome): PackedOutcome {
+  #commitWrite(outcome: Outcome): PackedOutcome {
     const before = this.data.revision;
     const revision = this.data.commit();
     const packed = packOutcome(outcome, revision, revision > before);
@@ -188,7 +188,7 @@ export class KvStateMachine {
 
   #request(command: Uint8Array, index: number): WriteRequest {
     try {
-      return requestOf(command);
+      return decodeWrite(command);
     } catch (error) {
       throw new UnknownCommandError(index, error);
     }

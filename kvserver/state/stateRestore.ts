@@ -25,13 +25,13 @@ export async function restoreState(
   const parser = new StateParser({
     header: (header) => begin(machine, header),
     access: (record) => machine.restoreAccess(record),
-    lease: (lease) => refuseDuplicate(leases.restoreShared(lease), "lease"),
-    session: (record) => refuseDuplicate(sessions.restore(record), "session"),
-    change: (change) => data.restoreChange(changeOf(change)),
+    lease: (lease) => rejectDuplicate(leases.restoreShared(lease), "lease"),
+    session: (record) => rejectDuplicate(sessions.restore(record), "session"),
+    change: (change) => data.restoreChange(toChange(change)),
     pair(pair) {
       const lease = leases.restoreReference(pair.reference);
       check(lease >= 0, "a key's lease");
-      refuseDuplicate(data.restorePair({ ...pair, lease }), "key");
+      rejectDuplicate(data.restorePair({ ...pair, lease }), "key");
     },
   });
   for await (const chunk of chunks) {
@@ -51,7 +51,7 @@ function begin(machine: KvStateMachine, header: SnapshotHeader): void {
   machine.raiseVersion(header.clusterVersion);
 }
 
-function changeOf({ reference, ...before }: VersionRecord): Change {
+function toChange({ reference, ...before }: VersionRecord): Change {
   const now = {
     key: before.key,
     value: noBytes,
@@ -63,6 +63,6 @@ function changeOf({ reference, ...before }: VersionRecord): Change {
   return { now, before: before.version === 0 ? null : { ...before, lease: 0 } };
 }
 
-function refuseDuplicate(isNew: boolean, what: string): void {
+function rejectDuplicate(isNew: boolean, what: string): void {
   if (!isNew) throw new SnapshotFormatError(`the snapshot is corrupt: duplicate ${what}`);
 }

@@ -115,8 +115,8 @@ export class StateCapture implements Iterable<Uint8Array> {
       if (this.#access.revision > 0) yield* records([this.#access], encodeAccessRecord, chunk);
       yield* records(this.#leases.shared, encodeLease, chunk);
       yield* records(this.#sessions, encodeSession, chunk);
-      yield* versions(this.#data.changes, recordOfChange, chunk);
-      yield* versions(this.#data.pairs, (pair) => this.#recordOfPair(pair), chunk);
+      yield* versions(this.#data.changes, changeToRecord, chunk);
+      yield* versions(this.#data.pairs, (pair) => this.#pairToRecord(pair), chunk);
       yield chunk.take();
     } finally {
       this.close();
@@ -134,14 +134,14 @@ export class StateCapture implements Iterable<Uint8Array> {
     this.#data.close();
   }
 
-  #recordOfPair(pair: Version): VersionRecord {
+  #pairToRecord(pair: Version): VersionRecord {
     const { key, value, createRevision, modRevision, version, lease } = pair;
     const reference = this.#leases.referenceTo(lease);
     return { key, value, createRevision, modRevision, version, reference };
   }
 }
 
-function recordOfChange({ now, before }: Change): VersionRecord {
+function changeToRecord({ now, before }: Change): VersionRecord {
   const reference = now.version > 0 ? now.modRevision : -now.modRevision;
   if (before === null)
     return {
@@ -164,14 +164,14 @@ function* records<Item>(
 ): Generator<Uint8Array, void, undefined> {
   for (const item of items) {
     const record = encode(item);
-    if (record.length <= chunk.room) chunk.write(record);
-    else yield* unchangingBytes([record], chunk);
+    if (record.length <= chunk.freeBytes) chunk.write(record);
+    else yield* writeImmutable([record], chunk);
   }
 }
 
 function* versions<Item>(
   cursor: Cursor<Item>,
-  recordOf: (item: Item) => VersionRecord,
+  toRecord: (item: Item) => VersionRecord,
   chunk: ChunkBuffer,
 ): Generator<Uint8Array, void, undefined> {
   for (let item = cursor.next(); item !== null; item = cursor.next()) {
@@ -179,28 +179,28 @@ function* versions<Item>(
       yield chunk.take();
       continue;
     }
-    const record = recordOf(item);
+    const record = toRecord(item);
     if (record.key.length + record.value.length > maxSlabContentBytes) {
       // Large versions are stored outside the slabs and never modified, so they can be streamed without a copy.
-      yield* unchangingBytes([chunk.headOf(record), record.key, record.value], chunk);
+      yield* writeImmutable([chunk.encodeHead(record), record.key, record.value], chunk);
       continue;
     }
     // Copy the record before yielding: a command applied in the meantime would invalidate its views.
-    const full = chunk.hasRoomFor(record) ? null : chunk.take();
+    const full = chunk.fits(record) ? null : chunk.take();
     chunk.writeVersion(record);
     if (full !== null) yield full;
   }
 }
 
 /** Writes immutable data that may span several chunks. */
-function* unchangingBytes(
+function* writeImmutable(
   parts: readonly Uint8Array[],
   chunk: ChunkBuffer,
 ): Generator<Uint8Array, void, undefined> {
   for (const part of parts) {
     for (let at = 0; at < part.length;) {
-      if (chunk.room === 0) yield chunk.take();
-      const end = Math.min(part.length, at + chunk.room);
+      if (chunk.freeBytes === 0) yield chunk.take();
+      const end = Math.min(part.length, at + chunk.freeBytes);
       chunk.write(part.subarray(at, end));
       at = end;
     }
@@ -214,7 +214,7 @@ class ChunkBuffer {
   #spare = allocateBytes(chunkBytes);
   #used = 0;
 
-  get room(): number {
+  get freeBytes(): number {
     return chunkBytes - this.#used;
   }
 
@@ -223,8 +223,8 @@ class ChunkBuffer {
     this.#used += record.length;
   }
 
-  hasRoomFor({ key, value }: VersionRecord): boolean {
-    return versionHeadBytes + key.length + value.length <= this.room;
+  fits({ key, value }: VersionRecord): boolean {
+    return versionHeadBytes + key.length + value.length <= this.freeBytes;
   }
 
   writeVersion(record: VersionRecord): void {
@@ -234,7 +234,7 @@ class ChunkBuffer {
     this.write(record.value);
   }
 
-  headOf(record: VersionRecord): Uint8Array {
+  encodeHead(record: VersionRecord): Uint8Array {
     const head = new Uint8Array(versionHeadBytes);
     writeVersionHead(head, 0, record);
     return head;

@@ -1,5 +1,5 @@
 /** Applies a `KeyValue` Write. All checks run before the first modification, so a transaction is atomic. */
-import { equalBytes, latin1Of, noBytes } from "../../lib/bytes.js";
+import { equalBytes, toLatin1, noBytes } from "../../lib/bytes.js";
 import {
   OperationKind,
   Outcome,
@@ -13,12 +13,12 @@ import {
 import { replicated } from "../../proto/limits.js";
 import { copyBytes } from "../store/freshBytes.js";
 import type { Version, VersionedStore } from "../store/versionedStore.js";
-import type { Leases } from "./leases.js";
+import type { LeaseTable } from "./leases.js";
 
 /** The subset of `KvStateMachine` needed by transactions. */
 export interface WritableState {
   readonly data: VersionedStore;
-  readonly leases: Leases;
+  readonly leases: LeaseTable;
   readonly logTimeMs: number;
 }
 
@@ -43,12 +43,12 @@ export class Transactions {
   }
 
   /** Any outcome other than `ok` or `comparedFalse` means that the state is unchanged. */
-  carryOut({ compares, operations, otherwise }: WriteRequest): Outcome {
+  execute({ compares, operations, otherwise }: WriteRequest): Outcome {
     this.#keysLeft = replicated.maxKeysPerWrite;
     const holds = this.#allHold(compares);
     const chosen = holds ? operations : otherwise;
-    const refusal = this.#check(chosen);
-    if (refusal !== Outcome.ok) return refusal;
+    const outcome = this.#check(chosen);
+    if (outcome !== Outcome.ok) return outcome;
     for (const operation of chosen) this.#perform(operation);
     // Revoke last, so that a key that this transaction detaches from the lease survives.
     for (const lease of this.#ended) this.#state.leases.end(lease, this.#state.data);
@@ -74,7 +74,7 @@ export class Transactions {
   }
 
   #holdsFor(compare: Compare, version: Version | undefined): boolean {
-    return compareHolds(compare, version, () => this.#state.leases.idOf(version?.lease ?? 0));
+    return compareHolds(compare, version, () => this.#state.leases.getId(version?.lease ?? 0));
   }
 
   // --- validation
@@ -84,8 +84,8 @@ export class Transactions {
     if (this.#deleted.length > 0) this.#deleted = [];
     this.#ended = this.#endedBy(operations);
     for (const operation of operations) {
-      const refusal = this.#refusalOf(operation);
-      if (refusal !== Outcome.ok) return refusal;
+      const outcome = this.#checkOperation(operation);
+      if (outcome !== Outcome.ok) return outcome;
     }
     return this.#keysLeft < 0 ? Outcome.tooManyKeys : Outcome.ok;
   }
@@ -98,7 +98,7 @@ export class Transactions {
       .filter((found) => found !== 0);
   }
 
-  #refusalOf(operation: KvOperation): Outcome {
+  #checkOperation(operation: KvOperation): Outcome {
     const { kind, key, end, value, lease, keepLease, number } = operation;
     const { data, leases } = this.#state;
     const { maxKeyBytes, maxValueBytes } = replicated;
@@ -107,13 +107,13 @@ export class Transactions {
       return Outcome.leaseNotFound;
     switch (kind) {
       case OperationKind.put:
-        return lease.length === 0 || keepLease ? Outcome.ok : this.#refusalOfLease(operation);
+        return lease.length === 0 || keepLease ? Outcome.ok : this.#checkLease(operation);
       case OperationKind.append: {
         const length = data.peek(key)?.length ?? 0;
         return length + value.length <= maxValueBytes ? Outcome.ok : Outcome.valueTooLarge;
       }
       case OperationKind.add:
-        return this.#canAdd(numberIn(data.peek(key)), number) ? Outcome.ok : Outcome.notANumber;
+        return this.#canAdd(parseInteger(data.peek(key)), number) ? Outcome.ok : Outcome.notANumber;
       case OperationKind.delete:
         // Collect the keys now. After the first modification, each range scan would also search the pending changes.
         if (end.length > 0) this.#deleted.push(this.#keysIn(operation));
@@ -127,11 +127,11 @@ export class Transactions {
         if (found !== 0) this.#keysLeft -= leases.keyCount(found);
         return Outcome.ok;
       }
-      case OperationKind.forget:
-        if (number > data.revision) return Outcome.revisionAhead;
+      case OperationKind.compact:
+        if (number > data.revision) return Outcome.futureRevision;
         // A floor above `changesFloor` means that an earlier COMPACT already used this revision.
         if (number < data.floor || (number === data.floor && number > data.changesFloor))
-          return Outcome.revisionGone;
+          return Outcome.compacted;
         return Outcome.ok;
       case OperationKind.read:
         return Outcome.ok;
@@ -154,7 +154,7 @@ export class Transactions {
   }
 
   /** Checks that the lease exists and can accept the key. */
-  #refusalOfLease({ key, lease }: KvOperation): Outcome {
+  #checkLease({ key, lease }: KvOperation): Outcome {
     const { data, leases } = this.#state;
     const found = leases.find(lease);
     if (found !== 0) {
@@ -197,8 +197,8 @@ export class Transactions {
         return this.#delete(operation);
       case OperationKind.grant:
         return void leases.grant(lease, operation.ttlMs, logTimeMs, data.revision);
-      case OperationKind.forget:
-        return data.forget(operation.number);
+      case OperationKind.compact:
+        return data.compact(operation.number);
       case OperationKind.revoke:
       case OperationKind.read:
         return;
@@ -227,7 +227,7 @@ export class Transactions {
   #add({ key, number }: KvOperation): void {
     const { data } = this.#state;
     const old = data.newest(key);
-    const sum = numberIn(old?.value) + number;
+    const sum = parseInteger(old?.value) + number;
     data.put(key, Buffer.from(String(sum), "latin1"), old?.lease ?? 0);
   }
 
@@ -252,7 +252,7 @@ export function compareHolds(
   leaseId: () => Uint8Array,
 ): boolean {
   if (entry === undefined && compare.target === Target.value) return false;
-  const order = orderOf(compare, entry, leaseId);
+  const order = compareOperand(compare, entry, leaseId);
   switch (compare.relation) {
     case Relation.equal:
       return order === 0;
@@ -268,7 +268,7 @@ export function compareHolds(
 }
 
 /** Three-way comparison: negative if the stored value is less than the operand. */
-function orderOf(
+function compareOperand(
   { target, number, value }: Compare,
   entry: Compared | undefined,
   leaseId: () => Uint8Array,
@@ -290,8 +290,8 @@ function orderOf(
 }
 
 /** Parses a value as a decimal integer. Returns 0 for a missing value and NaN for invalid input. */
-function numberIn(value: Uint8Array | undefined): number {
+function parseInteger(value: Uint8Array | undefined): number {
   if (value === undefined) return 0;
-  const text = value.length > maxDigits ? "" : latin1Of(value);
+  const text = value.length > maxDigits ? "" : toLatin1(value);
   return decimalInteger.test(text) ? Number(text) : Number.NaN;
 }

@@ -32,7 +32,7 @@ export const maxSlabContentBytes = maxSlabBlockBytes - ownerBytes;
 /** Maximum number of empty slabs cached for reuse. */
 const maxIdleSlabs = 16;
 /** Maximum number of slabs that a handle can address: 32 GiB in total. */
-const slabsMaxOfHandles = 1 << (31 - slabShift);
+const maxAddressableSlabs = 1 << (31 - slabShift);
 /**
  * Number of blocks in a sparse slab that each release scans for relocation. Four would be enough to keep pace with the
  * fragmentation that releases cause.
@@ -88,9 +88,9 @@ export class ByteArena {
   readonly #slabIdsFree: number[] = [];
   readonly #idle: Slab[] = [];
   /** Slabs with free blocks, per size class. Allocation uses the first slab until it is full. */
-  readonly #withRoom = emptyLists();
+  readonly #partialSlabs = emptyLists();
   /** The slab being evacuated, per size class. */
-  readonly #emptied = emptyLists();
+  readonly #evacuating = emptyLists();
   /** Number of slabs and of allocated blocks, per size class. */
   readonly #slabCounts = new Int32Array(sizeClassCount);
   readonly #blocksUsed = new Float64Array(sizeClassCount);
@@ -99,7 +99,7 @@ export class ByteArena {
   #total = 0;
 
   /** @param maxSlabs slab limit. Once it is reached, new blocks are allocated as large blocks. */
-  constructor(onMoved: OnMoved, maxSlabs = slabsMaxOfHandles) {
+  constructor(onMoved: OnMoved, maxSlabs = maxAddressableSlabs) {
     this.#onMoved = onMoved;
     this.#maxSlabs = maxSlabs;
   }
@@ -121,10 +121,10 @@ export class ByteArena {
    */
   allocate(size: number, owner: number): number {
     if (size > maxSlabContentBytes) return this.#allocateLarge(size);
-    const sizeClass = sizeClassOf(size + ownerBytes);
-    const slab = this.#withRoom[sizeClass] ?? this.#openSlab(sizeClass);
+    const sizeClass = getSizeClass(size + ownerBytes);
+    const slab = this.#partialSlabs[sizeClass] ?? this.#openSlab(sizeClass);
     if (slab === null) return this.#allocateLarge(size);
-    const offset = takeBlock(slab);
+    const offset = allocateBlock(slab);
     this.#blocksUsed[sizeClass]!++;
     slab.words[offset >> 2] = owner;
     if (!hasCapacity(slab)) this.#unlink(slab);
@@ -139,25 +139,25 @@ export class ByteArena {
     }
     const slab = this.#slabs[handle >>> slabShift]!;
     const { sizeClass } = slab;
-    if (slab !== this.#emptied[sizeClass] && !hasCapacity(slab)) this.#link(slab);
-    giveBlock(slab, handle & unitMask);
+    if (slab !== this.#evacuating[sizeClass] && !hasCapacity(slab)) this.#link(slab);
+    freeBlock(slab, handle & unitMask);
     this.#blocksUsed[sizeClass]!--;
     if (slab.used === 0) this.#closeSlab(slab);
-    const emptied = this.#emptied[sizeClass] ?? this.#sparseSlab(sizeClass);
-    if (emptied !== null) this.#moveSome(emptied);
+    const evacuating = this.#evacuating[sizeClass] ?? this.#sparseSlab(sizeClass);
+    if (evacuating !== null) this.#moveSome(evacuating);
   }
 
   /** Changes the owner that is passed to `onMoved` for this block. */
   setOwner(handle: number, owner: number): void {
-    this.memoryOf(handle).words[(this.offsetOf(handle) >> 2) - 1] = owner;
+    this.getMemory(handle).words[(this.getOffset(handle) >> 2) - 1] = owner;
   }
 
   /** Returns the block's backing memory. The content starts at `getOffset(handle)`. */
-  memoryOf(handle: number): Memory {
+  getMemory(handle: number): Memory {
     return handle < 0 ? this.#large[-1 - handle]! : this.#slabs[handle >>> slabShift]!;
   }
 
-  offsetOf(handle: number): number {
+  getOffset(handle: number): number {
     return handle < 0 ? ownerBytes : ((handle & unitMask) << unitShift) + ownerBytes;
   }
 
@@ -167,11 +167,11 @@ export class ByteArena {
    */
   isOverwritable(handle: number, size: number): boolean {
     if (handle < 0 || size > maxSlabContentBytes) return false;
-    return this.#slabs[handle >>> slabShift]!.sizeClass === sizeClassOf(size + ownerBytes);
+    return this.#slabs[handle >>> slabShift]!.sizeClass === getSizeClass(size + ownerBytes);
   }
 
   /** Returns the usable size of the block, in bytes. */
-  capacityOf(handle: number): number {
+  getCapacity(handle: number): number {
     if (handle < 0) return this.#large[-1 - handle]!.bytes.length - ownerBytes;
     return this.#slabs[handle >>> slabShift]!.blockBytes - ownerBytes;
   }
@@ -192,13 +192,13 @@ export class ByteArena {
 
   /** Selects a slab to evacuate if the size class is underutilized; otherwise returns null. */
   #sparseSlab(sizeClass: number): Slab | null {
-    const needed = this.#blocksUsed[sizeClass]! * blockBytesOf(sizeClass);
+    const needed = this.#blocksUsed[sizeClass]! * getBlockBytes(sizeClass);
     if (2 * needed >= (this.#slabCounts[sizeClass]! - slabsExcepted) * slabBytes) return null;
-    let slab = this.#withRoom[sizeClass]?.following ?? null;
+    let slab = this.#partialSlabs[sizeClass]?.following ?? null;
     while (slab !== null && !isSparse(slab)) slab = slab.following;
     if (slab === null) return null;
     this.#unlink(slab);
-    this.#emptied[sizeClass] = slab;
+    this.#evacuating[sizeClass] = slab;
     return slab;
   }
 
@@ -216,7 +216,7 @@ export class ByteArena {
     const size = slab.blockBytes - ownerBytes;
     const handle = this.allocate(size, owner);
     const moved = slab.bytes.subarray(offset, offset + size);
-    this.memoryOf(handle).bytes.set(moved, this.offsetOf(handle));
+    this.getMemory(handle).bytes.set(moved, this.getOffset(handle));
     slab.used--;
     this.#blocksUsed[slab.sizeClass]!--;
     this.#onMoved(owner, handle);
@@ -227,7 +227,7 @@ export class ByteArena {
     const slab = this.#idle.pop() ?? this.#newSlab();
     if (slab === null) return null;
     slab.sizeClass = sizeClass;
-    slab.blockBytes = blockBytesOf(sizeClass);
+    slab.blockBytes = getBlockBytes(sizeClass);
     slab.fresh = 0;
     slab.free = noBlock;
     this.#slabCounts[sizeClass]!++;
@@ -246,7 +246,7 @@ export class ByteArena {
 
   #closeSlab(slab: Slab): void {
     const { sizeClass } = slab;
-    if (slab === this.#emptied[sizeClass]) this.#emptied[sizeClass] = null;
+    if (slab === this.#evacuating[sizeClass]) this.#evacuating[sizeClass] = null;
     else this.#unlink(slab);
     this.#slabCounts[sizeClass]!--;
     if (this.#idle.length < maxIdleSlabs) {
@@ -260,9 +260,9 @@ export class ByteArena {
 
   /** Inserts the slab second in the list, so that allocation stays on the first slab until it is full. */
   #link(slab: Slab): void {
-    const first = this.#withRoom[slab.sizeClass]!;
+    const first = this.#partialSlabs[slab.sizeClass]!;
     if (first === null) {
-      this.#withRoom[slab.sizeClass] = slab;
+      this.#partialSlabs[slab.sizeClass] = slab;
       return;
     }
     slab.previous = first;
@@ -273,7 +273,7 @@ export class ByteArena {
 
   #unlink(slab: Slab): void {
     const { previous, following } = slab;
-    if (previous === null) this.#withRoom[slab.sizeClass] = following;
+    if (previous === null) this.#partialSlabs[slab.sizeClass] = following;
     else previous.following = following;
     if (following !== null) following.previous = previous;
     slab.previous = null;
@@ -299,7 +299,7 @@ function isSparse(slab: Slab): boolean {
   return 2 * slab.used * slab.blockBytes < slab.fresh;
 }
 
-function takeBlock(slab: Slab): number {
+function allocateBlock(slab: Slab): number {
   slab.used++;
   if (slab.free === noBlock) {
     const offset = slab.fresh;
@@ -311,23 +311,23 @@ function takeBlock(slab: Slab): number {
   return offset;
 }
 
-function giveBlock(slab: Slab, unit: number): void {
+function freeBlock(slab: Slab, unit: number): void {
   slab.used--;
   slab.words[unit << (unitShift - 2)] = ~slab.free;
   slab.free = unit;
 }
 
 /** Size classes are 16, 32, ... 128 bytes, then eight per power of two up to `maxSlabBlockBytes`. */
-function sizeClassOf(size: number): number {
+function getSizeClass(size: number): number {
   if (size <= 128) return size === 0 ? 0 : (size - 1) >> 4;
   const doubling = 31 - Math.clz32(size - 1);
   return 8 * (doubling - 6) + (((size - 1) >> (doubling - 3)) & 7);
 }
 
-function blockBytesOf(sizeClass: number): number {
+function getBlockBytes(sizeClass: number): number {
   if (sizeClass < 8) return (sizeClass + 1) << 4;
   const doubling = (sizeClass >> 3) + 6;
   return ((sizeClass & 7) + 9) << (doubling - 3);
 }
 
-const sizeClassCount = sizeClassOf(maxSlabBlockBytes) + 1;
+const sizeClassCount = getSizeClass(maxSlabBlockBytes) + 1;

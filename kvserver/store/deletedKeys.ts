@@ -22,7 +22,7 @@ export class DeletedKeys {
     this.#revision = revision;
     this.#reverse = reverse;
     const sign = reverse ? -1 : 1;
-    this.#events = new Heap((a, b) => sign * Buffer.compare(this.#keyOf(a), this.#keyOf(b)) < 0);
+    this.#events = new Heap((a, b) => sign * Buffer.compare(this.#getKey(a), this.#getKey(b)) < 0);
     this.#next = history.after(revision);
   }
 
@@ -33,7 +33,7 @@ export class DeletedKeys {
 
   /** Scans up to `maxEvents` events for deletions in [`from`, `end`). Returns false if events remain. */
   search(from: Uint8Array, end: Uint8Array | null, maxEvents: number): boolean {
-    if (this.#sorted === null && this.#history.isOfNewest(this.#next)) {
+    if (this.#sorted === null && this.#history.isInLatestRevision(this.#next)) {
       this.#sorted = this.#history.deletions(this.#next, from, end, this.#reverse);
       this.#next = this.#history.end;
       this.#takeSorted();
@@ -69,7 +69,7 @@ export class DeletedKeys {
     }
   }
 
-  #keyOf(event: number): Uint8Array {
+  #getKey(event: number): Uint8Array {
     return this.#versions.key(this.#history.deletedBy(event));
   }
 }

@@ -50,7 +50,7 @@ export class EventRing {
   push(revision: number, cost: number, before: number, now: number): number {
     const event = this.#end;
     if ((event & pageMask) === 0) this.#openPage();
-    const page = this.#pageOf(event);
+    const page = this.#getPage(event);
     const at = indexOf(event);
     page.revisions[event & pageMask] = revision;
     page.ints[at + costField] = cost;
@@ -66,42 +66,42 @@ export class EventRing {
   }
 
   revision(event: number): number {
-    return this.#pageOf(event).revisions[event & pageMask]!;
+    return this.#getPage(event).revisions[event & pageMask]!;
   }
 
   cost(event: number): number {
-    return this.#pageOf(event).ints[indexOf(event) + costField]!;
+    return this.#getPage(event).ints[indexOf(event) + costField]!;
   }
 
   /** Returns the block of the version that the event replaced. */
   before(event: number): number {
-    return this.#pageOf(event).ints[indexOf(event) + beforeField]!;
+    return this.#getPage(event).ints[indexOf(event) + beforeField]!;
   }
 
   setBefore(event: number, block: number): void {
-    this.#pageOf(event).ints[indexOf(event) + beforeField] = block;
+    this.#getPage(event).ints[indexOf(event) + beforeField] = block;
   }
 
   /** Returns the block of the version that the event created. */
   now(event: number): number {
-    return this.#pageOf(event).ints[indexOf(event) + nowField]!;
+    return this.#getPage(event).ints[indexOf(event) + nowField]!;
   }
 
   setNow(event: number, block: number): void {
-    this.#pageOf(event).ints[indexOf(event) + nowField] = block;
+    this.#getPage(event).ints[indexOf(event) + nowField] = block;
   }
 
   /** Resolves an id to its event number, or null if the event is older than `from`. */
   find(id: number, from: number): number | null {
-    const event = from + ((id - idOf(from)) & idMask);
+    const event = from + ((id - toEventId(from)) & idMask);
     return event < this.#end ? event : null;
   }
 
-  #pageOf(event: number): Page {
-    return this.#pages[this.#placeOf(event)]!;
+  #getPage(event: number): Page {
+    return this.#pages[this.#getPageIndex(event)]!;
   }
 
-  #placeOf(event: number): number {
+  #getPageIndex(event: number): number {
     return (event / eventsPerPage) & (this.#pages.length - 1);
   }
 
@@ -110,7 +110,7 @@ export class EventRing {
     const firstPage = Math.floor(this.#begin / eventsPerPage);
     const pageCount = this.#end / eventsPerPage - firstPage;
     if (pageCount === this.#pages.length) this.#grow(firstPage);
-    this.#pages[this.#placeOf(this.#end)] ??= newPage();
+    this.#pages[this.#getPageIndex(this.#end)] ??= newPage();
   }
 
   #grow(firstPage: number): void {
@@ -122,7 +122,7 @@ export class EventRing {
   }
 }
 
-export function idOf(event: number): number {
+export function toEventId(event: number): number {
   return event & idMask;
 }
 

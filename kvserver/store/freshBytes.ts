@@ -3,14 +3,14 @@
  * is ten times slower. Large arrays are allocated separately so that they do not pin a whole pool block.
  */
 const blockBytes = 65_536;
-const maxCutBytes = 4096;
+const maxPooledBytes = 4096;
 
 let block = new ArrayBuffer(0);
 let used = 0;
 
 /** Allocates an uninitialized array. */
 export function freshBytes(length: number): Uint8Array {
-  if (length > maxCutBytes) return allocateBytes(length);
+  if (length > maxPooledBytes) return allocateBytes(length);
   if (used + length > block.byteLength) {
     block = allocateBytes(blockBytes).buffer;
     used = 0;

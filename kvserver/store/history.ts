@@ -1,5 +1,5 @@
-import { latin1Of, noBytes } from "../../lib/bytes.js";
-import { EventRing, idOf } from "./eventRing.js";
+import { toLatin1, noBytes } from "../../lib/bytes.js";
+import { EventRing, toEventId } from "./eventRing.js";
 import {
   changeOverheadBytes,
   type Change,
@@ -32,10 +32,10 @@ export class History {
   /** All changes after this revision are retained. */
   #changesFloor = 1;
   /** The revision of the last explicit compaction. */
-  #forgotten = 0;
+  #compactedRevision = 0;
   #bytes = 0;
   /** Events from this one onward are pinned by an open capture and must not be freed. */
-  #held = Infinity;
+  #pinnedFrom = Infinity;
   /** Caches the last sort result of `deletions`. */
   #sorted = { first: 0, end: 0, events: [] as number[] };
   /** During a snapshot restore: events whose new version has not been loaded yet, by key. */
@@ -48,7 +48,7 @@ export class History {
 
   /** The oldest readable revision. */
   get floor(): number {
-    return Math.max(this.#changesFloor, this.#forgotten);
+    return Math.max(this.#changesFloor, this.#compactedRevision);
   }
 
   get changesFloor(): number {
@@ -74,8 +74,8 @@ export class History {
     this.#changesFloor = floor;
   }
 
-  forget(revision: number): void {
-    this.#forgotten = Math.max(this.#forgotten, revision);
+  compact(revision: number): void {
+    this.#compactedRevision = Math.max(this.#compactedRevision, revision);
   }
 
   /**
@@ -85,7 +85,7 @@ export class History {
   record(revision: number, before: number, now: number, bytes: number): void {
     const cost = changeOverheadBytes + bytes;
     this.#bytes += cost;
-    const id = idOf(this.#events.push(revision, cost, before, now));
+    const id = toEventId(this.#events.push(revision, cost, before, now));
     if (before !== noBlock) this.#versions.setOwner(before, firstEventOwner + id);
     if (now !== noBlock) this.#versions.setEvent(now, id);
     this.#freeSome();
@@ -123,7 +123,7 @@ export class History {
   }
 
   /** Returns true if `first` and all later events belong to the latest revision. */
-  isOfNewest(first: number): boolean {
+  isInLatestRevision(first: number): boolean {
     const { end } = this.#events;
     return first < end && this.#events.revision(first) === this.#events.revision(end - 1);
   }
@@ -142,8 +142,8 @@ export class History {
     if (this.#sorted.first !== first || this.#sorted.end !== newest)
       this.#sorted = { first, end: newest, events: this.#sortedDeletions(first, newest) };
     const { events } = this.#sorted;
-    const low = this.#placeOf(from, events);
-    const high = end === null ? events.length : this.#placeOf(end, events);
+    const low = this.#lowerBound(from, events);
+    const high = end === null ? events.length : this.#lowerBound(end, events);
     if (reverse) for (let at = high - 1; at >= low; at--) yield events[at]!;
     else for (let at = low; at < high; at++) yield events[at]!;
   }
@@ -175,9 +175,9 @@ export class History {
   capture(): Pick<StoreCapture, "changeCount" | "changes" | "close"> {
     const end = this.#events.end;
     let event = this.#first;
-    this.#held = event;
+    this.#pinnedFrom = event;
     const close = (): void => {
-      this.#held = Infinity;
+      this.#pinnedFrom = Infinity;
     };
     const next = (): Change | null => {
       if (event === end) {
@@ -185,7 +185,7 @@ export class History {
         close();
         return null;
       }
-      this.#held = event;
+      this.#pinnedFrom = event;
       return this.#change(event++);
     };
     return { changeCount: end - this.#first, changes: { next }, close };
@@ -210,29 +210,29 @@ export class History {
 
   /** Appends a change from a snapshot. The version that it created is restored later. */
   restore({ now, before }: Change): void {
-    const owner = firstEventOwner + idOf(this.#events.end);
+    const owner = firstEventOwner + toEventId(this.#events.end);
     const block = before === null ? noBlock : this.#versions.restore(owner, before);
     const cost = changeOverheadBytes + now.key.length + (before?.value.length ?? 0);
     this.#bytes += cost;
     // After `compact`, a snapshot can contain changes at or below the floor.
     if (now.modRevision <= this.#changesFloor) {
-      this.forget(this.#changesFloor);
+      this.compact(this.#changesFloor);
       this.#changesFloor = now.modRevision - 1;
     }
     const event = this.#events.push(now.modRevision, cost, block, noBlock);
     if (block !== noBlock) this.restored(now.key, block);
-    if (now.version > 0) this.#unfinished.set(latin1Of(now.key), event);
+    if (now.version > 0) this.#unfinished.set(toLatin1(now.key), event);
   }
 
   /** Links a restored version to the event that created it. */
   restored(key: Uint8Array, block: number): void {
     if (this.#unfinished.size === 0) return;
-    const name = latin1Of(key);
+    const name = toLatin1(key);
     const event = this.#unfinished.get(name);
     if (event === undefined) return;
     this.#unfinished.delete(name);
     this.#events.setNow(event, block);
-    this.#versions.setEvent(block, idOf(event));
+    this.#versions.setEvent(block, toEventId(event));
     this.#versions.setOlder(block, this.#events.before(event));
   }
 
@@ -244,7 +244,7 @@ export class History {
   }
 
   /** Binary search: returns the index of the first deletion whose key is >= `key`. */
-  #placeOf(key: Uint8Array, deletions: readonly number[]): number {
+  #lowerBound(key: Uint8Array, deletions: readonly number[]): number {
     let low = 0;
     let high = deletions.length;
     while (low < high) {
@@ -263,13 +263,13 @@ export class History {
     const event = this.#first++;
     const cost = this.#events.cost(event);
     this.#bytes -= cost;
-    if (cost <= maxWaitingBytes || event >= this.#held) return;
+    if (cost <= maxWaitingBytes || event >= this.#pinnedFrom) return;
     this.#free(event);
     this.#events.setBefore(event, noBlock);
   }
 
   #freeSome(): void {
-    const end = Math.min(this.#first, this.#held, this.#events.begin + freedPerChange);
+    const end = Math.min(this.#first, this.#pinnedFrom, this.#events.begin + freedPerChange);
     while (this.#events.begin < end) {
       this.#free(this.#events.begin);
       this.#events.shift();

@@ -1,9 +1,9 @@
 /** The live keys, as an ordered list of node ids. Node 0 marks the end. */
 export interface OrderedKeys {
   /** A modification counter, incremented whenever a key is inserted or deleted. */
-  readonly links: number;
+  readonly modCount: number;
   /** Returns the first node whose key is >= `key`. */
-  notBefore(key: Uint8Array): number;
+  lowerBound(key: Uint8Array): number;
   next(node: number): number;
   /** Returns a run of consecutive nodes that ends immediately before `node`. */
   before(node: number): number[];
@@ -16,7 +16,7 @@ export class KeyWalk {
   readonly #keys: OrderedKeys;
   readonly #reverse: boolean;
   /** The cached nodes are valid only while `OrderedKeys.modCount` equals this value. */
-  #links = -1;
+  #modCount = -1;
   /** The remaining range is [`#begin`, `#end`). */
   #begin = 0;
   #end = 0;
@@ -29,15 +29,15 @@ export class KeyWalk {
   }
 
   /** True if keys were inserted or deleted, in which case `restart` must be called before `peek`. */
-  get isOutdated(): boolean {
-    return this.#links !== this.#keys.links;
+  get isStale(): boolean {
+    return this.#modCount !== this.#keys.modCount;
   }
 
   /** Repositions the iterator on the range [`from`, `end`). */
   restart(from: Uint8Array, end: Uint8Array | null): void {
-    this.#links = this.#keys.links;
-    this.#begin = this.#keys.notBefore(from);
-    this.#end = end === null ? 0 : this.#keys.notBefore(end);
+    this.#modCount = this.#keys.modCount;
+    this.#begin = this.#keys.lowerBound(from);
+    this.#end = end === null ? 0 : this.#keys.lowerBound(end);
     this.#nodes = [];
   }
 

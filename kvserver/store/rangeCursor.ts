@@ -10,7 +10,7 @@ import { noBlock, type Versions } from "./versions.js";
 /** Maximum number of keys or changes that one call to `next` skips. */
 const maxSkipped = 4096;
 /** Initial size of the buffer for the last returned key. It grows on demand. */
-const minPassedBytes = 64;
+const initialKeyBytes = 64;
 
 /**
  * Reads a key range at a fixed revision while the store is being modified.
@@ -29,9 +29,9 @@ export class RangeCursor implements Cursor<Version> {
   readonly #range: Range;
   readonly #isEmpty: boolean;
   /** The last returned key. It is a copy, because the store may free the original. */
-  #passed = new Uint8Array(minPassedBytes);
+  #lastKey = new Uint8Array(initialKeyBytes);
   /** The length of the key in `#lastKey`, or -1 if no key has been returned yet. */
-  #passedLength = -1;
+  #lastKeyLength = -1;
 
   constructor(
     keys: OrderedKeys,
@@ -64,7 +64,7 @@ export class RangeCursor implements Cursor<Version> {
       if (newest === noBlock) return null;
       const version = this.#readAt(newest);
       if (version === undefined && skipped < maxSkipped) continue;
-      this.#pass(newest);
+      this.#saveLastKey(newest);
       return version;
     }
   }
@@ -79,7 +79,7 @@ export class RangeCursor implements Cursor<Version> {
 
   /** Advances to the next key, live or deleted, and returns its most recent version. */
   #takeFirst(): number {
-    if (this.#walk.isOutdated) this.#walk.restart(this.#from(), this.#end());
+    if (this.#walk.isStale) this.#walk.restart(this.#from(), this.#end());
     const node = this.#walk.peek();
     const existing = node === 0 ? noBlock : this.#keys.newest(node);
     const deleted = this.#deleted.first();
@@ -96,25 +96,26 @@ export class RangeCursor implements Cursor<Version> {
     return this.#reverse ? order > 0 : order < 0;
   }
 
-  #pass(block: number): void {
+  #saveLastKey(block: number): void {
     const length = this.#versions.keyLength(block);
-    if (length > this.#passed.length) this.#passed = new Uint8Array(2 * length);
-    const { bytes } = this.#versions.memoryOf(block);
+    if (length > this.#lastKey.length) this.#lastKey = new Uint8Array(2 * length);
+    const { bytes } = this.#versions.getMemory(block);
     const offset = this.#versions.keyOffset(block);
-    for (let i = 0; i < length; i++) this.#passed[i] = bytes[offset + i]!;
-    this.#passedLength = length;
+    for (let i = 0; i < length; i++) this.#lastKey[i] = bytes[offset + i]!;
+    this.#lastKeyLength = length;
   }
 
   // The lower bound of the remaining range.
 
   #from(): Uint8Array {
-    if (this.#reverse || this.#passedLength < 0) return this.#range.key;
-    return justAfter(this.#passed.subarray(0, this.#passedLength));
+    if (this.#reverse || this.#lastKeyLength < 0) return this.#range.key;
+    return justAfter(this.#lastKey.subarray(0, this.#lastKeyLength));
   }
 
   /** The exclusive upper bound of the remaining range, or null if it is unbounded. */
   #end(): Uint8Array | null {
-    if (this.#reverse && this.#passedLength >= 0) return this.#passed.slice(0, this.#passedLength);
+    if (this.#reverse && this.#lastKeyLength >= 0)
+      return this.#lastKey.slice(0, this.#lastKeyLength);
     const { key, end } = this.#range;
     if (end.length === 0) return justAfter(key);
     return equalBytes(end, endOfKeys) ? null : end;

@@ -5,9 +5,9 @@ import { maxLevels, prefixBytes, prefixInts, readPrefix, SkipListNodes } from ".
 import type { Versions } from "./versions.js";
 
 /** Longer keys are compared natively. The call overhead equals comparing 100 bytes in JavaScript. */
-const maxComparedHere = prefixBytes + 100;
+const maxInlineCompareBytes = prefixBytes + 100;
 /** `before` steps back to a node on this level, which is 16 keys on average. */
-const levelOfSteps = 2;
+const reverseStepLevel = 2;
 /** A `Buffer` method, but it can be called on any `Uint8Array`. */
 const compareRanges = Buffer.prototype.compare;
 
@@ -33,7 +33,7 @@ export class SkipListKeys implements OrderedKeys {
   #hash = 0;
   #height = 1;
   #count = 0;
-  #links = 0;
+  #modCount = 0;
 
   /**
    * @param versions stores the key bytes.
@@ -48,8 +48,8 @@ export class SkipListKeys implements OrderedKeys {
     return this.#count;
   }
 
-  get links(): number {
-    return this.#links;
+  get modCount(): number {
+    return this.#modCount;
   }
 
   /** Returns the key's node, or 0 if the key does not exist. */
@@ -84,7 +84,7 @@ export class SkipListKeys implements OrderedKeys {
     this.#unlink(node);
     this.#index.remove(this.#hash, node);
     this.nodes.destroy(node);
-    this.#links++;
+    this.#modCount++;
     this.#count--;
   }
 
@@ -96,7 +96,7 @@ export class SkipListKeys implements OrderedKeys {
     return this.nodes.block(node);
   }
 
-  notBefore(key: Uint8Array): number {
+  lowerBound(key: Uint8Array): number {
     readPrefix(key, this.#prefix);
     this.#findPath(key);
     return this.nodes.next(this.#path[0]!);
@@ -104,16 +104,16 @@ export class SkipListKeys implements OrderedKeys {
 
   /** Returns the nodes from the nearest preceding higher-level node up to, but excluding, `end`. */
   before(end: number): number[] {
-    if (end !== 0) this.notBefore(this.#versions.key(this.nodes.block(end)));
+    if (end !== 0) this.lowerBound(this.#versions.key(this.nodes.block(end)));
     const path = end === 0 ? this.#tails : this.#path;
     const nodes: number[] = [];
-    const from = path[Math.min(levelOfSteps, this.#height - 1)]! || this.nodes.next(0);
+    const from = path[Math.min(reverseStepLevel, this.#height - 1)]! || this.nodes.next(0);
     for (let node = from; node !== end; node = this.nodes.next(node)) nodes.push(node);
     return nodes;
   }
 
   #insertAfterPath(key: Uint8Array): number {
-    const height = heightOf(this.#hash);
+    const height = getHeight(this.#hash);
     while (this.#height < height) {
       this.#path[this.#height] = 0;
       this.#tails[this.#height++] = 0;
@@ -123,7 +123,7 @@ export class SkipListKeys implements OrderedKeys {
     this.nodes.setKeyLength(node, key.length);
     for (let level = 0; level < height; level++) this.#link(node, level);
     this.#index.add(this.#hash, node);
-    this.#links++;
+    this.#modCount++;
     this.#count++;
     return node;
   }
@@ -178,9 +178,9 @@ export class SkipListKeys implements OrderedKeys {
     const common = Math.min(nodeLength, key.length);
     if (common > prefixBytes) {
       const block = this.nodes.block(node);
-      const { bytes } = this.#versions.memoryOf(block);
+      const { bytes } = this.#versions.getMemory(block);
       const offset = this.#versions.keyOffset(block);
-      if (common > maxComparedHere) {
+      if (common > maxInlineCompareBytes) {
         const end = offset + common;
         const order = compareRanges.call(
           bytes,
@@ -209,7 +209,7 @@ export class SkipListKeys implements OrderedKeys {
  * Derives a node's height from its hash, with a promotion probability of 1/4. The hash is keyed, so clients cannot
  * choose keys that degrade searches.
  */
-function heightOf(hash: number): number {
-  const zerosAtEnd = 31 - Math.clz32(hash & -hash);
-  return hash === 0 ? maxLevels : 1 + (zerosAtEnd >> 1);
+function getHeight(hash: number): number {
+  const trailingZeros = 31 - Math.clz32(hash & -hash);
+  return hash === 0 ? maxLevels : 1 + (trailingZeros >> 1);
 }

@@ -55,8 +55,8 @@ export class SkipListNodes {
     if (node >> nodesPerPageShift === this.#pages.length) {
       this.#pages.push(new Int32Array(nodesPerPage << rowShift));
     }
-    const row = rowOf(node);
-    const page = this.#pageOf(node);
+    const row = getRowOffset(node);
+    const page = this.#getPage(node);
     page.fill(0, row, row + (1 << rowShift));
     if (height > levelsInRow) page[row + towerField] = this.#createTower(height - levelsInRow);
     return node;
@@ -88,13 +88,13 @@ export class SkipListNodes {
   }
 
   setPrefix(node: number, prefix: Int32Array): void {
-    this.#pageOf(node).set(prefix, rowOf(node));
+    this.#getPage(node).set(prefix, getRowOffset(node));
   }
 
   /** Returns a negative number if the node's key prefix sorts before `prefix`. */
   comparePrefix(node: number, prefix: Int32Array): number {
-    const page = this.#pageOf(node);
-    const row = rowOf(node);
+    const page = this.#getPage(node);
+    const row = getRowOffset(node);
     for (let i = 0; i < prefixInts; i++) {
       const own = page[row + i]!;
       const other = prefix[i]!;
@@ -129,16 +129,16 @@ export class SkipListNodes {
     this.#setField(node, epochField, epoch);
   }
 
-  #pageOf(node: number): Int32Array {
+  #getPage(node: number): Int32Array {
     return this.#pages[node >> nodesPerPageShift]!;
   }
 
   #field(node: number, field: number): number {
-    return this.#pageOf(node)[rowOf(node) + field]!;
+    return this.#getPage(node)[getRowOffset(node) + field]!;
   }
 
   #setField(node: number, field: number, value: number): void {
-    this.#pageOf(node)[rowOf(node) + field] = value;
+    this.#getPage(node)[getRowOffset(node) + field] = value;
   }
 
   #towerInt(at: number): number {
@@ -189,6 +189,6 @@ function lastWord(key: Uint8Array, from: number): number {
   return word;
 }
 
-function rowOf(node: number): number {
+function getRowOffset(node: number): number {
   return (node & rowMask) << rowShift;
 }

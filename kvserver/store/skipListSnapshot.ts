@@ -6,9 +6,9 @@ export interface SnapshotSource {
   readonly count: number;
   next(node: number): number;
   /** Returns true if the node has not been modified since the snapshot was taken. */
-  isOlder(node: number): boolean;
-  keyOf(node: number): Uint8Array;
-  newestOf(node: number): Version;
+  isUnmodified(node: number): boolean;
+  getKey(node: number): Uint8Array;
+  getNewest(node: number): Version;
   closed(): void;
 }
 
@@ -56,7 +56,11 @@ export class SkipListSnapshot implements Cursor<Version> {
   next(): Version | null | undefined {
     if (!this.#open) return null;
     this.#dropReadPair();
-    for (let skipped = 0; this.#cursor !== 0 && !this.#source.isOlder(this.#cursor); skipped++) {
+    for (
+      let skipped = 0;
+      this.#cursor !== 0 && !this.#source.isUnmodified(this.#cursor);
+      skipped++
+    ) {
       if (skipped === maxSkipped) return undefined;
       this.#cursor = this.#source.next(this.#cursor);
     }
@@ -78,9 +82,9 @@ export class SkipListSnapshot implements Cursor<Version> {
   /** Called by the list before it first modifies or removes a node. */
   changing(node: number): void {
     if (this.#cursor === 0) return;
-    const key = this.#source.keyOf(node);
-    if (Buffer.compare(key, this.#source.keyOf(this.#cursor)) < 0) return;
-    this.#oldPairs.restorePair(this.#source.newestOf(node));
+    const key = this.#source.getKey(node);
+    if (Buffer.compare(key, this.#source.getKey(this.#cursor)) < 0) return;
+    this.#oldPairs.restorePair(this.#source.getNewest(node));
   }
 
   /** Called by the list before it removes a node. */
@@ -92,11 +96,11 @@ export class SkipListSnapshot implements Cursor<Version> {
     const node = this.#cursor;
     if (node === 0) return null;
     this.#cursor = this.#source.next(node);
-    return this.#source.newestOf(node);
+    return this.#source.getNewest(node);
   }
 
   #isBeforeCursor(key: Uint8Array): boolean {
-    return this.#cursor === 0 || Buffer.compare(key, this.#source.keyOf(this.#cursor)) < 0;
+    return this.#cursor === 0 || Buffer.compare(key, this.#source.getKey(this.#cursor)) < 0;
   }
 
   #dropReadPair(): void {

@@ -88,9 +88,9 @@ export interface VersionedStore {
    * Enables revisions. Until then the store keeps no history, its revision stays 1, and every key has version, create
    * revision and mod revision 1. Idempotent.
    */
-  countRevisions(): void;
+  enableRevisions(): void;
   /** Makes all earlier revisions unreadable. Their changes remain available to open change cursors. */
-  forget(revision: number): void;
+  compact(revision: number): void;
   /** Commits the pending changes and returns the revision, which is incremented only if there were any. */
   commit(): number;
 

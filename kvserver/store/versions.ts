@@ -19,7 +19,7 @@ const olderWord = 7;
 const leaseWord = 8;
 const keyLengthWord = 9;
 const valueLengthWord = 10;
-const headBytes = 44;
+const headerBytes = 44;
 /** Size of a shared value's id, which is stored after the key in place of the value. */
 const idBytes = 4;
 
@@ -57,7 +57,7 @@ export class Versions {
     lease: number,
   ): number {
     const block = this.#store(owner, key, value, noBytes);
-    this.#setHead(block, revision, revision, 1, noBlock, lease);
+    this.#setHeader(block, revision, revision, 1, noBlock, lease);
     return block;
   }
 
@@ -95,7 +95,7 @@ export class Versions {
   restore(owner: number, { key, value, ...head }: Version): number {
     const { createRevision, modRevision, version, lease } = head;
     const block = this.#store(owner, key, value, noBytes);
-    this.#setHead(block, createRevision, modRevision, version, noBlock, lease);
+    this.#setHeader(block, createRevision, modRevision, version, noBlock, lease);
     return block;
   }
 
@@ -119,18 +119,18 @@ export class Versions {
   /** Returns borrowed views of the block. For a large version, the returned bytes are immutable. */
   read(block: number): Version {
     // Hot path: a range reads thousands of versions, so each field is looked up only once.
-    const { buffer, words, doubles } = this.#arena.memoryOf(block);
-    const offset = this.#arena.offsetOf(block);
+    const { buffer, words, doubles } = this.#arena.getMemory(block);
+    const offset = this.#arena.getOffset(block);
     const start = offset >> 2;
     const keyLength = words[start + keyLengthWord]!;
     const valueLength = words[start + valueLengthWord]!;
-    const key = new Uint8Array(buffer, offset + headBytes, keyLength);
+    const key = new Uint8Array(buffer, offset + headerBytes, keyLength);
     const large = isLarge(keyLength + valueLength);
     return {
       key: large ? copyBytes(key) : key,
       value: large
         ? this.value(block)
-        : new Uint8Array(buffer, offset + headBytes + keyLength, valueLength),
+        : new Uint8Array(buffer, offset + headerBytes + keyLength, valueLength),
       createRevision: doubles[(start + createRevisionWord) >> 1]!,
       modRevision: doubles[(start + modRevisionWord) >> 1]!,
       version: doubles[(start + versionWord) >> 1]!,
@@ -141,7 +141,7 @@ export class Versions {
   key(block: number): Uint8Array {
     // `subarray` is two to three times slower.
     return new Uint8Array(
-      this.memoryOf(block).buffer,
+      this.getMemory(block).buffer,
       this.keyOffset(block),
       this.keyLength(block),
     );
@@ -151,16 +151,16 @@ export class Versions {
     const length = this.valueLength(block);
     if (this.#isShared(block)) return this.#values.view(this.#sharedId(block), length);
     const start = this.keyOffset(block) + this.keyLength(block);
-    return new Uint8Array(this.memoryOf(block).buffer, start, length);
+    return new Uint8Array(this.getMemory(block).buffer, start, length);
   }
 
   /** Returns the key's backing memory. The key starts at `keyOffset`. */
-  memoryOf(block: number): Memory {
-    return this.#arena.memoryOf(block);
+  getMemory(block: number): Memory {
+    return this.#arena.getMemory(block);
   }
 
   keyOffset(block: number): number {
-    return this.#arena.offsetOf(block) + headBytes;
+    return this.#arena.getOffset(block) + headerBytes;
   }
 
   createRevision(block: number): number {
@@ -212,24 +212,24 @@ export class Versions {
     const length = start.length + tail.length;
     if (isLarge(key.length + length))
       return this.#storeShared(owner, key, this.#values.add(start, tail), length);
-    const block = this.#arena.allocate(headBytes + key.length + length, owner);
-    const { bytes, words } = this.#arena.memoryOf(block);
-    const offset = this.#arena.offsetOf(block);
+    const block = this.#arena.allocate(headerBytes + key.length + length, owner);
+    const { bytes, words } = this.#arena.getMemory(block);
+    const offset = this.#arena.getOffset(block);
     words[(offset >> 2) + keyLengthWord] = key.length;
     words[(offset >> 2) + valueLengthWord] = length;
-    const valueAt = offset + headBytes + key.length;
-    bytes.set(key, offset + headBytes);
+    const valueAt = offset + headerBytes + key.length;
+    bytes.set(key, offset + headerBytes);
     bytes.set(start, valueAt);
     if (tail.length > 0) bytes.set(tail, valueAt + start.length);
     return block;
   }
 
   #storeShared(owner: number, key: Uint8Array, id: number, length: number): number {
-    const block = this.#arena.allocate(headBytes + key.length + idBytes, owner);
-    const { bytes } = this.#arena.memoryOf(block);
+    const block = this.#arena.allocate(headerBytes + key.length + idBytes, owner);
+    const { bytes } = this.#arena.getMemory(block);
     const offset = this.keyOffset(block);
     bytes.set(key, offset);
-    viewOf(bytes).setInt32(offset + key.length, id);
+    toDataView(bytes).setInt32(offset + key.length, id);
     this.#setWord(block, keyLengthWord, key.length);
     this.#setWord(block, valueLengthWord, length);
     return block;
@@ -247,20 +247,20 @@ export class Versions {
 
   #sharedId(block: number): number {
     const offset = this.keyOffset(block) + this.keyLength(block);
-    return viewOf(this.memoryOf(block).bytes).getInt32(offset);
+    return toDataView(this.getMemory(block).bytes).getInt32(offset);
   }
 
   /** Writes the header of the version that succeeds `older`. */
   #follow(block: number, older: number, revision: number, lease: number): void {
-    const { doubles } = this.#arena.memoryOf(older);
-    const start = this.#arena.offsetOf(older) >> 2;
+    const { doubles } = this.#arena.getMemory(older);
+    const start = this.#arena.getOffset(older) >> 2;
     const createRevision = doubles[(start + createRevisionWord) >> 1]!;
     // A write at revision 1 means that revisions are not enabled yet.
     const version = revision === 1 ? 1 : doubles[(start + versionWord) >> 1]! + 1;
-    this.#setHead(block, createRevision, revision, version, older, lease);
+    this.#setHeader(block, createRevision, revision, version, older, lease);
   }
 
-  #setHead(
+  #setHeader(
     block: number,
     createRevision: number,
     modRevision: number,
@@ -268,8 +268,8 @@ export class Versions {
     older: number,
     lease: number,
   ): void {
-    const { words, doubles } = this.#arena.memoryOf(block);
-    const start = this.#arena.offsetOf(block) >> 2;
+    const { words, doubles } = this.#arena.getMemory(block);
+    const start = this.#arena.getOffset(block) >> 2;
     doubles[(start + createRevisionWord) >> 1] = createRevision;
     doubles[(start + modRevisionWord) >> 1] = modRevision;
     doubles[(start + versionWord) >> 1] = version;
@@ -278,24 +278,24 @@ export class Versions {
   }
 
   #double(block: number, word: number): number {
-    const { doubles } = this.#arena.memoryOf(block);
-    return doubles[((this.#arena.offsetOf(block) >> 2) + word) >> 1]!;
+    const { doubles } = this.#arena.getMemory(block);
+    return doubles[((this.#arena.getOffset(block) >> 2) + word) >> 1]!;
   }
 
   #word(block: number, word: number): number {
-    return this.#arena.memoryOf(block).words[(this.#arena.offsetOf(block) >> 2) + word]!;
+    return this.#arena.getMemory(block).words[(this.#arena.getOffset(block) >> 2) + word]!;
   }
 
   #setWord(block: number, word: number, value: number): void {
-    this.#arena.memoryOf(block).words[(this.#arena.offsetOf(block) >> 2) + word] = value;
+    this.#arena.getMemory(block).words[(this.#arena.getOffset(block) >> 2) + word] = value;
   }
 }
 
 /** Large values are stored out of line. `bytes` is the combined size of the key and value. */
 function isLarge(bytes: number): boolean {
-  return headBytes + bytes > maxSlabContentBytes;
+  return headerBytes + bytes > maxSlabContentBytes;
 }
 
-function viewOf(bytes: Uint8Array): DataView {
+function toDataView(bytes: Uint8Array): DataView {
   return new DataView(bytes.buffer);
 }

@@ -27,10 +27,10 @@ export class CatchUp<Watcher extends { reached: number }> {
     this.#to = to;
     this.#at = to;
     for (const group of groups) {
-      const after = group.beginPast();
+      const after = group.beginCatchUp();
       if (after < data.changesFloor) {
         // Some of this group's watchers need compacted revisions, so it is handled separately.
-        group.endPast(false);
+        group.endCatchUp(false);
         continue;
       }
       this.#groups.push(group);
@@ -44,7 +44,7 @@ export class CatchUp<Watcher extends { reached: number }> {
     let left = watchLimits.changesPerTick;
     let event: SharedEvent;
     const collect = (group: WatchGroup<Watcher>): void => {
-      this.#bytes += group.collectPast(event);
+      this.#bytes += group.collectCatchUp(event);
       left--;
     };
     let revision = this.#at;
@@ -66,8 +66,8 @@ export class CatchUp<Watcher extends { reached: number }> {
     return this.#end(true);
   }
 
-  #end(isWhole: boolean): true {
-    for (const group of this.#groups) group.endPast(isWhole);
+  #end(isComplete: boolean): true {
+    for (const group of this.#groups) group.endCatchUp(isComplete);
     return true;
   }
 }

@@ -12,18 +12,18 @@ import { writeBytes, writeNumber } from "../../rpc/api/handCodec.js";
 import type { Codec, MethodDescriptor } from "../../rpc/api/service.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { watchLimits } from "../options.js";
-import type { Leases } from "../state/leases.js";
+import type { LeaseTable } from "../state/leases.js";
 import type { Change, Version, VersionedStore } from "../store/versionedStore.js";
 import { RangeIndex } from "./rangeIndex.js";
 
 /** The subset of `KvStateMachine` needed to encode events. */
 export interface WatchedState {
   readonly data: Pick<VersionedStore, "changes">;
-  readonly leases: Pick<Leases, "idIn">;
+  readonly leases: Pick<LeaseTable, "getIdForVersion">;
 }
 
 /** The ranges and options of a watch. Watchers with equal subscriptions share encoded events. */
-export interface Demand {
+export interface Subscription {
   readonly ranges: readonly Range[];
   readonly previous: boolean;
 }
@@ -41,7 +41,7 @@ const encodedReplyCodec: Codec<WatchReply, EncodedReply> = {
   encode({ outcome, revision, events, history }, writer) {
     writeNumber(writer, 8, outcome);
     writeNumber(writer, 16, revision);
-    for (const event of events) writer.lendRaw(event);
+    for (const event of events) writer.borrowRaw(event);
     writeBytes(writer, 34, history);
   },
   decode: (bytes) => watchReplyCodec.decode(bytes),
@@ -51,9 +51,9 @@ const encodedReplyCodec: Codec<WatchReply, EncodedReply> = {
 export const encodedWatchMethod: MethodDescriptor = { ...watchMethod, response: encodedReplyCodec };
 
 /** Returns a map key that uniquely identifies a subscription. */
-export function nameOf(demand: Demand): string {
+export function getSubscriptionKey(subscription: Subscription): string {
   const encoded = new ByteWriter();
-  watchRequestCodec.encode(demand, encoded);
+  watchRequestCodec.encode(subscription, encoded);
   return encoded.finish().toString("latin1");
 }
 
@@ -96,15 +96,15 @@ function writeChange(
   previous: boolean,
   to: ByteWriter,
 ): void {
-  const entry = entryOf(now, leases);
+  const entry = toEntry(now, leases);
   const event =
-    previous && before !== null ? { entry, previous: entryOf(before, leases) } : { entry };
+    previous && before !== null ? { entry, previous: toEntry(before, leases) } : { entry };
   writeEventPart(event, to);
 }
 
-function entryOf(found: Version, leases: WatchedState["leases"]): Init<KvEntry> {
+function toEntry(found: Version, leases: WatchedState["leases"]): Init<KvEntry> {
   const { key, value, createRevision, modRevision, version } = found;
-  const lease = found.lease === 0 ? noBytes : leases.idIn(found);
+  const lease = found.lease === 0 ? noBytes : leases.getIdForVersion(found);
   return { key, value, createRevision, modRevision, version, lease };
 }
 
@@ -125,7 +125,7 @@ export interface Slice {
  */
 export function readSlice(
   { data, leases }: WatchedState,
-  { ranges, previous }: Demand,
+  { ranges, previous }: Subscription,
   after: number,
   last: number,
 ): Slice | null {

@@ -1,7 +1,7 @@
-import { latin1Of } from "../../lib/bytes.js";
+import { toLatin1 } from "../../lib/bytes.js";
 import { isBeforeEnd, prefixRange, type Range } from "../../proto/keyValue.js";
 
-interface RangeOf<Item> {
+interface RangeItem<Item> {
   readonly range: Range;
   readonly item: Item;
 }
@@ -14,33 +14,33 @@ export class RangeIndex<Item> {
   readonly #keys = new Map<string, Set<Item>>();
   /** Prefix maps, keyed by prefix length. */
   readonly #prefixes = new Map<number, Map<string, Set<Item>>>();
-  #others: RangeOf<Item>[] = [];
+  #others: RangeItem<Item>[] = [];
 
   add(range: Range, item: Item): void {
     const { key } = range;
-    if (range.end.length === 0) return addTo(this.#keys, latin1Of(key), item);
+    if (range.end.length === 0) return addTo(this.#keys, toLatin1(key), item);
     if (!isPrefix(range)) return void this.#others.push({ range, item });
     let prefixes = this.#prefixes.get(key.length);
     if (prefixes === undefined) this.#prefixes.set(key.length, (prefixes = new Map()));
-    addTo(prefixes, latin1Of(key), item);
+    addTo(prefixes, toLatin1(key), item);
   }
 
   remove(range: Range, item: Item): void {
     const { key } = range;
-    if (range.end.length === 0) return removeFrom(this.#keys, latin1Of(key), item);
+    if (range.end.length === 0) return removeFrom(this.#keys, toLatin1(key), item);
     if (!isPrefix(range)) {
       this.#others = this.#others.filter((other) => other.item !== item || other.range !== range);
       return;
     }
     const prefixes = this.#prefixes.get(key.length);
     if (prefixes === undefined) return;
-    removeFrom(prefixes, latin1Of(key), item);
+    removeFrom(prefixes, toLatin1(key), item);
     if (prefixes.size === 0) this.#prefixes.delete(key.length);
   }
 
   /** Calls `found` for each range that contains the key, possibly several times for the same item. */
   find(key: Uint8Array, found: (item: Item) => void): void {
-    const name = latin1Of(key);
+    const name = toLatin1(key);
     this.#keys.get(name)?.forEach(found);
     for (const [length, prefixes] of this.#prefixes)
       if (length <= name.length) prefixes.get(name.slice(0, length))?.forEach(found);

@@ -3,7 +3,7 @@ import { Outcome } from "../../proto/keyValue.js";
 import { watchLimits } from "../options.js";
 import {
   readSlice,
-  type Demand,
+  type Subscription,
   type EncodedReply,
   type SharedEvent,
   type Slice,
@@ -25,12 +25,12 @@ interface Batch {
 }
 
 /** Historical events being collected by a `CatchUp` scan. */
-interface Past {
+interface CatchUpState {
   /** Start revision, exclusive: no watcher needs older events. */
   readonly after: number;
   /** The value of `#newest` when the scan started. */
   readonly newest: number;
-  readonly collected: Collected;
+  readonly collected: BatchBuilder;
 }
 
 /**
@@ -45,21 +45,21 @@ interface Past {
  */
 export class WatchGroup<Watcher extends { reached: number }> {
   readonly name: string;
-  readonly demand: Demand;
+  readonly subscription: Subscription;
   readonly watchers = new Set<Watcher>();
   /** Revision of the last broadcast change in the watched ranges. */
   #newest: number;
   #batches: Batch[] = [];
   #bytes = 0;
-  #next = new Collected();
+  #next = new BatchBuilder();
   /** Cache of the last reply, which the next watcher probably needs too. */
   #reply: { readonly batch: number; readonly reply: EncodedReply } | null = null;
   #slice: Slice | null = null;
-  #past: Past | null = null;
+  #catchUp: CatchUpState | null = null;
 
-  constructor(name: string, demand: Demand, revision: number) {
+  constructor(name: string, subscription: Subscription, revision: number) {
     this.name = name;
-    this.demand = demand;
+    this.subscription = subscription;
     this.#newest = revision;
   }
 
@@ -72,13 +72,13 @@ export class WatchGroup<Watcher extends { reached: number }> {
 
   /** Adds an event to the pending batch. Returns true if it is the batch's first event. */
   collect(event: SharedEvent): boolean {
-    return this.#next.add(event, this.demand.previous);
+    return this.#next.add(event, this.subscription.previous);
   }
 
   /** Seals the pending batch. @param before the last revision of the previous broadcast. */
   closeBatch(before: number): void {
     const { events, first, last } = this.#next;
-    this.#next = new Collected();
+    this.#next = new BatchBuilder();
     // Advance up-to-date watchers, so that they never rescan older history.
     for (const watcher of this.watchers)
       if (this.isUpToDate(watcher.reached)) watcher.reached = before;
@@ -95,16 +95,16 @@ export class WatchGroup<Watcher extends { reached: number }> {
   /** Advances to `revision` without buffering events; watchers must read the gap from the history. */
   skipTo(revision: number): void {
     this.#newest = revision;
-    this.forgetBatches();
+    this.dropBatches();
   }
 
   /** Drops the batches once all watchers have received them. */
-  forgetSent(): void {
+  dropSentBatches(): void {
     for (const watcher of this.watchers) if (!this.isUpToDate(watcher.reached)) return;
-    this.forgetBatches();
+    this.dropBatches();
   }
 
-  forgetBatches(): void {
+  dropBatches(): void {
     this.#batches = [];
     this.#bytes = 0;
     this.#reply = null;
@@ -114,28 +114,28 @@ export class WatchGroup<Watcher extends { reached: number }> {
   // --- catch-up for watchers that start at a past revision
 
   /** Starts a catch-up. Returns the revision after which the watchers need events. */
-  beginPast(): number {
+  beginCatchUp(): number {
     let after = this.#newest;
     for (const { reached } of this.watchers) after = Math.min(after, reached);
-    this.#past = { after, newest: this.#newest, collected: new Collected() };
+    this.#catchUp = { after, newest: this.#newest, collected: new BatchBuilder() };
     return after;
   }
 
   /** Collects a historical event, and returns the number of bytes added. */
-  collectPast(event: SharedEvent): number {
-    if (this.#past === null || event.revision <= this.#past.after) return 0;
-    const { collected } = this.#past;
+  collectCatchUp(event: SharedEvent): number {
+    if (this.#catchUp === null || event.revision <= this.#catchUp.after) return 0;
+    const { collected } = this.#catchUp;
     const before = collected.bytes;
-    collected.add(event, this.demand.previous);
+    collected.add(event, this.subscription.previous);
     return collected.bytes - before;
   }
 
   /** Prepends the collected events to the batches. If that is not possible, the watchers read the history instead. */
-  endPast(isWhole: boolean): void {
-    const { after, newest, collected } = this.#past!;
-    this.#past = null;
+  endCatchUp(isComplete: boolean): void {
+    const { after, newest, collected } = this.#catchUp!;
+    this.#catchUp = null;
     const { events, first, last } = collected;
-    if (!isWhole || events === null) return;
+    if (!isComplete || events === null) return;
     const lastChange = events.length > 0 ? last : after;
     const [next] = this.#batches;
     // Changes broadcast during the scan must follow without a gap.
@@ -171,7 +171,7 @@ export class WatchGroup<Watcher extends { reached: number }> {
   /** A cached `readSlice`: many watchers may resume from the same revision, for example after a node failure. */
   read(state: WatchedState, after: number, last: number): Slice | null {
     if (this.#slice?.after === after) return { ...this.#slice, changeCount: 0 };
-    this.#slice = readSlice(state, this.demand, after, last);
+    this.#slice = readSlice(state, this.subscription, after, last);
     return this.#slice;
   }
 
@@ -186,7 +186,7 @@ export class WatchGroup<Watcher extends { reached: number }> {
 }
 
 /** Accumulates the events of a batch. */
-class Collected {
+class BatchBuilder {
   /** Null once the events exceed the size limit of a reply. */
   events: Uint8Array[] | null = [];
   first = 0;

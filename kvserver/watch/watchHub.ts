@@ -9,21 +9,21 @@ import type { MprpcController } from "../../rpc/mprpcController.js";
 import { watchLimits } from "../options.js";
 import { noAccessRecord, type AccessRecord } from "../state/accessRecord.js";
 import { oldestChange, type VersionedStore } from "../store/versionedStore.js";
-import type { Refusal } from "../access/users.js";
+import type { RequestRejection } from "../access/users.js";
 import { hasLeader, type LinearizableReads } from "../service/linearizableReads.js";
 import { CatchUp } from "./catchUp.js";
-import { nameOf, SharedEvent, type WatchedState } from "./events.js";
+import { getSubscriptionKey, SharedEvent, type WatchedState } from "./events.js";
 import { RangeIndex } from "./rangeIndex.js";
 import { Watcher, type EventLimits, type WatcherOwner } from "./watcher.js";
 import { WatchGroup } from "./watchGroup.js";
 
 /**
- * After a broadcast to at least this many watchers, the next is delayed by `restShare` times its
- * duration, up to `maxRestMs`. Smaller broadcasts are exempt because they often hand over a lock.
+ * After a broadcast to at least this many watchers, the next is delayed by `throttleFactor` times its
+ * duration, up to `maxThrottleMs`. Smaller broadcasts are exempt because they often hand over a lock.
  */
-const minRestWatchers = 32;
-const restShare = 4;
-const maxRestMs = 5;
+const minThrottledWatchers = 32;
+const throttleFactor = 4;
+const maxThrottleMs = 5;
 /** With at least this many lagging groups, one history scan serves all of them. */
 const minCatchUpGroups = 16;
 /** A watcher is reported as stalled once its client has left events unread for this long. */
@@ -83,11 +83,11 @@ export class WatchHub implements WatcherOwner {
   /** All changes up to this revision have been broadcast. */
   #revision = 0;
   /** Whether a broadcast is scheduled for the end of this tick. */
-  #hasNews = false;
+  #isBroadcastScheduled = false;
   #isCatchingUp = false;
   #cancelWork: Timer | null = null;
   /** Earliest time of the next broadcast. Fan-out to many watchers is expensive, so the delay batches events. */
-  #restUntilMs = 0;
+  #throttledUntilMs = 0;
   #cancelTick: Timer | null = null;
   #ticks = 0;
   #leaderSeenMs = 0;
@@ -132,22 +132,22 @@ export class WatchHub implements WatcherOwner {
    * Sends a progress notification if the watcher is up to date; otherwise its pending replies report the progress.
    * @param source the value returned by `watch`.
    */
-  showProgress(source: StreamSource): void {
+  sendProgress(source: StreamSource): void {
     const { group } = source as Watcher;
     if (group === null || !this.#canRead) return;
-    this.#distribute();
-    this.#showProgress(source as Watcher, group);
+    this.#broadcast();
+    this.#sendProgress(source as Watcher, group);
   }
 
   /** Called after log entries are applied or a snapshot is installed. */
   applied(): void {
-    if (this.#hasNews || (this.#groups.size === 0 && this.#waiting.size === 0)) return;
-    const restMs = Math.floor(this.#restUntilMs - this.#environment.now());
-    if (restMs > 0) return this.#workLater(restMs);
-    this.#hasNews = true;
+    if (this.#isBroadcastScheduled || (this.#groups.size === 0 && this.#waiting.size === 0)) return;
+    const delayMs = Math.floor(this.#throttledUntilMs - this.#environment.now());
+    if (delayMs > 0) return this.#workLater(delayMs);
+    this.#isBroadcastScheduled = true;
     // Avoid a timer, which would add a millisecond to every lock handoff.
     this.#environment.schedule(() => {
-      this.#hasNews = false;
+      this.#isBroadcastScheduled = false;
       if (!this.#stopped) this.#work();
     });
   }
@@ -158,13 +158,13 @@ export class WatchHub implements WatcherOwner {
    */
   recheck(
     access: AccessRecord,
-    refusalOf: (request: WatchRequest, controller: MprpcController) => Refusal | null,
+    authorize: (request: WatchRequest, controller: MprpcController) => RequestRejection | null,
   ): void {
     if (access === this.#access) return;
     this.#access = access;
     for (const watcher of this.#all()) {
-      const refusal = refusalOf(watcher.request, watcher.controller);
-      if (refusal !== null) watcher.fail(refusal.status, refusal.text);
+      const rejection = authorize(watcher.request, watcher.controller);
+      if (rejection !== null) watcher.fail(rejection.status, rejection.text);
     }
   }
 
@@ -201,7 +201,7 @@ export class WatchHub implements WatcherOwner {
     if (group === null || !group.watchers.delete(watcher) || group.watchers.size > 0) return;
     this.#groups.delete(group.name);
     this.#begunInPast.delete(group);
-    for (const range of group.demand.ranges) this.#index.remove(range, group);
+    for (const range of group.subscription.ranges) this.#index.remove(range, group);
   }
 
   /** Starts a pending watch if the node is ready for it. */
@@ -213,10 +213,10 @@ export class WatchHub implements WatcherOwner {
     const isOtherHistory = history.length > 0 && !equalBytes(history, clusterVersion.id);
     if (!isNative || (from > data.revision + 1 && !isOtherHistory)) return;
     this.#waiting.delete(watcher);
-    this.#distribute();
+    this.#broadcast();
     const reached = from === 0 ? this.#revision : from - 1;
     const oldest = oldestChange(data);
-    if (isOtherHistory || reached + 1 < oldest) return watcher.end(Outcome.revisionGone, oldest);
+    if (isOtherHistory || reached + 1 < oldest) return watcher.end(Outcome.compacted, oldest);
     const group = this.#groupFor(watcher.request);
     if (group.watchers.size === 0 && reached < this.#revision) this.#begunInPast.add(group);
     group.watchers.add(watcher);
@@ -237,11 +237,11 @@ export class WatchHub implements WatcherOwner {
   }
 
   #groupFor({ ranges, previous }: WatchRequest): WatchGroup<Watcher> {
-    const demand = { ranges, previous };
-    const name = nameOf(demand);
+    const subscription = { ranges, previous };
+    const name = getSubscriptionKey(subscription);
     let group = this.#groups.get(name);
     if (group === undefined) {
-      group = new WatchGroup(name, demand, this.#revision);
+      group = new WatchGroup(name, subscription, this.#revision);
       this.#groups.set(name, group);
       for (const range of ranges) this.#index.add(range, group);
     }
@@ -268,10 +268,11 @@ export class WatchHub implements WatcherOwner {
   #work(): void {
     if (!this.#canRead) return;
     const startedMs = this.#environment.now();
-    const watcherCount = this.#distribute();
-    if (watcherCount >= minRestWatchers) {
+    const watcherCount = this.#broadcast();
+    if (watcherCount >= minThrottledWatchers) {
       const endedMs = this.#environment.now();
-      this.#restUntilMs = endedMs + Math.min(maxRestMs, (endedMs - startedMs) * restShare);
+      this.#throttledUntilMs =
+        endedMs + Math.min(maxThrottleMs, (endedMs - startedMs) * throttleFactor);
     }
     for (const watcher of this.#waiting.keys()) this.#begin(watcher);
     this.#readHistory();
@@ -284,7 +285,7 @@ export class WatchHub implements WatcherOwner {
   }
 
   /** Broadcasts new changes to the matching watchers, and returns the number of those watchers. */
-  #distribute(): number {
+  #broadcast(): number {
     const { data } = this.#state.machine;
     const before = this.#revision;
     if (data.revision === before) return 0;
@@ -294,7 +295,7 @@ export class WatchHub implements WatcherOwner {
     for (const group of this.#groupsChanged(before)) {
       for (const watcher of group.watchers) this.#serve(watcher, group);
       watcherCount += group.watchers.size;
-      group.forgetSent();
+      group.dropSentBatches();
     }
     return watcherCount;
   }
@@ -364,10 +365,12 @@ export class WatchHub implements WatcherOwner {
       return 1;
     }
     const { data } = this.#state.machine;
-    const isGone = watcher.reached < data.changesFloor;
-    const slice = isGone ? null : group.read(this.#state.machine, watcher.reached, this.#revision);
+    const isCompacted = watcher.reached < data.changesFloor;
+    const slice = isCompacted
+      ? null
+      : group.read(this.#state.machine, watcher.reached, this.#revision);
     if (slice === null) {
-      watcher.end(Outcome.revisionGone, isGone ? data.changesFloor + 1 : this.#revision + 1);
+      watcher.end(Outcome.compacted, isCompacted ? data.changesFloor + 1 : this.#revision + 1);
       return 0;
     }
     const { revision, events, changeCount } = slice;
@@ -391,38 +394,38 @@ export class WatchHub implements WatcherOwner {
     else if (nowMs - this.#leaderSeenMs >= maxLeaderlessMs)
       this.#endAll("the node has lost contact with the leader");
     for (const [watcher, sinceMs] of this.#waiting)
-      if (nowMs - sinceMs >= watchLimits.maxBeginMs) this.#refuse(watcher);
+      if (nowMs - sinceMs >= watchLimits.maxBeginMs) this.#reject(watcher);
       else this.#begin(watcher);
     // Resume rate-limited watchers whose byte budget has refilled.
     for (const group of this.#groups.values())
       for (const watcher of group.watchers) this.#serve(watcher, group);
     for (const watcher of this.#watchers) watcher.trackStall(tickMs);
-    if (this.#ticks % ticksPerProgress === 0) this.#showAllProgress();
+    if (this.#ticks % ticksPerProgress === 0) this.#sendAllProgress();
     if (this.#groups.size > 0 || this.#waiting.size > 0) this.#tickLater();
   }
 
   /** Fails a watch that could not start in time, with the reason. */
-  #refuse(watcher: Watcher): void {
+  #reject(watcher: Watcher): void {
     const { data, isNative } = this.#state.machine;
     if (!this.canBegin)
       watcher.fail(RpcStatus.UNAVAILABLE, "the node has no leader, or is loading its state");
-    else if (isNative) watcher.end(Outcome.revisionAhead, data.revision);
+    else if (isNative) watcher.end(Outcome.futureRevision, data.revision);
     else if (this.#raft.status().role === "leader" && watcher.request.history.length === 0)
       watcher.fail(RpcStatus.FAILED_PRECONDITION, noWatchesText);
     // The cluster version may have been raised by entries that this node has not received yet.
     else watcher.fail(RpcStatus.UNAVAILABLE, "the node is catching up");
   }
 
-  #showProgress(watcher: Watcher, group: WatchGroup<Watcher>): void {
+  #sendProgress(watcher: Watcher, group: WatchGroup<Watcher>): void {
     if (group.isUpToDate(watcher.reached)) watcher.reached = this.#revision;
-    watcher.showProgress();
+    watcher.sendProgress();
   }
 
-  #showAllProgress(): void {
+  #sendAllProgress(): void {
     for (const group of this.#groups.values()) {
-      for (const watcher of group.watchers) this.#showProgress(watcher, group);
+      for (const watcher of group.watchers) this.#sendProgress(watcher, group);
       // Otherwise a stalled watcher could pin the batches in memory indefinitely.
-      group.forgetBatches();
+      group.dropBatches();
     }
   }
 }

@@ -17,7 +17,7 @@ export interface WatcherOwner {
 export interface EventLimits {
   hasBytesLeft(controller: MprpcController): boolean;
   /** Charges sent bytes to the user's limit. */
-  replied(bytes: number, controller: MprpcController): void;
+  chargeReply(bytes: number, controller: MprpcController): void;
 }
 
 /** The server side of one Watch call. It buffers no events and tracks only the client's position. */
@@ -60,7 +60,7 @@ export class Watcher implements StreamSource {
     this.group = group;
     this.reached = reached;
     this.#history = history;
-    this.showProgress();
+    this.sendProgress();
   }
 
   send(reply: EncodedReply): void {
@@ -68,7 +68,7 @@ export class Watcher implements StreamSource {
     this.stalledMs = 0;
     let bytes = 0;
     for (const events of reply.events) bytes += events.length;
-    if (bytes > 0) this.#limits.replied(bytes, this.controller);
+    if (bytes > 0) this.#limits.chargeReply(bytes, this.controller);
     if (this.#history.length === 0) return this.#output!.send(reply);
     this.#output!.send({ ...reply, history: this.#history });
     this.#history = noBytes;
@@ -81,7 +81,7 @@ export class Watcher implements StreamSource {
   }
 
   /** Sends a progress notification, which also serves as a heartbeat. */
-  showProgress(): void {
+  sendProgress(): void {
     if (!this.#output!.ready) return;
     this.send({ outcome: Outcome.ok, revision: this.reached, events: [], history: noBytes });
   }

@@ -7,7 +7,7 @@ export class Campaign {
   readonly term: number;
   readonly #configuration: Configuration;
   readonly #granted = new Set<number>();
-  readonly #refused = new Set<number>();
+  readonly #rejected = new Set<number>();
 
   constructor(preVote: boolean, term: number, configuration: Configuration) {
     this.preVote = preVote;
@@ -16,7 +16,7 @@ export class Campaign {
   }
 
   record(voter: number, granted: boolean): void {
-    (granted ? this.#granted : this.#refused).add(voter);
+    (granted ? this.#granted : this.#rejected).add(voter);
   }
 
   get isWon(): boolean {
@@ -24,6 +24,6 @@ export class Campaign {
   }
 
   get isLost(): boolean {
-    return this.#configuration.isBlockedBy(this.#refused);
+    return this.#configuration.isBlockedBy(this.#rejected);
   }
 }

@@ -44,7 +44,11 @@ export function versionEntry(
 }
 
 /** Returns the cluster version that the entry sets, or undefined for other entries. */
-export function clusterVersionOf({ index, type, command }: LogEntry): ClusterVersion | undefined {
+export function parseClusterVersion({
+  index,
+  type,
+  command,
+}: LogEntry): ClusterVersion | undefined {
   if (type === undefined || type === EntryType.members) return undefined;
   if (type !== EntryType.clusterVersion || command.length < 4 + clusterIdBytes)
     throw new UnknownVersionError(`log entry ${index} has unknown type ${type}`);
@@ -62,7 +66,7 @@ export class ClusterVersions {
   /** @param known the highest version that this binary supports. */
   constructor({ index, clusterVersion = firstVersion }: SnapshotMeta, known: number) {
     this.#known = known;
-    this.#versions = new LoggedValue(index, this.mustKnow(clusterVersion));
+    this.#versions = new LoggedValue(index, this.assertSupported(clusterVersion));
   }
 
   /** The version as of the last log entry, which may be uncommitted. */
@@ -77,8 +81,8 @@ export class ClusterVersions {
 
   /** Called when a typed entry is appended to the log. */
   add(entry: LogEntry): void {
-    const version = clusterVersionOf(entry);
-    if (version !== undefined) this.#versions.set(entry.index, this.mustKnow(version));
+    const version = parseClusterVersion(entry);
+    if (version !== undefined) this.#versions.set(entry.index, this.assertSupported(version));
   }
 
   /** Called when the log is truncated starting at index `from`. */
@@ -88,11 +92,11 @@ export class ClusterVersions {
 
   /** Called when a snapshot replaces the log. */
   restore({ index, clusterVersion = firstVersion }: SnapshotMeta): void {
-    this.#versions.restore(index, this.mustKnow(clusterVersion));
+    this.#versions.restore(index, this.assertSupported(clusterVersion));
   }
 
   /** Returns `version`. @throws UnknownVersionError if this binary does not support it. */
-  mustKnow(version: ClusterVersion): ClusterVersion {
+  assertSupported(version: ClusterVersion): ClusterVersion {
     if (version.version <= this.#known) return version;
     const what = `the cluster version is ${version.version}, but this binary supports only up to ${this.#known}`;
     throw new UnknownVersionError(what);

@@ -1,4 +1,4 @@
-import { firstMembers, votersOf, type Members } from "./members.js";
+import { firstMembers, getVoterIds, type Members } from "./members.js";
 
 /**
  * A cluster configuration and its quorum rules (Raft §5.2, §6). All quorum decisions in the core go through this class.
@@ -7,19 +7,19 @@ import { firstMembers, votersOf, type Members } from "./members.js";
 export class Configuration {
   readonly record: Members;
   /** True if any learner is awaiting promotion to voter. */
-  readonly hasCandidates: boolean;
+  readonly hasPendingPromotions: boolean;
   readonly #voters: Majority;
   /** Null unless the configuration is joint. */
   readonly #oldVoters: Majority | null;
-  readonly #deciding: ReadonlySet<number>;
+  readonly #allVoters: ReadonlySet<number>;
 
   constructor(record: Members) {
     this.record = record;
-    const voters = votersOf(record);
+    const voters = getVoterIds(record);
     this.#voters = new Majority(voters);
     this.#oldVoters = record.oldVoters.length === 0 ? null : new Majority(record.oldVoters);
-    this.hasCandidates = record.members.some(({ becomesVoter }) => becomesVoter === true);
-    this.#deciding = new Set([...voters, ...record.oldVoters].sort((a, b) => a - b));
+    this.hasPendingPromotions = record.members.some(({ becomesVoter }) => becomesVoter === true);
+    this.#allVoters = new Set([...voters, ...record.oldVoters].sort((a, b) => a - b));
   }
 
   /** Creates a configuration in which all of `ids` are voters. */
@@ -38,13 +38,13 @@ export class Configuration {
   }
 
   /** Returns true if `id` is a voter in either the incoming or the outgoing configuration. */
-  decides(id: number): boolean {
-    return this.#deciding.has(id);
+  hasVote(id: number): boolean {
+    return this.#allVoters.has(id);
   }
 
   /** Returns the incoming and outgoing voters except `id`, in ascending order. */
-  decidingWithout(id: number): readonly number[] {
-    return [...this.#deciding].filter((other) => other !== id);
+  votersWithout(id: number): readonly number[] {
+    return [...this.#allVoters].filter((other) => other !== id);
   }
 
   /** Returns all members except `id`: the replication targets when `id` is the leader. */

@@ -3,13 +3,13 @@ export {
   decodeMembers,
   encodeMembers,
   firstMembers,
-  votersOf,
+  getVoterIds,
   type Member,
   type MemberRole,
   type Members,
 } from "./members.js";
 export { InvariantError } from "./invariant.js";
-export { askForTerm } from "./joining.js";
+export { createTermQuery } from "./joining.js";
 export type { FollowerStatus } from "./leader.js";
 export type { CoreOptions, CoreStart, ProposeResult } from "./coreOptions.js";
 export type { PeerPolicy } from "./peerPolicy.js";

@@ -35,21 +35,21 @@ export class Joining {
   /** Identifies this join attempt, so that a leader can distinguish it from earlier ones. In [1, 2^48]. */
   readonly nonce: number;
   /** When to next query the peers for their terms. */
-  askAt: number;
+  nextQueryAt: number;
   /** The highest term that each peer has reported during this join attempt. */
   readonly #terms = new Map<number, number>();
 
   constructor(random: () => number, now: number) {
     this.nonce = 1 + Math.floor(random() * maxNonce);
-    this.askAt = now;
+    this.nextQueryAt = now;
   }
 
-  heardFrom(peer: number, term: number): void {
+  recordTerm(peer: number, term: number): void {
     this.#terms.set(peer, Math.max(term, this.#terms.get(peer) ?? 0));
   }
 
   /** Returns the peers that have not reported their terms yet. */
-  unheard(others: readonly number[]): readonly number[] {
+  pendingPeers(others: readonly number[]): readonly number[] {
     return others.filter((peer) => !this.#terms.has(peer));
   }
 
@@ -60,7 +60,7 @@ export class Joining {
 }
 
 /** Builds a pre-vote for term 0. It is never granted and has no side effects, but the reply carries the peer's term. */
-export function askForTerm(from: number): RequestVote {
+export function createTermQuery(from: number): RequestVote {
   return {
     type: "RequestVote",
     term: 0,

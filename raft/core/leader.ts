@@ -12,7 +12,7 @@ import {
   completeChange,
   encodeMembers,
   promote,
-  whyImpossible,
+  validateChange,
   type Members,
 } from "./members.js";
 import { plainPolicy, type PeerPolicy } from "./peerPolicy.js";
@@ -40,7 +40,7 @@ export interface FollowerStatus {
   /** Time of the follower's last response, in ms. */
   readonly lastAckAt: number;
   /** False until the first response. Until then, `lastAckAt` is the time at which replication started. */
-  readonly hasAnswered: boolean;
+  readonly hasResponded: boolean;
   /** True while the follower does not count toward a quorum. See `Joining`. */
   readonly joining: boolean;
 }
@@ -53,17 +53,17 @@ interface Transfer {
   /** True if the leader initiated the transfer because its disk is nearly full. */
   readonly diskIsLow: boolean;
   /** True once TimeoutNow has been sent. The target may then campaign at any time. */
-  isTold: boolean;
+  timeoutNowSent: boolean;
 }
 
 /** Delay between automatic leadership transfer attempts, as a multiple of `maxElectionTimeoutMs`. */
-const handOverPause = 4;
+const transferRetryTimeouts = 4;
 
 /**
  * A forced cluster version upgrade ignores followers that have been unresponsive for this many maximum election
  * timeouts, which is longer than a typical process pause.
  */
-const timeoutsUntilGone = 4;
+const unreachableTimeouts = 4;
 
 /**
  * Length of a learner's catch-up round, as a multiple of `maxElectionTimeoutMs`. With shorter rounds, a learner with
@@ -74,7 +74,7 @@ const catchUpTimeouts = 2;
 /** Transient errors for a membership change. The same request can be retried. */
 export const membersBusy = {
   isChanging: "another membership change is in progress: try again soon",
-  takesNoEntries: "the leader is temporarily not accepting writes: try again soon",
+  notAcceptingWrites: "the leader is temporarily not accepting writes: try again soon",
 } as const;
 
 /**
@@ -194,7 +194,7 @@ export class Leader {
     this.continueChange(now);
     if (now >= this.#quorumCheckAt) {
       this.#quorumCheckAt = now + this.#options.minElectionTimeoutMs / 2;
-      const since = this.#quorumOf(now, (follower) => follower.lastAckAt);
+      const since = this.#quorumValue(now, (follower) => follower.lastAckAt);
       if (now - since >= this.#options.maxElectionTimeoutMs) return false;
     }
     return true;
@@ -230,18 +230,18 @@ export class Leader {
   // --- Cluster version
 
   /** Called when a member's entry in `knownVersions` changes. */
-  memberKnows(member: number): void {
+  updateSupportedVersion(member: number): void {
     const follower = this.#byId.get(member);
     if (follower !== undefined) follower.knownVersion = this.#knownVersions.get(member) ?? 1;
   }
 
   /** See `RaftCore.raiseClusterVersion`. */
-  insistOnVersion(now: number): string | null {
+  forceVersionUpgrade(now: number): string | null {
     const { knownVersion: version = firstVersion.version } = this.#options;
     if (this.#log.versions.newest.version >= version) return null;
     if (version > this.#maxVersion)
       return "the cluster may contain C++ nodes, which support only version 1";
-    const goneSince = now - timeoutsUntilGone * this.#options.maxElectionTimeoutMs;
+    const goneSince = now - unreachableTimeouts * this.#options.maxElectionTimeoutMs;
     const old = this.#followers.find(
       ({ knownVersion, lastAckAt }) => knownVersion < version && lastAckAt > goneSince,
     );
@@ -255,10 +255,10 @@ export class Leader {
    * because one that is down could restart with an older binary.
    */
   #raiseVersion(now: number): void {
-    const answeredSince = now - this.#options.maxElectionTimeoutMs;
+    const activeSince = now - this.#options.maxElectionTimeoutMs;
     let version = this.#maxVersion;
     for (const { knownVersion, ackedSentAt } of this.#followers)
-      version = Math.min(version, ackedSentAt > answeredSince ? knownVersion : 0);
+      version = Math.min(version, ackedSentAt > activeSince ? knownVersion : 0);
     if (version > this.#log.versions.newest.version) this.#logVersion(version);
   }
 
@@ -292,10 +292,10 @@ export class Leader {
     if (this.#log.versions.newest.version < nativeVersion)
       return "the members can't change while the cluster is in C++-compatible mode";
     if (this.#isChanging) return membersBusy.isChanging;
-    if (!this.#takesEntries) return membersBusy.takesNoEntries;
+    if (!this.#acceptsEntries) return membersBusy.notAcceptingWrites;
     const { record } = this.#configuration;
-    const whyNot = whyImpossible(record, next);
-    if (whyNot !== null) return whyNot;
+    const problem = validateChange(record, next);
+    if (problem !== null) return problem;
     if (!this.#canElect(next))
       return "too many of the new voters are unresponsive or have no data: try again when they can vote";
     return this.#logMembers(beginChange(record, next), now);
@@ -315,10 +315,10 @@ export class Leader {
    * have caught up, and leaves a joint configuration.
    */
   continueChange(now: number): void {
-    const { record, isJoint, hasCandidates } = this.#configuration;
+    const { record, isJoint, hasPendingPromotions: hasPendingPromotions } = this.#configuration;
     const isFirst = record.index === 0;
-    if (!isJoint && !hasCandidates && !isFirst) return;
-    if (this.#log.versions.newest.version < nativeVersion || !this.#takesEntries) return;
+    if (!isJoint && !hasPendingPromotions && !isFirst) return;
+    if (this.#log.versions.newest.version < nativeVersion || !this.#acceptsEntries) return;
     if (record.index > this.#log.commitIndex || this.#log.commitIndex < this.termStartIndex) return;
     if (isFirst) this.#logMembers(record, now);
     else if (!isJoint) this.#promoteLearners(now);
@@ -333,7 +333,7 @@ export class Leader {
     return isJoint || record.index > commitIndex || commitIndex < this.termStartIndex;
   }
 
-  get #takesEntries(): boolean {
+  get #acceptsEntries(): boolean {
     return this.#transfer === null && !this.#diskIsLow;
   }
 
@@ -351,8 +351,8 @@ export class Leader {
     const ready = record.members.filter(({ id, role, becomesVoter }) => {
       const follower = this.#byId.get(id);
       if (role !== "learner" || becomesVoter !== true || follower === undefined) return false;
-      const answers = now - follower.lastAckAt < this.#options.minElectionTimeoutMs;
-      return answers && follower.mayVote && follower.matchIndex >= this.#caughtUpIndex;
+      const isResponsive = now - follower.lastAckAt < this.#options.minElectionTimeoutMs;
+      return isResponsive && follower.mayVote && follower.matchIndex >= this.#caughtUpIndex;
     });
     if (ready.length === 0) return;
     const next = promote(record, new Set(ready.map(({ id }) => id)));
@@ -366,10 +366,10 @@ export class Leader {
   #handOverToStayingVoter(now: number): void {
     const { oldVoters } = this.#configuration.record;
     const isOld = ({ id, canTakeOver }: Progress): boolean => canTakeOver && oldVoters.includes(id);
-    const old = this.#furthest(now, isOld);
+    const old = this.#mostUpToDate(now, isOld);
     const successor = old === -1 ? this.bestSuccessor(now) : old;
     if (now < this.#handOverAt || !this.beginTransfer(successor, now)) return;
-    this.#handOverAt = now + handOverPause * this.#options.maxElectionTimeoutMs;
+    this.#handOverAt = now + transferRetryTimeouts * this.#options.maxElectionTimeoutMs;
   }
 
   /** Tracks the members of the latest configuration. Replication to new members starts at `nextIndex`. */
@@ -391,7 +391,7 @@ export class Leader {
    * §5.3, §5.4.2). The leader counts itself only up to its own durable index.
    */
   commitCandidate(): number {
-    const index = this.#quorumOf(this.#log.durableIndex, (follower) => follower.matchIndex);
+    const index = this.#quorumValue(this.#log.durableIndex, (follower) => follower.matchIndex);
     return index > this.#log.commitIndex && this.#log.term(index) === this.term ? index : 0;
   }
 
@@ -415,7 +415,7 @@ export class Leader {
   confirmReads(): ReadState | null {
     if (!this.#reads.isOpen) return null;
     return this.#reads.confirm(
-      this.#quorumOf(this.#reads.stamp, (follower) => follower.ackedRound),
+      this.#quorumValue(this.#reads.stamp, (follower) => follower.ackedRound),
       this.#log.commitIndex,
     );
   }
@@ -428,14 +428,14 @@ export class Leader {
   holdsLease(now: number): boolean {
     if (this.#leaseIsForfeit || this.#transfer !== null) return false;
     if (this.#log.commitIndex < this.termStartIndex) return false;
-    const followedSince = this.#quorumOf(now, (follower) => follower.ackedSentAt);
+    const followedSince = this.#quorumValue(now, (follower) => follower.ackedSentAt);
     return now - followedSince < leaseMs(this.#options);
   }
 
   /**
    * Returns the highest value that a quorum has reached. `own` is the leader's value. Joining followers do not count.
    */
-  #quorumOf(own: number, valueOf: (follower: Progress) => number): number {
+  #quorumValue(own: number, valueOf: (follower: Progress) => number): number {
     return this.#configuration.quorumValue((voter) => {
       if (voter === this.#id) return own;
       const follower = this.#byId.get(voter)!;
@@ -448,12 +448,12 @@ export class Leader {
   replied(from: number, context: AppendContext, reply: AppendEntriesReply, now: number): void {
     const follower = this.#byId.get(from);
     if (follower === undefined || context.term !== this.term) return;
-    if (!follower.noteVotingRight(context, reply)) return;
+    if (!follower.updateJoining(context, reply)) return;
     if (follower.awaitsNewEntry) this.#logNoop();
-    follower.answered(context, now);
+    follower.responded(context, now);
     if (follower.id === this.#transfer?.to && !follower.canTakeOver) this.#cancelHandOver();
     if (reply.success) follower.succeeded(context);
-    else follower.refused(context, reply.updateNextIndex);
+    else follower.rejected(context, reply.updateNextIndex);
     // The follower received the entries from an earlier leader and no longer needs a snapshot.
     if (follower.state === "snapshot" && follower.matchIndex + 1 >= this.#log.firstIndex)
       follower.becomeProbe();
@@ -485,7 +485,7 @@ export class Leader {
       nextIndex: follower.nextIndex,
       state: follower.state,
       lastAckAt: follower.lastAckAt,
-      hasAnswered: follower.hasAnswered,
+      hasResponded: follower.hasResponded,
       joining: follower.joining !== 0,
     }));
   }
@@ -498,7 +498,12 @@ export class Leader {
    */
   beginTransfer(to: number, now: number, diskIsLow = false): boolean {
     if (this.#byId.get(to)?.joining !== 0 || !this.#configuration.hasVoter(to)) return false;
-    this.#transfer = { to, until: now + this.transferTimeoutMs(now), diskIsLow, isTold: false };
+    this.#transfer = {
+      to,
+      until: now + this.transferTimeoutMs(now),
+      diskIsLow,
+      timeoutNowSent: false,
+    };
     return true;
   }
 
@@ -509,9 +514,9 @@ export class Leader {
   /** Returns the transfer target if it is now ready for TimeoutNow; otherwise -1. */
   takeReadyTransfer(): number {
     const transfer = this.#transfer;
-    if (transfer === null || transfer.isTold) return -1;
+    if (transfer === null || transfer.timeoutNowSent) return -1;
     if (this.#byId.get(transfer.to)!.matchIndex !== this.#log.lastIndex) return -1;
-    transfer.isTold = true;
+    transfer.timeoutNowSent = true;
     this.#leaseIsForfeit = true;
     return transfer.to;
   }
@@ -521,8 +526,8 @@ export class Leader {
    * Returns -1 if no follower has responded recently.
    */
   bestSuccessor(now: number): number {
-    const best = this.#successorWithRoom(now);
-    return best === -1 ? this.#furthest(now, () => true) : best;
+    const best = this.#successorWithDiskSpace(now);
+    return best === -1 ? this.#mostUpToDate(now, () => true) : best;
   }
 
   /** See `RaftCore.setDiskIsLow`. */
@@ -534,32 +539,32 @@ export class Leader {
   /** Starts a leadership transfer if the local disk is nearly full and a follower has enough space. */
   handOverIfDiskIsLow(now: number): boolean {
     if (!this.#diskIsLow || this.#transfer !== null || now < this.#handOverAt) return false;
-    const successor = this.#successorWithRoom(now);
+    const successor = this.#successorWithDiskSpace(now);
     if (successor === -1) return false;
-    this.#handOverAt = now + handOverPause * this.#options.maxElectionTimeoutMs;
+    this.#handOverAt = now + transferRetryTimeouts * this.#options.maxElectionTimeoutMs;
     return this.beginTransfer(successor, now, true);
   }
 
   /** Cancels a transfer caused by low disk space, unless TimeoutNow has already been sent. */
   #cancelHandOver(): void {
-    if (this.#transfer?.diskIsLow !== true || this.#transfer.isTold) return;
+    if (this.#transfer?.diskIsLow !== true || this.#transfer.timeoutNowSent) return;
     this.#transfer = null;
     this.#handOverAt = -Infinity;
   }
 
-  #successorWithRoom(now: number): number {
-    return this.#furthest(now, (follower) => follower.canTakeOver);
+  #successorWithDiskSpace(now: number): number {
+    return this.#mostUpToDate(now, (follower) => follower.canTakeOver);
   }
 
   /**
    * Returns the recently active voter with the highest match index among those that satisfy `isEligible`, or -1 if
    * there is none.
    */
-  #furthest(now: number, suits: (follower: Progress) => boolean): number {
+  #mostUpToDate(now: number, isEligible: (follower: Progress) => boolean): number {
     let best: Progress | undefined;
     for (const follower of this.#followers) {
       if (now - follower.lastAckAt >= this.#options.minElectionTimeoutMs) continue;
-      if (follower.joining !== 0 || !suits(follower)) continue;
+      if (follower.joining !== 0 || !isEligible(follower)) continue;
       if (!this.#configuration.hasVoter(follower.id)) continue;
       if (best === undefined || follower.matchIndex > best.matchIndex) best = follower;
     }
@@ -581,7 +586,7 @@ export class Leader {
     if (now >= this.#heartbeatAt || this.#reads.canBegin) return true;
     return this.#followers.some(
       (follower) =>
-        this.#hasEntriesFor(follower) || (this.#owesRound(follower) && follower.canBeat),
+        this.#hasEntriesFor(follower) || (this.#owesRound(follower) && follower.canSendHeartbeat),
     );
   }
 
@@ -600,7 +605,8 @@ export class Leader {
       if (!this.#sendEntries(follower, outbox, now)) break;
     }
     const entriesSuffice = follower.sequence !== before && follower.isPrompt;
-    if (entriesSuffice || !(beat || this.#owesRound(follower)) || !follower.canBeat) return;
+    if (entriesSuffice || !(beat || this.#owesRound(follower)) || !follower.canSendHeartbeat)
+      return;
     const { heartbeatIndex } = follower;
     const prevLogTerm = heartbeatIndex === 0 ? 0 : this.#log.term(heartbeatIndex);
     this.#send(follower, heartbeatIndex, prevLogTerm, noEntries, outbox, now);
@@ -623,9 +629,9 @@ export class Leader {
    * lost that entry in a crash, the cluster would deadlock: they would still need its vote, which it would deny because
    * its log is longer (thesis §4.2.2).
    */
-  #lastFor({ id, lastOfNext }: Progress): number {
-    const last = this.#configuration.decides(id) ? Infinity : this.#log.commitIndex;
-    return Math.min(last, lastOfNext);
+  #lastFor({ id, maxIndexToSend: maxIndexToSend }: Progress): number {
+    const last = this.#configuration.hasVote(id) ? Infinity : this.#log.commitIndex;
+    return Math.min(last, maxIndexToSend);
   }
 
   /** Returns true if the open read round has not been sent to the follower yet. */
@@ -680,7 +686,7 @@ export class Leader {
       bytes,
       inflightBytes: follower.inflightBytes + bytes,
       mayOvertake: isHeartbeat && follower.heartbeatsOvertake,
-      provesLoss: follower.refusalProvesLoss(prevLogIndex, isHeartbeat),
+      provesLoss: follower.rejectionProvesLoss(prevLogIndex, isHeartbeat),
       readRound: this.#reads.stamp,
       sentAt: now,
       sequence: follower.sequence + 1,

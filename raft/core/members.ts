@@ -60,8 +60,8 @@ export function decodeMembers(bytes: Uint8Array): Members {
 }
 
 /** Returns an error message if the change from `now` to `next` is invalid; otherwise null. */
-export function whyImpossible(now: Members, next: Members): string | null {
-  if (votersOf(next).length === 0) return "a cluster needs at least one voter";
+export function validateChange(now: Members, next: Members): string | null {
+  if (getVoterIds(next).length === 0) return "a cluster needs at least one voter";
   const isNew = (id: number): boolean => !now.members.some((member) => member.id === id);
   const again = next.members.find(({ id }) => id < now.nextId && isNew(id));
   return again === undefined
@@ -75,7 +75,7 @@ export function whyImpossible(now: Members, next: Members): string | null {
  */
 export function beginChange(now: Members, next: Members): Members {
   const nextId = Math.max(now.nextId, ...next.members.map(({ id }) => id + 1));
-  const [before, after] = [votersOf(now), votersOf(next)];
+  const [before, after] = [getVoterIds(now), getVoterIds(next)];
   const isSame = before.length === after.length && before.every((id) => after.includes(id));
   if (isSame) return { ...next, nextId, oldVoters: [] };
   const isKept = (id: number): boolean => next.members.some((member) => member.id === id);
@@ -105,6 +105,6 @@ export function promote(now: Members, ids: ReadonlySet<number>): Members {
 }
 
 /** Returns the ids of the voters in the incoming configuration. */
-export function votersOf({ members }: Pick<Members, "members">): number[] {
+export function getVoterIds({ members }: Pick<Members, "members">): number[] {
   return members.filter(({ role }) => role === "voter").map(({ id }) => id);
 }

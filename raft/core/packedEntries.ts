@@ -66,7 +66,7 @@ export class PackedEntries {
         isReusable: false,
       });
     } else {
-      const block = this.#blockWithRoom(length);
+      const block = this.#blockWithCapacity(length);
       const at = block.ends.at(-1) ?? 0;
       block.bytes.set(command, at);
       block.ends.push(at + length);
@@ -89,7 +89,7 @@ export class PackedEntries {
   commandBytes(index: number): number {
     const block = lastAtOrBefore(this.#blocks, index);
     const at = index - block.firstIndex;
-    return block.ends[at]! - startOf(block, at);
+    return block.ends[at]! - getStartOffset(block, at);
   }
 
   term(index: number): number {
@@ -98,10 +98,10 @@ export class PackedEntries {
 
   /** Drops the entries before `index`. Memory is freed in whole blocks. */
   dropBefore(index: number): void {
-    const blocks = index < this.#next ? placeOf(this.#blocks, index) : this.#blocks.length;
+    const blocks = index < this.#next ? findPosition(this.#blocks, index) : this.#blocks.length;
     for (const { bytes, isReusable } of this.#blocks.splice(0, blocks))
       if (isReusable && this.#spare.length < maxSpareBlocks) this.#spare.push(bytes);
-    if (index < this.#next) this.#runs.splice(0, placeOf(this.#runs, index));
+    if (index < this.#next) this.#runs.splice(0, findPosition(this.#runs, index));
     else {
       this.#runs = [];
       this.#next = index;
@@ -114,18 +114,18 @@ export class PackedEntries {
     const block = lastAtOrBefore(this.#blocks, from);
     const first = from - block.firstIndex;
     const last = Math.min(end - block.firstIndex, block.ends.length) - 1;
-    const start = startOf(block, first);
+    const start = getStartOffset(block, first);
     // Copy, because the block may be reused while the entries are still referenced.
     const bytes = block.isReusable ? block.bytes.slice(start, block.ends[last]) : block.bytes;
     for (let at = first; at <= last; at++) {
       const index = block.firstIndex + at;
-      const command = bytes.subarray(startOf(block, at) - start, block.ends[at]! - start);
+      const command = bytes.subarray(getStartOffset(block, at) - start, block.ends[at]! - start);
       const { term, type } = lastAtOrBefore(this.#runs, index);
       entries.push(type === undefined ? { index, term, command } : { index, term, command, type });
     }
   }
 
-  #blockWithRoom(bytes: number): Block {
+  #blockWithCapacity(bytes: number): Block {
     const last = this.#blocks.at(-1);
     const used = last?.ends.at(-1) ?? 0;
     if (last?.isReusable === true && used + bytes <= last.bytes.length) return last;
@@ -136,7 +136,7 @@ export class PackedEntries {
   }
 }
 
-function startOf({ ends }: Block, at: number): number {
+function getStartOffset({ ends }: Block, at: number): number {
   return at === 0 ? 0 : ends[at - 1]!;
 }
 
@@ -144,11 +144,11 @@ function lastAtOrBefore<T extends { readonly firstIndex: number }>(
   items: readonly T[],
   index: number,
 ): T {
-  return items[placeOf(items, index)]!;
+  return items[findPosition(items, index)]!;
 }
 
 /** Finds the last item that starts at or before `index`, with a fast path for the final item. */
-function placeOf(items: readonly { readonly firstIndex: number }[], index: number): number {
+function findPosition(items: readonly { readonly firstIndex: number }[], index: number): number {
   let low = 0;
   let high = items.length - 1;
   if (items[high]!.firstIndex <= index) return high;

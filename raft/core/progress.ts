@@ -78,7 +78,7 @@ export class Progress {
   /** Sequence number of the in-flight probe, or 0. */
   #probeSequence = 0;
   /** See `maxIndexToSend`. */
-  #lastUnanswered = 0;
+  #lastUnackedIndex = 0;
   /**
    * The in-flight limit while the follower is behind the commit index. It grows with each acknowledgment (slow start),
    * because encoding megabytes at once would stall all clients.
@@ -96,13 +96,13 @@ export class Progress {
   }
 
   /** True if the follower has responded to an AppendEntries request in this term. */
-  get hasAnswered(): boolean {
+  get hasResponded(): boolean {
     return this.ackedSentAt > -Infinity;
   }
 
   /** True if the follower has confirmed that it can vote. Until it responds, it may have lost its data. */
   get mayVote(): boolean {
-    return this.joining === 0 && this.hasAnswered;
+    return this.joining === 0 && this.hasResponded;
   }
 
   /** Maximum total entry size for the next request. */
@@ -125,12 +125,12 @@ export class Progress {
    * earlier entries, so they are retransmitted without newer ones. Otherwise a follower with a slow disk would have
    * more to persist on each retry and would never respond in time.
    */
-  get lastOfNext(): number {
-    return this.nextIndex <= this.#lastUnanswered ? this.#lastUnanswered : Infinity;
+  get maxIndexToSend(): number {
+    return this.nextIndex <= this.#lastUnackedIndex ? this.#lastUnackedIndex : Infinity;
   }
 
   /** True if a heartbeat can be sent now. */
-  get canBeat(): boolean {
+  get canSendHeartbeat(): boolean {
     return true;
   }
 
@@ -159,7 +159,7 @@ export class Progress {
    * Returns true if a rejection of this request would prove that the follower lost acknowledged entries. Only
    * heartbeats qualify, because other requests can also be rejected for their entries.
    */
-  refusalProvesLoss(prevLogIndex: number, isHeartbeat: boolean): boolean {
+  rejectionProvesLoss(prevLogIndex: number, isHeartbeat: boolean): boolean {
     return isHeartbeat && prevLogIndex > 0 && prevLogIndex <= this.matchIndex;
   }
 
@@ -177,7 +177,7 @@ export class Progress {
   }
 
   /** Records a reply, whether it is a success or a rejection. */
-  answered(context: AppendContext, now: number): void {
+  responded(context: AppendContext, now: number): void {
     this.lastAckAt = now;
     this.ackedSentAt = Math.max(this.ackedSentAt, context.sentAt);
     this.ackedRound = Math.max(this.ackedRound, context.readRound);
@@ -188,15 +188,15 @@ export class Progress {
    * Updates the follower's joining state from a reply. Returns false if the reply predates the follower's data loss and
    * must be ignored.
    */
-  noteVotingRight(context: AppendContext, reply: AppendEntriesReply): boolean {
+  updateJoining(context: AppendContext, reply: AppendEntriesReply): boolean {
     const nonce = reply.joining ?? 0;
     if (nonce !== 0) {
-      if (nonce !== this.joining) this.#startAgain(nonce);
+      if (nonce !== this.joining) this.#resetAfterDataLoss(nonce);
     } else if (this.joining !== 0) {
       if (context.sequence <= this.#sentBeforeLoss) return false;
       this.joining = 0;
     } else if (!reply.success && this.#wasAcknowledged(context)) {
-      this.#startAgain(lostEntries);
+      this.#resetAfterDataLoss(lostEntries);
     }
     this.canTakeOver = this.joining === 0 && reply.avoidLeadership !== true;
     return true;
@@ -226,7 +226,7 @@ export class Progress {
   }
 
   /** Handles a log mismatch at `context.prevLogIndex`. `hint` is the reply's UpdateNextIndex. */
-  refused(context: AppendContext, hint: number): void {
+  rejected(context: AppendContext, hint: number): void {
     // Stale rejection: the request was abandoned, or its entries have since been acknowledged.
     if (context.sequence <= this.#abandoned || context.lastIndex <= this.matchIndex) return;
     if (this.state === "replicate") this.becomeProbe();
@@ -245,7 +245,11 @@ export class Progress {
   failed(context: AppendContext): boolean {
     if (context.mayOvertake || context.sequence <= this.#abandoned) return false;
     this.#paused = true;
-    this.#lastUnanswered = Math.max(this.#lastUnanswered, context.lastIndex, this.nextIndex - 1);
+    this.#lastUnackedIndex = Math.max(
+      this.#lastUnackedIndex,
+      context.lastIndex,
+      this.nextIndex - 1,
+    );
     if (this.state === "replicate") this.becomeProbe();
     else this.#release(context);
     if (this.#isProbe(context)) this.#probeSequence = 0;
@@ -283,7 +287,7 @@ export class Progress {
   }
 
   /** Resets progress after the follower lost its data. It may have acknowledged any entry now in the log. */
-  #startAgain(joining: number): void {
+  #resetAfterDataLoss(joining: number): void {
     this.joining = joining;
     this.#admitAt = this.log.lastIndex + 1;
     this.#sentBeforeLoss = this.sequence;

@@ -4,7 +4,7 @@ import type { Configuration } from "./configuration.js";
 import { maxSyncMs, type CoreOptions, type CoreStart, type ProposeResult } from "./coreOptions.js";
 import { appendToLog } from "./follower.js";
 import { invariant } from "./invariant.js";
-import { askForTerm, Joining, lostEntries } from "./joining.js";
+import { createTermQuery, Joining, lostEntries } from "./joining.js";
 import { Leader, type FollowerStatus } from "./leader.js";
 import type { Members } from "./members.js";
 import { Outbox } from "./outbox.js";
@@ -26,7 +26,7 @@ import type {
 } from "./types.js";
 
 /** The wire values of `VoteState` in the C++ project. */
-const voteState = { refused: 1, expired: 2, granted: 3 } as const;
+const voteState = { rejected: 1, expired: 2, granted: 3 } as const;
 /** Maximum number of fast pre-vote retries, in case peers have not detected the leader's failure yet. */
 const maxQuickPreVotes = 8;
 /** A disk that has made no progress for this long is hung, not just slow. */
@@ -87,7 +87,7 @@ export class RaftCore {
   #hardStateSaveAt = 0;
   #steppedDown: SoftState["steppedDown"];
   /** When the disk last made progress, or last received work after being idle. */
-  #diskMovedAt: number;
+  #diskProgressAt: number;
   /** The last time at which the leader's durable index had reached the commit index. */
   #diskKeptPaceAt = -Infinity;
   #diskIsLow = false;
@@ -101,7 +101,7 @@ export class RaftCore {
     this.#currentTerm = start.hardState.term;
     this.#votedFor = start.hardState.votedFor;
     this.#now = now;
-    this.#diskMovedAt = now;
+    this.#diskProgressAt = now;
     this.#reported = this.#softState();
     this.#reportedCommit = this.log.commitIndex;
     if (this.#currentTerm > 0) this.#peerPolicy.leaderSeen(-1, this.#currentTerm);
@@ -144,14 +144,14 @@ export class RaftCore {
    */
   get admissionNonce(): number | undefined {
     const joining = this.#joining;
-    return joining?.unheard(this.#otherVoters).length === 0 ? joining.nonce : undefined;
+    return joining?.pendingPeers(this.#otherVoters).length === 0 ? joining.nonce : undefined;
   }
 
   // --- Time
 
   /** The latest time by which `tick` must be called, in ms. */
   get nextDeadline(): number {
-    if (this.#joining !== null) return this.#joining.askAt;
+    if (this.#joining !== null) return this.#joining.nextQueryAt;
     return this.#leader === null ? this.#electionAt : this.#leader.nextDeadline;
   }
 
@@ -159,7 +159,7 @@ export class RaftCore {
   tick(now: number): void {
     this.advance(now);
     if (this.#leader !== null) this.#tickLeader(this.#leader);
-    else if (this.#joining !== null) this.#askOthers(this.#joining);
+    else if (this.#joining !== null) this.#queryPeerTerms(this.#joining);
     else if (this.#now < this.#electionAt) return;
     // Do not time out while the vote is being persisted: it may still elect a leader.
     else if (this.#isSavingVote) this.#resetElectionTimer();
@@ -247,9 +247,9 @@ export class RaftCore {
    * Records the highest cluster version that a member supports. The latest report wins, because the member may have
    * been downgraded.
    */
-  memberKnows(member: number, version: number): void {
+  setSupportedVersion(member: number, version: number): void {
     this.#knownVersions.set(member, version);
-    this.#leader?.memberKnows(member);
+    this.#leader?.updateSupportedVersion(member);
   }
 
   /**
@@ -257,7 +257,7 @@ export class RaftCore {
    * (see `beginChange`). Returns the index of the log entry, or an error message.
    */
   changeMembers(next: Members): number | string {
-    return this.#leader?.changeMembers(next, this.#now) ?? this.#doesNotLead;
+    return this.#leader?.changeMembers(next, this.#now) ?? this.#notLeaderMessage;
   }
 
   /**
@@ -265,11 +265,11 @@ export class RaftCore {
    * success, or an error message.
    */
   raiseClusterVersion(): string | null {
-    if (this.#leader === null) return this.#doesNotLead;
-    return this.#leader.insistOnVersion(this.#now);
+    if (this.#leader === null) return this.#notLeaderMessage;
+    return this.#leader.forceVersionUpgrade(this.#now);
   }
 
-  get #doesNotLead(): string {
+  get #notLeaderMessage(): string {
     const leader = this.#leaderId;
     return `this node is not the leader${leader === -1 ? "" : ` (the leader is node ${leader})`}`;
   }
@@ -288,7 +288,7 @@ export class RaftCore {
       return;
     }
     const result = appendToLog(this.log, request);
-    this.#noteVotingRight(request, result.success);
+    this.#handleAdmission(request, result.success);
     const reply = this.#appendReply(result.success, result.updateNextIndex);
     // A reply that reveals no unpersisted state is sent immediately, because a read may be waiting for it.
     const unsaved = this.#hardStateUnsaved || result.matchIndex > this.log.durableIndex;
@@ -303,7 +303,7 @@ export class RaftCore {
       type: "RequestVoteReply",
       term: this.#currentTerm,
       voteGranted: granted,
-      voteState: this.#voteStateOf(request, granted),
+      voteState: this.#toVoteState(request, granted),
     };
     this.#outbox.reply(replyTo, reply, this.#hardStateUnsaved);
   }
@@ -311,7 +311,7 @@ export class RaftCore {
   /** Handles a snapshot chunk with the given cluster version. Returns false if the sender's term is stale. */
   snapshotChunk(term: number, from: number, version = firstVersion): boolean {
     if (!this.#acceptLeader(term, from)) return false;
-    this.log.versions.mustKnow(version);
+    this.log.versions.assertSupported(version);
     return true;
   }
 
@@ -332,7 +332,7 @@ export class RaftCore {
   }
 
   /** Queues the reply to a snapshot chunk, to be sent once all pending state is durable. */
-  answerSnapshotChunk(accepted: boolean, nextOffset: number, replyTo: number): void {
+  replyToSnapshotChunk(accepted: boolean, nextOffset: number, replyTo: number): void {
     const reply = { type: "InstallSnapshotReply", term: this.#currentTerm } as const;
     this.#outbox.reply(replyTo, { ...reply, accepted, nextOffset }, true);
   }
@@ -425,15 +425,15 @@ export class RaftCore {
     );
     const wasSavingVote = this.#isSavingVote;
     this.#durableSaveId = saveId;
-    this.#diskMovedAt = this.#now;
+    this.#diskProgressAt = this.#now;
     this.log.saved(saveId);
     if (wasSavingVote && !this.#isSavingVote) this.#voteSaved();
     if (this.#leader !== null) this.#advanceLeader(this.#leader);
   }
 
   /** Called when the disk makes progress, possibly in the middle of a long save. */
-  diskMoved(now: number): void {
-    this.#diskMovedAt = now;
+  diskProgressed(now: number): void {
+    this.#diskProgressAt = now;
   }
 
   // --- Output
@@ -494,7 +494,7 @@ export class RaftCore {
 
   /** All other voters, including the outgoing voters of a joint configuration. */
   get #otherVoters(): readonly number[] {
-    return this.#configuration.decidingWithout(this.id);
+    return this.#configuration.votersWithout(this.id);
   }
 
   /**
@@ -502,7 +502,7 @@ export class RaftCore {
    * the candidate decides whose votes count.
    */
   get #mayCampaign(): boolean {
-    return this.#configuration.decides(this.id);
+    return this.#configuration.hasVote(this.id);
   }
 
   // --- Role transitions
@@ -521,7 +521,7 @@ export class RaftCore {
   #diskStalls(leader: Leader): boolean {
     if (this.log.commitIndex <= this.log.durableIndex) this.#diskKeptPaceAt = this.#now;
     if (this.#durableSaveId === this.#lastSaveId) return false;
-    const stalledMs = this.#now - this.#diskMovedAt;
+    const stalledMs = this.#now - this.#diskProgressAt;
     const behindMs = Math.min(stalledMs, this.#now - this.#diskKeptPaceAt);
     const { maxElectionTimeoutMs } = this.#options;
     if (stalledMs < maxElectionTimeoutMs || this.#otherVoters.length === 0) return false;
@@ -561,9 +561,9 @@ export class RaftCore {
     this.#currentRole = "pre-candidate";
     this.#preVote = new Campaign(true, this.#currentTerm + 1, this.#configuration);
     this.#resetElectionTimer();
-    if (this.#quickPreVotesLeft > 0) this.#hurry(this.#options.heartbeatMs);
+    if (this.#quickPreVotesLeft > 0) this.#scheduleEarlyPreVote(this.#options.heartbeatMs);
     this.#preVote.record(this.id, true);
-    this.#askForVotes(this.#preVote, false);
+    this.#requestVotes(this.#preVote, false);
     this.#decideCampaign(this.#preVote);
   }
 
@@ -576,10 +576,10 @@ export class RaftCore {
     this.#preVote = null;
     this.#election = new Campaign(false, this.#currentTerm, this.#configuration);
     this.#resetElectionTimer();
-    this.#askForVotes(this.#election, leadershipTransfer);
+    this.#requestVotes(this.#election, leadershipTransfer);
   }
 
-  #askForVotes(campaign: Campaign, leadershipTransfer: boolean): void {
+  #requestVotes(campaign: Campaign, leadershipTransfer: boolean): void {
     const request: RequestVote = {
       type: "RequestVote",
       term: campaign.term,
@@ -669,7 +669,7 @@ export class RaftCore {
   // --- Joining
 
   /** Called when a peer holds this cluster's log. Returns true if this prevented a new cluster from bootstrapping. */
-  clusterIsOld(): boolean {
+  reportExistingCluster(): boolean {
     // Other empty nodes query this node's term, so term 1 tells them that the cluster exists.
     return this.#joining !== null && this.#stepDownIfNewer(1);
   }
@@ -678,15 +678,15 @@ export class RaftCore {
     return new Joining(this.#options.random, this.#now);
   }
 
-  #askOthers(joining: Joining): void {
-    if (this.#now < joining.askAt) return;
-    joining.askAt = this.#now + this.#options.minElectionTimeoutMs / 2;
-    for (const peer of joining.unheard(this.#otherVoters))
-      this.#outbox.requests.push({ to: peer, request: askForTerm(this.id) });
+  #queryPeerTerms(joining: Joining): void {
+    if (this.#now < joining.nextQueryAt) return;
+    joining.nextQueryAt = this.#now + this.#options.minElectionTimeoutMs / 2;
+    for (const peer of joining.pendingPeers(this.#otherVoters))
+      this.#outbox.requests.push({ to: peer, request: createTermQuery(this.id) });
   }
 
   #heardTerm(joining: Joining, from: number, term: number): void {
-    joining.heardFrom(from, term);
+    joining.recordTerm(from, term);
     const isNew =
       joining.clusterIsNew(this.#otherVoters) &&
       this.#currentTerm === 0 &&
@@ -695,7 +695,7 @@ export class RaftCore {
   }
 
   /** Handles `AppendEntries.admits`, which admits this node or reports lost entries. See `Joining`. */
-  #noteVotingRight({ admits, from }: AppendEntries, success: boolean): void {
+  #handleAdmission({ admits, from }: AppendEntries, success: boolean): void {
     const joining = this.#joining;
     if (joining === null) {
       if (admits === lostEntries) this.#loseVote();
@@ -755,7 +755,7 @@ export class RaftCore {
     // The vote that is being saved may decide the current election, which a new term would void.
     if (this.#isSavingVote) return false;
     if (!this.log.isUpToDate(request.lastLogIndex, request.lastLogTerm)) return false;
-    if (this.#preVote !== null) this.#giveWayTo(request);
+    if (this.#preVote !== null) this.#yieldTo(request);
     return true;
   }
 
@@ -763,11 +763,11 @@ export class RaftCore {
    * Two simultaneous pre-candidates could both win and then split the real vote. The one with the less up-to-date log
    * therefore yields; if the logs are equal, the one with the lower id yields.
    */
-  #giveWayTo({ from, lastLogIndex, lastLogTerm }: RequestVote): void {
+  #yieldTo({ from, lastLogIndex, lastLogTerm }: RequestVote): void {
     const equal = lastLogIndex === this.log.lastIndex && lastLogTerm === this.log.lastTerm;
     if (equal && from < this.id) return;
     this.#becomeFollower(this.#currentTerm, -1);
-    if (this.#quickPreVotesLeft > 0) this.#hurry(this.#options.heartbeatMs);
+    if (this.#quickPreVotesLeft > 0) this.#scheduleEarlyPreVote(this.#options.heartbeatMs);
   }
 
   #decideVote(request: RequestVote): boolean {
@@ -785,9 +785,9 @@ export class RaftCore {
     return true;
   }
 
-  #voteStateOf(request: RequestVote, granted: boolean): number {
+  #toVoteState(request: RequestVote, granted: boolean): number {
     if (granted) return voteState.granted;
-    return request.term < this.#currentTerm ? voteState.expired : voteState.refused;
+    return request.term < this.#currentTerm ? voteState.expired : voteState.rejected;
   }
 
   #appendReply(success: boolean, updateNextIndex: number): AppendEntriesReply {
@@ -810,11 +810,11 @@ export class RaftCore {
 
   #preVoteSoon(): void {
     this.#quickPreVotesLeft = maxQuickPreVotes;
-    this.#hurry(0);
+    this.#scheduleEarlyPreVote(0);
   }
 
   /** Schedules an early pre-vote, with jitter so that nodes do not campaign simultaneously. */
-  #hurry(waitMs: number): void {
+  #scheduleEarlyPreVote(waitMs: number): void {
     if (waitMs > 0) this.#quickPreVotesLeft--;
     const next = this.#now + waitMs + this.#options.random() * this.#options.heartbeatMs;
     this.#electionAt = Math.min(this.#electionAt, next);
@@ -834,7 +834,7 @@ export class RaftCore {
   }
 
   #nextSaveId(): number {
-    if (this.#durableSaveId === this.#lastSaveId) this.#diskMovedAt = this.#now;
+    if (this.#durableSaveId === this.#lastSaveId) this.#diskProgressAt = this.#now;
     return ++this.#lastSaveId;
   }
 

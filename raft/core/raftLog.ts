@@ -68,7 +68,7 @@ export class RaftLog {
   ) {
     this.versions = new ClusterVersions(snapshot, knownVersion);
     this.#firstConfiguration = configuration;
-    const first = this.#configurationIn(snapshot);
+    const first = this.#getSnapshotConfiguration(snapshot);
     this.configurations = new LoggedValue(first.record.index, first);
     for (const entry of entries) if (entry.index > snapshot.index) this.#addTyped(entry);
     const head = entries[0];
@@ -269,7 +269,7 @@ export class RaftLog {
       () => `snapshot ${snapshot.index} is not ahead of the commit index`,
     );
     this.versions.restore(snapshot);
-    const configuration = this.#configurationIn(snapshot);
+    const configuration = this.#getSnapshotConfiguration(snapshot);
     this.configurations.restore(configuration.record.index, configuration);
     this.#recent = [];
     this.#packed.dropBefore(snapshot.index + 1);
@@ -282,7 +282,7 @@ export class RaftLog {
     for (const save of this.#saves) save.lastIndex = 0;
   }
 
-  #configurationIn({ members }: SnapshotMeta): Configuration {
+  #getSnapshotConfiguration({ members }: SnapshotMeta): Configuration {
     return members === undefined ? this.#firstConfiguration : new Configuration(members);
   }
 

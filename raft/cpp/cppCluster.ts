@@ -36,22 +36,22 @@ export class CppCluster {
 
   /** Creates this node's Raft service. */
   raftService(raft: Raft, log: Logger): RaftService {
-    const heard = (from: number): void => this.#peers.get(from)?.heardCppRequest();
-    return new CppRaftService(raft, log, this.#addresses, heard);
+    const onRequest = (from: number): void => this.#peers.get(from)?.onCppRequest();
+    return new CppRaftService(raft, log, this.#addresses, onRequest);
   }
 
-  /** @param cppNodeApplies see `MaybeCppPeerOptions`. */
+  /** @param canCppNodeApply see `MaybeCppPeerOptions`. */
   peer(
     id: number,
     handshake: NodeHandshake,
     options: Omit<PeerOptions, "credentials">,
-    cppNodeApplies: (command: Uint8Array) => boolean,
+    canCppNodeApply: (command: Uint8Array) => boolean,
     log: Logger,
   ): RaftPeer {
     const kind = new PeerKind(handshake.credentialsFor(id, true), this.#startMs(id, options.raft));
     const { host, port } = this.#nodes[id]!;
     const calls = new CppRpcUtil({ ...options, host, port, credentials: kind });
-    const peer = new MaybeCppPeer(calls, kind, { id, policy: this.policy, cppNodeApplies, log });
+    const peer = new MaybeCppPeer(calls, kind, { id, policy: this.policy, canCppNodeApply, log });
     this.#peers.set(id, peer);
     return peer;
   }

@@ -1,6 +1,6 @@
 import { lookup } from "node:dns/promises";
 import { isIP } from "node:net";
-import { hostOf, parseSubnets } from "../../lib/address.js";
+import { getPeerHost, parseSubnets } from "../../lib/address.js";
 import { isLoopback } from "../../lib/loopback.js";
 
 /** The minimum time between two DNS lookups. */
@@ -78,5 +78,5 @@ export class CppNodeAddresses {
 
 /** A server that listens on IPv6 sees IPv4 peers as `::ffff:10.0.0.1`. */
 function sourceAddress(peer: string): string {
-  return hostOf(peer).replace(/^::ffff:/i, "");
+  return getPeerHost(peer).replace(/^::ffff:/i, "");
 }

@@ -19,7 +19,7 @@ export class CppPolicy implements PeerPolicy {
   /** The last known leader, or the node that may have been the leader when this process started. */
   #leader = -1;
   /** The term of `#leader`, or -1 once its process has exited. */
-  #ledTerm = -1;
+  #leaderTerm = -1;
 
   newProgress(id: number, log: RaftLog, limits: ReplicationLimits, now: number): Progress {
     return new CppProgress(id, log, limits, now);
@@ -27,11 +27,11 @@ export class CppPolicy implements PeerPolicy {
 
   leaderSeen(leader: number, term: number): void {
     this.#leader = leader;
-    this.#ledTerm = term;
+    this.#leaderTerm = term;
   }
 
   peerDown(id: number): void {
-    if (id === this.#leader) this.#ledTerm = -1;
+    if (id === this.#leader) this.#leaderTerm = -1;
   }
 
   /**
@@ -39,9 +39,9 @@ export class CppPolicy implements PeerPolicy {
    * within the maximum election timeout if they lose the leader. A node that stays in the term of a possibly live
    * leader must therefore be following that leader, or be the leader.
    */
-  isWilling(term: number, preVote: RequestVote): boolean {
+  wouldGrantPreVote(term: number, preVote: RequestVote): boolean {
     const currentTerm = preVote.term - 1;
-    return term < currentTerm || this.#ledTerm !== currentTerm;
+    return term < currentTerm || this.#leaderTerm !== currentTerm;
   }
 }
 
@@ -63,7 +63,7 @@ class CppProgress extends Progress {
     return this.#batch.bytes;
   }
 
-  override get canBeat(): boolean {
+  override get canSendHeartbeat(): boolean {
     return this.inflight === 0;
   }
 
@@ -74,12 +74,12 @@ class CppProgress extends Progress {
   }
 
   /** With only one request in flight, a rejection cannot be caused by reordering. */
-  override refusalProvesLoss(prevLogIndex: number): boolean {
-    return super.refusalProvesLoss(prevLogIndex, true);
+  override rejectionProvesLoss(prevLogIndex: number): boolean {
+    return super.rejectionProvesLoss(prevLogIndex, true);
   }
 
   override succeeded(context: AppendContext): void {
-    this.#batch.taken(context.bytes);
+    this.#batch.acknowledged(context.bytes);
     super.succeeded(context);
   }
 
@@ -114,7 +114,7 @@ class BatchSize {
   /** The batch size doubles up to this threshold and grows linearly above it. */
   #threshold: number;
   /** Size of the largest acknowledged batch. */
-  #passed = 0;
+  #maxAckedBytes = 0;
 
   constructor(maxBytes: number) {
     this.#maxBytes = maxBytes;
@@ -126,8 +126,8 @@ class BatchSize {
     return this.#current;
   }
 
-  taken(bytes: number): void {
-    this.#passed = Math.max(this.#passed, bytes);
+  acknowledged(bytes: number): void {
+    this.#maxAckedBytes = Math.max(this.#maxAckedBytes, bytes);
     // A batch far below the limit is no evidence that a larger one would succeed.
     if (2 * bytes < this.#current) return;
     const step = this.#current < this.#threshold ? this.#current : appendBytesSafe;
@@ -135,9 +135,9 @@ class BatchSize {
   }
 
   lost(bytes: number): void {
-    if (bytes > this.#passed) this.#threshold = Math.max(bytes / 2, appendBytesSafe);
+    if (bytes > this.#maxAckedBytes) this.#threshold = Math.max(bytes / 2, appendBytesSafe);
     // This size succeeded before, but a new connection may have a smaller window.
-    else this.#passed = 0;
+    else this.#maxAckedBytes = 0;
     this.#current = Math.min(appendBytesSafe, this.#maxBytes);
   }
 }

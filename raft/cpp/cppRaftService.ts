@@ -5,7 +5,7 @@ import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
 import type { AppendEntries, AppendEntriesReply } from "../core/types.js";
 import type { Raft } from "../raft.js";
 import { RaftService, type Done } from "../raftService.js";
-import { Complaints } from "../transport/complaints.js";
+import { ThrottledLog } from "../transport/throttledLog.js";
 import { newAppendEntriesMethod, toSnapshotResponse } from "../transport/raftMethods.js";
 import type { CppNodeAddresses } from "./cppNodeAddresses.js";
 
@@ -38,7 +38,7 @@ export class CppRaftService extends RaftService {
   ]);
   readonly #addresses: CppNodeAddresses;
   readonly #onRequest: (from: number) => void;
-  readonly #complaints: Complaints;
+  readonly #errorLog: ThrottledLog;
 
   /** @param onRequest called with the sender's id for each request from a C++ node. */
   constructor(
@@ -50,18 +50,18 @@ export class CppRaftService extends RaftService {
     super(raft, log);
     this.#addresses = addresses;
     this.#onRequest = onRequest;
-    this.#complaints = new Complaints((fields, text) => log.error(fields, text));
+    this.#errorLog = new ThrottledLog((fields, text) => log.error(fields, text));
   }
 
   protected override isFrom(from: number, origin: CallOrigin): boolean {
     if (super.isFrom(from, origin)) return true;
-    if (origin.revision !== 1 || !this.#addresses.isNode(from, origin.peer)) return false;
+    if (origin.protocolVersion !== 1 || !this.#addresses.isNode(from, origin.peer)) return false;
     this.#onRequest(from);
     return true;
   }
 
   protected override describeUnauthenticated(from: number, origin: CallOrigin): string {
-    if (origin.revision !== 1) return super.describeUnauthenticated(from, origin);
+    if (origin.protocolVersion !== 1) return super.describeUnauthenticated(from, origin);
     return this.#addresses.describeMismatch(from, origin.peer);
   }
 
@@ -70,7 +70,7 @@ export class CppRaftService extends RaftService {
     controller: MprpcController,
     done: Done,
   ): void {
-    if (controller.revision === 1) appendFromCppLeader(this.raft, request, done);
+    if (controller.protocolVersion === 1) appendFromCppLeader(this.raft, request, done);
     else super.appendEntries(request, controller, done);
   }
 
@@ -84,9 +84,9 @@ export class CppRaftService extends RaftService {
     _controller: MprpcController,
     done: Done,
   ): void {
-    void this.raft.refuseSnapshot(Term, LeaderId).then((reply) => {
+    void this.raft.rejectSnapshot(Term, LeaderId).then((reply) => {
       if (reply.term > Term) return done(toSnapshotResponse(reply));
-      this.#complaints.add(
+      this.#errorLog.add(
         { node: this.raft.id, leader: LeaderId, lastIncludedIndex: LastSnapShotIncludeIndex },
         "the C++ leader has compacted its log, and its snapshots contain no data, so this node can't catch up: " +
           "keep the remaining C++ nodes running, and copy the keys to a new cluster with mprpc migrate copy",

@@ -5,7 +5,7 @@ import {
   type PeerChannel,
   type RaftRpcUtilOptions,
 } from "../raftRpcUtil.js";
-import type { LosablePeer } from "./maybeCppPeer.js";
+import type { MonitoredPeer } from "./maybeCppPeer.js";
 
 /** A C++ node may drop a request silently, and starts an election 300 ms after the last one it processed. */
 const cppCallTimeoutMs = 200;
@@ -15,10 +15,10 @@ const cppCallTimeoutMs = 200;
  * connection is lost, queued calls fail instead of waiting for a reconnect, because the restarted process may not be
  * ready for them.
  */
-export class CppRpcUtil extends RaftRpcUtil implements LosablePeer {
+export class CppRpcUtil extends RaftRpcUtil implements MonitoredPeer {
   onLost: () => void = () => {};
   readonly #channel: PeerChannel;
-  #lastRevision: 1 | 2 | undefined = undefined;
+  #lastProtocolVersion: 1 | 2 | undefined = undefined;
   /** Aborted when the peer process that the calls were intended for exits. */
   #process = new AbortController();
 
@@ -31,8 +31,8 @@ export class CppRpcUtil extends RaftRpcUtil implements LosablePeer {
   /** A C++ node may drop a request, and starts an election unless another one arrives soon. */
   protected override callTimeoutMs(extraMs: number): number {
     // A connection's protocol version is unknown until the first reply.
-    this.#lastRevision = this.#channel.revision ?? this.#lastRevision;
-    return this.#lastRevision === 2
+    this.#lastProtocolVersion = this.#channel.protocolVersion ?? this.#lastProtocolVersion;
+    return this.#lastProtocolVersion === 2
       ? super.callTimeoutMs(extraMs)
       : Math.min(super.callTimeoutMs(0), cppCallTimeoutMs);
   }

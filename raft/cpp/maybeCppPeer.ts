@@ -1,5 +1,5 @@
 import { silentLogger, type Logger } from "../../lib/logger.js";
-import { askForTerm } from "../core/index.js";
+import { createTermQuery } from "../core/index.js";
 import type {
   AppendEntries,
   AppendEntriesReply,
@@ -11,7 +11,7 @@ import type {
   TimeoutNowReply,
 } from "../core/types.js";
 import type { RaftPeer } from "../raftPeer.js";
-import { Complaints } from "../transport/complaints.js";
+import { ThrottledLog } from "../transport/throttledLog.js";
 import type { CppPolicy } from "./cppPolicy.js";
 import type { PeerKind } from "./peerKind.js";
 
@@ -21,16 +21,16 @@ export interface MaybeCppPeerOptions {
   /** The policy of the Raft core that uses this peer. */
   readonly policy: CppPolicy;
   /** Returns true if a C++ node can apply the command. Any other command crashes it. */
-  readonly cppNodeApplies: (command: Uint8Array) => boolean;
+  readonly canCppNodeApply: (command: Uint8Array) => boolean;
   readonly log?: Logger;
 }
 
 /** Delay before failing a request that cannot succeed, to avoid a tight retry loop. */
-const hopelessMs = 5_000;
+const failureBackoffMs = 5_000;
 const maxProbeAttempts = 3;
 
 /** A peer that reports when its connection is lost or refused, but not when it is closed locally. */
-export interface LosablePeer extends RaftPeer {
+export interface MonitoredPeer extends RaftPeer {
   onLost: () => void;
   connectNow(): void;
   probe(from: number): Promise<string>;
@@ -51,20 +51,20 @@ export interface LosablePeer extends RaftPeer {
  * `CppPolicy` controls when entries are sent, and how many.
  */
 export class MaybeCppPeer implements RaftPeer {
-  readonly #peer: LosablePeer;
+  readonly #peer: MonitoredPeer;
   readonly #options: MaybeCppPeerOptions;
   readonly #kind: PeerKind;
-  readonly #complaints: Complaints;
+  readonly #errorLog: ThrottledLog;
   readonly #timers = new Set<NodeJS.Timeout>();
   #probe: Promise<string> | null = null;
 
   /** @param kind the credentials of the channel that `peer` uses. */
-  constructor(peer: LosablePeer, kind: PeerKind, options: MaybeCppPeerOptions) {
+  constructor(peer: MonitoredPeer, kind: PeerKind, options: MaybeCppPeerOptions) {
     this.#peer = peer;
     this.#options = options;
     this.#kind = kind;
     const { id, log = silentLogger } = options;
-    this.#complaints = new Complaints((fields, text) => log.error(fields, text));
+    this.#errorLog = new ThrottledLog((fields, text) => log.error(fields, text));
     kind.onFound = (found) => {
       const what = found === "cpp" ? "a C++ node and is ready" : "a TypeScript node";
       log.info({ peer: id }, `peer is ${what}`);
@@ -88,13 +88,15 @@ export class MaybeCppPeer implements RaftPeer {
     if (this.#kind.name === "unknown") this.#failLater(0, done);
     else if (this.#kind.name === "typescript")
       this.#peer.AppendEntries(request, done, inflightBytes);
-    else if (request.entries.every(({ command }) => this.#options.cppNodeApplies(command))) {
+    else if (request.entries.every(({ command }) => this.#options.canCppNodeApply(command))) {
       const neverLead = (reply: AppendEntriesReply | null): void =>
         done(reply && { ...reply, avoidLeadership: true });
-      this.#peer.AppendEntries(withProvenCommit(request), neverLead, inflightBytes);
+      this.#peer.AppendEntries(clampCommitIndex(request), neverLead, inflightBytes);
     } else {
-      this.#complain("it cannot apply entries that were written before commandCodec=boost was set");
-      this.#failLater(hopelessMs, done);
+      this.#logCannotCatchUp(
+        "it cannot apply entries that were written before commandCodec=boost was set",
+      );
+      this.#failLater(failureBackoffMs, done);
     }
   }
 
@@ -103,9 +105,9 @@ export class MaybeCppPeer implements RaftPeer {
     else if (this.#kind.name === "typescript" || !request.preVote)
       this.#peer.RequestVote(request, done);
     else
-      this.#peer.RequestVote(askForTerm(request.from), (reply) => {
+      this.#peer.RequestVote(createTermQuery(request.from), (reply) => {
         const { policy } = this.#options;
-        done(reply && { ...reply, voteGranted: policy.isWilling(reply.term, request) });
+        done(reply && { ...reply, voteGranted: policy.wouldGrantPreVote(reply.term, request) });
       });
   }
 
@@ -118,8 +120,8 @@ export class MaybeCppPeer implements RaftPeer {
     else if (this.#kind.name === "typescript")
       this.#peer.InstallSnapshot(request, done, inflightBytes);
     else {
-      this.#complain("the entries that it needs have been compacted");
-      this.#failLater(hopelessMs, done);
+      this.#logCannotCatchUp("the entries that it needs have been compacted");
+      this.#failLater(failureBackoffMs, done);
     }
   }
 
@@ -140,7 +142,7 @@ export class MaybeCppPeer implements RaftPeer {
       if (this.#kind.name !== "cpp")
         return "not connected: the node is down, unreachable or starting";
       const reply = await new Promise((resolve) =>
-        this.#peer.RequestVote(askForTerm(from), resolve),
+        this.#peer.RequestVote(createTermQuery(from), resolve),
       );
       if (reply !== null) return "";
     }
@@ -148,8 +150,8 @@ export class MaybeCppPeer implements RaftPeer {
   }
 
   /** Called when a protocol v1 Raft request arrives from this peer. */
-  heardCppRequest(): void {
-    this.#kind.heardCppRequest();
+  onCppRequest(): void {
+    this.#kind.onCppRequest();
   }
 
   connectNow(): void {
@@ -171,14 +173,14 @@ export class MaybeCppPeer implements RaftPeer {
     this.#timers.add(timer);
   }
 
-  #complain(trouble: string): void {
-    const text = `the C++ node cannot catch up: ${trouble}`;
-    this.#complaints.add({ peer: this.#options.id }, text);
+  #logCannotCatchUp(reason: string): void {
+    const text = `the C++ node cannot catch up: ${reason}`;
+    this.#errorLog.add({ peer: this.#options.id }, text);
   }
 }
 
 /** Returns the request with `leaderCommit` clamped to the index of its last entry. */
-export function withProvenCommit(request: AppendEntries): AppendEntries {
+export function clampCommitIndex(request: AppendEntries): AppendEntries {
   const lastIndex = request.prevLogIndex + request.entries.length;
   return request.leaderCommit <= lastIndex ? request : { ...request, leaderCommit: lastIndex };
 }

@@ -48,15 +48,15 @@ export class PeerKind implements ChannelCredentials {
       await this.#credentials.authenticate(connection, options);
       this.#become("typescript");
     } catch (error) {
-      const isSilent = error instanceof RpcError && error.status === RpcStatus.DEADLINE_EXCEEDED;
+      const timedOut = error instanceof RpcError && error.status === RpcStatus.DEADLINE_EXCEEDED;
       // The channel will reconnect, because this connection is still waiting for the reply.
-      if (isSilent) this.#become("cpp");
+      if (timedOut) this.#become("cpp");
       throw error;
     }
   }
 
   /** Called when the peer sends a protocol v1 request, which proves that it is ready. */
-  heardCppRequest(): void {
+  onCppRequest(): void {
     // If the peer has authenticated, the request is either forged or from its previous process.
     if (this.#current !== "unknown") return;
     this.#become("cpp");

@@ -1,11 +1,11 @@
 import { noBytes } from "../../lib/bytes.js";
 import type { ApplyChan } from "../applyChan.js";
 import type { CommandMsg, SnapshotMsg } from "../applyMsg.js";
-import { clusterVersionOf } from "../core/clusterVersions.js";
+import { parseClusterVersion } from "../core/clusterVersions.js";
 import type { RaftLog } from "../core/raftLog.js";
 import type { LogEntry, SnapshotMeta } from "../core/types.js";
 
-function commandMsgOf(entry: LogEntry): CommandMsg {
+function toCommandMsg(entry: LogEntry): CommandMsg {
   const { index, term, command, type } = entry;
   const message = {
     commandValid: true,
@@ -15,7 +15,7 @@ function commandMsgOf(entry: LogEntry): CommandMsg {
     commandIndex: index,
     commandTerm: term,
   } as const;
-  const clusterVersion = clusterVersionOf(entry);
+  const clusterVersion = parseClusterVersion(entry);
   return clusterVersion ? { ...message, clusterVersion } : message;
 }
 
@@ -49,7 +49,7 @@ export class ApplyFeed {
     const applyChan = this.#applyChan;
     const log = this.#log;
     while (this.#next <= this.#commitIndex && applyChan.hasCapacity) {
-      applyChan.push(commandMsgOf(log.entry(this.#next)));
+      applyChan.push(toCommandMsg(log.entry(this.#next)));
       this.#next++;
     }
     applyChan.flush();

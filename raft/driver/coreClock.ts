@@ -32,7 +32,7 @@ export class CoreClock {
     this.nowMs = now;
     if (diskSteps !== this.#diskStepsSeen) {
       this.#diskStepsSeen = diskSteps;
-      core.diskMoved(now);
+      core.diskProgressed(now);
     }
     if (this.#isInGrace(core.nextDeadline, now)) core.advance(now);
     else core.tick(now);

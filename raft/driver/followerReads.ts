@@ -1,4 +1,4 @@
-type Done = (index: number) => void;
+type ReadIndexCallback = (index: number) => void;
 
 /**
  * Batches a follower's linearizable reads into ReadIndex requests to the leader (thesis §6.4). One request is in flight
@@ -6,38 +6,38 @@ type Done = (index: number) => void;
  * current read index before they arrived.
  */
 export class FollowerReads {
-  readonly #askLeader: (done: Done) => void;
+  readonly #requestReadIndex: (done: ReadIndexCallback) => void;
   /** The reads covered by the in-flight request; empty if there is none. */
-  #asked: readonly Done[] = [];
-  #waiting: Done[] = [];
+  #inflight: readonly ReadIndexCallback[] = [];
+  #waiting: ReadIndexCallback[] = [];
 
   /** @param requestReadIndex sends one request. `done` receives -1 if no leader responds. */
-  constructor(askLeader: (done: Done) => void) {
-    this.#askLeader = askLeader;
+  constructor(requestReadIndex: (done: ReadIndexCallback) => void) {
+    this.#requestReadIndex = requestReadIndex;
   }
 
-  add(done: Done): void {
+  add(done: ReadIndexCallback): void {
     this.#waiting.push(done);
-    if (this.#asked.length === 0) this.#askNext();
+    if (this.#inflight.length === 0) this.#sendNext();
   }
 
   /** Retries all reads on the new leader, because the in-flight request may never complete. */
   leaderChanged(): void {
-    if (this.#asked.length === 0) return;
-    this.#waiting.unshift(...this.#asked);
-    this.#askNext();
+    if (this.#inflight.length === 0) return;
+    this.#waiting.unshift(...this.#inflight);
+    this.#sendNext();
   }
 
-  #askNext(): void {
-    const asked = this.#waiting;
+  #sendNext(): void {
+    const inflight = this.#waiting;
     this.#waiting = [];
-    this.#asked = asked;
-    this.#askLeader((index) => {
+    this.#inflight = inflight;
+    this.#requestReadIndex((index) => {
       // Stale response: the reads were retried on a new leader.
-      if (this.#asked !== asked) return;
-      this.#asked = [];
-      if (this.#waiting.length > 0) this.#askNext();
-      for (const done of asked) done(index);
+      if (this.#inflight !== inflight) return;
+      this.#inflight = [];
+      if (this.#waiting.length > 0) this.#sendNext();
+      for (const done of inflight) done(index);
     });
   }
 }

@@ -19,7 +19,7 @@ export class PutTimes {
   /** Number of proposed commands, including those that were not sampled. */
   commandCount = 0;
   /** Number of commands rejected because of backpressure. */
-  refusedCount = 0;
+  rejectedCount = 0;
   // State of the sampled batch. A timestamp is 0 until the batch reaches that stage.
   #proposedMs = 0;
   #saveId = 0;

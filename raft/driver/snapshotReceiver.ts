@@ -31,7 +31,7 @@ export class SnapshotReceiver {
   readonly #timeoutMs: number;
   readonly #log: Logger;
   /** Suppresses repeated warnings until there is enough disk space again. */
-  #complained = false;
+  #warned = false;
   #transfer: Transfer | null = null;
   /** The last fully received snapshot. */
   #received: SnapshotMeta | null = null;
@@ -46,32 +46,32 @@ export class SnapshotReceiver {
   }
 
   receive(chunk: InstallSnapshot): Promise<ChunkResult> {
-    return this.#inTurn(() => this.#take(chunk));
+    return this.#enqueue(() => this.#handleChunk(chunk));
   }
 
   /** Aborts the transfer if it has been idle for longer than the timeout. */
   expire(): void {
     const transfer = this.#transfer;
     if (transfer === null || this.#environment.now() - transfer.touchedAt < this.#timeoutMs) return;
-    void this.#inTurn(async () => {
+    void this.#enqueue(async () => {
       if (this.#transfer === transfer) await this.#drop();
     });
   }
 
   close(): Promise<void> {
-    return this.#inTurn(() => this.#drop());
+    return this.#enqueue(() => this.#drop());
   }
 
   /** Runs `task` after all earlier tasks have settled. */
-  #inTurn<T>(task: () => Promise<T>): Promise<T> {
+  #enqueue<T>(task: () => Promise<T>): Promise<T> {
     const result = this.#queue.then(task);
     this.#queue = result.catch(() => undefined);
     return result;
   }
 
-  async #take(chunk: InstallSnapshot): Promise<ChunkResult> {
+  async #handleChunk(chunk: InstallSnapshot): Promise<ChunkResult> {
     // The leader is retrying because the reply to the final chunk was lost or delayed.
-    if (this.#received !== null && isOf(chunk, this.#received))
+    if (this.#received !== null && isChunkOfSnapshot(chunk, this.#received))
       return { stored: true, nextOffset: chunk.totalSize, complete: true };
     const transfer = this.#belongs(chunk) ? this.#transfer! : await this.#begin(chunk);
     if (transfer === null) return { stored: false, nextOffset: 0, complete: false };
@@ -97,7 +97,7 @@ export class SnapshotReceiver {
       transfer !== null &&
       transfer.from === chunk.from &&
       transfer.term === chunk.term &&
-      isOf(chunk, transfer.meta) &&
+      isChunkOfSnapshot(chunk, transfer.meta) &&
       transfer.totalSize === chunk.totalSize
     );
   }
@@ -105,7 +105,7 @@ export class SnapshotReceiver {
   async #begin(chunk: InstallSnapshot): Promise<Transfer | null> {
     await this.#drop();
     if (!this.#hasCapacity(chunk.totalSize)) return null;
-    const meta = snapshotOf(chunk);
+    const meta = getSnapshotMeta(chunk);
     const writer = await this.#persister.createSnapshot(meta, "received");
     const { from, term, totalSize } = chunk;
     this.#transfer = { from, term, meta, totalSize, writer, touchedAt: this.#environment.now() };
@@ -116,9 +116,9 @@ export class SnapshotReceiver {
   #hasCapacity(bytes: number): boolean {
     const { space } = this.#persister;
     const fits = snapshotFits(bytes, space);
-    if (!fits && !this.#complained)
+    if (!fits && !this.#warned)
       this.#log.warn({ ...space, bytes }, "not enough disk space for a snapshot");
-    this.#complained = !fits;
+    this.#warned = !fits;
     return fits;
   }
 
@@ -130,11 +130,11 @@ export class SnapshotReceiver {
 }
 
 /** Returns the metadata of the snapshot that the chunk belongs to. */
-export function snapshotOf(chunk: InstallSnapshot): SnapshotMeta {
+export function getSnapshotMeta(chunk: InstallSnapshot): SnapshotMeta {
   const { lastIncludedIndex: index, lastIncludedTerm: term, clusterVersion, members } = chunk;
   return { index, term, ...(clusterVersion && { clusterVersion }), ...(members && { members }) };
 }
 
-function isOf(chunk: InstallSnapshot, { index, term }: SnapshotMeta): boolean {
+function isChunkOfSnapshot(chunk: InstallSnapshot, { index, term }: SnapshotMeta): boolean {
   return chunk.lastIncludedIndex === index && chunk.lastIncludedTerm === term;
 }

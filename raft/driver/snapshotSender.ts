@@ -56,11 +56,11 @@ export class SnapshotSender {
   async send(
     term: number,
     from: number,
-    events: TransferEvents & { began(meta: SnapshotMeta): void },
+    events: TransferEvents & { started(meta: SnapshotMeta): void },
   ): Promise<{ meta: SnapshotMeta; installed: boolean }> {
     const reader = await this.#persister.openSnapshot();
     if (reader === null) return { meta: { index: 0, term: 0 }, installed: false };
-    events.began(reader.meta);
+    events.started(reader.meta);
     try {
       const installed = await this.#stream({ reader, term, from, events });
       return { meta: reader.meta, installed };

@@ -5,7 +5,7 @@ import type { InstallSnapshot, SnapshotMeta } from "../core/types.js";
 import type { RaftEnvironment } from "../../lib/environment.js";
 import type { Persister, SnapshotReader, SnapshotWriter } from "../persister/persister.js";
 import type { RaftPeer } from "../raftPeer.js";
-import { SnapshotReceiver, snapshotOf, type ChunkResult } from "./snapshotReceiver.js";
+import { SnapshotReceiver, getSnapshotMeta, type ChunkResult } from "./snapshotReceiver.js";
 import { SnapshotSender, type TransferEvents, type TransferOptions } from "./snapshotSender.js";
 
 /** Limits on the log entries retained before a snapshot, so that slightly lagging followers can catch up. */
@@ -62,7 +62,7 @@ export class Snapshots {
   #newestOnDisk: SnapshotMeta;
   #taking: Promise<number | null> | null = null;
   /** Cancels the wait for `replaces`. See `take`. */
-  #giveUp: () => void = () => {};
+  #cancelWait: () => void = () => {};
   /** Per follower: the index of the snapshot that it is receiving or catching up from. */
   readonly #sent = new Map<number, number>();
 
@@ -93,10 +93,10 @@ export class Snapshots {
     meta: SnapshotMeta,
     state: Iterable<Uint8Array> | AsyncIterable<Uint8Array>,
     replaces: Promise<boolean> | undefined,
-    goOn: () => boolean,
+    shouldContinue: () => boolean,
   ): Promise<number | null> {
     if (this.#taking !== null || meta.index <= this.#newestOnDisk.index) return null;
-    this.#taking = this.#write(meta, state, replaces, goOn);
+    this.#taking = this.#write(meta, state, replaces, shouldContinue);
     try {
       return await this.#taking;
     } finally {
@@ -112,8 +112,8 @@ export class Snapshots {
     events: TransferEvents,
   ): Promise<{ meta: SnapshotMeta; installed: boolean }> {
     const sender = new SnapshotSender(peer, this.#persister, this.#options, this.#environment);
-    const began = ({ index }: SnapshotMeta): void => void this.#sent.set(to, index);
-    const result = await sender.send(term, from, { ...events, began });
+    const started = ({ index }: SnapshotMeta): void => void this.#sent.set(to, index);
+    const result = await sender.send(term, from, { ...events, started });
     if (!result.installed) this.#sent.delete(to);
     return result;
   }
@@ -131,7 +131,7 @@ export class Snapshots {
 
   async receive(chunk: InstallSnapshot): Promise<ChunkResult> {
     const result = await this.#receiver.receive(chunk);
-    if (result.complete) this.#note(snapshotOf(chunk));
+    if (result.complete) this.#note(getSnapshotMeta(chunk));
     return result;
   }
 
@@ -148,7 +148,7 @@ export class Snapshots {
 
   /** Waits for all snapshot writes to finish. */
   async close(): Promise<void> {
-    this.#giveUp();
+    this.#cancelWait();
     await this.#taking?.catch(() => undefined);
     await this.#receiver.close().catch(() => undefined);
   }
@@ -157,22 +157,23 @@ export class Snapshots {
     meta: SnapshotMeta,
     state: Iterable<Uint8Array> | AsyncIterable<Uint8Array>,
     replaces: Promise<boolean> | undefined,
-    goOn: () => boolean,
+    shouldContinue: () => boolean,
   ): Promise<number | null> {
     const writer = await this.#persister.createSnapshot(meta, "local");
     let saved = false;
     try {
       for await (const chunk of state) {
         await writer.write(chunk);
-        if (!goOn()) break;
+        if (!shouldContinue()) break;
       }
-      saved = goOn() && (replaces === undefined || (await this.#waitFor(replaces, writer)));
+      saved =
+        shouldContinue() && (replaces === undefined || (await this.#waitFor(replaces, writer)));
       if (saved) await writer.commit();
     } catch (error) {
       await writer.abort();
       throw error;
     }
-    if (!saved || !goOn()) {
+    if (!saved || !shouldContinue()) {
       await writer.abort();
       return null;
     }
@@ -182,10 +183,10 @@ export class Snapshots {
 
   /** Resolves to the value of `replaces`, or to false if the node shuts down first. */
   async #waitFor(replaces: Promise<boolean>, writer: SnapshotWriter): Promise<boolean> {
-    const givenUp = new Promise<boolean>((resolve) => (this.#giveUp = () => resolve(false)));
+    const cancelled = new Promise<boolean>((resolve) => (this.#cancelWait = () => resolve(false)));
     // The wait can be long, so flush now rather than leave dirty data behind.
     await writer.sync();
-    return Promise.race([replaces, givenUp]);
+    return Promise.race([replaces, cancelled]);
   }
 
   #note(meta: SnapshotMeta): void {

@@ -2,7 +2,7 @@
 import { join } from "node:path";
 import { getU32, putU32 } from "../../lib/bytes.js";
 import { crc32c } from "../../lib/crc32c.js";
-import { damageAdvice, damaged, StorageError } from "./disk/storageError.js";
+import { corruptionAdvice, corruptionError, StorageError } from "./disk/storageError.js";
 import { readPart, replaceFile, type StorageFs, withFile } from "./disk/storageFs.js";
 import { checkFileFormat, fileFormat } from "./fileFormat.js";
 
@@ -34,10 +34,10 @@ function encodeIdentity(identity: Identity): Uint8Array {
 
 function decodeIdentity(bytes: Uint8Array, file: string): Identity {
   if (bytes.length !== BYTES || Buffer.compare(bytes.subarray(0, MAGIC.length), MAGIC) !== 0) {
-    throw damaged("the file is not a valid identity file", file, 0);
+    throw corruptionError("the file is not a valid identity file", file, 0);
   }
   if (getU32(bytes, CRC_AT) !== crc32c(bytes, 0, CRC_AT)) {
-    throw damaged("checksum mismatch in the identity file", file, 0);
+    throw corruptionError("checksum mismatch in the identity file", file, 0);
   }
   checkFileFormat(getU32(bytes, 8), file);
   return {
@@ -60,7 +60,7 @@ export async function readIdentity(
   if (!names.includes(FILE)) {
     const other = names.find((name) => /^(wal|snapshot)-/.test(name));
     if (other === undefined) return null;
-    const why = `${other} exists, but the identity file does not; ${damageAdvice}`;
+    const why = `${other} exists, but the identity file does not; ${corruptionAdvice}`;
     throw new StorageError("MISSING", why, { file: path });
   }
   return withFile(fs, path, "read", async (file) =>

@@ -9,9 +9,9 @@ import { readPart, type StorageFs, withFile } from "./disk/storageFs.js";
 import { type Identity, readIdentity } from "./identity.js";
 import { LogReader, type SegmentReading, tornSegment } from "./log/logReader.js";
 import type { LogEnd } from "./log/record.js";
-import { segmentHeaderBytes, segmentName, segmentSequence, storageIdOf } from "./log/segment.js";
+import { segmentHeaderBytes, segmentName, segmentSequence, readStorageId } from "./log/segment.js";
 import { chooseSnapshot, type Reconciliation } from "./reconcile.js";
-import { snapshotBlockBytes, snapshotName, snapshotOfName } from "./snapshot/snapshotFormat.js";
+import { snapshotBlockBytes, snapshotName, parseSnapshotName } from "./snapshot/snapshotFormat.js";
 import { FileSnapshotReader } from "./snapshot/snapshotReader.js";
 
 export interface InspectionOptions {
@@ -30,7 +30,7 @@ export interface SnapshotReport {
   readonly file: string;
   /** Size of the state in bytes, or null if corruption makes it unreadable. */
   readonly size: number | null;
-  readonly isWhole: boolean;
+  readonly isIntact: boolean;
 }
 
 /** A contiguous part of the log. */
@@ -63,7 +63,7 @@ export interface Inspection {
   readonly torn: TornTail | null;
   /** Null if a node would fail to start, or if the log was never initialized. */
   readonly start: StartingPoint | null;
-  readonly damages: readonly StorageError[];
+  readonly errors: readonly StorageError[];
 }
 
 /**
@@ -85,7 +85,7 @@ class Inspector {
   readonly #directory: string;
   readonly #names: readonly string[];
   readonly #options: InspectionOptions;
-  readonly #damages: StorageError[] = [];
+  readonly #errors: StorageError[] = [];
   readonly #badSnapshots = new Map<string, StorageError>();
 
   constructor(
@@ -102,21 +102,21 @@ class Inspector {
 
   async run(): Promise<Inspection | null> {
     const identity = await this.#identity();
-    if (identity === null && this.#damages.length === 0) return null;
+    if (identity === null && this.#errors.length === 0) return null;
     const empty = { segments: [], snapshots: [], logs: [], torn: null, start: null };
     const common = { directory: this.#directory, names: this.#names, identity };
     const storageId = identity?.storageId ?? (await this.#storageIdInUse());
     // An uninitialized directory has acknowledged nothing, and a node would reinitialize it.
-    const isBegun = identity === null || identity.initialised;
-    if (storageId === null || !isBegun) return { ...common, ...empty, damages: this.#damages };
+    const isInitialized = identity === null || identity.initialised;
+    if (storageId === null || !isInitialized) return { ...common, ...empty, errors: this.#errors };
     const reader = this.#logReader(storageId);
-    const readings = await reader.readAll(this.#names, (error) => this.#damages.push(error));
+    const readings = await reader.readAll(this.#names, (error) => this.#errors.push(error));
     const logs = reader.parts.map(({ hardState, last, entries }) => ({
       hardState,
       last,
       entries,
     }));
-    const isRefused = this.#damages.length > 0;
+    const failsToStart = this.#errors.length > 0;
     const snapshots = await this.#snapshots(storageId);
     const start = await this.#start(logs, snapshots);
     const segments = readings.map((reading) => this.#segmentReport(reading));
@@ -127,33 +127,33 @@ class Inspector {
       snapshots,
       logs,
       torn,
-      start: isRefused ? null : start,
-      damages: this.#damages,
+      start: failsToStart ? null : start,
+      errors: this.#errors,
     };
   }
 
   /** Runs `operation`. If it throws a `StorageError`, adds that to the report and returns null. */
-  async #noting<T>(operation: () => Promise<T>): Promise<T | null> {
+  async #collectErrors<T>(operation: () => Promise<T>): Promise<T | null> {
     try {
       return await operation();
     } catch (error) {
       if (!(error instanceof StorageError)) throw error;
-      this.#damages.push(error);
+      this.#errors.push(error);
       return null;
     }
   }
 
   #identity(): Promise<Identity | null> {
-    return this.#noting(() => readIdentity(this.#fs, this.#directory, this.#names));
+    return this.#collectErrors(() => readIdentity(this.#fs, this.#directory, this.#names));
   }
 
   /** Reads the storage id from the first segment, as a fallback for a missing identity file. */
   async #storageIdInUse(): Promise<Uint8Array | null> {
     const name = this.#names.find((each) => segmentSequence(each) !== null);
     if (name === undefined) return null;
-    return this.#noting(() =>
+    return this.#collectErrors(() =>
       withFile(this.#fs, this.#path(name), "read", async (file) =>
-        storageIdOf(await readPart(file, 0, segmentHeaderBytes)),
+        readStorageId(await readPart(file, 0, segmentHeaderBytes)),
       ),
     );
   }
@@ -178,15 +178,15 @@ class Inspector {
   }
 
   async #snapshots(storageId: Uint8Array): Promise<SnapshotReport[]> {
-    const metas = this.#names.map(snapshotOfName).filter((meta) => meta !== null);
+    const metas = this.#names.map(parseSnapshotName).filter((meta) => meta !== null);
     const reports: SnapshotReport[] = [];
     for (const meta of metas) {
-      const before = this.#damages.length;
+      const before = this.#errors.length;
       const file = this.#path(snapshotName(meta));
-      const found = await this.#noting(() => this.#readSnapshot(file, meta, storageId));
-      const isWhole = this.#damages.length === before;
-      if (!isWhole) this.#badSnapshots.set(snapshotName(meta), this.#damages[before]!);
-      reports.push({ meta, size: null, ...found, file, isWhole });
+      const found = await this.#collectErrors(() => this.#readSnapshot(file, meta, storageId));
+      const isIntact = this.#errors.length === before;
+      if (!isIntact) this.#badSnapshots.set(snapshotName(meta), this.#errors[before]!);
+      reports.push({ meta, size: null, ...found, file, isIntact });
     }
     return reports;
   }
@@ -200,7 +200,7 @@ class Inspector {
     try {
       const end = this.#options.readsSnapshots ? reader.size : 0;
       for (let at = 0; at < end; at += snapshotBlockBytes) {
-        await this.#noting(() => reader.read(at, snapshotBlockBytes));
+        await this.#collectErrors(() => reader.read(at, snapshotBlockBytes));
       }
       return { meta: reader.meta, size: reader.size };
     } finally {
@@ -224,7 +224,7 @@ class Inspector {
       return { ...log, ...(await chooseSnapshot(this.#directory, this.#names, verify, log)) };
     } catch (error) {
       if (!(error instanceof StorageError)) throw error;
-      if (!this.#damages.includes(error)) this.#damages.push(error);
+      if (!this.#errors.includes(error)) this.#errors.push(error);
       return null;
     }
   }

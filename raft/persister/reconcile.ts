@@ -7,11 +7,11 @@
  *     error                          |-----|     the entries between M and the log are missing
  */
 import type { LogEntry, SnapshotMeta } from "../core/types.js";
-import { damageAdvice, StorageError } from "./disk/storageError.js";
+import { corruptionAdvice, StorageError } from "./disk/storageError.js";
 import type { StorageFs } from "./disk/storageFs.js";
-import { asidePath, type StorageLog } from "./log/logRecovery.js";
+import { getQuarantinePath, type StorageLog } from "./log/logRecovery.js";
 import type { LogEnd } from "./log/record.js";
-import { snapshotOfName } from "./snapshot/snapshotFormat.js";
+import { parseSnapshotName } from "./snapshot/snapshotFormat.js";
 import type { SnapshotStore } from "./snapshot/snapshotStore.js";
 
 export interface RecoveredEntries {
@@ -19,7 +19,7 @@ export interface RecoveredEntries {
   readonly last: LogEnd;
 }
 
-interface DamagedSnapshot {
+interface CorruptSnapshot {
   readonly meta: SnapshotMeta;
   readonly error: StorageError;
 }
@@ -27,7 +27,7 @@ interface DamagedSnapshot {
 export interface Reconciliation {
   readonly snapshot: SnapshotMeta | null;
   /** Corrupt snapshots that are newer than `snapshot`. The log still contains all of their entries. */
-  readonly bad: readonly DamagedSnapshot[];
+  readonly bad: readonly CorruptSnapshot[];
   readonly entries: readonly LogEntry[];
   /** True if the log does not contain the snapshot's last entry and must be reset to the snapshot. */
   readonly logIsObsolete: boolean;
@@ -49,7 +49,7 @@ export async function reconcile(
       file: path,
       error: error.message,
     });
-    await fs.rename(path, asidePath(path, names));
+    await fs.rename(path, getQuarantinePath(path, names));
   }
   store.newest = snapshot;
   if (snapshot !== null) await store.removeOlder(snapshot);
@@ -67,7 +67,7 @@ export async function chooseSnapshot(
   verify: (meta: SnapshotMeta) => Promise<SnapshotMeta>,
   log: RecoveredEntries,
 ): Promise<Reconciliation> {
-  const { snapshot, bad } = await newestWhole(names, verify);
+  const { snapshot, bad } = await findLatestIntact(names, verify);
   for (const { meta, error } of bad) {
     if (!canReplace(snapshot, log, meta)) throw error;
   }
@@ -76,13 +76,13 @@ export async function chooseSnapshot(
   return { snapshot, bad, entries: logIsObsolete ? [] : log.entries, logIsObsolete };
 }
 
-async function newestWhole(
+async function findLatestIntact(
   names: readonly string[],
   verify: (meta: SnapshotMeta) => Promise<SnapshotMeta>,
-): Promise<{ snapshot: SnapshotMeta | null; bad: DamagedSnapshot[] }> {
-  const found = names.map(snapshotOfName).filter((meta) => meta !== null);
+): Promise<{ snapshot: SnapshotMeta | null; bad: CorruptSnapshot[] }> {
+  const found = names.map(parseSnapshotName).filter((meta) => meta !== null);
   found.sort((a, b) => b.index - a.index || b.term - a.term);
-  const bad: DamagedSnapshot[] = [];
+  const bad: CorruptSnapshot[] = [];
   for (const meta of found) {
     try {
       return { snapshot: await verify(meta), bad };
@@ -115,7 +115,8 @@ function checkNoGap(snapshot: SnapshotMeta | null, log: RecoveredEntries, direct
   const first = firstIndex(log);
   if (first <= after + 1) return;
   const why =
-    `entries ${after + 1} to ${first - 1} are in neither a snapshot nor the log; ` + damageAdvice;
+    `entries ${after + 1} to ${first - 1} are in neither a snapshot nor the log; ` +
+    corruptionAdvice;
   throw new StorageError("MISSING", why, { file: directory });
 }
 

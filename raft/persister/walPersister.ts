@@ -42,7 +42,7 @@ export interface WalPersisterOptions extends Partial<StorageOptions> {
    * Set to true if the cluster already exists on other nodes. A node with a new data directory then never bootstraps a
    * new cluster, even if it knows of no peers. Default: false.
    */
-  readonly clusterIsOld?: boolean;
+  readonly clusterExists?: boolean;
   readonly fs?: StorageFs;
   /** Calls `task` once, at the end of the current event-loop iteration. Default: setImmediate. */
   readonly schedule?: (task: () => void) => void;
@@ -62,8 +62,8 @@ const firstSequence = 1;
 /** The segment fill level that triggers preallocation, by node id. See `prepareFromBytes`. */
 const prepareShares = [3 / 8, 1 / 2, 1 / 4, 7 / 16, 5 / 16];
 /** Sparse segments are used only if the free space is at least this multiple of the reserve. */
-const roomyReserves = 4;
-const nobody: HardState = { term: 0, votedFor: -1 };
+const ampleSpaceFactor = 4;
+const emptyHardState: HardState = { term: 0, votedFor: -1 };
 const beginning = { index: 0, term: 0 };
 
 export class WalPersister implements Persister {
@@ -107,7 +107,7 @@ export class WalPersister implements Persister {
     const settings: Settings = {
       ...storageDefaults,
       newNodeVotes: false,
-      clusterIsOld: false,
+      clusterExists: false,
       fs: nodeFs,
       schedule: setImmediate,
       now: () => performance.now(),
@@ -225,7 +225,7 @@ export class WalPersister implements Persister {
     const latch = new FailureLatch();
     const reserve = new DiskReserve(directory, settings);
     const files = new SegmentFiles(fs, directory, storageId, settings.segmentBytes);
-    files.onMake = () => void reserve.check();
+    files.onCreate = () => void reserve.check();
     try {
       const names = await fs.list(directory);
       // The previous process may have been killed between a rename and the directory fsync.
@@ -235,12 +235,12 @@ export class WalPersister implements Persister {
       const chosen = await reconcile(fs, names, snapshots, found, log);
       const { snapshot, entries, logIsObsolete } = chosen;
       const diskIsBusy = (): boolean => snapshots.isWriting || files.isPreparing;
-      const diskIsRoomy = (): boolean =>
-        reserve.space.freeBytes >= roomyReserves * reserve.space.reserveBytes;
+      const hasAmpleDiskSpace = (): boolean =>
+        reserve.space.freeBytes >= ampleSpaceFactor * reserve.space.reserveBytes;
       const options = {
         ...settings,
         diskIsBusy,
-        diskIsRoomy,
+        hasAmpleDiskSpace: hasAmpleDiskSpace,
         prepareFromBytes: prepareFromBytes(settings),
       };
       const wal = new Wal(storageId, found.position, files, settings.syncPolicy, latch, options);
@@ -308,7 +308,7 @@ function inBackground(ms: number, task: () => void): () => void {
 
 /** Clears the joining flag that an earlier start without `newNodeVotes` set on a still unused directory. */
 function votingIfBlank({ hardState, last }: RecoveredLog): HardState {
-  return hardState.term === 0 && last.index === 0 ? nobody : hardState;
+  return hardState.term === 0 && last.index === 0 ? emptyHardState : hardState;
 }
 
 /** Returns the directory's identity. Initializes a new directory with an identity and its first segment. */
@@ -349,11 +349,11 @@ async function beginLog(
   const latch = new FailureLatch();
   const files = new SegmentFiles(fs, directory, storageId, segmentBytes);
   // Only a node in term 0 can bootstrap a new cluster. See `Joining`.
-  const joining = { term: settings.clusterIsOld ? 1 : 0, votedFor: -1, joining: true };
+  const joining = { term: settings.clusterExists ? 1 : 0, votedFor: -1, joining: true };
   const position: LogPosition = {
     sequence: firstSequence,
     offset: segmentHeaderBytes,
-    hardState: settings.newNodeVotes ? nobody : joining,
+    hardState: settings.newNodeVotes ? emptyHardState : joining,
     last: beginning,
   };
   try {
@@ -362,7 +362,7 @@ async function beginLog(
     const options = {
       ...settings,
       diskIsBusy: () => false,
-      diskIsRoomy: () => true,
+      hasAmpleDiskSpace: () => true,
       prepareFromBytes: segmentBytes,
     };
     const wal = new Wal(storageId, position, files, settings.syncPolicy, latch, options);

@@ -1,9 +1,9 @@
 import { createHmac, randomBytes, timingSafeEqual } from "node:crypto";
 import { link, open, unlink } from "node:fs/promises";
 import path from "node:path";
-import { hexOf } from "../../lib/bytes.js";
+import { toHex } from "../../lib/bytes.js";
 import { ConfigError } from "../../lib/configError.js";
-import { errnoOf, messageOf } from "../../lib/errors.js";
+import { getErrorCode, getErrorMessage } from "../../lib/errors.js";
 import { readSecretFile } from "../../lib/secretFile.js";
 import { nodeFs } from "../persister/disk/nodeFs.js";
 
@@ -33,8 +33,8 @@ export class ClusterKey {
 
   private constructor(clusterId: Buffer, keys: readonly Buffer[]) {
     this.clusterId = clusterId;
-    this.#keys = new Map(keys.map((key) => [idOf(key).toString("hex"), key]));
-    this.keyId = idOf(keys[0]!);
+    this.#keys = new Map(keys.map((key) => [deriveKeyId(key).toString("hex"), key]));
+    this.keyId = deriveKeyId(keys[0]!);
   }
 
   /**
@@ -65,13 +65,13 @@ export class ClusterKey {
     }
     // If another process creates the file concurrently, use its key.
     await ClusterKey.create(file).catch((error: unknown) => {
-      if (errnoOf((error as Error).cause) !== "EEXIST") throw error;
+      if (getErrorCode((error as Error).cause) !== "EEXIST") throw error;
     });
     return ClusterKey.load(file);
   }
 
   has(keyId: Uint8Array): boolean {
-    return this.#keys.has(hexOf(keyId));
+    return this.#keys.has(toHex(keyId));
   }
 
   /** Returns true if this key set contains all keys of `other`. */
@@ -81,7 +81,7 @@ export class ClusterKey {
 
   /** Computes the proof: an HMAC over both hello messages with the key `keyId`. */
   prove(prover: Prover, keyId: Uint8Array, hellos: readonly [Uint8Array, Uint8Array]): Buffer {
-    const key = this.#keys.get(hexOf(keyId));
+    const key = this.#keys.get(toHex(keyId));
     if (key === undefined) throw new Error("unknown cluster key id");
     const hmac = createHmac("sha256", key).update(`mprpc-raft handshake ${prover}\n`);
     const length = Buffer.alloc(4);
@@ -97,14 +97,14 @@ export class ClusterKey {
    * removed.
    */
   sign(text: string, keyId: Uint8Array = this.keyId): Buffer | null {
-    const key = this.#keys.get(hexOf(keyId));
+    const key = this.#keys.get(toHex(keyId));
     return key === undefined
       ? null
       : createHmac("sha256", key).update(`mprpc-raft signature\n${text}`).digest();
   }
 
   /** Verifies `proof`, using a constant-time comparison to prevent timing attacks. */
-  isProof(
+  verifyProof(
     proof: Uint8Array,
     prover: Prover,
     keyId: Uint8Array,
@@ -117,11 +117,11 @@ export class ClusterKey {
 
 /** Returns true if `ClusterKey.load` failed because the file does not exist. */
 export function isMissing(error: unknown): boolean {
-  return error instanceof ConfigError && errnoOf(error.cause) === "ENOENT";
+  return error instanceof ConfigError && getErrorCode(error.cause) === "ENOENT";
 }
 
 /** The id is derived from the key, so the two can never be inconsistent. */
-function idOf(key: Buffer): Buffer {
+function deriveKeyId(key: Buffer): Buffer {
   return createHmac("sha256", key).update("mprpc-raft key id").digest().subarray(0, keyIdBytes);
 }
 
@@ -129,7 +129,7 @@ async function read(file: string): Promise<string> {
   try {
     return await readSecretFile(file, maxFileBytes);
   } catch (error) {
-    const problem = `cannot read the cluster key: ${messageOf(error)}`;
+    const problem = `cannot read the cluster key: ${getErrorMessage(error)}`;
     throw new ConfigError(file, 0, problem, { cause: error });
   }
 }
@@ -160,10 +160,10 @@ function parse(text: string, file: string): { clusterId: Buffer; keys: Buffer[] 
 
 /** Creates the file atomically. Never overwrites an existing file. */
 async function writeOnce(file: string, text: string): Promise<void> {
-  const folder = path.dirname(file);
+  const directory = path.dirname(file);
   const temporary = `${file}.${randomBytes(6).toString("hex")}.tmp`;
   try {
-    await nodeFs.makeDirectory(folder);
+    await nodeFs.makeDirectory(directory);
     const handle = await open(temporary, "wx", 0o600);
     try {
       await handle.writeFile(text);
@@ -177,12 +177,12 @@ async function writeOnce(file: string, text: string): Promise<void> {
     } finally {
       await unlink(temporary);
     }
-    await nodeFs.syncDirectory(folder);
+    await nodeFs.syncDirectory(directory);
   } catch (error) {
-    const exists = errnoOf(error) === "EEXIST";
+    const exists = getErrorCode(error) === "EEXIST";
     const problem = exists
       ? "a cluster key already exists and was not overwritten"
-      : `cannot write the cluster key: ${messageOf(error)}`;
+      : `cannot write the cluster key: ${getErrorMessage(error)}`;
     throw new ConfigError(file, 0, problem, { cause: error });
   }
 }

@@ -5,11 +5,11 @@ import type { UnaryChannel } from "../../rpc/api/service.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { callUnary } from "../../rpc/api/stub.js";
 import type { CallOptions } from "../../rpc/mprpcController.js";
-import { Complaints } from "./complaints.js";
+import { ThrottledLog } from "./throttledLog.js";
 import {
   checkVersion,
   encodeHello,
-  keyOf,
+  getClusterKey,
   noIntroduction,
   type NodeHandshakeOptions,
 } from "./nodeHello.js";
@@ -19,29 +19,29 @@ export class NodeCredentials implements ChannelCredentials {
   readonly #options: NodeHandshakeOptions;
   readonly #member: number | null;
   readonly #maybeCppNode: boolean;
-  readonly #complaints: Complaints;
+  readonly #warnings: ThrottledLog;
 
   constructor(options: NodeHandshakeOptions, member: number | null, maybeCppNode: boolean) {
     this.#options = options;
     this.#member = member;
     this.#maybeCppNode = maybeCppNode;
     const log = options.log ?? silentLogger;
-    this.#complaints = new Complaints((fields, text) => log.warn(fields, text));
+    this.#warnings = new ThrottledLog((fields, text) => log.warn(fields, text));
   }
 
   /** @param options applied to each of the two handshake calls. */
   async authenticate(connection: UnaryChannel, options: CallOptions = {}): Promise<void> {
     try {
-      await this.#shakeHands(connection, options);
+      await this.#handshake(connection, options);
     } catch (error) {
-      this.#complain(error);
+      this.#logFailure(error);
       throw error;
     }
   }
 
-  async #shakeHands(connection: UnaryChannel, options: CallOptions): Promise<void> {
-    const { raft, dataLimit, book } = this.#options;
-    const key = keyOf(this.#options);
+  async #handshake(connection: UnaryChannel, options: CallOptions): Promise<void> {
+    const { raft, dataLimit, directory } = this.#options;
+    const key = getClusterKey(this.#options);
     const clientHello = encodeHello(this.#options, key, key.keyId);
     const { Hello, Proof } = await callUnary(
       connection,
@@ -50,46 +50,47 @@ export class NodeCredentials implements ChannelCredentials {
       options,
     );
     const hellos = [clientHello, Uint8Array.from(Hello)] as const;
-    if (!key.isProof(Proof, "server", key.keyId, hellos))
-      throw refusal("the server failed to prove that it has the cluster key");
+    if (!key.verifyProof(Proof, "server", key.keyId, hellos))
+      throw unauthenticatedError("the server failed to prove that it has the cluster key");
     const hello = NodeHelloCodec.decode(hellos[1]);
     const member = hello.Member - 1;
     if (this.#member !== null && member !== this.#member) {
       const text = `expected node ${this.#member} at this address but found node ${member}: check that all machines have the same config file`;
-      throw refusal(text);
+      throw unauthenticatedError(text);
     }
     const tooOld = checkVersion("server", hello, this.#options);
-    if (tooOld !== null) throw refusal(tooOld);
+    if (tooOld !== null) throw unauthenticatedError(tooOld);
     // Raft requests use this connection only after the handshake, so this version applies to all of them.
-    raft?.memberKnows(member, hello.KnownVersion);
-    if (hello.MaxDataBytes > 0) dataLimit?.memberHas(member, hello.MaxDataBytes);
+    raft?.setSupportedVersion(member, hello.KnownVersion);
+    if (hello.MaxDataBytes > 0) dataLimit?.setMemberLimit(member, hello.MaxDataBytes);
     const proof = key.prove("client", key.keyId, hellos);
     const introduction = await callUnary(
       connection,
       nodeHandshakeMethods.Prove,
-      { Proof: proof, ...(book?.introduction ?? noIntroduction) },
+      { Proof: proof, ...(directory?.introduction ?? noIntroduction) },
       options,
     );
-    if (book === undefined) return;
+    if (directory === undefined) return;
     // If this connection already targets that member, there is no need to reconnect.
-    if (book.met(member, introduction) && this.#member === null) book.onMoved(member);
-    if (book.isRemoved) throw refusal("this node was removed from the cluster");
+    if (directory.handleIntroduction(member, introduction) && this.#member === null)
+      directory.onMoved(member);
+    if (directory.isRemoved) throw unauthenticatedError("this node was removed from the cluster");
   }
 
   /** Logs authentication failures, which need a configuration change, but not transient connection errors. */
-  #complain(error: unknown): void {
+  #logFailure(error: unknown): void {
     if (!(error instanceof RpcError)) return;
     const { status, message } = error;
     if (status === RpcStatus.UNAVAILABLE || status === RpcStatus.CANCELLED) return;
-    const isSilent = status === RpcStatus.DEADLINE_EXCEEDED;
-    if (isSilent && this.#maybeCppNode) return;
-    const hint = isSilent ? "; if the peer is a C++ node, set commandCodec=boost" : "";
+    const timedOut = status === RpcStatus.DEADLINE_EXCEEDED;
+    if (timedOut && this.#maybeCppNode) return;
+    const hint = timedOut ? "; if the peer is a C++ node, set commandCodec=boost" : "";
     const node = this.#member;
     const who = node === null ? "a node" : `node ${node}`;
-    this.#complaints.add({ node }, `authentication with ${who} failed: ${message}${hint}`);
+    this.#warnings.add({ node }, `authentication with ${who} failed: ${message}${hint}`);
   }
 }
 
-function refusal(text: string): RpcError {
+function unauthenticatedError(text: string): RpcError {
   return new RpcError(RpcStatus.UNAUTHENTICATED, text);
 }

@@ -1,17 +1,17 @@
-import { hexOf } from "../../lib/bytes.js";
+import { toHex } from "../../lib/bytes.js";
 import { silentLogger, type Logger } from "../../lib/logger.js";
 import { nodeHandshake, NodeHelloCodec, type raftRpcProctoc } from "../../proto/index.js";
 import type { Principal } from "../../rpc/api/peerIdentity.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import type { CallOrigin, MprpcController } from "../../rpc/mprpcController.js";
-import { nodeIdsIn } from "../../rpc/tls/tlsFolder.js";
+import { getCertificateNodeIds } from "../../rpc/tls/tlsDirectory.js";
 import type { ClusterKey } from "./clusterKey.js";
-import { Complaints } from "./complaints.js";
+import { ThrottledLog } from "./throttledLog.js";
 import { NodeCredentials } from "./nodeCredentials.js";
 import {
   checkVersion,
   encodeHello,
-  keyOf,
+  getClusterKey,
   noIntroduction,
   protocolVersion,
   randomBytesCount,
@@ -41,8 +41,8 @@ export class NodeIdentity implements Principal {
     hello: Pick<NodeHello, "ClusterId" | "NodeId" | "Member" | "Version">,
     isMember = () => true,
   ) {
-    this.clusterId = hexOf(hello.ClusterId);
-    this.nodeId = hexOf(hello.NodeId);
+    this.clusterId = toHex(hello.ClusterId);
+    this.nodeId = toHex(hello.NodeId);
     this.member = hello.Member - 1;
     this.version = hello.Version;
     this.#isMember = isMember;
@@ -85,7 +85,7 @@ export class NodeHandshake extends nodeHandshake {
   readonly authenticates = true;
   readonly #options: NodeHandshakeOptions;
   readonly #log: Logger;
-  readonly #complaints: Complaints;
+  readonly #warnings: ThrottledLog;
   /** Per connection; null once consumed, because each connection gets only one handshake. */
   readonly #challenges = new WeakMap<CallOrigin, Challenge | null>();
 
@@ -93,7 +93,7 @@ export class NodeHandshake extends nodeHandshake {
     super();
     this.#options = options;
     this.#log = options.log ?? silentLogger;
-    this.#complaints = new Complaints((fields, text) => this.#log.warn(fields, text));
+    this.#warnings = new ThrottledLog((fields, text) => this.#log.warn(fields, text));
   }
 
   /**
@@ -110,11 +110,11 @@ export class NodeHandshake extends nodeHandshake {
   ): raftRpcProctoc.HelloReply.$Properties {
     const { origin } = controller;
     if (this.#challenges.has(origin))
-      return this.#refuse(controller, "a handshake was already attempted on this connection");
+      return this.#reject(controller, "a handshake was already attempted on this connection");
     this.#challenges.set(origin, null);
     if (Hello.length > maxHelloBytes)
-      return this.#refuse(controller, `the hello message exceeds ${maxHelloBytes} bytes`);
-    const key = keyOf(this.#options);
+      return this.#reject(controller, `the hello message exceeds ${maxHelloBytes} bytes`);
+    const key = getClusterKey(this.#options);
     // Copy `Hello`: it is a view of the receive buffer, which will be reused.
     const clientHello = Uint8Array.from(Hello);
     const client = this.#readHello(clientHello, key, controller);
@@ -131,28 +131,28 @@ export class NodeHandshake extends nodeHandshake {
     const challenge = this.#challenges.get(origin) ?? null;
     this.#challenges.set(origin, null);
     if (challenge === null || performance.now() > challenge.until)
-      return this.#refuse(controller, "the proof has no preceding hello, or the hello has expired");
+      return this.#reject(controller, "the proof has no preceding hello, or the hello has expired");
     const { key, client, hellos } = challenge;
-    if (!key.isProof(args.Proof, "client", client.KeyId, hellos))
-      return this.#refuse(controller, "invalid cluster key proof");
-    const { raft, book } = this.#options;
-    const otherList = book?.describeConfigMismatch(args) ?? null;
-    if (otherList !== null) return this.#refuse(controller, otherList);
-    const identity = new NodeIdentity(client, this.#membershipOf(client, origin));
+    if (!key.verifyProof(args.Proof, "client", client.KeyId, hellos))
+      return this.#reject(controller, "invalid cluster key proof");
+    const { raft, directory } = this.#options;
+    const mismatch = directory?.describeConfigMismatch(args) ?? null;
+    if (mismatch !== null) return this.#reject(controller, mismatch);
+    const identity = new NodeIdentity(client, this.#createMembershipCheck(client, origin));
     origin.authenticate?.(identity);
     const { member: node, nodeId, version } = identity;
     const fields = { node, nodeId, version, peer: origin.peer };
     if (identity.isMember) {
-      if (book?.met(node, args) === true) book.onMoved(node);
+      if (directory?.handleIntroduction(node, args) === true) directory.onMoved(node);
       this.#log.info(fields, `node ${node} has connected`);
       raft?.nodeConnected(node);
     } else {
       this.#log.info(fields, "a non-member node has connected");
-      if (book?.maybeForgotMembers === true) book.met(node, args);
+      if (directory?.mayHaveLostMembers === true) directory.handleIntroduction(node, args);
       // Reject explicitly, or a node whose config file lists extra nodes would wait with no explanation.
-      if (node >= 0 && book?.isAlone === true) this.#refuse(controller, unknownMember(node));
+      if (node >= 0 && directory?.isAlone === true) this.#reject(controller, unknownMember(node));
     }
-    return book?.introduction ?? noIntroduction;
+    return directory?.introduction ?? noIntroduction;
   }
 
   /** @throws RpcError if the client does not belong to this cluster. */
@@ -161,30 +161,30 @@ export class NodeHandshake extends nodeHandshake {
     try {
       hello = NodeHelloCodec.decode(bytes);
     } catch {
-      return this.#refuse(controller, "the hello message can't be decoded");
+      return this.#reject(controller, "the hello message can't be decoded");
     }
     if (hello.Protocol !== protocolVersion) {
       const text = `handshake version mismatch: client ${hello.Protocol}, server ${protocolVersion}`;
-      return this.#refuse(controller, text);
+      return this.#reject(controller, text);
     }
     if (!key.clusterId.equals(hello.ClusterId)) {
-      return this.#refuse(
+      return this.#reject(
         controller,
         "client and server belong to different clusters: their cluster keys have different ids",
       );
     }
     if (!key.has(hello.KeyId)) {
-      return this.#refuse(controller, "client and server have different keys for the same cluster");
+      return this.#reject(controller, "client and server have different keys for the same cluster");
     }
     if (hello.Random.length !== randomBytesCount) {
-      return this.#refuse(
+      return this.#reject(
         controller,
         `the hello message must contain ${randomBytesCount} random bytes`,
       );
     }
     if (hello.Member > 0) this.#checkMember(hello, controller);
     const tooOld = checkVersion("client", hello, this.#options);
-    if (tooOld !== null) return this.#refuse(controller, tooOld);
+    if (tooOld !== null) return this.#reject(controller, tooOld);
     return hello;
   }
 
@@ -193,49 +193,49 @@ export class NodeHandshake extends nodeHandshake {
    * removal from the member list. Unknown members are allowed if this node may have lost its own list.
    */
   #checkMember(hello: NodeHello, controller: MprpcController): void {
-    const { me, book } = this.#options;
+    const { me, directory } = this.#options;
     const member = hello.Member - 1;
-    if (member === me) this.#refuse(controller, `client and server are both node ${me}`);
-    if (book?.wasRemoved(member) === true) return;
+    if (member === me) this.#reject(controller, `client and server are both node ${me}`);
+    if (directory?.wasRemoved(member) === true) return;
     const untrusted = controller.origin.identity?.authorizationError;
-    if (book !== undefined && untrusted !== undefined) {
+    if (directory !== undefined && untrusted !== undefined) {
       const clock = `the clock of node ${me} shows ${new Date().toISOString()}`;
-      this.#refuse(controller, `the client's certificate is not trusted: ${untrusted} (${clock})`);
+      this.#reject(controller, `the client's certificate is not trusted: ${untrusted} (${clock})`);
     }
-    if (book?.maybeForgotMembers === true) return;
-    if (book !== undefined && book.find(member) === undefined)
-      this.#refuse(controller, unknownMember(member));
-    if (this.#membershipOf(hello, controller.origin)()) return;
+    if (directory?.mayHaveLostMembers === true) return;
+    if (directory !== undefined && directory.find(member) === undefined)
+      this.#reject(controller, unknownMember(member));
+    if (this.#createMembershipCheck(hello, controller.origin)()) return;
     const text = `the client's certificate does not belong to node ${member}: see "mprpc member list"`;
-    this.#refuse(controller, text);
+    this.#reject(controller, text);
   }
 
   /**
    * Returns a function that checks whether the client at `origin` is the member that it claims to be. Its key must
    * still be valid and, over TLS, it must present that member's certificate.
    */
-  #membershipOf({ Member, KeyId }: NodeHello, origin: CallOrigin): () => boolean {
-    const { book } = this.#options;
-    const ids = nodeIdsIn(origin.identity);
+  #createMembershipCheck({ Member, KeyId }: NodeHello, origin: CallOrigin): () => boolean {
+    const { directory } = this.#options;
+    const ids = getCertificateNodeIds(origin.identity);
     // This check runs on every Raft request, and the key id lookup would dominate its cost, so the result is cached
     // until the cluster key changes.
     let searched: ClusterKey | null = null;
     let isFound = false;
     return () => {
-      const key = keyOf(this.#options);
+      const key = getClusterKey(this.#options);
       if (key !== searched) {
         searched = key;
         isFound = key.has(KeyId);
       }
       if (Member === 0 || !isFound) return false;
-      if (book === undefined) return true;
-      if (origin.encrypted !== true) return book.find(Member - 1) !== undefined;
-      return ids.includes(book.certificateIdOf(Member - 1) ?? "none");
+      if (directory === undefined) return true;
+      if (origin.encrypted !== true) return directory.find(Member - 1) !== undefined;
+      return ids.includes(directory.getCertificateId(Member - 1) ?? "none");
     };
   }
 
-  #refuse({ origin }: MprpcController, reason: string): never {
-    this.#complaints.add({ peer: origin.peer }, `rejected a node's handshake: ${reason}`);
+  #reject({ origin }: MprpcController, reason: string): never {
+    this.#warnings.add({ peer: origin.peer }, `rejected a node's handshake: ${reason}`);
     throw new RpcError(RpcStatus.UNAUTHENTICATED, reason);
   }
 }

@@ -16,7 +16,7 @@ export interface NodeHandshakeOptions {
   /** If a function, it is called for each handshake, which allows key rotation. */
   readonly key: ClusterKey | (() => ClusterKey);
   /** Tracks membership and receives updates from peers. By default, any node with the key is a member. */
-  readonly book?: PeerDirectory | undefined;
+  readonly directory?: PeerDirectory | undefined;
   /** This node's id, or -1 if it is not a member yet. */
   readonly me: number;
   /** `WalPersister.storageId`. */
@@ -24,18 +24,21 @@ export interface NodeHandshakeOptions {
   /** The software version, which peers include in their logs. */
   readonly version?: string;
   /** Is notified of peer connections and provides the cluster version that peers must support. */
-  readonly raft?: Pick<Raft, "clusterVersion" | "knownVersion" | "memberKnows" | "nodeConnected">;
+  readonly raft?: Pick<
+    Raft,
+    "clusterVersion" | "knownVersion" | "setSupportedVersion" | "nodeConnected"
+  >;
   /** Exchanges storage limits with peers. */
   readonly dataLimit?: {
     readonly maxOwnBytes: number;
-    memberHas(member: number, maxBytes: number): void;
+    setMemberLimit(member: number, maxBytes: number): void;
   };
   readonly log?: Logger;
 }
 
 export const noIntroduction: Introduction = { Addresses: [], Members: noBytes };
 
-export function keyOf({ key }: NodeHandshakeOptions): ClusterKey {
+export function getClusterKey({ key }: NodeHandshakeOptions): ClusterKey {
   return typeof key === "function" ? key() : key;
 }
 

@@ -26,11 +26,11 @@ export class PeerDirectory {
   /** Called when this node has been removed from the cluster. */
   onRemoved: () => void = () => {};
   /** Called when a peer has a non-empty log, which means that the cluster is not new. */
-  onOldCluster: () => void = () => {};
+  onExistingCluster: () => void = () => {};
   /** Returns true if this node has no data and therefore no reliable member list. See `Joining`. */
   hasNoData: () => boolean = () => false;
   /** Called when this node has bootstrapped a single-node cluster, but a peer reports an existing one. */
-  onForgotten: (members: Members) => void = () => {};
+  onLostMembership: (members: Members) => void = () => {};
   readonly #me: number;
   readonly #ownAddresses: readonly string[];
   /** The initial member list, from the config file or from the node that this one joined through. */
@@ -41,7 +41,7 @@ export class PeerDirectory {
   /** The local log reflects all membership changes up to this index, which is much higher after a restore. */
   #recordsUpTo = 0;
   /** The addresses that each member has advertised itself. */
-  readonly #told = new Map<number, readonly string[]>();
+  readonly #advertised = new Map<number, readonly string[]>();
   /** The addresses found in member lists, newest first. */
   readonly #recorded = new Map<number, readonly string[]>();
 
@@ -63,7 +63,7 @@ export class PeerDirectory {
     if (this.isAlone) return { Addresses: [...this.#ownAddresses], Members: noBytes };
     const members = this.#committed.members.map((member) => ({
       ...member,
-      addresses: this.#addressesOf(member.id),
+      addresses: this.#getAddresses(member.id),
     }));
     return {
       Addresses: [...this.#ownAddresses],
@@ -72,7 +72,7 @@ export class PeerDirectory {
   }
 
   /** Updates the directory from the local log. */
-  logHas(newest: Members, committed: Members, commitIndex = committed.index): void {
+  updateFromLog(newest: Members, committed: Members, commitIndex = committed.index): void {
     this.#logged = newest;
     this.#noteAddresses(newest);
     this.#learn(committed);
@@ -84,18 +84,18 @@ export class PeerDirectory {
    * trusted, so call this only for members or for addresses configured by the operator.
    * @throws Error if the introduction is malformed.
    */
-  met(member: number, { Addresses, Members: record }: Introduction): boolean {
-    const before = this.#addressesOf(member);
+  handleIntroduction(member: number, { Addresses, Members: record }: Introduction): boolean {
+    const before = this.#getAddresses(member);
     if (record.length > 0) {
       const members = readMembers(record);
-      if (members.index > 0) this.onOldCluster();
+      if (members.index > 0) this.onExistingCluster();
       if (!this.isAlone || this.hasNoData()) this.#learn(members);
       // A member list with index 0 comes from a config file and does not prove that the peer has data.
       else if (members.index > 0 && members.nextId > this.#committed.nextId)
-        this.onForgotten(members);
+        this.onLostMembership(members);
     }
     if (Addresses.length === 0 || this.find(member) === undefined) return false;
-    this.#told.set(member, Addresses.slice(0, maxAddresses));
+    this.#advertised.set(member, Addresses.slice(0, maxAddresses));
     return Addresses.some((address) => !before.includes(address));
   }
 
@@ -114,9 +114,9 @@ export class PeerDirectory {
   }
 
   /** Returns the addresses that `member` has advertised, or undefined if there are none. */
-  toldBy(member: number): readonly string[] | undefined {
-    const told = member === this.#me ? this.#ownAddresses : this.#told.get(member);
-    return told?.length === 0 ? undefined : told;
+  getAdvertisedAddresses(member: number): readonly string[] | undefined {
+    const advertised = member === this.#me ? this.#ownAddresses : this.#advertised.get(member);
+    return advertised?.length === 0 ? undefined : advertised;
   }
 
   find(id: number): Member | undefined {
@@ -131,7 +131,7 @@ export class PeerDirectory {
   }
 
   /** True if this node may have lost its member list, and therefore also accepts unknown members. */
-  get maybeForgotMembers(): boolean {
+  get mayHaveLostMembers(): boolean {
     return this.isAlone || this.hasNoData();
   }
 
@@ -152,7 +152,7 @@ export class PeerDirectory {
   }
 
   /** Returns the id required in the certificate of `member`, or undefined if no certificate is accepted. */
-  certificateIdOf(member: number): string | undefined {
+  getCertificateId(member: number): string | undefined {
     const found = this.find(member);
     if (found === undefined) return undefined;
     return (
@@ -161,12 +161,12 @@ export class PeerDirectory {
   }
 
   /** Returns the candidate addresses of `member`, most likely first. */
-  addressesOf(member: number): readonly ServerAddress[] {
-    return this.#addressesOf(member).flatMap((text) => parseAddress(text) ?? []);
+  getAddresses(member: number): readonly ServerAddress[] {
+    return this.#getAddresses(member).flatMap((text) => parseAddress(text) ?? []);
   }
 
-  #addressesOf(member: number): readonly string[] {
-    return merged(this.toldBy(member), this.#recorded.get(member));
+  #getAddresses(member: number): readonly string[] {
+    return merged(this.getAdvertisedAddresses(member), this.#recorded.get(member));
   }
 
   #learn(members: Members): void {
@@ -174,7 +174,7 @@ export class PeerDirectory {
     if (members.index <= Math.max(this.#committed.index, this.#recordsUpTo)) return;
     const { isRemoved } = this;
     this.#committed = members;
-    for (const known of [this.#told, this.#recorded])
+    for (const known of [this.#advertised, this.#recorded])
       for (const id of known.keys()) if (this.find(id) === undefined) known.delete(id);
     if (!isRemoved && this.isRemoved) this.onRemoved();
   }

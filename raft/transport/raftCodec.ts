@@ -1,7 +1,7 @@
 import { rpcLimits } from "../../rpc/options.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
 import { noBytes } from "../../lib/bytes.js";
-import { handCodec, lendBytes, tag, writeNumber } from "../../rpc/api/handCodec.js";
+import { handCodec, writeBorrowedBytes, tag, writeNumber } from "../../rpc/api/handCodec.js";
 import type { Codec } from "../../rpc/api/service.js";
 import type { MessageReader } from "../../rpc/protobuf/messageReader.js";
 import { varintBytes, maxVarintBytes } from "../../lib/varint.js";
@@ -86,7 +86,7 @@ function isLarge({ command }: LogEntry): boolean {
 
 function encodeEntries(entries: readonly LogEntry[]): Uint8Array {
   let size = 0;
-  for (const entry of entries) size += withHead(entrySize(entry));
+  for (const entry of entries) size += withPrefix(entrySize(entry));
   // The writer reserves space for a maximum-length varint before writing any integer.
   const writer = new ByteWriter(size + maxVarintBytes);
   for (const entry of entries) writeEntry(writer, entry);
@@ -94,18 +94,18 @@ function encodeEntries(entries: readonly LogEntry[]): Uint8Array {
 }
 
 function entrySize({ command, term, index, type = 0 }: LogEntry): number {
-  const commandSize = command.length === 0 ? 0 : withHead(command.length);
+  const commandSize = command.length === 0 ? 0 : withPrefix(command.length);
   return commandSize + numberSize(term) + numberSize(index) + numberSize(type);
 }
 
 /** Adds the size of the tag and the length prefix. */
-function withHead(size: number): number {
+function withPrefix(size: number): number {
   return 1 + varintBytes(size) + size;
 }
 
 function writeEntry(writer: ByteWriter, entry: LogEntry): void {
   writer.uint32(tag.bytes5).uint32(entrySize(entry));
-  lendBytes(writer, commandTag, entry.command);
+  writeBorrowedBytes(writer, commandTag, entry.command);
   writeNumber(writer, logTermTag, entry.term);
   writeNumber(writer, logIndexTag, entry.index);
   writeNumber(writer, typeTag, entry.type);

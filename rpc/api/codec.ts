@@ -1,5 +1,5 @@
 import { noBytes } from "../../lib/bytes.js";
-import { messageOf, shown } from "../../lib/errors.js";
+import { getErrorMessage, formatValue } from "../../lib/errors.js";
 import { MessageReader } from "../protobuf/messageReader.js";
 import type { NamedCodec } from "./service.js";
 import { RpcError, RpcStatus } from "./status.js";
@@ -70,12 +70,12 @@ function encodeError(
 ): RpcError {
   const path = findBadInteger(value, fields);
   const where = path === null ? fullName : `${fullName}.${path.name}`;
-  const why = path === null ? messageOf(cause) : `${shown(path.value)} is out of range`;
+  const why = path === null ? getErrorMessage(cause) : `${formatValue(path.value)} is out of range`;
   return new RpcError(RpcStatus.INVALID_ARGUMENT, `${where}: ${why}`, { cause });
 }
 
 function decodeError(cause: unknown, fullName: string): RpcError {
-  const text = `${fullName}, field number ${reader.lastTag >>> 3}: ${messageOf(cause)}`;
+  const text = `${fullName}, field number ${reader.lastTag >>> 3}: ${getErrorMessage(cause)}`;
   return new RpcError(RpcStatus.INVALID_ARGUMENT, text, { cause });
 }
 

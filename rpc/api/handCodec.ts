@@ -1,6 +1,6 @@
 /** Helpers for handwritten codecs of hot-path messages. Property tests compare each one with the generated codec. */
 import { noBytes } from "../../lib/bytes.js";
-import { messageOf } from "../../lib/errors.js";
+import { getErrorMessage } from "../../lib/errors.js";
 import { rpcLimits } from "../options.js";
 import type { ByteWriter } from "../protobuf/byteWriter.js";
 import { MessageReader } from "../protobuf/messageReader.js";
@@ -46,7 +46,7 @@ export function handCodec<T, Init = T>(
   { keepsBytes = false, borrowsFields = false }: HandCodecOptions = {},
 ): Codec<T, Init> {
   const invalid = (cause: unknown): RpcError => {
-    const why = messageOf(cause);
+    const why = getErrorMessage(cause);
     return new RpcError(RpcStatus.INVALID_ARGUMENT, `${name}: ${why}`, { cause });
   };
   const decodePart = (bytes: Uint8Array, start: number, end: number): T => {
@@ -91,8 +91,12 @@ export function writeBytes(writer: ByteWriter, field: number, value: Uint8Array 
  * Like `writeBytes`, but large values may be sent zero-copy. They must never be modified afterwards, unless the codec
  * sets `borrowsFields`.
  */
-export function lendBytes(writer: ByteWriter, field: number, value: Uint8Array | undefined): void {
-  if (value !== undefined && value.length > 0) writer.uint32(field).lend(value);
+export function writeBorrowedBytes(
+  writer: ByteWriter,
+  field: number,
+  value: Uint8Array | undefined,
+): void {
+  if (value !== undefined && value.length > 0) writer.uint32(field).borrow(value);
 }
 
 /**

@@ -1,5 +1,5 @@
 import protobuf from "protobufjs";
-import { fullNameOf } from "../gen/schema.js";
+import { getFullName } from "../gen/schema.js";
 import { findService } from "./dynamicMethod.js";
 
 /** A declaration that `mprpc call ... describe` can print. */
@@ -18,24 +18,24 @@ export function findDeclared(root: protobuf.Root, name: string): Declared | null
 }
 
 /** Returns one line per method: `demo.Echo.Say(demo.Text) returns (demo.Text)`. */
-export function signaturesOf(service: protobuf.Service): readonly string[] {
-  const name = fullNameOf(service);
-  return service.methodsArray.map((method) => `${name}.${signatureOf(method)}`);
+export function formatSignatures(service: protobuf.Service): readonly string[] {
+  const name = getFullName(service);
+  return service.methodsArray.map((method) => `${name}.${formatSignature(method)}`);
 }
 
 /** Formats a declaration in .proto syntax, with fully qualified type names and no comments. */
-export function declarationOf(object: Declared): string {
-  return [`// ${fullNameOf(object)}`, ...linesOf(object)].join("\n");
+export function formatDeclaration(object: Declared): string {
+  return [`// ${getFullName(object)}`, ...formatLines(object)].join("\n");
 }
 
-function linesOf(object: Declared): readonly string[] {
+function formatLines(object: Declared): readonly string[] {
   if (object instanceof protobuf.Service) {
-    const methods = object.methodsArray.map((method) => `rpc ${signatureOf(method)};`);
+    const methods = object.methodsArray.map((method) => `rpc ${formatSignature(method)};`);
     return block("service", object.name, methods);
   }
   if (object instanceof protobuf.Enum) return enumLines(object);
   const nested = object.nestedArray.flatMap((inner) =>
-    inner instanceof protobuf.Type || inner instanceof protobuf.Enum ? linesOf(inner) : [],
+    inner instanceof protobuf.Type || inner instanceof protobuf.Enum ? formatLines(inner) : [],
   );
   return block("message", object.name, [...nested, ...fieldLines(object)]);
 }
@@ -65,16 +65,16 @@ function fieldLines(type: protobuf.Type): readonly string[] {
 
 function fieldLine(field: protobuf.Field): string {
   field.resolve();
-  const type = field.resolvedType === null ? field.type : fullNameOf(field.resolvedType);
+  const type = field.resolvedType === null ? field.type : getFullName(field.resolvedType);
   const { name, id } = field;
   if (field instanceof protobuf.MapField) return `map<${field.keyType}, ${type}> ${name} = ${id};`;
   return `${field.repeated ? "repeated " : ""}${type} ${name} = ${id};`;
 }
 
-function signatureOf(method: protobuf.Method): string {
+function formatSignature(method: protobuf.Method): string {
   method.resolve();
-  const request = fullNameOf(method.resolvedRequestType!);
-  const response = fullNameOf(method.resolvedResponseType!);
+  const request = getFullName(method.resolvedRequestType!);
+  const response = getFullName(method.resolvedResponseType!);
   const [requests, replies] = [method.requestStream, method.responseStream].map((isStream) =>
     isStream === true ? "stream " : "",
   );

@@ -1,7 +1,7 @@
 import protobuf from "protobufjs";
 import protojson from "protobufjs/ext/protojson.js";
-import { messageOf } from "../../lib/errors.js";
-import { fullNameOf, kindOf, SchemaError } from "../gen/schema.js";
+import { getErrorMessage } from "../../lib/errors.js";
+import { getFullName, getMethodKind, SchemaError } from "../gen/schema.js";
 import { RpcError, RpcStatus, type Codec, type MethodDescriptor } from "../index.js";
 
 export interface ServiceSchema {
@@ -19,7 +19,7 @@ export function findMethod({ root, serviceName }: ServiceSchema, path: string): 
   const { service: name, method: methodName } = splitPath(path);
   const service = findService(root, name);
   const method = Object.hasOwn(service.methods, methodName) ? service.methods[methodName] : null;
-  if (!method) throw new SchemaError(`${fullNameOf(service)} has no method ${methodName}`);
+  if (!method) throw new SchemaError(`${getFullName(service)} has no method ${methodName}`);
   method.resolve();
   return {
     serviceName: serviceName ?? service.name,
@@ -27,7 +27,7 @@ export function findMethod({ root, serviceName }: ServiceSchema, path: string): 
     index: service.methodsArray.indexOf(method),
     request: jsonCodec(method.resolvedRequestType!),
     response: jsonCodec(method.resolvedResponseType!),
-    kind: kindOf(method),
+    kind: getMethodKind(method),
   };
 }
 
@@ -43,7 +43,7 @@ export function splitPath(path: string): { readonly service: string; readonly me
  * @throws SchemaError if there is no such service.
  */
 export function findService(root: protobuf.Root, name: string): protobuf.Service {
-  const all = servicesOf(root);
+  const all = listServices(root);
   const found =
     all.find((service) => service.fullName === `.${name}`) ??
     all.find((service) => service.name === name);
@@ -51,10 +51,10 @@ export function findService(root: protobuf.Root, name: string): protobuf.Service
   return found;
 }
 
-function servicesOf(namespace: protobuf.NamespaceBase): readonly protobuf.Service[] {
+function listServices(namespace: protobuf.NamespaceBase): readonly protobuf.Service[] {
   return namespace.nestedArray.flatMap((nested) => {
     if (nested instanceof protobuf.Service) return [nested];
-    return nested instanceof protobuf.Namespace ? servicesOf(nested) : [];
+    return nested instanceof protobuf.Namespace ? listServices(nested) : [];
   });
 }
 
@@ -69,11 +69,11 @@ function jsonCodec(type: protobuf.Type): Codec<unknown> {
     encode(value, writer) {
       writer.raw(type.encode(parse(type, value)).finish());
     },
-    decode: (bytes) => jsonOf(type, bytes),
+    decode: (bytes) => decodeToJson(type, bytes),
   };
 }
 
-export function jsonOf(type: protobuf.Type, bytes: Uint8Array): unknown {
+export function decodeToJson(type: protobuf.Type, bytes: Uint8Array): unknown {
   return protojson.toJson(type, type.decode(bytes));
 }
 
@@ -81,7 +81,7 @@ function parse(type: protobuf.Type, value: unknown): protobuf.Message {
   try {
     return protojson.fromJson(type, value);
   } catch (error) {
-    const why = messageOf(error);
+    const why = getErrorMessage(error);
     throw new RpcError(RpcStatus.INVALID_ARGUMENT, why, { cause: error });
   }
 }

@@ -1,7 +1,7 @@
 import protobuf from "protobufjs";
 import descriptor from "protobufjs/ext/descriptor.js";
-import { messageOf } from "../../lib/errors.js";
-import { fullNameOf, loadSchema, SchemaError } from "../gen/schema.js";
+import { getErrorMessage } from "../../lib/errors.js";
+import { getFullName, loadSchema, SchemaError } from "../gen/schema.js";
 import { RpcError, RpcStatus, type MprpcChannel } from "../index.js";
 import { Reflection_Stub } from "../services/index.js";
 import { findService, type ServiceSchema } from "./dynamicMethod.js";
@@ -11,7 +11,7 @@ export interface SchemaSource {
   /** Returns the fully qualified service names. */
   list(): Promise<readonly string[]>;
   /** Returns the schema that declares the service, if available. */
-  schemaOf(service: string): Promise<ServiceSchema>;
+  getSchema(service: string): Promise<ServiceSchema>;
 }
 
 /**
@@ -25,9 +25,9 @@ export function fromFiles(
 ): SchemaSource {
   const { root, services } = loadSchema(files, importPaths);
   return {
-    list: async () => services.map(fullNameOf),
-    async schemaOf(service) {
-      return fullNames ? { root, serviceName: fullNameOf(findService(root, service)) } : { root };
+    list: async () => services.map(getFullName),
+    async getSchema(service) {
+      return fullNames ? { root, serviceName: getFullName(findService(root, service)) } : { root };
     },
   };
 }
@@ -37,11 +37,11 @@ export function fromReflection(channel: MprpcChannel, timeoutMs: number | undefi
   const stub = new Reflection_Stub(channel);
   return {
     async list() {
-      const { services } = await askReflection(stub.ListServices({}, { timeoutMs }));
+      const { services } = await awaitReflection(stub.ListServices({}, { timeoutMs }));
       return services.map(({ full_name }) => full_name ?? "");
     },
-    async schemaOf(service) {
-      const { file_descriptor_set, name } = await askReflection(
+    async getSchema(service) {
+      const { file_descriptor_set, name } = await awaitReflection(
         stub.GetSchema({ service }, { timeoutMs }),
       );
       return { root: parse(file_descriptor_set), serviceName: name };
@@ -50,7 +50,7 @@ export function fromReflection(channel: MprpcChannel, timeoutMs: number | undefi
 }
 
 /** Translates Reflection service errors into actionable ones. */
-async function askReflection<T>(reply: Promise<T>): Promise<T> {
+async function awaitReflection<T>(reply: Promise<T>): Promise<T> {
   try {
     return await reply;
   } catch (error) {
@@ -70,7 +70,7 @@ function parse(fileDescriptorSet: Uint8Array): protobuf.Root {
     }
     return protobuf.Root.fromDescriptor({ file }, { keepCase: true });
   } catch (error) {
-    const why = messageOf(error);
+    const why = getErrorMessage(error);
     throw new SchemaError(`the server's schema can't be read: ${why}`, { cause: error });
   }
 }

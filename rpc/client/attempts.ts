@@ -9,7 +9,7 @@ import {
   type StreamSink,
 } from "../api/service.js";
 import { RpcStatus, type RpcError } from "../api/status.js";
-import { holdRequests, isRepeatable, releaseRequests } from "./requestSource.js";
+import { holdRequests, isReplayable, releaseRequests } from "./requestSource.js";
 
 /** Default bounds of the retry backoff. */
 const minRetryMs = 50;
@@ -47,7 +47,7 @@ export function replyTimeoutMs(
 }
 
 /** Like `channel.callMethod`, for a call with `retry` or `waitForReady`. */
-export function callRepeatedly<Req, Res>(
+export function callWithRetries<Req, Res>(
   channel: AttemptingChannel,
   method: MethodDescriptor<Req, Res>,
   controller: MprpcController,
@@ -57,7 +57,7 @@ export function callRepeatedly<Req, Res>(
   const timeoutMs = replyTimeoutMs(method, channel);
   const attempts = new Attempts(channel, method, controller, request, timeoutMs);
   const ended = (response: Res | null): void => {
-    if (response === null && attempts.goesOn()) return;
+    if (response === null && attempts.scheduleRetry()) return;
     attempts.end();
     done(response);
   };
@@ -65,7 +65,7 @@ export function callRepeatedly<Req, Res>(
 }
 
 /** Like `channel.callStream`, for a call with `retry` or `waitForReady`. */
-export function streamRepeatedly<Req, Res>(
+export function streamWithRetries<Req, Res>(
   channel: AttemptingChannel,
   method: MethodDescriptor<Req, Res>,
   controller: MprpcController,
@@ -80,7 +80,7 @@ export function streamRepeatedly<Req, Res>(
     sink.onMessage(message, cost);
   };
   const onEnd = (): void => {
-    if (controller.failed() && !delivered && attempts.goesOn()) return;
+    if (controller.failed() && !delivered && attempts.scheduleRetry()) return;
     attempts.end();
     sink.onEnd();
   };
@@ -102,7 +102,7 @@ class Attempts<Req> {
   #failed = 0;
   #waits = 0;
   /** The most recent connection error. */
-  #unready: RpcError | null = null;
+  #connectError: RpcError | null = null;
 
   constructor(
     channel: AttemptingChannel,
@@ -114,9 +114,9 @@ class Attempts<Req> {
     this.#channel = channel;
     this.#controller = controller;
     this.request = holdRequests(method, request);
-    this.#options = controller.repeat ?? {};
+    this.#options = controller.retryOptions ?? {};
     // Clear the retry options, so that the channel makes a single attempt each time.
-    controller.repeat = undefined;
+    controller.retryOptions = undefined;
     this.#deadline = performance.now() + (controller.timeoutMs ?? timeoutMsDefault);
   }
 
@@ -126,16 +126,16 @@ class Attempts<Req> {
   }
 
   end(): void {
-    this.#controller.repeat = this.#options;
+    this.#controller.retryOptions = this.#options;
     releaseRequests(this.request);
   }
 
   /** Handles a failed attempt. Returns true if a retry was scheduled. */
-  goesOn(): boolean {
+  scheduleRetry(): boolean {
     const { status, notSent, signal } = this.#controller;
     const { waitForReady = false, retry } = this.#options;
     const isCanceled = this.#controller.isCanceled() || signal?.aborted === true;
-    if (isCanceled || this.#channel.isClosed || !isRepeatable(this.request)) return false;
+    if (isCanceled || this.#channel.isClosed || !isReplayable(this.request)) return false;
     if (waitForReady && notSent && status === RpcStatus.UNAVAILABLE) return this.#wait();
     if (status === RpcStatus.DEADLINE_EXCEEDED && notSent) this.#explain();
     if (retry === undefined) return false;
@@ -150,7 +150,7 @@ class Attempts<Req> {
   }
 
   #wait(): boolean {
-    this.#unready = this.#controller.error();
+    this.#connectError = this.#controller.error();
     const ms = backoffMs(this.#waits++, minReadyCheckMs, maxReadyCheckMs, Math.random());
     const msLeft = Math.max(0, this.#deadline - performance.now());
     pause(this.#controller, Math.min(ms, msLeft), this.#attempt);
@@ -159,9 +159,9 @@ class Attempts<Req> {
 
   /** Adds the last connection error to a DEADLINE_EXCEEDED failure. */
   #explain(): void {
-    if (this.#unready === null) return;
-    const text = `deadline exceeded while waiting for a connection: ${this.#unready.message}`;
-    this.#controller.setFailed(text, RpcStatus.DEADLINE_EXCEEDED, this.#unready);
+    if (this.#connectError === null) return;
+    const text = `deadline exceeded while waiting for a connection: ${this.#connectError.message}`;
+    this.#controller.setFailed(text, RpcStatus.DEADLINE_EXCEEDED, this.#connectError);
   }
 }
 

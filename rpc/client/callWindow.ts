@@ -7,7 +7,7 @@ import type { ClientCall } from "./clientCall.js";
 export class CallWindow {
   readonly #calls: (ClientCall | null)[];
   readonly #free: number[];
-  readonly #rounds: number[];
+  readonly #generations: number[];
   #begun = 0;
   #streams = 0;
 
@@ -16,7 +16,7 @@ export class CallWindow {
     // Reversed, because `add` pops from the end.
     this.#free = Array.from({ length: size }, (_, index) => size - 1 - index);
     // Generations start at 1, because call id 0 is reserved for connection-level frames.
-    this.#rounds = Array.from({ length: size }, () => 1);
+    this.#generations = Array.from({ length: size }, () => 1);
   }
 
   get count(): number {
@@ -38,11 +38,11 @@ export class CallWindow {
 
   /** Assigns `call` a slot and an id. The window must not be `full`. */
   add(call: ClientCall): void {
-    const place = this.#free.pop()!;
+    const slot = this.#free.pop()!;
     this.#begun++;
-    this.#calls[place] = call;
+    this.#calls[slot] = call;
     if (call.stream !== null) this.#streams++;
-    call.id = this.#rounds[place]!++ * this.#calls.length + place;
+    call.id = this.#generations[slot]!++ * this.#calls.length + slot;
   }
 
   /** Returns the call with this id, or null if it has completed. */
@@ -52,10 +52,10 @@ export class CallWindow {
   }
 
   remove(call: ClientCall): void {
-    const place = call.id % this.#calls.length;
-    this.#calls[place] = null;
+    const slot = call.id % this.#calls.length;
+    this.#calls[slot] = null;
     if (call.stream !== null) this.#streams--;
-    this.#free.push(place);
+    this.#free.push(slot);
   }
 
   /** `visit` may remove the current call. */

@@ -3,8 +3,8 @@ import {
   stopListeningToAbort,
   type AbortListener,
 } from "../../lib/abortListeners.js";
-import { messageOf } from "../../lib/errors.js";
-import { throwLater, turn } from "../../lib/tick.js";
+import { getErrorMessage } from "../../lib/errors.js";
+import { throwLater, tick } from "../../lib/tick.js";
 import {
   decodePart,
   streamsRequests,
@@ -14,7 +14,7 @@ import {
   type StreamSink,
 } from "../api/service.js";
 import { noDetails, RpcError, RpcStatus, type ErrorDetail } from "../api/status.js";
-import { openingOf, RequestFramer, type ReplyHeader } from "../frames/framing.js";
+import { toOpeningMethod, RequestFramer, type ReplyHeader } from "../frames/framing.js";
 import type { MprpcController } from "../mprpcController.js";
 import { ReceiveWindow } from "../streams/receiveWindow.js";
 import type { StreamSender } from "../streams/streamSender.js";
@@ -44,10 +44,10 @@ export interface CallKind {
   readonly response: Codec<unknown>;
 }
 
-export function callKindOf(method: MethodDescriptor): CallKind {
+export function createCallKind(method: MethodDescriptor): CallKind {
   const { request, response } = method;
   return {
-    framer: new RequestFramer(openingOf(method)),
+    framer: new RequestFramer(toOpeningMethod(method)),
     messages: streamsRequests(method) ? new RequestFramer({ request }) : null,
     response,
   };
@@ -57,7 +57,7 @@ export function callKindOf(method: MethodDescriptor): CallKind {
 interface DoneHolder {
   done(response: unknown): void;
 }
-export type Done = DoneHolder["done"];
+export type DoneCallback = DoneHolder["done"];
 
 /** Client-side state of a call, from `callMethod` until `done`, which is called exactly once. */
 export class ClientCall implements AbortListener {
@@ -73,14 +73,14 @@ export class ClientCall implements AbortListener {
   /** The connection that the request was sent on; null until it is sent. */
   carrier: CallCarrier | null = null;
   /** True if the call was resent after a server rejected it without executing it. */
-  repeated = false;
+  retried = false;
   /** Start offset of the request in the connection's output. */
   outputStart = 0;
   /** End offset of the request; set only if its codec has `borrowsFields`. */
   outputEnd = 0;
   #ended = false;
   readonly #owner: ClientCallOwner;
-  readonly #done: Done;
+  readonly #done: DoneCallback;
   #signal: AbortSignal | null = null;
 
   constructor(
@@ -88,7 +88,7 @@ export class ClientCall implements AbortListener {
     kind: CallKind,
     controller: MprpcController,
     request: unknown,
-    done: Done,
+    done: DoneCallback,
     deadline: number,
     stream: ClientStream | null = null,
   ) {
@@ -124,7 +124,7 @@ export class ClientCall implements AbortListener {
     try {
       response = decodePart(this.kind.response, bytes, start, end);
     } catch (error) {
-      const text = messageOf(error);
+      const text = getErrorMessage(error);
       this.fail(`the reply can't be decoded: ${text}`, RpcStatus.INTERNAL, false, error);
       return;
     }
@@ -148,7 +148,7 @@ export class ClientCall implements AbortListener {
     this.#end();
     this.controller.setFailed(reason, status, cause, details);
     this.controller.notSent = notSent;
-    turn.work(() => this.#callDone(null));
+    tick.work(() => this.#callDone(null));
   }
 
   /** `error` is an `RpcError` or an exception thrown by a codec. */
@@ -210,7 +210,7 @@ export class ClientStream implements StreamFlow {
   sender: StreamSender<ClientCall> | null = null;
   /** Receives streamed replies; null for methods with a single reply. */
   readonly #sink: AnySink | null;
-  readonly #done: Done;
+  readonly #done: DoneCallback;
   readonly #window: ReceiveWindow;
   /** Null until the request is sent. */
   #call: ClientCall | null = null;
@@ -219,7 +219,7 @@ export class ClientStream implements StreamFlow {
   /** Streamed replies go to `sink`. If `sink` is null, the single reply goes to `done`. */
   constructor(
     sink: AnySink | null,
-    done: Done,
+    done: DoneCallback,
     window: number,
     deadline: number,
     requests: RequestSource | null,
@@ -271,7 +271,7 @@ export class ClientStream implements StreamFlow {
     try {
       message = decodePart(call.kind.response, bytes, start, end);
     } catch (cause) {
-      const text = messageOf(cause);
+      const text = getErrorMessage(cause);
       return new RpcError(RpcStatus.INTERNAL, `a message can't be decoded: ${text}`, { cause });
     }
     try {
@@ -298,7 +298,7 @@ export class ClientStream implements StreamFlow {
   recall(): boolean {
     this.sender?.stop();
     this.sender = null;
-    return this.requests?.repeatable !== false;
+    return this.requests?.replayable !== false;
   }
 
   /** Called when the call completes; the controller holds its status. */

@@ -37,7 +37,7 @@ export interface ClientConnectionOwner {
    */
   onRetired(connection: ClientConnection, error: RpcError | null): void;
   /** The server rejected a call without executing it. Returns true if the call will be resent. */
-  onRefused(call: ClientCall): boolean;
+  onRejected(call: ClientCall): boolean;
   /** The client closed the connection before sending the call. Returns true if it will be resent. */
   onUnsent(call: ClientCall): boolean;
   /** The connection closed and its calls failed. `everReplied` is true if any reply was received. */
@@ -66,7 +66,7 @@ export class ClientConnection
   readonly #requestLimits: FrameLimits;
   #lost: RpcError | null = null;
   /** True if the client closed the connection to abandon a call that it could not cancel. */
-  gaveUp = false;
+  closedToCancel = false;
   /** Draining: accepts no new calls and closes once the in-flight calls complete. */
   #retired = false;
   readonly #keepalive: Keepalive;
@@ -98,8 +98,8 @@ export class ClientConnection
     return this.#owner.address;
   }
 
-  get revision(): 1 | 2 | undefined {
-    return this.#replies.revision;
+  get protocolVersion(): 1 | 2 | undefined {
+    return this.#replies.protocolVersion;
   }
 
   /** The error that closed the connection; null while it is open. */
@@ -110,17 +110,17 @@ export class ClientConnection
   /** True if a call can be sent now. */
   get hasCapacity(): boolean {
     if (this.#lost !== null || this.#retired || this.#connection.outputFull) return false;
-    return this.revision === 2 ? !this.#window.full : this.#window.count === 0;
+    return this.protocolVersion === 2 ? !this.#window.full : this.#window.count === 0;
   }
 
   /** Requires `hasCapacity`. Fails the call if the request can't be encoded. */
   send(call: ClientCall, now: number): void {
     const { controller, stream } = call;
-    const v1 = this.revision === 1;
+    const v1 = this.protocolVersion === 1;
     if (stream !== null) {
-      const refusal = this.#streamRefusal();
-      if (refusal !== null) {
-        call.failWith(refusal, true);
+      const rejection = this.#checkStreamAllowed();
+      if (rejection !== null) {
+        call.failWith(rejection, true);
         return;
       }
       stream.begin(call);
@@ -145,7 +145,7 @@ export class ClientConnection
       );
       if (framer.borrowsFields) call.outputEnd = this.#connection.position;
       if (alone) this.#connection.needed = true;
-      if (stream !== null && this.revision === 2) this.#beginStream(call, stream);
+      if (stream !== null && this.protocolVersion === 2) this.#beginStream(call, stream);
     } catch (error) {
       this.#window.remove(call);
       call.failWith(error, true);
@@ -168,8 +168,8 @@ export class ClientConnection
   }
 
   /** Returns the error that prevents opening another stream, or null. */
-  #streamRefusal(): RpcError | null {
-    if (this.revision === 1) return noStreams();
+  #checkStreamAllowed(): RpcError | null {
+    if (this.protocolVersion === 1) return noStreams();
     const { maxStreams } = this.#owner.options;
     if (this.#window.streams < maxStreams) return null;
     const text = `too many open streams to ${this.address} (maxStreams is ${maxStreams})`;
@@ -183,7 +183,7 @@ export class ClientConnection
     const { metadata } = controller;
     const timeoutMs = wireTimeout(controller.timeoutMs ?? Infinity, 0);
     framer.write(writer, request, notifyId, timeoutMs, metadata, this.#requestLimits, notifyFlag);
-    if (framer.borrowsFields) this.#connection.copyLent(position, this.#connection.position);
+    if (framer.borrowsFields) this.#connection.copyBorrowed(position, this.#connection.position);
   }
 
   grant(call: ClientCall, bytes: number): void {
@@ -194,15 +194,16 @@ export class ClientConnection
     if (this.#window.find(call.id) !== call) return;
     this.#window.remove(call);
     const { borrowsFields } = call.kind.framer;
-    const released = !borrowsFields || this.#connection.copyLent(call.outputStart, call.outputEnd);
-    if (this.revision === 2 && released) {
+    const released =
+      !borrowsFields || this.#connection.copyBorrowed(call.outputStart, call.outputEnd);
+    if (this.protocolVersion === 2 && released) {
       if (cancel) writeCancel(this.#connection.open(), call.id);
       this.#onCallsEnded();
       return;
     }
     // Protocol v1 has no call ids, so a late reply would be matched to the next call. In v2, the application could now
     // modify a borrowed buffer that is still being written.
-    this.gaveUp = true;
+    this.closedToCancel = true;
     const text = `the connection to ${this.address} was closed because another call ended before its reply came`;
     this.destroy(new RpcError(RpcStatus.UNAVAILABLE, text));
   }
@@ -221,10 +222,10 @@ export class ClientConnection
   }
 
   get canPing(): boolean {
-    return this.revision === 2 && this.#lost === null;
+    return this.protocolVersion === 2 && this.#lost === null;
   }
 
-  get canJudge(): boolean {
+  get canDetectTimeout(): boolean {
     return !this.#connection.isSending;
   }
 
@@ -252,7 +253,7 @@ export class ClientConnection
 
   onData(chunk: Buffer): void {
     if (this.#lost !== null || chunk.length === 0) return;
-    this.#keepalive.heard();
+    this.#keepalive.recordActivity();
     this.#replies.push(chunk);
     if (this.hasCapacity) this.#owner.onDrain();
     this.#onCallsEnded();
@@ -278,8 +279,8 @@ export class ClientConnection
   }
 
   /** Resend only if the server is draining; otherwise it would reject the call on any connection. */
-  onRefused(call: ClientCall): boolean {
-    return this.#retired && this.#owner.onRefused(call);
+  onRejected(call: ClientCall): boolean {
+    return this.#retired && this.#owner.onRejected(call);
   }
 
   /** Retires the connection, so that the client reauthenticates on a new one. */
@@ -289,7 +290,7 @@ export class ClientConnection
     this.#retire(new RpcError(RpcStatus.UNAUTHENTICATED, text));
   }
 
-  onUntrusted(error: RpcError): void {
+  onProtocolError(error: RpcError): void {
     this.destroy(error);
   }
 
@@ -328,7 +329,7 @@ export class ClientConnection
     this.#window.forEach((call) => {
       this.#window.remove(call);
       const notSent = call.outputStart >= bytesWritten;
-      if (notSent && this.gaveUp && this.#owner.onUnsent(call)) return;
+      if (notSent && this.closedToCancel && this.#owner.onUnsent(call)) return;
       call.fail(error.message, error.status, notSent, error);
     });
     this.#owner.onLost(this, error, this.#replies.everReplied);

@@ -8,7 +8,7 @@ import {
   goAwayFlag,
   moreFlag,
   pongFlag,
-  refusedFlag,
+  rejectedFlag,
   ReplyHeader,
   replyCreditFlag,
   replyMark,
@@ -31,11 +31,11 @@ export interface ClientRepliesOwner {
   /** The server accepts no new calls on this connection. */
   onGoAway(): void;
   /** The server rejected a call without executing it. Returns true if the call will be resent. */
-  onRefused(call: ClientCall): boolean;
+  onRejected(call: ClientCall): boolean;
   /** The server does not consider the client authenticated. */
   onUnauthenticated(): void;
   /** The server violated the protocol; no further input may be read. */
-  onUntrusted(error: RpcError): void;
+  onProtocolError(error: RpcError): void;
 }
 
 /**
@@ -53,7 +53,7 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
   readonly #watch: FrameWatch;
   /** Null unless the server uses protocol v1. */
   #v1: V1Replies<ClientCall> | null = null;
-  #revision: 1 | 2 | undefined = undefined;
+  #protocolVersion: 1 | 2 | undefined = undefined;
   #everReplied = false;
   /** The output position of the last pong. */
   #pongedAt = -1;
@@ -65,14 +65,14 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
     const { maxHeaderBytes, maxReplyBytes: maxBodyBytes, frameTimeoutMs } = owner.options;
     this.#frames = new FrameReader(new ReplyHeader(), true, { maxHeaderBytes, maxBodyBytes }, this);
     this.#watch = new FrameWatch(this.#frames, frameTimeoutMs, () => {
-      this.#distrust(
+      this.#failConnection(
         `${owner.address} sent a partial reply and did not complete it within ${frameTimeoutMs} ms`,
       );
     });
   }
 
-  get revision(): 1 | 2 | undefined {
-    return this.#revision;
+  get protocolVersion(): 1 | 2 | undefined {
+    return this.#protocolVersion;
   }
 
   /** At least one complete reply has arrived. */
@@ -86,7 +86,7 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
   }
 
   push(chunk: Buffer): void {
-    if (this.#revision === undefined && !this.#learnRevision(chunk)) return;
+    if (this.#protocolVersion === undefined && !this.#detectProtocol(chunk)) return;
     if (this.#v1 !== null) {
       this.#v1.push(chunk);
       return;
@@ -124,7 +124,7 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
     if (call === null) return;
     const error = tooLarge("reply", header.bodySize, this.#owner.options.maxReplyBytes);
     if ((header.flags & moreFlag) !== 0) {
-      this.#giveUp(call, error);
+      this.#abortCall(call, error);
       return;
     }
     this.#window.remove(call);
@@ -132,44 +132,44 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
   }
 
   onGarbage(reason: string): void {
-    this.#distrust(`${this.#owner.address} violated the protocol: ${reason}`);
+    this.#failConnection(`${this.#owner.address} violated the protocol: ${reason}`);
   }
 
   /** Detects the protocol version from the first chunk. Returns false if the server is not an mprpc server. */
-  #learnRevision(chunk: Buffer): boolean {
+  #detectProtocol(chunk: Buffer): boolean {
     if (isTlsAlert(chunk)) {
-      this.#distrust(`${this.#owner.address} speaks TLS, but this channel does not`);
+      this.#failConnection(`${this.#owner.address} speaks TLS, but this channel does not`);
       return false;
     }
     if (isHttp2(chunk)) {
-      this.#distrust(`${this.#owner.address} speaks HTTP/2, as gRPC does, and not mprpc`);
+      this.#failConnection(`${this.#owner.address} speaks HTTP/2, as gRPC does, and not mprpc`);
       return false;
     }
     if (chunk[0] !== replyMark) {
-      this.#revision = 1;
+      this.#protocolVersion = 1;
       const { maxReplyBytes } = this.#owner.options;
       this.#v1 = new V1Replies(this.#window, maxReplyBytes, {
         onGarbage: (reason) => this.onGarbage(reason),
-        onUntrusted: (error) => this.#owner.onUntrusted(error),
+        onProtocolError: (error) => this.#owner.onProtocolError(error),
       });
       return true;
     }
-    this.#revision = 2;
+    this.#protocolVersion = 2;
     this.#owner.onV2();
     return true;
   }
 
-  #distrust(text: string): void {
-    this.#owner.onUntrusted(new RpcError(RpcStatus.UNAVAILABLE, text));
+  #failConnection(text: string): void {
+    this.#owner.onProtocolError(new RpcError(RpcStatus.UNAVAILABLE, text));
   }
 
   /** Fails the call with the server's status, or resends it if the server did not execute it. */
   #onFailure(call: ClientCall, header: ReplyHeader): void {
-    const refused = (header.flags & refusedFlag) !== 0;
-    if (refused && !call.repeated && this.#owner.onRefused(call)) return;
+    const rejected = (header.flags & rejectedFlag) !== 0;
+    if (rejected && !call.retried && this.#owner.onRejected(call)) return;
     call.stream?.finish(call, header);
     const { status, errorText, details } = header;
-    call.fail(errorText, statusFromNumber(status), refused, undefined, details);
+    call.fail(errorText, statusFromNumber(status), rejected, undefined, details);
     if (status === RpcStatus.UNAUTHENTICATED) this.#owner.onUnauthenticated();
   }
 
@@ -202,7 +202,7 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
     if ((header.flags & moreFlag) !== 0) {
       const problem =
         stream === null ? streamForUnaryCall() : stream.receive(call, header, bytes, start, end);
-      if (problem !== null) this.#giveUp(call, problem);
+      if (problem !== null) this.#abortCall(call, problem);
       return;
     }
     this.#window.remove(call);
@@ -217,7 +217,7 @@ export class ClientReplies implements FrameSink<ReplyHeader> {
   }
 
   /** Fails a call after a stream-level protocol violation, and cancels it on the server. */
-  #giveUp(call: ClientCall, error: RpcError): void {
+  #abortCall(call: ClientCall, error: RpcError): void {
     if (call.ended) return;
     this.#window.remove(call);
     writeCancel(this.#connection.open(), call.id);

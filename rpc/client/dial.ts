@@ -1,15 +1,15 @@
 import { isIP, Socket } from "node:net";
 import { connect as connectTls, createSecureContext, type SecureContext } from "node:tls";
-import { asError, messageOf } from "../../lib/errors.js";
+import { asError, getErrorMessage } from "../../lib/errors.js";
 import type { RpcError } from "../api/status.js";
 import { unavailable } from "../connection/systemError.js";
 import { maybePlain, tlsErrorText } from "../tls/tlsError.js";
 import {
-  MadeOfCredentials,
-  tlsMinVersionDefault,
+  CredentialsCache,
+  defaultTlsMinVersion,
   type ClientTlsOptions,
 } from "../tls/tlsOptions.js";
-import { connectWithMemory } from "./readMemory.js";
+import { connectWithReadBuffer } from "./readBuffer.js";
 
 /** Each `dial` invokes exactly one of these callbacks, asynchronously. */
 export interface DialOwner {
@@ -31,7 +31,7 @@ export class Dialer {
   readonly #addresses: () => readonly ServerAddress[];
   readonly #timeoutMs: number;
   readonly #tls: ClientTlsOptions | undefined;
-  readonly #context: MadeOfCredentials<SecureContext>;
+  readonly #context: CredentialsCache<SecureContext>;
   #current: ServerAddress | undefined;
   /** Addresses already tried in this round. */
   readonly #tried = new Set<string>();
@@ -49,15 +49,15 @@ export class Dialer {
     this.#addresses = addresses;
     this.#timeoutMs = timeoutMs;
     this.#tls = tls;
-    const minVersion = tls?.minVersion ?? tlsMinVersionDefault;
-    this.#context = new MadeOfCredentials(tls?.credentials ?? {}, (credentials) =>
+    const minVersion = tls?.minVersion ?? defaultTlsMinVersion;
+    this.#context = new CredentialsCache(tls?.credentials ?? {}, (credentials) =>
       createSecureContext({ ...credentials, minVersion }),
     );
   }
 
   /** The most recently tried address, or the first candidate if there has been no attempt. */
   get address(): ServerAddress {
-    return this.#current ?? this.#addresses()[0] ?? nowhere;
+    return this.#current ?? this.#addresses()[0] ?? unknownAddress;
   }
 
   /** Returns true if this round has an untried address; otherwise starts a new round. */
@@ -75,9 +75,9 @@ export class Dialer {
   /** Connects and completes the TLS handshake, if any. Destroying the socket aborts the attempt. */
   dial(owner: DialOwner): Socket {
     const left = this.#untried();
-    const last = textOf(this.address);
-    this.#current = left.find((address) => textOf(address) === last) ?? left[0];
-    const address = textOf(this.address);
+    const last = toHostPort(this.address);
+    this.#current = left.find((address) => toHostPort(address) === last) ?? left[0];
+    const address = toHostPort(this.address);
     this.#tried.add(address);
     const tls = this.#plainNext.delete(address) ? undefined : this.#tls;
     const socket = this.#open(tls);
@@ -115,14 +115,14 @@ export class Dialer {
   }
 
   #untried(): readonly ServerAddress[] {
-    return this.#addresses().filter((address) => !this.#tried.has(textOf(address)));
+    return this.#addresses().filter((address) => !this.#tried.has(toHostPort(address)));
   }
 
   #open(tls: ClientTlsOptions | undefined): Socket {
     const { address } = this;
     try {
-      if (address === nowhere) throw new Error("no address is known");
-      if (tls === undefined) return connectWithMemory({ ...address });
+      if (address === unknownAddress) throw new Error("no address is known");
+      if (tls === undefined) return connectWithReadBuffer({ ...address });
       const { rejectUnauthorized = true } = tls;
       const name = serverName(tls, address.host);
       const named = name === undefined ? {} : { servername: name };
@@ -140,13 +140,13 @@ export class Dialer {
       return this.#context.refresh();
     } catch (error) {
       if (this.#context.current === null) throw error;
-      this.#staleHint = ` (new credentials are not in use: ${messageOf(error)})`;
+      this.#staleHint = ` (new credentials are not in use: ${getErrorMessage(error)})`;
       return this.#context.current;
     }
   }
 
   #failed(failure: Error | null, inHandshake: boolean): RpcError {
-    const address = textOf(this.address);
+    const address = toHostPort(this.address);
     if (!inHandshake || failure === null) {
       return unavailable(`connecting to ${address}`, failure ?? "closed");
     }
@@ -158,9 +158,9 @@ export class Dialer {
   }
 }
 
-const nowhere: ServerAddress = { host: "unknown", port: 0 };
+const unknownAddress: ServerAddress = { host: "unknown", port: 0 };
 
-function textOf({ host, port }: ServerAddress): string {
+function toHostPort({ host, port }: ServerAddress): string {
   return `${host}:${port}`;
 }
 

@@ -134,7 +134,7 @@ class StreamPump implements StreamFlow, AbortListener {
   readonly #controller: MprpcController;
   readonly #sink: StreamSink<unknown>;
   /** Number of messages that the application has not consumed yet. */
-  #untaken = 0;
+  #unconsumed = 0;
   #canceled = false;
   #wake: (() => void) | null = null;
 
@@ -144,8 +144,8 @@ class StreamPump implements StreamFlow, AbortListener {
   }
 
   grant(messages: number): void {
-    this.#untaken -= messages;
-    this.#goOn();
+    this.#unconsumed -= messages;
+    this.#resume();
   }
 
   async run(start: () => Promise<InterceptedReply>): Promise<void> {
@@ -153,7 +153,7 @@ class StreamPump implements StreamFlow, AbortListener {
     this.#controller.notifyOnCancel(() => this.onAbort());
     if (signal !== undefined) listenToAbort(signal, this);
     try {
-      await this.#passOn(streamMessages(await start()));
+      await this.#forward(streamMessages(await start()));
       if (this.#canceled) this.#failAsCanceled();
       else this.#controller.clearFailure();
     } catch (thrown) {
@@ -163,11 +163,11 @@ class StreamPump implements StreamFlow, AbortListener {
     guard(() => this.#sink.onEnd());
   }
 
-  async #passOn(messages: AsyncIterable<unknown>): Promise<void> {
+  async #forward(messages: AsyncIterable<unknown>): Promise<void> {
     for await (const message of messages) {
-      this.#untaken++;
+      this.#unconsumed++;
       guard(() => this.#sink.onMessage(message, 1));
-      while (this.#untaken > 0 && !this.#canceled) {
+      while (this.#unconsumed > 0 && !this.#canceled) {
         await new Promise<void>((resolve) => (this.#wake = resolve));
       }
       if (this.#canceled) return;
@@ -181,10 +181,10 @@ class StreamPump implements StreamFlow, AbortListener {
 
   onAbort(): void {
     this.#canceled = true;
-    this.#goOn();
+    this.#resume();
   }
 
-  #goOn(): void {
+  #resume(): void {
     const wake = this.#wake;
     this.#wake = null;
     wake?.();

@@ -1,10 +1,10 @@
-import { messageOf } from "../../lib/errors.js";
+import { getErrorMessage } from "../../lib/errors.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 import type { Connection } from "../connection/connection.js";
 import {
   endFlag,
   messageFlag,
-  streamWindowBytesDefault,
+  defaultStreamWindowBytes,
   writeControl,
   type FrameLimits,
 } from "../frames/framing.js";
@@ -19,7 +19,7 @@ import type { ClientCall } from "./clientCall.js";
 export class RequestSender implements StreamSenderOwner<ClientCall> {
   readonly #connection: Connection;
   readonly #limits: FrameLimits;
-  readonly #room: OutputBackpressure;
+  readonly #backpressure: OutputBackpressure;
   readonly #onFailed: (call: ClientCall) => void;
 
   /** `onFailed` is called when a call fails because a request can't be read or sent. */
@@ -31,7 +31,7 @@ export class RequestSender implements StreamSenderOwner<ClientCall> {
   ) {
     this.#connection = connection;
     this.#limits = limits;
-    this.#room = new OutputBackpressure(connection, options);
+    this.#backpressure = new OutputBackpressure(connection, options);
     this.#onFailed = onFailed;
   }
 
@@ -39,7 +39,7 @@ export class RequestSender implements StreamSenderOwner<ClientCall> {
   begin(call: ClientCall): void {
     const requests = call.stream?.requests;
     if (call.stream === null || requests === null || requests === undefined) return;
-    const sender = new StreamSender(this, call, streamWindowBytesDefault);
+    const sender = new StreamSender(this, call, defaultStreamWindowBytes);
     call.stream.sender = sender;
     sender.start(
       new IteratedMessages(
@@ -49,7 +49,7 @@ export class RequestSender implements StreamSenderOwner<ClientCall> {
           if (thrown instanceof RpcError) call.failWith(thrown, false);
           else
             call.fail(
-              `the requests can't be read: ${messageOf(thrown)}`,
+              `the requests can't be read: ${getErrorMessage(thrown)}`,
               RpcStatus.INTERNAL,
               false,
               thrown,
@@ -61,7 +61,7 @@ export class RequestSender implements StreamSenderOwner<ClientCall> {
   }
 
   hasCapacity(sender: DrainWaiter): boolean {
-    return this.#room.has(sender);
+    return this.#backpressure.canSend(sender);
   }
 
   sendMessage(call: ClientCall, message: unknown): number {
@@ -80,7 +80,8 @@ export class RequestSender implements StreamSenderOwner<ClientCall> {
         messageFlag,
       );
       // The application may reuse its buffer once the next request is pulled.
-      if (messages.borrowsFields) this.#connection.copyLent(position, this.#connection.position);
+      if (messages.borrowsFields)
+        this.#connection.copyBorrowed(position, this.#connection.position);
       return size;
     } catch (error) {
       call.failWith(error, false);

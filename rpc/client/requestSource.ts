@@ -14,7 +14,7 @@ export class RequestSource<Req = unknown> implements AsyncIterable<Req> {
   readonly #requests: Requests<Req>;
   #iterator: AsyncIterator<Req> | Iterator<Req> | null = null;
   /** Requests consumed so far, in order; null once the call can't be retried. */
-  #taken: Promise<IteratorResult<Req>>[] | null = [];
+  #replayBuffer: Promise<IteratorResult<Req>>[] | null = [];
   #begun = false;
   #holders = 0;
 
@@ -23,13 +23,13 @@ export class RequestSource<Req = unknown> implements AsyncIterable<Req> {
   }
 
   /** True if a retry can iterate over the requests from the start. */
-  get repeatable(): boolean {
-    return this.#taken !== null || !this.#begun;
+  get replayable(): boolean {
+    return this.#replayBuffer !== null || !this.#begun;
   }
 
   /** Discards the replay buffer. Called once the server responds, which rules out retries. */
   commit(): void {
-    this.#taken = null;
+    this.#replayBuffer = null;
   }
 
   /** Takes a reference. Called for each attempt, and by a retrying channel for the whole call. */
@@ -46,20 +46,20 @@ export class RequestSource<Req = unknown> implements AsyncIterable<Req> {
   }
 
   [Symbol.asyncIterator](): AsyncIterator<Req> {
-    if (!this.repeatable) {
+    if (!this.replayable) {
       const text = "the call can't be retried because its request stream was already consumed";
       throw new RpcError(RpcStatus.FAILED_PRECONDITION, text);
     }
     this.#begun = true;
     // Copy the buffer, because `commit` may discard it before the replay finishes.
-    const repeated = new Fifo<Promise<IteratorResult<Req>>>();
-    for (const request of this.#taken ?? []) repeated.push(request);
+    const replay = new Fifo<Promise<IteratorResult<Req>>>();
+    for (const request of this.#replayBuffer ?? []) replay.push(request);
     return {
       next: () => {
-        const request = repeated.shift();
+        const request = replay.shift();
         if (request !== undefined) return request;
         const next = this.#next();
-        this.#taken?.push(next);
+        this.#replayBuffer?.push(next);
         return next;
       },
       return: async () => {
@@ -78,7 +78,7 @@ export class RequestSource<Req = unknown> implements AsyncIterable<Req> {
   }
 
   async #close(): Promise<void> {
-    this.#taken = null;
+    this.#replayBuffer = null;
     await this.#iterator?.return?.();
   }
 }
@@ -86,14 +86,14 @@ export class RequestSource<Req = unknown> implements AsyncIterable<Req> {
 /** Returns a replayable form of `request` for a retrying channel to pass to each attempt. */
 export function holdRequests<Req>(method: MethodDescriptor, request: Req): Req {
   if (!streamsRequests(method)) return request;
-  const requests = requestsOf(request as Requests<unknown>);
+  const requests = toRequestSource(request as Requests<unknown>);
   requests.hold();
   return requests as Req;
 }
 
 /** Returns true if a failed attempt's request can be resent. */
-export function isRepeatable(request: unknown): boolean {
-  return !(request instanceof RequestSource) || request.repeatable;
+export function isReplayable(request: unknown): boolean {
+  return !(request instanceof RequestSource) || request.replayable;
 }
 
 /** Must be called with the result of `holdRequests` after the last attempt. */
@@ -102,6 +102,6 @@ export function releaseRequests(request: unknown): void {
 }
 
 /** Wraps the application's request stream for passing to a channel. */
-export function requestsOf<Req>(requests: Requests<Req>): RequestSource<Req> {
+export function toRequestSource<Req>(requests: Requests<Req>): RequestSource<Req> {
   return requests instanceof RequestSource ? requests : new RequestSource(requests);
 }

@@ -2,7 +2,7 @@ import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
 import { maxTransferMs, type RpcOptions } from "../options.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
-import { turn } from "../../lib/tick.js";
+import { tick } from "../../lib/tick.js";
 
 /** Output is flushed before the end of the tick once it reaches this size. */
 export const flushBytes = 16 * 1024;
@@ -61,7 +61,7 @@ export class Connection {
   #full = false;
   /** Called once buffered output falls to `#drainThresholdBytes`. */
   #onDrain: (() => void) | null = null;
-  #roomBytes = 0;
+  #drainThresholdBytes = 0;
   /** See `needed`. */
   #needed = true;
   #referenced = true;
@@ -117,7 +117,7 @@ export class Connection {
    * Copies the borrowed buffers in an output range, so their owner may modify them. Returns false if it is too late
    * because the socket is already writing part of the range.
    */
-  copyLent(start: number, end: number): boolean {
+  copyBorrowed(start: number, end: number): boolean {
     const taken = this.#bytesWritten - this.socket.writableLength;
     if (end <= taken) return true;
     if (start < this.#bytesWritten) return false;
@@ -128,7 +128,7 @@ export class Connection {
         position += part.length;
       }
     }
-    this.#writer?.copyLent(start - position, end - position);
+    this.#writer?.copyBorrowed(start - position, end - position);
     return true;
   }
 
@@ -158,7 +158,7 @@ export class Connection {
 
   /** Calls `onDrain` once buffered output falls to `bytes`. Replaces any previous callback. */
   whenDrained(bytes: number, onDrain: () => void): void {
-    this.#roomBytes = bytes;
+    this.#drainThresholdBytes = bytes;
     this.#onDrain = onDrain;
   }
 
@@ -169,8 +169,8 @@ export class Connection {
   open(alone = false): ByteWriter {
     if (!this.#flushPlanned) {
       this.#flushPlanned = true;
-      if (alone) turn.flushSoon(this.#flush);
-      else turn.flush(this.#flush);
+      if (alone) tick.flushSoon(this.#flush);
+      else tick.flush(this.#flush);
     }
     if (this.#gatheredEnough) this.#writeGathered();
     const writer = (this.#writer ??= borrowWriter());
@@ -237,8 +237,8 @@ export class Connection {
     const writer = this.#writer;
     if (writer === null || writer.length === 0) return;
     this.#writer = null;
-    if (writer.hasLent || writer.length > maxSocketWriteBytes) {
-      this.#slices = slicesOf(writer.parts());
+    if (writer.hasBorrowed || writer.length > maxSocketWriteBytes) {
+      this.#slices = splitIntoSlices(writer.parts());
       this.#slicesBytes = writer.length;
       this.#expectArrival(writer.length);
       this.#writeSlices(writer);
@@ -319,10 +319,10 @@ export class Connection {
       this.#full = full;
       if (!this.#closed) this.#owner.onOutputFull(full);
     }
-    if (this.#onDrain !== null && waiting <= this.#roomBytes) this.#tellRoom();
+    if (this.#onDrain !== null && waiting <= this.#drainThresholdBytes) this.#notifyDrain();
   }
 
-  #tellRoom(): void {
+  #notifyDrain(): void {
     const onDrain = this.#onDrain;
     this.#onDrain = null;
     onDrain?.();
@@ -355,19 +355,19 @@ export class Connection {
 }
 
 /** Splits output into writes of at most `maxSocketWriteBytes`, returned in reverse order. */
-function slicesOf(parts: readonly Uint8Array[]): Slice[] {
+function splitIntoSlices(parts: readonly Uint8Array[]): Slice[] {
   let slice: Slice = [];
-  let room: number = maxSocketWriteBytes;
+  let freeBytes: number = maxSocketWriteBytes;
   const slices = [slice];
   for (const part of parts) {
     for (let at = 0; at < part.length;) {
-      if (room === 0) {
+      if (freeBytes === 0) {
         slices.push((slice = []));
-        room = maxSocketWriteBytes;
+        freeBytes = maxSocketWriteBytes;
       }
-      const end = Math.min(part.length, at + room);
+      const end = Math.min(part.length, at + freeBytes);
       slice.push(at === 0 && end === part.length ? part : part.subarray(at, end));
-      room -= end - at;
+      freeBytes -= end - at;
       at = end;
     }
   }

@@ -28,10 +28,10 @@ export class Fifo<T> {
   }
 
   /** Removes and returns the item with the highest `score`; ties go to the oldest. */
-  takeMost(worth: (item: T) => number): T | undefined {
+  takeMax(score: (item: T) => number): T | undefined {
     let best = this.#first;
     for (let at = best + 1; at < this.#items.length; at++)
-      if (worth(this.#items[at]!) > worth(this.#items[best]!)) best = at;
+      if (score(this.#items[at]!) > score(this.#items[best]!)) best = at;
     return this.#items.splice(best, 1)[0];
   }
 

@@ -10,7 +10,7 @@ export interface KeepaliveOwner {
    * True if silence implies a dead peer. False while reading is paused, or while output queued ahead of the ping is
    * still in transit.
    */
-  readonly canJudge: boolean;
+  readonly canDetectTimeout: boolean;
   ping(): void;
   /** Called when a ping times out. */
   onDead(silentMs: number): void;
@@ -30,7 +30,7 @@ export class Keepalive {
   readonly #timeoutMs: number;
   #timer: NodeJS.Timeout | null = null;
   #stopped = false;
-  #heardAt = performance.now();
+  #lastActivityAt = performance.now();
   /** 0 if no ping is outstanding. */
   #pingedAt = 0;
 
@@ -51,23 +51,23 @@ export class Keepalive {
   }
 
   /** Call whenever data arrives. */
-  heard(): void {
-    this.#heardAt = performance.now();
+  recordActivity(): void {
+    this.#lastActivityAt = performance.now();
   }
 
   silentMs(now: number): number {
-    return now - this.#heardAt;
+    return now - this.#lastActivityAt;
   }
 
   #wait(ms: number): void {
     if (this.#stopped) return;
     // Round up, or the timer could fire early and need rearming.
-    this.#timer = setTimeout(this.#look, Math.max(1, Math.ceil(ms)));
+    this.#timer = setTimeout(this.#onTimer, Math.max(1, Math.ceil(ms)));
     // An in-flight call's socket keeps the process alive; the timer must not.
     this.#timer.unref();
   }
 
-  readonly #look = (): void => {
+  readonly #onTimer = (): void => {
     // After a process pause, timers fire before sockets are read. Defer the check until after I/O, so that data
     // received during the pause counts.
     checks.run(this.#checkUnlessStopped);
@@ -78,14 +78,14 @@ export class Keepalive {
   };
 
   #check(now: number): void {
-    if (this.#pingedAt > 0 && this.#heardAt < this.#pingedAt) {
-      if (this.#owner.canJudge) {
+    if (this.#pingedAt > 0 && this.#lastActivityAt < this.#pingedAt) {
+      if (this.#owner.canDetectTimeout) {
         this.#stopped = true;
-        this.#owner.onDead(now - this.#heardAt);
+        this.#owner.onDead(now - this.#lastActivityAt);
         return;
       }
       // Restart the idle period, as if data had just arrived.
-      this.#heardAt = now;
+      this.#lastActivityAt = now;
     }
     this.#pingedAt = 0;
     const silentMs = this.silentMs(now);

@@ -8,12 +8,12 @@ type Task = () => void;
  */
 export class PacedTasks {
   readonly #tasks = new Fifo<Task>();
-  readonly #perTurn: number;
+  readonly #perTick: number;
   readonly #newestFirst: boolean;
   #scheduled = false;
 
-  constructor(perTurn: number, order: "oldest first" | "newest first") {
-    this.#perTurn = perTurn;
+  constructor(perTick: number, order: "oldest first" | "newest first") {
+    this.#perTick = perTick;
     this.#newestFirst = order === "newest first";
   }
 
@@ -25,12 +25,12 @@ export class PacedTasks {
   #schedule(): void {
     if (this.#scheduled) return;
     this.#scheduled = true;
-    setImmediate(this.#turn);
+    setImmediate(this.#runBatch);
   }
 
-  readonly #turn = (): void => {
+  readonly #runBatch = (): void => {
     this.#scheduled = false;
-    for (let left = this.#perTurn; left > 0; left--) {
+    for (let left = this.#perTick; left > 0; left--) {
       const task = this.#newestFirst ? this.#tasks.pop() : this.#tasks.shift();
       task?.();
     }

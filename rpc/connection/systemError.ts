@@ -1,4 +1,4 @@
-import { isError, messageOf } from "../../lib/errors.js";
+import { isError, getErrorMessage } from "../../lib/errors.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 
 /** Returns true if the error comes from a system call. */
@@ -10,15 +10,15 @@ export function isSystemError(error: unknown): boolean {
  * Converts a system error to an RpcError with UNAVAILABLE, prefixed with the failed `operation`. All system errors are
  * translated here.
  */
-export function unavailable(doing: string, error: unknown): RpcError {
+export function unavailable(operation: string, error: unknown): RpcError {
   if (error instanceof RpcError) return error;
   const text = describe(error);
-  return new RpcError(RpcStatus.UNAVAILABLE, `${doing}: ${text}`, { cause: error });
+  return new RpcError(RpcStatus.UNAVAILABLE, `${operation}: ${text}`, { cause: error });
 }
 
 function describe(error: unknown): string {
   // Node tried several addresses for the host name. The AggregateError itself has no message.
   if (isError(error) && error.name === "AggregateError")
     return (error as AggregateError).errors.map(describe).join("; ");
-  return messageOf(error);
+  return getErrorMessage(error);
 }

@@ -2,7 +2,7 @@
 import { emptyBuffer } from "../../lib/bytes.js";
 import { rpcLimits } from "../options.js";
 import { skipField } from "../protobuf/fieldScan.js";
-import { ArrivedMetadata, noMetadata, type Metadata } from "../mprpcController.js";
+import { LazyMetadata, noMetadata, type Metadata } from "../mprpcController.js";
 import { noDetails, type ErrorDetail } from "../api/status.js";
 import { readVarint, type VarintResult } from "../../lib/varint.js";
 
@@ -35,12 +35,12 @@ export const goAwayFlag = 2;
 /** A server's ping; `call_id` is 0. */
 export const replyPingFlag = 4;
 /** Accompanies an error status: the server guarantees that it did not execute the call. */
-export const refusedFlag = 8;
+export const rejectedFlag = 8;
 /** Grants `credit` more bytes to the request stream `call_id`; carries no message. */
 export const replyCreditFlag = 16;
 
 /** Flow-control window of a stream whose request does not specify one. */
-export const streamWindowBytesDefault = 65_536;
+export const defaultStreamWindowBytes = 65_536;
 /** Maximum credit of a stream, in bytes. */
 export const maxStreamCredit = 2 ** 31 - 1;
 /** Credit charged per message on top of its size, so that empty messages are flow-controlled too. */
@@ -256,11 +256,11 @@ class EntryFields {
   }
 
   /** Returns a lazily decoded copy that stays valid after this frame. */
-  keep(): Metadata | ArrivedMetadata {
+  keep(): Metadata | LazyMetadata {
     if (this.#count === 0) return noMetadata;
     const tag = this.#tag;
     const bytes = Buffer.from(this.#bytes.subarray(this.#start, this.#end));
-    return new ArrivedMetadata(() => decodeEntries(tag, bytes, 0, bytes.length));
+    return new LazyMetadata(() => decodeEntries(tag, bytes, 0, bytes.length));
   }
 }
 

@@ -68,7 +68,7 @@ const noMessage: Codec<unknown> = {
  * Returns the method descriptor for a call's opening frame. A request stream opens with a frame that has no message,
  * and `(stream)` is appended to the method name so that no server mistakes it for an empty request.
  */
-export function openingOf(method: MethodDescriptor): MethodDescriptor {
+export function toOpeningMethod(method: MethodDescriptor): MethodDescriptor {
   if (!streamsRequests(method)) return method;
   return { ...method, name: `${method.name}(stream)`, request: noMessage };
 }
@@ -123,8 +123,8 @@ export class RequestFramer<Req> {
       const headerSize = fixed + fieldSize(argsSize);
       checkSizes("request", headerSize, argsSize, limits);
       this.#argsSize = argsSize;
-      const room = withLength(headerSize);
-      if (room !== guessed) writer.shift(start + guessed, room - guessed);
+      const headBytes = withLength(headerSize);
+      if (headBytes !== guessed) writer.shift(start + guessed, headBytes - guessed);
       const end = writer.length;
       writer.seek(start).uint32(headerSize).raw(this.#names);
       writer.field(0x18, argsSize).field(0x20, callId).field(0x28, timeoutMs);
@@ -220,8 +220,8 @@ export class ReplyFramer {
       const headerSize = fixed + fieldSize(replySize);
       checkSizes("reply", headerSize, replySize, limits);
       this.#replySize = replySize;
-      const room = 1 + withLength(headerSize);
-      if (room !== guessed) writer.shift(start + guessed, room - guessed);
+      const headBytes = 1 + withLength(headerSize);
+      if (headBytes !== guessed) writer.shift(start + guessed, headBytes - guessed);
       const end = writer.length;
       writer.seek(start).byte(replyMark).uint32(headerSize);
       writer.field(0x08, callId).field(0x20, replySize);
@@ -239,7 +239,7 @@ export class ReplyFramer {
 const maxErrorTextLength = 1024;
 
 /** The final status of a call, as sent to the client. */
-export interface Outcome {
+export interface CallStatus {
   readonly status: RpcStatus;
   readonly errorText: string;
   readonly metadata?: Metadata;
@@ -255,16 +255,16 @@ export interface Outcome {
 export function writeStatus(
   writer: ByteWriter,
   callId: number,
-  outcome: Outcome,
+  outcome: CallStatus,
   limits: FrameLimits,
 ): void {
   const { status, flags = 0 } = outcome;
   const text = Buffer.from(outcome.errorText.slice(0, maxErrorTextLength));
   const textSize = text.length === 0 ? 0 : 1 + withLength(text.length);
   let size = fieldSize(callId) + fieldSize(status) + textSize + fieldSize(flags);
-  const { details: given = noDetails, metadata: wanted = noMetadata } = outcome;
+  const { details: allDetails = noDetails, metadata: wanted = noMetadata } = outcome;
   const tooMany = status !== RpcStatus.OK && wanted.length > rpcLimits.maxHeaderEntries;
-  const details = ifFits(encodeDetails(given), size, limits);
+  const details = ifFits(encodeDetails(allDetails), size, limits);
   size += details.length;
   const entries = encodeEntries(0x2a, tooMany ? noMetadata : wanted);
   if (status === RpcStatus.OK) checkSizes("reply", size + entries.length, 0, limits);

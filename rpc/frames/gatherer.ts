@@ -51,8 +51,8 @@ export class Gatherer {
   }
 
   #grow(length: number, expected: number): void {
-    const roomy = Math.max(minGatherBytes, length * (expected > 0 ? maxGatherAhead : 2));
-    const capacity = expected > 0 ? Math.max(length, Math.min(expected, roomy)) : roomy;
+    const preferred = Math.max(minGatherBytes, length * (expected > 0 ? maxGatherAhead : 2));
+    const capacity = expected > 0 ? Math.max(length, Math.min(expected, preferred)) : preferred;
     const grown = Buffer.allocUnsafeSlow(capacity);
     this.#bytes.copy(grown, 0, 0, this.#length);
     this.#bytes = grown;

@@ -1,7 +1,7 @@
 import protobuf from "protobufjs";
 import descriptor from "protobufjs/ext/descriptor.js";
 import type { LoadedFile } from "./load.js";
-import { fileOf, type Schema } from "./schema.js";
+import { getDeclaringFile, type Schema } from "./schema.js";
 
 type FileParts = Pick<
   descriptor.IFileDescriptorProto,
@@ -30,7 +30,7 @@ function fileDescriptor(
   const namespace = found instanceof protobuf.Namespace ? found : root;
   const parts = { messageType: [], enumType: [], service: [], extension: [] };
   for (const object of namespace.nestedArray) {
-    if (fileOf(object) === path) addTo(parts, object, syntax);
+    if (getDeclaringFile(object) === path) addTo(parts, object, syntax);
   }
   const dependencies = { dependency: [...imports], publicDependency: [...publicImports] };
   const written = { name, package: packageName, ...dependencies, ...parts };
@@ -50,7 +50,7 @@ function addTo(parts: FileParts, object: protobuf.ReflectionObject, syntax: stri
  * require protoc's map entry names, real oneofs before synthetic ones, and no duplicated extensions.
  */
 function messageDescriptor(type: protobuf.Type, syntax: string): descriptor.IDescriptorProto {
-  const made = type.toDescriptor(syntax);
+  const generated = type.toDescriptor(syntax);
   const oneofs = type.oneofsArray.toSorted(
     (a, b) => Number(a.isProto3Optional) - Number(b.isProto3Optional),
   );
@@ -59,12 +59,12 @@ function messageDescriptor(type: protobuf.Type, syntax: string): descriptor.IDes
   const { nestedArray } = type;
   const extensions = nestedArray.filter((nested) => nested instanceof protobuf.Field);
   const messages = nestedArray.filter((nested) => nested instanceof protobuf.Type);
-  return Object.assign(made, {
+  return Object.assign(generated, {
     field: fields.map((field) => fieldDescriptor(field, oneofs, syntax)),
     extension: extensions.map((field) => field.toDescriptor(syntax)),
     nestedType: [
       // protobufjs lists map entry types first.
-      ...maps.map((map, index) => entryDescriptor(map, made.nestedType![index]!)),
+      ...maps.map((map, index) => entryDescriptor(map, generated.nestedType![index]!)),
       ...messages.map((message) => messageDescriptor(message, syntax)),
     ],
     oneofDecl: oneofs.map((oneof) => oneof.toDescriptor()),
@@ -76,27 +76,27 @@ function fieldDescriptor(
   oneofs: readonly protobuf.OneOf[],
   syntax: string,
 ): descriptor.IFieldDescriptorProto {
-  const made = field.toDescriptor(syntax);
-  if (field.partOf !== null) made.oneofIndex = oneofs.indexOf(field.partOf);
+  const generated = field.toDescriptor(syntax);
+  if (field.partOf !== null) generated.oneofIndex = oneofs.indexOf(field.partOf);
   if (field instanceof protobuf.MapField)
-    made.typeName = `${field.parent!.fullName}.${entryNameOf(field)}`;
-  else if (field.resolvedType !== null) made.typeName = field.resolvedType.fullName;
-  return made;
+    generated.typeName = `${field.parent!.fullName}.${getEntryName(field)}`;
+  else if (field.resolvedType !== null) generated.typeName = field.resolvedType.fullName;
+  return generated;
 }
 
 /** Builds the descriptor of a map's entry message. */
 function entryDescriptor(
   map: protobuf.MapField,
-  made: descriptor.IDescriptorProto,
+  generated: descriptor.IDescriptorProto,
 ): descriptor.IDescriptorProto {
-  const [key, value] = made.field!;
+  const [key, value] = generated.field!;
   const { resolvedType } = map;
   const typed = resolvedType === null ? value! : { ...value, typeName: resolvedType.fullName };
-  return { ...made, name: entryNameOf(map), field: [key!, typed] };
+  return { ...generated, name: getEntryName(map), field: [key!, typed] };
 }
 
 /** `left_by_item` becomes `LeftByItemEntry`, as protoc requires. */
-function entryNameOf({ name }: protobuf.MapField): string {
+function getEntryName({ name }: protobuf.MapField): string {
   const words = name.split("_").map((word) => word.charAt(0).toUpperCase() + word.slice(1));
   return `${words.join("")}Entry`;
 }

@@ -24,7 +24,7 @@ const ranges64: Readonly<Record<Int64, { readonly signed: string; readonly unsig
   },
 };
 
-function rangeOf(type: string, int64: Int64): string | undefined {
+function getRange(type: string, int64: Int64): string | undefined {
   if (/^(?:s?int64|sfixed64)$/.test(type)) return ranges64[int64].signed;
   if (/^(?:uint64|fixed64)$/.test(type)) return ranges64[int64].unsigned;
   return ranges32[type];
@@ -36,18 +36,18 @@ function rangeOf(type: string, int64: Int64): string | undefined {
  */
 export function checkedField(
   field: protobuf.Field,
-  fieldsOf: (message: protobuf.Type) => string,
+  getFieldsVariable: (message: protobuf.Type) => string,
   int64: Int64,
 ): string | null {
   const parts = [];
-  const range = rangeOf(field.type, int64);
+  const range = getRange(field.type, int64);
   if (range !== undefined) parts.push(range);
   if (field.resolvedType instanceof protobuf.Enum) parts.push(int32);
   if (field.resolvedType instanceof protobuf.Type) {
-    parts.push(`fields: () => ${fieldsOf(field.resolvedType)}`);
+    parts.push(`fields: () => ${getFieldsVariable(field.resolvedType)}`);
   }
   if (field instanceof protobuf.MapField) {
-    const keys = rangeOf(field.keyType, int64);
+    const keys = getRange(field.keyType, int64);
     if (keys !== undefined) parts.push(`keys: { ${keys} }`);
     if (parts.length > 0) parts.push("map: true");
   }

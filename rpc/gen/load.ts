@@ -2,7 +2,7 @@ import { existsSync, readFileSync, realpathSync } from "node:fs";
 import { createRequire } from "node:module";
 import { dirname, join } from "node:path";
 import protobuf from "protobufjs";
-import { messageOf } from "../../lib/errors.js";
+import { getErrorMessage } from "../../lib/errors.js";
 import { SchemaError, Source } from "./locate.js";
 
 /** A parsed .proto file. */
@@ -28,7 +28,7 @@ export interface Loaded {
 const publicImport = /\bimport\s+public\s+["']([^"']+)["']/g;
 
 /** protobufjs ships some of Google's .proto files here; the rest are in `protobuf.common`. */
-const protobufjsFolder = dirname(createRequire(import.meta.url).resolve("protobufjs/package.json"));
+const protobufjsDir = dirname(createRequire(import.meta.url).resolve("protobufjs/package.json"));
 
 /**
  * Parses the files and their imports. Imports are resolved against `importPaths`, then the importing file's directory,
@@ -128,7 +128,7 @@ class Loader {
     ];
     const found = candidates.find((candidate) => existsSync(candidate));
     if (found !== undefined) return found;
-    const shipped = join(protobufjsFolder, target);
+    const shipped = join(protobufjsDir, target);
     const isShipped = protobuf.common.get(target) === null && target.startsWith("google/");
     return isShipped && existsSync(shipped) ? shipped : null;
   }
@@ -154,7 +154,7 @@ function readText(path: string): string {
   try {
     return readFileSync(path, "utf8");
   } catch (error) {
-    const why = messageOf(error);
+    const why = getErrorMessage(error);
     throw new SchemaError(`${path}: ${why}`, { cause: error });
   }
 }

@@ -1,5 +1,5 @@
 import protobuf from "protobufjs";
-import { messageOf } from "../../lib/errors.js";
+import { getErrorMessage } from "../../lib/errors.js";
 
 /** An error in a .proto file, formatted as `file:line: message`. */
 export class SchemaError extends Error {
@@ -32,16 +32,16 @@ export class Source {
   }
 
   /** Returns the offset of the declaration of `object`, searching from its parent's declaration. */
-  positionOf(object: protobuf.ReflectionObject): number {
+  findPosition(object: protobuf.ReflectionObject): number {
     const { parent } = object;
     const inside = parent instanceof protobuf.Type || parent instanceof protobuf.Service;
-    const start = inside ? this.positionOf(parent) : 0;
-    return start < 0 ? start : this.#search(declarationOf(object), start);
+    const start = inside ? this.findPosition(parent) : 0;
+    return start < 0 ? start : this.#search(createDeclarationPattern(object), start);
   }
 
   /** Uses the line number in the parser's message, or else searches for the name or id that it mentions. */
   parseError(error: unknown): SchemaError {
-    const text = messageOf(error);
+    const text = getErrorMessage(error);
     const located = /^(.*) \((?:.*, )?line (\d+)\)$/s.exec(text);
     if (located !== null) {
       return new SchemaError(`${this.file}:${located[2]}: ${located[1]}`, { cause: error });
@@ -69,7 +69,7 @@ export class Source {
   }
 }
 
-function declarationOf(object: protobuf.ReflectionObject): RegExp {
+function createDeclarationPattern(object: protobuf.ReflectionObject): RegExp {
   const name = escapeRegExp(object.name);
   if (object instanceof protobuf.Field) return new RegExp(`\\b${name}\\s*=\\s*${object.id}\\b`);
   return new RegExp(`\\b(?:message|enum|service|rpc|oneof|group)\\s+${name}\\b`);

@@ -1,7 +1,7 @@
 import protobuf from "protobufjs";
 import type { Int64 } from "./fields.js";
 import { runPbjs, type Module } from "./pbjs.js";
-import { classPathOf, identifiersFor, type Schema } from "./schema.js";
+import { getClassPath, identifiersFor, type Schema } from "./schema.js";
 
 export type { Module } from "./pbjs.js";
 
@@ -60,7 +60,7 @@ function unknownPbjs(): Error {
  */
 function fromRoot(schema: Schema, dts: string): string {
   const within = namesWithin(schema.root);
-  const hidden = schema.root.nestedArray.filter(({ name }) => within.has(name)).map(classPathOf);
+  const hidden = schema.root.nestedArray.filter(({ name }) => within.has(name)).map(getClassPath);
   if (hidden.length === 0) return dts;
   const reference = new RegExp(`(?<![\\w.$])(?=(?:${hidden.join("|")})\\.)`, "g");
   const lines = dts
@@ -86,7 +86,7 @@ function aliases(schema: Schema): readonly (readonly [string, string])[] {
   const exported = new Set(schema.root.nestedArray.map(({ name }) => name));
   return [...identifiersFor(packaged)]
     .filter(([{ name }, alias]) => alias.startsWith(name) && !exported.has(alias))
-    .map(([object, alias]) => [alias, classPathOf(object)]);
+    .map(([object, alias]) => [alias, getClassPath(object)]);
 }
 
 function isPackage(parent: protobuf.ReflectionObject | null): boolean {

@@ -1,5 +1,5 @@
 import protobuf from "protobufjs";
-import { messageOf } from "../../lib/errors.js";
+import { getErrorMessage } from "../../lib/errors.js";
 import type { MethodKind } from "../api/service.js";
 import { loadFiles, type LoadedFile } from "./load.js";
 import { SchemaError } from "./locate.js";
@@ -35,7 +35,7 @@ const taken = new Set(
     "string unknown void undefined null any never object symbol await async type interface namespace " +
     "declare module abstract as get set of is keyof infer readonly unique " +
     "messages AsyncIterable Iterable PromiseLike CallOptions Codec MethodDescriptor MprpcController NamedCodec RpcChannel RpcService " +
-    "MessageStream ServiceDescriptor UnaryChannel callServerStream callUnary defineCodec requestsOf schemaOf settle unimplemented"
+    "MessageStream ServiceDescriptor UnaryChannel callServerStream callUnary defineCodec toRequestSource getSchema settle unimplemented"
   ).split(" "),
 );
 
@@ -74,40 +74,40 @@ function resolve(root: protobuf.Root): void {
   try {
     root.resolveAll();
   } catch (error) {
-    throw new SchemaError(messageOf(error), { cause: error });
+    throw new SchemaError(getErrorMessage(error), { cause: error });
   }
 }
 
 function checkMessage(schema: Schema, message: protobuf.Type): void {
   for (const field of message.fieldsArray) {
     if (reservedFields.has(field.name)) {
-      throw errorAt(schema, field, `${fullNameOf(field)}: the name is reserved`);
+      throw errorAt(schema, field, `${getFullName(field)}: the name is reserved`);
     }
     if (Object.hasOwn(protobuf.types.basic, field.type)) continue;
     const type = message.lookup(field.type, [protobuf.Type, protobuf.Enum]);
-    if (type === null) throw errorAt(schema, field, `${fullNameOf(field)}: no type ${field.type}`);
+    if (type === null) throw errorAt(schema, field, `${getFullName(field)}: no type ${field.type}`);
   }
 }
 
 function checkService(schema: Schema, service: protobuf.Service): void {
   for (const method of service.methodsArray) {
     if (reservedMethods.has(method.name)) {
-      throw errorAt(schema, method, `${fullNameOf(method)}: the name is reserved`);
+      throw errorAt(schema, method, `${getFullName(method)}: the name is reserved`);
     }
     for (const type of [method.requestType, method.responseType]) {
       if (service.lookup(type, [protobuf.Type]) !== null) continue;
-      throw errorAt(schema, method, `${fullNameOf(method)}: no message ${type}`);
+      throw errorAt(schema, method, `${getFullName(method)}: no message ${type}`);
     }
   }
 }
 
 function errorAt(schema: Schema, object: protobuf.ReflectionObject, text: string): SchemaError {
-  const source = schema.files.get(fileOf(object))?.source;
-  return source?.errorAt(source.positionOf(object), text) ?? new SchemaError(text);
+  const source = schema.files.get(getDeclaringFile(object))?.source;
+  return source?.errorAt(source.findPosition(object), text) ?? new SchemaError(text);
 }
 
 /** Returns the file that declares the object or its nearest ancestor. */
-export function fileOf(object: protobuf.ReflectionObject): string {
+export function getDeclaringFile(object: protobuf.ReflectionObject): string {
   for (let at: protobuf.ReflectionObject | null = object; at !== null; at = at.parent) {
     if (at.filename !== null) return at.filename;
   }
@@ -115,18 +115,18 @@ export function fileOf(object: protobuf.ReflectionObject): string {
 }
 
 /** Returns `package.Message`, without protobufjs's leading dot. */
-export function fullNameOf(object: protobuf.ReflectionObject): string {
+export function getFullName(object: protobuf.ReflectionObject): string {
   return object.fullName.replace(/^\./, "");
 }
 
-export function kindOf({ requestStream, responseStream }: protobuf.Method): MethodKind {
+export function getMethodKind({ requestStream, responseStream }: protobuf.Method): MethodKind {
   if (requestStream === true) return responseStream === true ? "bidi_stream" : "client_stream";
   return responseStream === true ? "server_stream" : "unary";
 }
 
 /** Returns the class's path in the pbjs output: the full name, with `_` appended to JavaScript reserved words. */
-export function classPathOf(object: protobuf.ReflectionObject): string {
-  return fullNameOf(object)
+export function getClassPath(object: protobuf.ReflectionObject): string {
+  return getFullName(object)
     .split(".")
     .map((part) => (protobuf.util.isReserved(part) ? `${part}_` : part))
     .join(".");
@@ -148,7 +148,7 @@ export function identifiersFor<T extends protobuf.ReflectionObject>(
       object,
       count.get(object.name) === 1
         ? identifier(object.name)
-        : fullNameOf(object).replaceAll(".", "_"),
+        : getFullName(object).replaceAll(".", "_"),
     ]),
   );
 }

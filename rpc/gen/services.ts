@@ -2,11 +2,12 @@ import type protobuf from "protobufjs";
 import type { Module } from "./messages.js";
 import { schemaBytes } from "./descriptors.js";
 import { checkedField, type Int64 } from "./fields.js";
-import { classPathOf, fullNameOf, identifiersFor, kindOf, type Schema } from "./schema.js";
+import { getClassPath, getFullName, identifiersFor, getMethodKind, type Schema } from "./schema.js";
 
 type Names = ReadonlyMap<protobuf.Type, string>;
 
-const runtimeValues = "callServerStream, callUnary, defineCodec, requestsOf, settle, unimplemented";
+const runtimeValues =
+  "callServerStream, callUnary, defineCodec, toRequestSource, settle, unimplemented";
 const runtimeTypes =
   "CallOptions, MethodDescriptor, MprpcController, NamedCodec, RpcChannel, RpcService, MessageStream, ServiceDescriptor, UnaryChannel";
 
@@ -41,7 +42,7 @@ export function generateServices(
   ];
   if (services.size > 0) js.push(schemaJs(schema));
   for (const [service, name] of services) {
-    const nameInRequests = fullNames ? fullNameOf(service) : service.name;
+    const nameInRequests = fullNames ? getFullName(service) : service.name;
     const descriptor = descriptorJs(service, name, nameInRequests, names);
     js.push(descriptor, serviceJs(service, name), stubJs(service, name));
     dts.push(descriptorDts(service, name), serviceDts(service, name), stubDts(service, name));
@@ -76,7 +77,7 @@ function codecJs(message: protobuf.Type, names: Names, int64: Int64): string {
   // .proto identifiers cannot contain $, so these names never collide.
   return `const $${name}Fields = [${fields.map((field) => `\n  ${field},`).join("")}\n];
 export const ${name}Codec = defineCodec(
-  messages.${classPathOf(message)}, "${fullNameOf(message)}", $${name}Fields);
+  messages.${getClassPath(message)}, "${getFullName(message)}", $${name}Fields);
 `;
 }
 
@@ -86,19 +87,19 @@ function codecDts(message: protobuf.Type, names: Names): string {
 
 /** The type of a decoded message, in which every field has a value. */
 function readType(message: protobuf.Type): string {
-  return `messages.${classPathOf(message)}`;
+  return `messages.${getClassPath(message)}`;
 }
 
 /** The input type for encoding, in which every field is optional. */
 function initType(message: protobuf.Type): string {
-  return `messages.${classPathOf(message)}.$Properties`;
+  return `messages.${getClassPath(message)}.$Properties`;
 }
 
-function requestOf(method: protobuf.Method): protobuf.Type {
+function getRequestType(method: protobuf.Method): protobuf.Type {
   return method.resolvedRequestType!;
 }
 
-function responseOf(method: protobuf.Method): protobuf.Type {
+function getResponseType(method: protobuf.Method): protobuf.Type {
   return method.resolvedResponseType!;
 }
 
@@ -115,16 +116,16 @@ function descriptorJs(
   const methods = service.methodsArray.map(
     (method, index) => `  ${method.name}: {
     serviceName: "${nameInRequests}", name: "${method.name}", index: ${index},
-    request: ${names.get(requestOf(method))!}Codec,
-    response: ${names.get(responseOf(method))!}Codec,
-    kind: "${kindOf(method)}",
+    request: ${names.get(getRequestType(method))!}Codec,
+    response: ${names.get(getResponseType(method))!}Codec,
+    kind: "${getMethodKind(method)}",
   },\n`,
   );
   return `export const ${name}Methods = {
 ${methods.join("")}};
 export const ${name}Descriptor = {
   name: "${nameInRequests}",
-  fullName: "${fullNameOf(service)}",
+  fullName: "${getFullName(service)}",
   methods: Object.values(${name}Methods),
   get schema() {
     return Buffer.from($schema, "base64");
@@ -142,7 +143,7 @@ function schemaJs(schema: Schema): string {
 function descriptorDts(service: protobuf.Service, name: string): string {
   const methods = service.methodsArray.map(
     (method) =>
-      `  readonly ${method.name}: MethodDescriptor<${initType(requestOf(method))}, ${readType(responseOf(method))}>;\n`,
+      `  readonly ${method.name}: MethodDescriptor<${initType(getRequestType(method))}, ${readType(getResponseType(method))}>;\n`,
   );
   return `/** The methods of ${name}, for \`RpcChannel.callMethod\`. */
 export declare const ${name}Methods: {
@@ -201,9 +202,9 @@ ${cases.join("")}      default:
 
 function serviceDts(service: protobuf.Service, name: string): string {
   const methods = service.methodsArray.map((method) => {
-    const init = initType(responseOf(method));
+    const init = initType(getResponseType(method));
     const reply = streams(method) ? `AsyncIterable<${init}>` : init;
-    const read = readType(requestOf(method));
+    const read = readType(getRequestType(method));
     const request =
       method.requestStream === true ? `requests: AsyncIterable<${read}>` : `request: ${read}`;
     return `${comment(method, "  ")}  abstract ${method.name}(${request}, controller: MprpcController): ${reply} | PromiseLike<${reply}>;\n`;
@@ -221,7 +222,7 @@ ${callStream}}
 function stubJs(service: protobuf.Service, name: string): string {
   const methods = service.methodsArray.map((method) => {
     const call = streams(method) ? "callServerStream" : "callUnary";
-    const request = method.requestStream === true ? "requestsOf(request)" : "request";
+    const request = method.requestStream === true ? "toRequestSource(request)" : "request";
     return `  ${method.name}(request, options) {
     return ${call}(this.channel, ${name}Methods.${method.name}, ${request}, options);
   }\n`;
@@ -237,15 +238,15 @@ ${methods.join("")}}
 function stubDts(service: protobuf.Service, name: string): string {
   const methods = service.methodsArray.map((method) => {
     const result = streams(method) ? "MessageStream" : "Promise";
-    const init = initType(requestOf(method));
+    const init = initType(getRequestType(method));
     const request =
       method.requestStream === true
         ? `requests: Iterable<${init}> | AsyncIterable<${init}>`
         : `request: ${init}`;
-    return `${comment(method, "  ")}  ${method.name}(${request}, options?: MprpcController | CallOptions): ${result}<${readType(responseOf(method))}>;\n`;
+    return `${comment(method, "  ")}  ${method.name}(${request}, options?: MprpcController | CallOptions): ${result}<${readType(getResponseType(method))}>;\n`;
   });
   // Unary-only stubs must accept a UnaryChannel, the only kind available during authentication.
-  const isUnary = service.methodsArray.every((method) => kindOf(method) === "unary");
+  const isUnary = service.methodsArray.every((method) => getMethodKind(method) === "unary");
   const channel = isUnary ? "UnaryChannel" : "RpcChannel";
   return `/** Calls ${name} through a channel. Promises reject with RpcError, and streams throw it. */
 export declare class ${name}_Stub {

@@ -4,7 +4,7 @@ import { streamMessageOverhead } from "../frames/framing.js";
 import { noMetadata, type Metadata, type MprpcController } from "../mprpcController.js";
 import type { RpcOptions } from "../options.js";
 import { IncomingRequests, type RequestWindow } from "../server/incomingRequests.js";
-import type { OfferedMethod } from "../server/methodTable.js";
+import type { RegisteredMethod } from "../server/methodTable.js";
 import { ServerCall, type ServerCallOwner } from "../server/serverCall.js";
 import { tooMuchMemory, unsendable } from "../server/serverErrors.js";
 import { StreamSender, type StreamSenderOwner } from "../streams/streamSender.js";
@@ -56,12 +56,12 @@ export class GrpcCall
   /** Bytes currently reported to the owner through `hold`. */
   #held = 0;
   /** Bytes received but not yet returned to the client's flow-control window. */
-  #untaken = 0;
+  #unacknowledgedBytes = 0;
 
   constructor(
     owner: GrpcCallOwner,
     http2: Http2Stream,
-    offered: OfferedMethod,
+    offered: RegisteredMethod,
     controller: MprpcController,
     timeoutMs: number,
   ) {
@@ -79,7 +79,7 @@ export class GrpcCall
   }
 
   onData(bytes: Buffer, start: number, end: number): void {
-    if (this.answered) return;
+    if (this.replied) return;
     const { maxRequestBytes } = this.#owner.options;
     if (this.#frames === null && isOneMessage(bytes, start, end, maxRequestBytes)) {
       this.onMessage(bytes, start + prefixBytes, end);
@@ -88,7 +88,7 @@ export class GrpcCall
       this.#frames.push(bytes, start, end);
       this.#hold();
     }
-    this.#untaken += end - start;
+    this.#unacknowledgedBytes += end - start;
     this.#openWindow();
   }
 
@@ -108,7 +108,7 @@ export class GrpcCall
   }
 
   onBadFrame(error: RpcError): void {
-    if (!this.answered) this.#owner.onBroken(this, error);
+    if (!this.replied) this.#owner.onBroken(this, error);
   }
 
   receive(bytes: number): number {
@@ -119,7 +119,7 @@ export class GrpcCall
 
   take(cost: number): void {
     this.#queued -= cost;
-    if (this.answered) return;
+    if (this.replied) return;
     this.#hold();
     this.#openWindow();
   }
@@ -136,18 +136,18 @@ export class GrpcCall
   /** Replenishes the client's window, unless the handler has a backlog of requests. */
   #openWindow(): void {
     if (this.#queued * 2 > this.#owner.options.streamWindowBytes) return;
-    this.#http2.taken(this.#untaken);
-    this.#untaken = 0;
+    this.#http2.consume(this.#unacknowledgedBytes);
+    this.#unacknowledgedBytes = 0;
   }
 
   onEnd(): void {
-    if (this.answered) return;
+    if (this.replied) return;
     const request = this.#request;
     if (this.#frames !== null && this.#frames.incompleteBytes > 0) {
       this.onBadFrame(new RpcError(RpcStatus.INVALID_ARGUMENT, "the last request is incomplete"));
     } else if (this.stream?.requests) this.stream.requests.messages.end();
     else if (request !== null) {
-      this.letGo();
+      this.releaseBuffers();
       this.#owner.onRequested(this, request, this.#start, this.#end);
     } else this.onBadFrame(new RpcError(RpcStatus.UNIMPLEMENTED, "the client has sent no request"));
   }
@@ -157,18 +157,18 @@ export class GrpcCall
   }
 
   onReset(): void {
-    this.letGo();
+    this.releaseBuffers();
     this.#owner.onCanceled(this);
   }
 
   /** Releases the call's buffered requests. */
-  letGo(): void {
+  releaseBuffers(): void {
     if (this.#held > 0) this.#owner.hold(-this.#held);
     this.#held = 0;
     this.#request = null;
   }
 
-  answer(response: unknown): void {
+  sendReply(response: unknown): void {
     const { controller, offered } = this;
     if (controller.failed() || this.streamsReplies) {
       this.writeStatus();

@@ -10,12 +10,12 @@ import { rpcLimits, type RpcOptions } from "../options.js";
 import { ByteWriter } from "../protobuf/byteWriter.js";
 import {
   CallRunner,
-  originOf,
+  createOrigin,
   type CallRunnerOwner,
   type ProviderContext,
 } from "../server/callRunner.js";
 import type { AcceptedConnection, ClientLoad } from "../server/listener.js";
-import type { OfferedMethod } from "../server/methodTable.js";
+import type { RegisteredMethod } from "../server/methodTable.js";
 import { shuttingDown, tooMuchMemory, undecodable } from "../server/serverErrors.js";
 import { GrpcCall, type GrpcCallOwner } from "./grpcCall.js";
 import {
@@ -56,10 +56,10 @@ const ignored: Http2StreamOwner = {
 };
 
 /** Drains a non-gRPC request, as web servers do, then responds with an explanatory HTTP error. */
-function refusedAtEnd(stream: Http2Stream, { status, text }: HttpRejection): Http2StreamOwner {
+function rejectAfterBody(stream: Http2Stream, { status, text }: HttpRejection): Http2StreamOwner {
   return {
     ...ignored,
-    onData: (_bytes, start, end) => stream.taken(end - start),
+    onData: (_bytes, start, end) => stream.consume(end - start),
     onEnd() {
       const headers = [":status", status, "content-type", "text/plain"];
       if (text === "") stream.end(headers);
@@ -104,7 +104,10 @@ export class GrpcConnection
     this.options = options;
     this.#socket = socket;
     this.#peer = `${socket.remoteAddress ?? "?"}:${socket.remotePort ?? 0}`;
-    this.#origin = { ...originOf(socket, this.#peer), isOutputFull: () => this.outputOverLimit };
+    this.#origin = {
+      ...createOrigin(socket, this.#peer),
+      isOutputFull: () => this.outputOverLimit,
+    };
     this.#runner = new CallRunner(this.#peer, owner, this);
     this.#idle = new IdleTimer(this);
     this.#idle.start(options.firstRequestTimeoutMs);
@@ -156,8 +159,8 @@ export class GrpcConnection
       this.#headers = headers;
       this.#head = readHead(headers);
     }
-    const { path, timeoutMs, metadata, refusal } = this.#head;
-    if (refusal !== null) return refusedAtEnd(stream, refusal);
+    const { path, timeoutMs, metadata, rejection } = this.#head;
+    if (rejection !== null) return rejectAfterBody(stream, rejection);
     const offered = this.#find(path);
     const controller = new MprpcController();
     if (offered === null) {
@@ -172,7 +175,7 @@ export class GrpcConnection
     return call;
   }
 
-  #find(path: string): OfferedMethod | null {
+  #find(path: string): RegisteredMethod | null {
     const { methods } = this.#owner;
     // Older clients use the v1alpha name of the reflection service, which is otherwise identical.
     return (
@@ -204,11 +207,11 @@ export class GrpcConnection
   /** Starts the call's handler, unless a limit rejects it. */
   #begin(call: GrpcCall, request: unknown, requestBytes: number): void {
     const { offered } = call;
-    const refusal =
-      this.#runner.refusal(offered) ??
-      (offered.streams ? this.#runner.streamRefusal(offered, requestBytes) : null);
-    if (refusal !== null) {
-      this.onBroken(call, refusal);
+    const rejection =
+      this.#runner.checkAdmission(offered) ??
+      (offered.streams ? this.#runner.checkStreamAdmission(offered, requestBytes) : null);
+    if (rejection !== null) {
+      this.onBroken(call, rejection);
       return;
     }
     call.begun = true;
@@ -227,15 +230,15 @@ export class GrpcConnection
       this.#runner.endEarly(call);
       return;
     }
-    call.answered = true;
-    this.#runner.countRefused(call.offered, error);
+    call.replied = true;
+    this.#runner.countRejected(call.offered, error);
     call.writeStatus();
-    call.letGo();
+    call.releaseBuffers();
   }
 
   onCanceled(call: GrpcCall): void {
     if (call.begun) this.#runner.cancel(call);
-    else call.answered = true;
+    else call.replied = true;
   }
 
   hold(bytes: number): boolean {
@@ -255,15 +258,15 @@ export class GrpcConnection
     this.#runner.sendReplies();
   }
 
-  answer(call: GrpcCall, response: unknown): void {
-    call.answer(response);
+  sendReply(call: GrpcCall, response: unknown): void {
+    call.sendReply(response);
   }
 
   writeStatus(call: GrpcCall): void {
     call.writeStatus();
   }
 
-  refuseBegun(call: GrpcCall, error: RpcError): void {
+  rejectStarted(call: GrpcCall, error: RpcError): void {
     call.controller.setThrown(error);
     call.writeStatus();
     this.#runner.release(call);
@@ -280,12 +283,12 @@ export class GrpcConnection
       if (next === undefined) return;
       const { call, bytes, start, end } = next;
       this.hold(start - end);
-      if (!call.answered) this.#decode(call, bytes, start, end);
+      if (!call.replied) this.#decode(call, bytes, start, end);
     }
   }
 
   onCallEnded(call: GrpcCall): void {
-    call.letGo();
+    call.releaseBuffers();
   }
 
   onClosed(error: Error | null): void {

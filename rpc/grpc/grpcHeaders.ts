@@ -1,7 +1,7 @@
 /** gRPC's use of HTTP/2 headers and trailers. */
-import { latin1Of } from "../../lib/bytes.js";
+import { toLatin1 } from "../../lib/bytes.js";
 import {
-  ArrivedMetadata,
+  LazyMetadata,
   noMetadata,
   type Metadata,
   type MprpcController,
@@ -31,15 +31,15 @@ export interface RequestHead {
   readonly path: string;
   /** `Infinity`: no deadline. */
   readonly timeoutMs: number;
-  readonly metadata: Metadata | ArrivedMetadata;
+  readonly metadata: Metadata | LazyMetadata;
   /** Null for a valid gRPC request. */
-  readonly refusal: HttpRejection | null;
+  readonly rejection: HttpRejection | null;
 }
 
 export function readHead(headers: HeaderList): RequestHead {
   let path = "";
   let timeoutMs = Infinity;
-  let refusal: HttpRejection | null = unsupportedMediaType;
+  let rejection: HttpRejection | null = unsupportedMediaType;
   let hasMetadata = false;
   for (let i = 0; i < headers.length; i += 2) {
     const value = headers[i + 1]!;
@@ -51,18 +51,18 @@ export function readHead(headers: HeaderList): RequestHead {
         timeoutMs = readTimeout(value);
         break;
       case "content-type":
-        if (isGrpc(value)) refusal = null;
+        if (isGrpc(value)) rejection = null;
         break;
       case ":method":
         if (value === "POST") break;
-        refusal = value === "HEAD" ? headNotAllowed : methodNotAllowed;
-        return { path, timeoutMs, metadata: noMetadata, refusal };
+        rejection = value === "HEAD" ? headNotAllowed : methodNotAllowed;
+        return { path, timeoutMs, metadata: noMetadata, rejection };
       default:
         hasMetadata ||= isMetadata(headers[i]!);
     }
   }
-  const metadata = hasMetadata ? new ArrivedMetadata(() => readMetadata(headers)) : noMetadata;
-  return { path, timeoutMs, metadata, refusal };
+  const metadata = hasMetadata ? new LazyMetadata(() => readMetadata(headers)) : noMetadata;
+  return { path, timeoutMs, metadata, rejection };
 }
 
 /** `application/grpc`, `application/grpc+proto`, or either with parameters. */
@@ -70,7 +70,7 @@ function isGrpc(contentType: string): boolean {
   return /^application\/grpc(\+proto)?(;|$)/.test(contentType);
 }
 
-const millisecondsOf: Readonly<Record<string, number>> = {
+const msPerUnit: Readonly<Record<string, number>> = {
   H: 3_600_000,
   M: 60_000,
   S: 1_000,
@@ -81,7 +81,7 @@ const millisecondsOf: Readonly<Record<string, number>> = {
 
 /** A malformed timeout is treated as no timeout. */
 function readTimeout(value: string): number {
-  const unit = millisecondsOf[value.at(-1) ?? ""];
+  const unit = msPerUnit[value.at(-1) ?? ""];
   const count = Number(value.slice(0, -1));
   return unit === undefined || !(count >= 0) ? Infinity : count * unit;
 }
@@ -133,13 +133,13 @@ export function withMetadata(headers: HeaderList, metadata: Metadata): HeaderLis
   for (const { key, value } of metadata) {
     if (!/^[0-9a-z_.-]+$/.test(key) || !isMetadata(key))
       throw badMetadata(`${key} is not a valid key`);
-    all.push(key, key.endsWith("-bin") ? base64(value) : asciiOf(key, value));
+    all.push(key, key.endsWith("-bin") ? base64(value) : toAscii(key, value));
   }
   return all;
 }
 
-function asciiOf(key: string, value: Uint8Array): string {
-  const text = latin1Of(value);
+function toAscii(key: string, value: Uint8Array): string {
+  const text = toLatin1(value);
   if (/^[ -~]*$/.test(text)) return text;
   throw badMetadata(`the value of ${key} is not ASCII; use a key ending in -bin for binary values`);
 }

@@ -32,7 +32,7 @@ export class GrpcServer {
     const { shared } = provider;
     const owner: GrpcConnectionOwner = {
       ...shared,
-      onConnectionClosed: (connection) => this.#listener.forget(connection),
+      onConnectionClosed: (connection) => this.#listener.remove(connection),
     };
     this.#listener = new Listener(
       {

@@ -11,7 +11,7 @@ type Response = ServerReflectionResponse.$Properties;
 type FileDescriptor = descriptor.IFileDescriptorProto;
 
 /** An index of the registered services' schemas. */
-interface Files {
+interface SchemaIndex {
   /** Number of services indexed so far. */
   services: number;
   /** Serialized file descriptors, keyed by .proto path. */
@@ -27,7 +27,12 @@ interface Files {
  */
 export class GrpcReflection extends ServerReflection {
   readonly #provider: Reflected;
-  #files: Files = { services: 0, encoded: new Map(), imports: new Map(), declaredIn: new Map() };
+  #files: SchemaIndex = {
+    services: 0,
+    encoded: new Map(),
+    imports: new Map(),
+    declaredIn: new Map(),
+  };
 
   constructor(provider: Reflected) {
     super();
@@ -38,11 +43,11 @@ export class GrpcReflection extends ServerReflection {
     requests: AsyncIterable<ServerReflectionRequest>,
   ): AsyncGenerator<Response> {
     for await (const request of requests) {
-      yield { original_request: request, ...(await this.#answer(request)) };
+      yield { original_request: request, ...(await this.#respond(request)) };
     }
   }
 
-  async #answer(request: ServerReflectionRequest): Promise<Response> {
+  async #respond(request: ServerReflectionRequest): Promise<Response> {
     if (typeof request.list_services === "string") {
       const service = this.#provider.services.map(({ fullName }) => ({ name: fullName }));
       return { list_services_response: { service } };
@@ -62,7 +67,7 @@ export class GrpcReflection extends ServerReflection {
   }
 
   /** Indexes the schemas of services registered since the last request. */
-  async #read(): Promise<Files> {
+  async #read(): Promise<SchemaIndex> {
     // Loaded lazily, because most servers never receive a reflection request.
     const { default: protobuf } = await import("protobufjs/ext/descriptor.js");
     const files = this.#files;
@@ -75,7 +80,7 @@ export class GrpcReflection extends ServerReflection {
         if (files.encoded.has(path)) continue;
         files.encoded.set(path, protobuf.FileDescriptorProto.encode(file).finish());
         files.imports.set(path, file.dependency ?? []);
-        for (const name of namesIn(file)) files.declaredIn.set(name, path);
+        for (const name of listDeclaredNames(file)) files.declaredIn.set(name, path);
       }
     }
     return files;
@@ -92,22 +97,22 @@ interface Message extends Named {
 }
 
 /** Returns the fully qualified names of everything declared in a file. */
-function namesIn(file: FileDescriptor): string[] {
+function listDeclaredNames(file: FileDescriptor): string[] {
   const scope = file.package ? `${file.package}.` : "";
   const services = (file.service ?? []).flatMap(({ name, method }) => [
     `${scope}${name}`,
     ...(method ?? []).map((each) => `${scope}${name}.${each.name}`),
   ]);
-  return [...services, ...typesIn(file.messageType, file.enumType, scope)];
+  return [...services, ...listTypeNames(file.messageType, file.enumType, scope)];
 }
 
-function typesIn(
+function listTypeNames(
   messages: readonly Message[] | null | undefined,
   enums: readonly Named[] | null | undefined,
   scope: string,
 ): string[] {
   const inner = (messages ?? []).flatMap(({ name, nestedType, enumType }) =>
-    typesIn(nestedType, enumType, `${scope}${name}.`),
+    listTypeNames(nestedType, enumType, `${scope}${name}.`),
   );
   return [...(messages ?? []), ...(enums ?? [])].map(({ name }) => `${scope}${name}`).concat(inner);
 }

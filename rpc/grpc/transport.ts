@@ -97,7 +97,7 @@ export interface Http2Stream {
   /** Equivalent to `respond`, `send` and `end`. Used by unary calls. */
   reply(headers: HeaderList, body: ByteWriter, trailers: HeaderList): void;
   /** Marks `bytes` of request data as consumed, replenishing the client's window. */
-  taken(bytes: number): void;
+  consume(bytes: number): void;
   /** Aborts the stream with RST_STREAM. */
   reset(code: Http2Error): void;
 }

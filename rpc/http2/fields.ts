@@ -37,7 +37,7 @@ const rules = new Map<string, number>([
 const validName = /^[!#$%&'*+\-.^_`|~0-9a-z]+$/;
 const invalidValue = /[\0\r\n]/;
 
-function ruleOf(name: string, value: string): number {
+function getRule(name: string, value: string): number {
   if (invalidValue.test(value)) return FieldRule.INVALID;
   const rule = rules.get(name);
   if (rule === FieldRule.PATH && value === "") return FieldRule.INVALID;
@@ -49,9 +49,9 @@ function ruleOf(name: string, value: string): number {
 /** Per-field overhead in HPACK size accounting (RFC 7541, section 4.1). */
 const fieldOverheadBytes = 32;
 
-export function fieldOf(name: string, value: string): Field {
+export function createField(name: string, value: string): Field {
   const size = name.length + value.length + fieldOverheadBytes;
-  return { name, value, size, rule: ruleOf(name, value) };
+  return { name, value, size, rule: getRule(name, value) };
 }
 
 /** The HPACK static table (RFC 7541, appendix A). Each entry is a name, optionally followed by a space and a value. */
@@ -71,5 +71,5 @@ export const staticFields: readonly Field[] = staticTable
   .split(/[\n|]/)
   .map((line) => {
     const [name = "", ...value] = line.split(" ");
-    return fieldOf(name, value.join(" "));
+    return createField(name, value.join(" "));
   });

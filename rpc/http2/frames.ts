@@ -45,7 +45,7 @@ export const frameHeaderBytes = 9;
 /** The default SETTINGS_MAX_FRAME_SIZE, which this server never raises. */
 export const maxFrameBytes = 16_384;
 /** Initial flow-control window, until SETTINGS or WINDOW_UPDATE changes it. */
-export const windowBytesDefault = 65_535;
+export const defaultWindowBytes = 65_535;
 export const maxWindowBytes = 2 ** 31 - 1;
 
 /** Valid range of each constrained setting, and the error code for values outside it. */

@@ -57,7 +57,7 @@ export class HeaderReader {
   }
 
   /** Reads a CONTINUATION frame. */
-  goOn(flags: number, bytes: Buffer, start: number, end: number): void {
+  onContinuation(flags: number, bytes: Buffer, start: number, end: number): void {
     const streamId = this.#streamId;
     if (streamId === 0)
       throw new Http2Violation(Http2Error.PROTOCOL_ERROR, "unexpected CONTINUATION frame");

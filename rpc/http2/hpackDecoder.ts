@@ -1,6 +1,6 @@
 import { emptyBuffer } from "../../lib/bytes.js";
 import type { HeaderList } from "../grpc/transport.js";
-import { FieldRule, fieldOf, pseudoFields, staticFields, type Field } from "./fields.js";
+import { FieldRule, createField, pseudoFields, staticFields, type Field } from "./fields.js";
 import { ErrorCode, Http2Violation } from "./frames.js";
 import { decodeHuffman } from "./huffman.js";
 
@@ -9,7 +9,7 @@ const maxTableBytes = 4096;
 /** Maximum number of table entries, since each one counts as at least 32 bytes. */
 const maxTableFields = maxTableBytes / 32;
 /** The last header list is cached if its encoded size is at most this. */
-const maxRepeatedBytes = 256;
+const maxCachedBlockBytes = 256;
 /** Far larger than any length or index of a valid header list. */
 const maxInteger = 2 ** 28;
 
@@ -30,7 +30,7 @@ class FieldTable {
 
   add(field: Field): void {
     this.#changes++;
-    this.#makeRoom(field.size);
+    this.#evict(field.size);
     if (field.size > this.#maxBytes) return;
     this.#fields[this.#added++ % maxTableFields] = field;
     this.#count++;
@@ -45,10 +45,10 @@ class FieldTable {
   resize(maxBytes: number): void {
     this.#changes++;
     this.#maxBytes = maxBytes;
-    this.#makeRoom(0);
+    this.#evict(0);
   }
 
-  #makeRoom(bytes: number): void {
+  #evict(bytes: number): void {
     while (this.#count > 0 && this.#bytes + bytes > this.#maxBytes) {
       const oldest = (this.#added - this.#count--) % maxTableFields;
       this.#bytes -= this.#fields[oldest]!.size;
@@ -67,7 +67,7 @@ export class HpackDecoder {
   #rules = 0;
   /** The last list and its encoding, cached because many clients resend identical headers. */
   #last: HeaderList | null = null;
-  readonly #lastBytes = Buffer.alloc(maxRepeatedBytes);
+  readonly #lastBytes = Buffer.alloc(maxCachedBlockBytes);
   /** -1 if the last block is not cached, for example because it modified the table. */
   #lastLength = -1;
 
@@ -91,8 +91,8 @@ export class HpackDecoder {
     this.#last = this.#decode(bytes, start, end);
     // Release the buffer, so that an idle connection does not retain its last request.
     this.#bytes = emptyBuffer;
-    const repeats = length <= maxRepeatedBytes && this.#table.changes === changes;
-    this.#lastLength = repeats ? bytes.copy(this.#lastBytes, 0, start, end) : -1;
+    const cacheable = length <= maxCachedBlockBytes && this.#table.changes === changes;
+    this.#lastLength = cacheable ? bytes.copy(this.#lastBytes, 0, start, end) : -1;
     return this.#last;
   }
 
@@ -135,7 +135,8 @@ export class HpackDecoder {
     }
     if (kind < 0x20) return this.#literal(4);
     const maxBytes = this.#integer(5);
-    if (!isFirst || maxBytes > maxTableBytes) throw broken("invalid dynamic table size update");
+    if (!isFirst || maxBytes > maxTableBytes)
+      throw compressionError("invalid dynamic table size update");
     this.#table.resize(maxBytes);
     return null;
   }
@@ -143,14 +144,14 @@ export class HpackDecoder {
   #field(index: number): Field {
     const known = staticFields.length;
     const field = index <= known ? staticFields[index - 1] : this.#table.get(index - known - 1);
-    if (field === undefined) throw broken(`invalid table index ${index}`);
+    if (field === undefined) throw compressionError(`invalid table index ${index}`);
     return field;
   }
 
   #literal(prefixBits: number): Field {
     const index = this.#integer(prefixBits);
     const name = index === 0 ? this.#string() : this.#field(index).name;
-    return fieldOf(name, this.#string());
+    return createField(name, this.#string());
   }
 
   /** RFC 7541, section 5.1. */
@@ -161,7 +162,7 @@ export class HpackDecoder {
     for (let factor = 1; ; factor *= 128) {
       const byte = this.#byte();
       value += (byte & 0x7f) * factor;
-      if (value > maxInteger || factor > maxInteger) throw broken("integer overflow");
+      if (value > maxInteger || factor > maxInteger) throw compressionError("integer overflow");
       if (byte < 0x80) return value;
     }
   }
@@ -172,20 +173,20 @@ export class HpackDecoder {
     const length = this.#integer(7);
     const start = this.#at;
     const end = start + length;
-    if (end > this.#end) throw broken("truncated string");
+    if (end > this.#end) throw compressionError("truncated string");
     this.#at = end;
     if (!isHuffman) return this.#bytes.toString("latin1", start, end);
     const text = decodeHuffman(this.#bytes, start, end);
-    if (text === null) throw broken("invalid Huffman encoding");
+    if (text === null) throw compressionError("invalid Huffman encoding");
     return text;
   }
 
   #byte(): number {
-    if (this.#at >= this.#end) throw broken("truncated field");
+    if (this.#at >= this.#end) throw compressionError("truncated field");
     return this.#bytes[this.#at++]!;
   }
 }
 
-function broken(reason: string): Http2Violation {
+function compressionError(reason: string): Http2Violation {
   return new Http2Violation(ErrorCode.COMPRESSION_ERROR, `malformed header block: ${reason}`);
 }

@@ -15,7 +15,7 @@ import {
   maxFrameBytes,
   Http2Violation,
   Setting,
-  windowBytesDefault,
+  defaultWindowBytes,
   maxWindowBytes,
   writeGoAway,
   writePing,
@@ -61,12 +61,12 @@ class ServerSession
   readonly #keepalive: Keepalive;
   #anyData = false;
   /** True once the connection is closing; further input is ignored. */
-  #over = false;
+  #closing = false;
   #error: Error | null = null;
   #lingerTimer: NodeJS.Timeout | null = null;
   #outputStops = false;
   /** True while a received chunk is deferred because this tick's budget is exhausted. */
-  #waitsForTurn = false;
+  #waitsForTick = false;
 
   constructor(
     socket: Socket,
@@ -80,7 +80,7 @@ class ServerSession
     this.#connection = new Connection(socket, this, limits);
     this.#sender = new Sender(this.#connection, limits, this);
     this.#streams = new ServerStreams(this.#connection, this.#sender, limits, owner, () => {
-      if (this.#streams.refusing) this.#closeIfDone();
+      if (this.#streams.draining) this.#closeIfDone();
     });
     this.#splitter = new FrameSplitter(this.#streams);
     this.#frameWatch = new FrameWatch(this, limits.frameTimeoutMs, () => {
@@ -95,7 +95,7 @@ class ServerSession
       [Setting.MAX_HEADER_LIST_SIZE, limits.maxHeaderBytes],
     ]);
     // The stream windows already bound the input, so maximize the connection window.
-    writeWindowUpdate(writer, 0, maxWindowBytes - windowBytesDefault);
+    writeWindowUpdate(writer, 0, maxWindowBytes - defaultWindowBytes);
   }
 
   get outputFull(): boolean {
@@ -103,14 +103,14 @@ class ServerSession
   }
 
   end(): void {
-    if (this.#streams.refusing || this.#over) return;
-    this.#streams.refusing = true;
+    if (this.#streams.draining || this.#closing) return;
+    this.#streams.draining = true;
     writeGoAway(this.#connection.open(), this.#streams.lastId, Http2Error.NO_ERROR);
     this.#closeIfDone();
   }
 
   destroy(error: Error | null = null): void {
-    this.#over = true;
+    this.#closing = true;
     this.#connection.destroy(error);
   }
 
@@ -140,14 +140,14 @@ class ServerSession
   }
 
   get paused(): boolean {
-    return this.#outputStops || this.#waitsForTurn;
+    return this.#outputStops || this.#waitsForTick;
   }
 
   get canPing(): boolean {
-    return !this.#over;
+    return !this.#closing;
   }
 
-  get canJudge(): boolean {
+  get canDetectTimeout(): boolean {
     return !this.paused && !this.#connection.isSending;
   }
 
@@ -160,19 +160,19 @@ class ServerSession
   }
 
   onData(chunk: Buffer): void {
-    this.#keepalive.heard();
-    if (this.#over || this.#budget.spend(0)) return this.#read(chunk);
-    this.#waitsForTurn = true;
+    this.#keepalive.recordActivity();
+    if (this.#closing || this.#budget.spend(0)) return this.#read(chunk);
+    this.#waitsForTick = true;
     this.#updateReading();
     this.#budget.wait(() => {
-      this.#waitsForTurn = false;
+      this.#waitsForTick = false;
       this.#read(chunk);
       this.#updateReading();
     });
   }
 
   #read(chunk: Buffer): void {
-    if (this.#over) return;
+    if (this.#closing) return;
     const { framesRead } = this;
     try {
       this.#splitter.push(chunk);
@@ -206,7 +206,7 @@ class ServerSession
   }
 
   onClosed(error: Error | null): void {
-    this.#over = true;
+    this.#closing = true;
     this.#sender.stop();
     this.#frameWatch.stop();
     this.#keepalive.stop();
@@ -222,7 +222,7 @@ class ServerSession
 
   #fail(error: Error): void {
     const code = error instanceof Http2Violation ? error.code : Http2Error.PROTOCOL_ERROR;
-    this.#over = true;
+    this.#closing = true;
     this.#error = error;
     writeGoAway(this.#connection.open(), this.#streams.lastId, code);
     this.#connection.closeAfterOutput();
@@ -233,9 +233,9 @@ class ServerSession
    * which could discard responses that the client has not read yet.
    */
   #closeIfDone(): void {
-    if (this.#over || this.#streams.count > 0 || this.#lingerTimer !== null) return;
+    if (this.#closing || this.#streams.count > 0 || this.#lingerTimer !== null) return;
     this.#lingerTimer = setTimeout(() => {
-      this.#over = true;
+      this.#closing = true;
       this.#connection.closeAfterOutput();
     }, rpcLimits.goAwayLingerMs);
   }

@@ -16,14 +16,14 @@ const symbols: number[] = [];
 /** Per code length: the smallest value that is a prefix of a longer code rather than a code itself. */
 const limits = new Uint32Array(maxBits + 1);
 /** Per code length: the offset from a code to its index in `symbols`. */
-const places = new Int32Array(maxBits + 1);
+const offsets = new Int32Array(maxBits + 1);
 /** Lookup table on the next eight bits: code length and symbol, or 0 for a longer code. */
 const shortCodes = new Uint16Array(256);
 
 let code = 0;
 for (let bits = 1; bits <= maxBits; bits++) {
   code *= 2;
-  places[bits] = symbols.length - code;
+  offsets[bits] = symbols.length - code;
   for (let symbol = 0; symbol <= endOfString; symbol++) {
     if (parseInt(codeBits[symbol]!, 36) !== bits) continue;
     if (bits <= 8)
@@ -62,7 +62,7 @@ export function decodeHuffman(bytes: Uint8Array, start: number, end: number): st
       at++;
       bits++;
     } while (long >= limits[bits]!);
-    const symbol = symbols[places[bits]! + long]!;
+    const symbol = symbols[offsets[bits]! + long]!;
     if (symbol === endOfString) return null;
     text[length++] = symbol;
   }

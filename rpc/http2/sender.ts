@@ -7,14 +7,14 @@ import {
   maxFrameBytes,
   frameHeader,
   FrameType,
-  windowBytesDefault,
+  defaultWindowBytes,
   maxWindowBytes,
   writeHeaders,
 } from "./frames.js";
 import { encodedHeaders } from "./hpackEncoder.js";
 
 /** The send state of one response. */
-export interface Response {
+export interface OutgoingResponse {
   readonly id: number;
   /** The stream's send window in bytes; negative after the client lowers INITIAL_WINDOW_SIZE. */
   window: number;
@@ -23,7 +23,7 @@ export interface Response {
   /** Trailers to send once the buffered data is flushed. */
   trailers: HeaderList | null;
   /** True if `onDrain` should be called when a message can be sent again. */
-  wantsRoom: boolean;
+  wantsDrain: boolean;
   /** True while the response is in the sender's queue. */
   queued: boolean;
   onDrain(): void;
@@ -53,10 +53,10 @@ export class Sender {
   readonly #connection: Connection;
   readonly #owner: SenderOwner;
   readonly #limits: Pick<Http2Limits, "maxOutputBytes" | "slowReaderTimeoutMs">;
-  readonly #queue = new Fifo<Response>();
+  readonly #queue = new Fifo<OutgoingResponse>();
   /** Responses blocked until the total of buffered data falls below the limit. */
-  readonly #waitForLess = new Set<Response>();
-  #window = windowBytesDefault;
+  readonly #blockedOnBuffer = new Set<OutgoingResponse>();
+  #window = defaultWindowBytes;
   #waitingBytes = 0;
   #sentBytes = 0;
   /** Number of responses whose trailers are queued behind buffered data. */
@@ -64,7 +64,7 @@ export class Sender {
   #running = false;
   #firstBlock = true;
   /** True if the owner last saw `outputFull` as true. */
-  #toldFull = false;
+  #reportedFull = false;
   #stuckTimer: NodeJS.Timeout | null = null;
 
   constructor(
@@ -79,14 +79,14 @@ export class Sender {
 
   /** See `Http2Connection.outputFull`. */
   get outputFull(): boolean {
-    this.#toldFull = this.#isFull;
-    return this.#toldFull;
+    this.#reportedFull = this.#isFull;
+    return this.#reportedFull;
   }
 
   get #isFull(): boolean {
     const { maxOutputBytes } = this.#limits;
     // Hysteresis, as in `Connection`: stay full until half of the output has drained.
-    const maxWaitingBytes = this.#toldFull ? maxOutputBytes / 2 : maxOutputBytes;
+    const maxWaitingBytes = this.#reportedFull ? maxOutputBytes / 2 : maxOutputBytes;
     return this.#connection.outputFull || this.#waitingBytes > maxWaitingBytes;
   }
 
@@ -96,17 +96,17 @@ export class Sender {
   }
 
   /** Returns false if a message would be buffered; `response.onDrain` is then called when sending can resume. */
-  isReady(response: Response): boolean {
+  isReady(response: OutgoingResponse): boolean {
     const { outputBytes } = this.#connection;
     const isFull = outputBytes > rpcLimits.maxStreamOutputBytes || this.#holdsTooMuch;
     if (!isFull && this.#window > 0 && response.window > 0 && response.waiting.length === 0)
       return true;
-    response.wantsRoom = true;
+    response.wantsDrain = true;
     this.enqueue(response);
     return false;
   }
 
-  headers(response: Response, list: HeaderList, endStream: boolean): void {
+  headers(response: OutgoingResponse, list: HeaderList, endStream: boolean): void {
     const block = encodedHeaders(list);
     const writer = this.#connection.open(this.#owner.streams === 1);
     if (this.#firstBlock) {
@@ -118,7 +118,7 @@ export class Sender {
     if (endStream) response.onSent();
   }
 
-  data(response: Response, body: ByteWriter): void {
+  data(response: OutgoingResponse, body: ByteWriter): void {
     const { length } = body;
     const isOpen = length <= response.window && length <= this.#window;
     if (isOpen && length <= maxFrameBytes && response.waiting.length === 0) {
@@ -132,7 +132,7 @@ export class Sender {
   }
 
   /** Sends the trailers after any buffered data. */
-  end(response: Response, trailers: HeaderList): void {
+  end(response: OutgoingResponse, trailers: HeaderList): void {
     if (response.waiting.length === 0) {
       this.headers(response, trailers, true);
       return;
@@ -143,15 +143,15 @@ export class Sender {
   }
 
   /** Discards the buffered data of a response that was reset. */
-  drop(response: Response): void {
+  drop(response: OutgoingResponse): void {
     let bytes = 0;
     for (const { length } of response.waiting) bytes += length;
     response.waiting = [];
     if (response.trailers !== null) this.#ending--;
     response.trailers = null;
-    response.wantsRoom = false;
-    this.#waitForLess.delete(response);
-    this.#waitsNoMore(bytes);
+    response.wantsDrain = false;
+    this.#blockedOnBuffer.delete(response);
+    this.#releaseBuffered(bytes);
   }
 
   /** Returns false if the window becomes larger than HTTP/2 allows. */
@@ -161,8 +161,8 @@ export class Sender {
   }
 
   /** Call when a response's window has grown. */
-  enqueue(response: Response): void {
-    const hasWork = response.waiting.length > 0 || response.wantsRoom;
+  enqueue(response: OutgoingResponse): void {
+    const hasWork = response.waiting.length > 0 || response.wantsDrain;
     if (!hasWork || response.queued || response.window <= 0) return;
     response.queued = true;
     this.#queue.push(response);
@@ -181,8 +181,8 @@ export class Sender {
       this.#serve(this.#queue.shift()!);
     }
     this.#running = false;
-    if (!this.#toldFull || this.#isFull) return;
-    this.#toldFull = false;
+    if (!this.#reportedFull || this.#isFull) return;
+    this.#reportedFull = false;
     this.#owner.onDrain();
   };
 
@@ -207,23 +207,23 @@ export class Sender {
     this.#connection.whenDrained(rpcLimits.maxStreamOutputBytes, this.run);
   }
 
-  #serve(response: Response): void {
+  #serve(response: OutgoingResponse): void {
     response.queued = false;
     if (response.window <= 0) return;
     if (response.waiting.length > 0) this.#sendWaiting(response);
-    else if (response.wantsRoom && this.#holdsTooMuch) this.#waitForLess.add(response);
-    else if (response.wantsRoom) {
-      response.wantsRoom = false;
+    else if (response.wantsDrain && this.#holdsTooMuch) this.#blockedOnBuffer.add(response);
+    else if (response.wantsDrain) {
+      response.wantsDrain = false;
       response.onDrain();
     }
   }
 
-  #sendWaiting(response: Response): void {
+  #sendWaiting(response: OutgoingResponse): void {
     const { waiting } = response;
     const first = waiting[0]!;
     const length = Math.min(first.length, maxFrameBytes, response.window, this.#window);
     this.#frame(response, length).raw(first.subarray(0, length));
-    this.#waitsNoMore(length);
+    this.#releaseBuffered(length);
     if (length < first.length) waiting[0] = first.subarray(length);
     else waiting.shift();
     const { trailers } = response;
@@ -235,15 +235,15 @@ export class Sender {
     this.headers(response, trailers, true);
   }
 
-  #waitsNoMore(bytes: number): void {
+  #releaseBuffered(bytes: number): void {
     this.#waitingBytes -= bytes;
-    if (this.#waitForLess.size === 0 || this.#holdsTooMuch) return;
-    for (const response of this.#waitForLess) this.enqueue(response);
-    this.#waitForLess.clear();
+    if (this.#blockedOnBuffer.size === 0 || this.#holdsTooMuch) return;
+    for (const response of this.#blockedOnBuffer) this.enqueue(response);
+    this.#blockedOnBuffer.clear();
   }
 
   /** Writes a DATA frame header; the caller appends the payload. */
-  #frame(response: Response, length: number): ByteWriter {
+  #frame(response: OutgoingResponse, length: number): ByteWriter {
     response.window -= length;
     this.#window -= length;
     this.#sentBytes += length;

@@ -1,6 +1,6 @@
 import type { HeaderList, Http2Error, Http2Stream, Http2StreamOwner } from "../grpc/transport.js";
 import type { ByteWriter } from "../protobuf/byteWriter.js";
-import type { Response, Sender } from "./sender.js";
+import type { OutgoingResponse, Sender } from "./sender.js";
 
 export interface ServerStreamHost {
   readonly sender: Sender;
@@ -13,7 +13,7 @@ export interface ServerStreamHost {
 }
 
 /** One request and its response. */
-export class ServerStream implements Http2Stream, Response {
+export class ServerStream implements Http2Stream, OutgoingResponse {
   readonly id: number;
   readonly #host: ServerStreamHost;
   /** Null until the request is dispatched to the server. */
@@ -21,7 +21,7 @@ export class ServerStream implements Http2Stream, Response {
   /** Remaining receive window, in bytes. */
   credit: number;
   /** Bytes consumed but not yet acknowledged with WINDOW_UPDATE. */
-  #taken = 0;
+  #consume = 0;
   /** Remaining bytes of the declared content-length, or Infinity if there is none. */
   contentLeft = Infinity;
   requestEnded = false;
@@ -31,7 +31,7 @@ export class ServerStream implements Http2Stream, Response {
   window: number;
   waiting: Buffer[] = [];
   trailers: HeaderList | null = null;
-  wantsRoom = false;
+  wantsDrain = false;
   queued = false;
 
   constructor(host: ServerStreamHost, id: number, window: number, credit: number) {
@@ -65,12 +65,12 @@ export class ServerStream implements Http2Stream, Response {
     this.end(trailers);
   }
 
-  taken(bytes: number): void {
-    this.#taken += bytes;
+  consume(bytes: number): void {
+    this.#consume += bytes;
     // Update after half a window; most requests end sooner and need no WINDOW_UPDATE.
-    if (this.requestEnded || this.ended || this.#taken * 2 < this.#host.windowBytes) return;
-    this.#host.grant(this, this.#taken);
-    this.#taken = 0;
+    if (this.requestEnded || this.ended || this.#consume * 2 < this.#host.windowBytes) return;
+    this.#host.grant(this, this.#consume);
+    this.#consume = 0;
   }
 
   reset(code: Http2Error): void {

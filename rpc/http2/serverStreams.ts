@@ -16,7 +16,7 @@ import {
   FrameType,
   Http2Violation,
   readSettings,
-  windowBytesDefault,
+  defaultWindowBytes,
   maxWindowBytes,
   writePing,
   writeReset,
@@ -44,12 +44,12 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
   /** Highest id of a stream reset by the server; frames for it may still be in flight. */
   #cutOffId = 0;
   /** The client's INITIAL_WINDOW_SIZE: the send window of a new stream. */
-  #window = windowBytesDefault;
+  #window = defaultWindowBytes;
   /** Bytes received since the last connection-level WINDOW_UPDATE. */
   #arrivedBytes = 0;
   #framesRead = 0;
   /** True once GOAWAY has been sent; new requests are rejected. */
-  refusing = false;
+  draining = false;
 
   constructor(
     connection: Connection,
@@ -120,7 +120,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
     end: number,
   ): void {
     this.#flood.count();
-    if (type === FrameType.CONTINUATION) this.#headers.goOn(flags, bytes, start, end);
+    if (type === FrameType.CONTINUATION) this.#headers.onContinuation(flags, bytes, start, end);
     else if (type === FrameType.RST_STREAM) this.#onReset(id);
     else if (type === FrameType.PUSH_PROMISE) throw violation("unexpected PUSH_PROMISE frame");
     else if (type === FrameType.PRIORITY) checkDependency(id, bytes, start);
@@ -143,7 +143,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
     if ((flags & Flag.PADDED) !== 0) {
       to = endOfPadded(bytes, start, end);
       from++;
-      stream.taken(length - (to - from));
+      stream.consume(length - (to - from));
     }
     const endStream = (flags & Flag.END_STREAM) !== 0;
     if (from === to && !endStream) this.#flood.count();
@@ -182,14 +182,14 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
     }
     if (id % 2 === 0) throw violation(`invalid client stream id ${id}`);
     this.#lastId = id;
-    const refusal = this.#refusal(rules);
-    if (headers === null || refusal !== null) {
+    const rejection = this.#rejection(rules);
+    if (headers === null || rejection !== null) {
       this.#flood.count();
-      this.#writeReset(id, refusal ?? Http2Error.ENHANCE_YOUR_CALM);
+      this.#writeReset(id, rejection ?? Http2Error.ENHANCE_YOUR_CALM);
       return;
     }
     // Until the client has processed our SETTINGS, its streams start with the default window.
-    const credit = Math.max(this.windowBytes, windowBytesDefault);
+    const credit = Math.max(this.windowBytes, defaultWindowBytes);
     const stream = new ServerStream(this, id, this.#window, credit);
     this.#streams.add(stream);
     if ((rules & FieldRule.CONTENT_LENGTH) !== 0)
@@ -199,11 +199,11 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
     if (endStream) this.#endRequest(stream);
   }
 
-  #refusal(rules: number): Http2Error | null {
+  #rejection(rules: number): Http2Error | null {
     if ((rules & FieldRule.INVALID) !== 0 || (rules & requiredFields) !== requiredFields)
       return Http2Error.PROTOCOL_ERROR;
     const isFull = this.#streams.size >= this.#limits.maxStreams;
-    return isFull || this.refusing ? Http2Error.REFUSED_STREAM : null;
+    return isFull || this.draining ? Http2Error.REFUSED_STREAM : null;
   }
 
   #onTrailers(stream: ServerStream, endStream: boolean, rules: number): void {
@@ -267,7 +267,7 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
 
   reset(stream: ServerStream, code: Http2Error): void {
     this.#writeReset(stream.id, code);
-    this.#forget(stream);
+    this.#discard(stream);
   }
 
   #writeReset(id: number, code: number): void {
@@ -279,11 +279,11 @@ export class ServerStreams implements Http2FrameSink, HeaderReaderOwner, ServerS
   #drop(stream: ServerStream): void {
     const wasEnded = stream.ended;
     stream.ended = true;
-    this.#forget(stream);
+    this.#discard(stream);
     if (!wasEnded) stream.owner?.onReset();
   }
 
-  #forget(stream: ServerStream): void {
+  #discard(stream: ServerStream): void {
     this.sender.drop(stream);
     this.#remove(stream);
   }

@@ -19,24 +19,24 @@ export class StreamTable<Stream extends { readonly id: number }> {
   }
 
   get(id: number): Stream | undefined {
-    const stream = this.#ring[this.#placeOf(id)];
+    const stream = this.#ring[this.#getSlot(id)];
     return stream?.id === id ? stream : this.#older.get(id);
   }
 
   add(stream: Stream): void {
     if (this.#inRing === this.#ring.length && this.#inRing < maxSlots) this.#grow();
-    const place = this.#placeOf(stream.id);
-    const before = this.#ring[place]!;
+    const slot = this.#getSlot(stream.id);
+    const before = this.#ring[slot]!;
     if (before === null) this.#inRing++;
     else this.#older.set(before.id, before);
-    this.#ring[place] = stream;
+    this.#ring[slot] = stream;
   }
 
   /** No-op if the stream was already deleted. */
   delete(stream: Stream): void {
-    const place = this.#placeOf(stream.id);
-    if (this.#ring[place] !== stream) return void this.#older.delete(stream.id);
-    this.#ring[place] = null;
+    const slot = this.#getSlot(stream.id);
+    if (this.#ring[slot] !== stream) return void this.#older.delete(stream.id);
+    this.#ring[slot] = null;
     this.#inRing--;
   }
 
@@ -46,13 +46,13 @@ export class StreamTable<Stream extends { readonly id: number }> {
   }
 
   /** Client stream ids are odd, so the lowest bit is dropped. */
-  #placeOf(id: number): number {
+  #getSlot(id: number): number {
     return (id >>> 1) & (this.#ring.length - 1);
   }
 
   #grow(): void {
     const full = this.#ring;
     this.#ring = Array.from({ length: 2 * full.length }, () => null);
-    for (const stream of full) this.#ring[this.#placeOf(stream!.id)] = stream;
+    for (const stream of full) this.#ring[this.#getSlot(stream!.id)] = stream;
   }
 }

@@ -3,17 +3,17 @@ import { rpcLimits } from "../options.js";
 import { bigHigh32, bigLow32, signed64, unsigned64 } from "./bigIntegers.js";
 import { high32, low32, varintBytes, maxVarintBytes } from "../../lib/varint.js";
 
-const capacityDefault = 1024;
+const defaultCapacity = 1024;
 const maxUint32 = 0xffff_ffff;
 /** Up to this size a loop is faster than `set`, which calls native code. */
-const maxCopiedHere = 8;
+const maxInlineCopyBytes = 8;
 
 function copyShort(from: Uint8Array, to: Uint8Array, position: number): void {
   for (let i = 0; i < from.length; i++) to[position + i] = from[i]!;
 }
 
 /** A value referenced zero-copy instead of being stored in the buffer; see `ByteWriter.borrow`. */
-interface LentPart {
+interface BorrowedPart {
   /** Buffer offset at which the value is logically inserted. */
   at: number;
   bytes: Uint8Array;
@@ -32,23 +32,23 @@ export class ByteWriter {
   /** Two entries per open `fork`: the start of its content, and the bytes reserved for its length prefix. */
   #forks: number[] = [];
   readonly #borrows: boolean;
-  readonly #lent: LentPart[] = [];
-  #lentBytes = 0;
+  readonly #borrowed: BorrowedPart[] = [];
+  #borrowedBytes = 0;
 
   /** @param borrows Enables zero-copy `borrow`. The content must then be read with `parts`. */
-  constructor(capacity: number = capacityDefault, borrows = false) {
+  constructor(capacity: number = defaultCapacity, borrows = false) {
     this.#bytes = Buffer.allocUnsafeSlow(capacity);
     this.#borrows = borrows;
   }
 
   /** Bytes written so far, including borrowed values. */
   get length(): number {
-    return this.#length + this.#lentBytes;
+    return this.#length + this.#borrowedBytes;
   }
 
   /** True if there are borrowed values, which only `parts` and `finish` include. */
-  get hasLent(): boolean {
-    return this.#lentBytes > 0;
+  get hasBorrowed(): boolean {
+    return this.#borrowedBytes > 0;
   }
 
   /** Size of the buffer. */
@@ -63,13 +63,13 @@ export class ByteWriter {
 
   /** Returns a copy of everything that was written. */
   finish(): Buffer {
-    return this.hasLent ? Buffer.concat(this.parts()) : Buffer.from(this.view());
+    return this.hasBorrowed ? Buffer.concat(this.parts()) : Buffer.from(this.view());
   }
 
   /** Replaces the borrowed values in the given range with copies. */
-  copyLent(start: number, end: number): void {
+  copyBorrowed(start: number, end: number): void {
     let before = 0;
-    for (const part of this.#lent) {
+    for (const part of this.#borrowed) {
       const position = part.at + before;
       if (position >= start && position < end) part.bytes = new Uint8Array(part.bytes);
       before += part.bytes.length;
@@ -80,7 +80,7 @@ export class ByteWriter {
   parts(): Uint8Array[] {
     const parts: Uint8Array[] = [];
     let start = 0;
-    for (const { at, bytes } of this.#lent) {
+    for (const { at, bytes } of this.#borrowed) {
       if (at > start) parts.push(this.view(start, at));
       parts.push(bytes);
       start = at;
@@ -103,14 +103,14 @@ export class ByteWriter {
 
   /** Discards everything from position `length` onward. */
   truncate(length: number): this {
-    const place = this.#placeOf(length);
-    for (let last = this.#lent.at(-1); last !== undefined; last = this.#lent.at(-1)) {
-      const before = this.#lentBytes - last.bytes.length;
+    const offset = this.#toBufferOffset(length);
+    for (let last = this.#borrowed.at(-1); last !== undefined; last = this.#borrowed.at(-1)) {
+      const before = this.#borrowedBytes - last.bytes.length;
       if (last.at + before < length) break;
-      this.#lent.pop();
-      this.#lentBytes = before;
+      this.#borrowed.pop();
+      this.#borrowedBytes = before;
     }
-    this.#length = place;
+    this.#length = offset;
     // Setting an array's length is slow even when it does not change.
     if (this.#forks.length > 0) this.#forks.length = 0;
     return this;
@@ -118,7 +118,7 @@ export class ByteWriter {
 
   /** Moves the write position, to overwrite earlier content or to return to the end. */
   seek(position: number): this {
-    this.#length = this.#placeOf(position);
+    this.#length = this.#toBufferOffset(position);
     return this;
   }
 
@@ -131,9 +131,9 @@ export class ByteWriter {
 
   /** Moves the content at and after `position` by `distance` bytes, which may be negative. */
   shift(position: number, distance: number): this {
-    this.#shift(this.#placeOf(position), distance);
+    this.#shift(this.#toBufferOffset(position), distance);
     let before = 0;
-    for (const part of this.#lent) {
+    for (const part of this.#borrowed) {
       if (part.at + before >= position) part.at += distance;
       before += part.bytes.length;
     }
@@ -141,19 +141,19 @@ export class ByteWriter {
   }
 
   /** Converts a logical position, which includes borrowed values, to a buffer offset. */
-  #placeOf(position: number): number {
-    let before = this.#lentBytes;
-    for (let i = this.#lent.length - 1; i >= 0; i--) {
-      const { at, bytes } = this.#lent[i]!;
+  #toBufferOffset(position: number): number {
+    let before = this.#borrowedBytes;
+    for (let i = this.#borrowed.length - 1; i >= 0; i--) {
+      const { at, bytes } = this.#borrowed[i]!;
       if (at + before - bytes.length < position) break;
       before -= bytes.length;
     }
     return position - before;
   }
 
-  #shift(place: number, distance: number): void {
+  #shift(offset: number, distance: number): void {
     if (distance > 0) this.#reserve(distance);
-    this.#bytes.copyWithin(place + distance, place, this.#length);
+    this.#bytes.copyWithin(offset + distance, offset, this.#length);
     this.#length += distance;
   }
 
@@ -162,7 +162,7 @@ export class ByteWriter {
   }
 
   #grow(count: number): void {
-    const capacity = Math.max(this.#bytes.length * 2, this.#length + count, capacityDefault);
+    const capacity = Math.max(this.#bytes.length * 2, this.#length + count, defaultCapacity);
     const grown = Buffer.allocUnsafeSlow(capacity);
     // Copy the whole buffer: after a `seek`, there is content beyond `#length`.
     this.#bytes.copy(grown);
@@ -184,7 +184,7 @@ export class ByteWriter {
   raw(value: Uint8Array): this {
     const { length } = value;
     this.#reserve(length);
-    if (length > maxCopiedHere) this.#bytes.set(value, this.#length);
+    if (length > maxInlineCopyBytes) this.#bytes.set(value, this.#length);
     else copyShort(value, this.#bytes, this.#length);
     this.#length += length;
     return this;
@@ -208,34 +208,34 @@ export class ByteWriter {
   }
 
   /** Like `bytes`, but large values are not copied if borrowing is enabled. `value` must not be modified afterwards. */
-  lend(value: Uint8Array): this {
+  borrow(value: Uint8Array): this {
     if (!this.#borrows || value.length < rpcLimits.minZeroCopyBytes) return this.bytes(value);
-    return this.uint32(value.length).lendRaw(value);
+    return this.uint32(value.length).borrowRaw(value);
   }
 
   /** Like `borrow`, without the length prefix. */
-  lendRaw(value: Uint8Array): this {
+  borrowRaw(value: Uint8Array): this {
     if (!this.#borrows || value.length < rpcLimits.minZeroCopyBytes) return this.raw(value);
-    this.#lent.push({ at: this.#length, bytes: value });
-    this.#lentBytes += value.length;
+    this.#borrowed.push({ at: this.#length, bytes: value });
+    this.#borrowedBytes += value.length;
     return this;
   }
 
   /** Appends the content of `other`. Its borrowed values stay zero-copy if this writer allows borrowing. */
   append(other: ByteWriter): this {
     let start = 0;
-    for (const { at, bytes } of other.#lent) {
+    for (const { at, bytes } of other.#borrowed) {
       this.raw(other.view(start, at));
       start = at;
-      if (this.#borrows) this.#pushLent(bytes);
+      if (this.#borrows) this.#pushBorrowed(bytes);
       else this.raw(bytes);
     }
     return this.raw(other.view(start));
   }
 
-  #pushLent(bytes: Uint8Array): void {
-    this.#lent.push({ at: this.#length, bytes });
-    this.#lentBytes += bytes.length;
+  #pushBorrowed(bytes: Uint8Array): void {
+    this.#borrowed.push({ at: this.#length, bytes });
+    this.#borrowedBytes += bytes.length;
   }
 
   /** Writes a length-prefixed UTF-8 string. */
@@ -364,22 +364,22 @@ export class ByteWriter {
    * length and `bytesExpected` have different varint sizes.
    */
   fork(bytesExpected = 0): this {
-    const room = varintBytes(bytesExpected);
-    this.#reserve(room);
-    this.#length += room;
-    this.#forks.push(this.length, room);
+    const prefixBytes = varintBytes(bytesExpected);
+    this.#reserve(prefixBytes);
+    this.#length += prefixBytes;
+    this.#forks.push(this.length, prefixBytes);
     return this;
   }
 
   ldelim(): this {
-    const room = this.#forks.pop();
+    const prefixBytes = this.#forks.pop();
     const start = this.#forks.pop();
-    if (start === undefined || room === undefined) throw new Error("ldelim without fork");
+    if (start === undefined || prefixBytes === undefined) throw new Error("ldelim without fork");
     const size = this.length - start;
     const needed = varintBytes(size);
-    if (needed !== room) this.shift(start, needed - room);
+    if (needed !== prefixBytes) this.shift(start, needed - prefixBytes);
     const end = this.#length;
-    this.#length = this.#placeOf(start - room);
+    this.#length = this.#toBufferOffset(start - prefixBytes);
     this.#varint32(size);
     this.#length = end;
     return this;

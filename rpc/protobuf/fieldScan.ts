@@ -33,7 +33,7 @@ function skipValue(
     case 0:
       readVarint(bytes, start, end, found);
       // A skipped value may exceed the range of `readVarint` and still be valid.
-      return found.value === varintInvalid ? skipLongVarint(bytes, start) : endOf(found);
+      return found.value === varintInvalid ? skipLongVarint(bytes, start) : getVarintEnd(found);
     case 1:
       return within(start + 8, end);
     case 2:
@@ -48,7 +48,7 @@ function skipValue(
   }
 }
 
-function endOf(varint: VarintResult): number {
+function getVarintEnd(varint: VarintResult): number {
   return varint.value < 0 ? varint.value : varint.next;
 }
 

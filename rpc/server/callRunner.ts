@@ -9,8 +9,8 @@ import { streamsReplies } from "../api/service.js";
 import { RpcStatus, type RpcError } from "../api/status.js";
 import type { CallOrigin, MprpcController } from "../mprpcController.js";
 import { rpcLimits, type RpcOptions } from "../options.js";
-import type { MethodTable, OfferedMethod } from "./methodTable.js";
-import { sourceOf } from "../streams/streamSource.js";
+import type { MethodTable, RegisteredMethod } from "./methodTable.js";
+import { toStreamSource } from "../streams/streamSource.js";
 import {
   CallLoad,
   ServerCalls,
@@ -20,7 +20,7 @@ import {
 } from "./serverCall.js";
 import {
   isFault,
-  noCallEnds,
+  callsStalled,
   notImplemented,
   overloaded,
   tooManyAbandoned,
@@ -48,11 +48,11 @@ export interface CallRunnerOwner {
   /** While true, the replies of finished calls are deferred; see `CallRunner.sendReplies`. */
   readonly outputOverLimit: boolean;
   /** Sends the handler's response or the call's error status. */
-  answer(call: ServerCall, response: unknown): void;
+  sendReply(call: ServerCall, response: unknown): void;
   /** Sends a call's error status while its handler is still running. */
   writeStatus(call: ServerCall): void;
   /** Rejects and releases a call that was added but whose handler has not run. */
-  refuseBegun(call: ServerCall, error: RpcError): void;
+  rejectStarted(call: ServerCall, error: RpcError): void;
   /** Backpressure signal: stop dispatching requests while `full` is true. */
   onCallsFull(full: boolean): void;
   /** Called when a call completes, after its reply, if any, has been queued. */
@@ -124,9 +124,9 @@ export class CallRunner implements ServerCallOwner {
   }
 
   /** Returns the error that prevents another call of this method, or null. */
-  refusal(offered: OfferedMethod): RpcError | null {
+  checkAdmission(offered: RegisteredMethod): RpcError | null {
     const { options } = this.#context;
-    if (this.#load.isFull(offered.lasts) && offered.service.authenticates !== true) {
+    if (this.#load.isFull(offered.longLived) && offered.service.authenticates !== true) {
       return overloaded(options.maxTotalCallsInFlight);
     }
     if (offered.method.waits === true && this.#waiting >= rpcLimits.maxWaitingCalls)
@@ -135,7 +135,10 @@ export class CallRunner implements ServerCallOwner {
   }
 
   /** Returns the error that prevents opening a stream with a request of this size, or null. */
-  streamRefusal({ method, service }: OfferedMethod, requestBytes: number): RpcError | null {
+  checkStreamAdmission(
+    { method, service }: RegisteredMethod,
+    requestBytes: number,
+  ): RpcError | null {
     if (streamsReplies(method) && service.callStream === undefined) {
       return notImplemented(`${method.serviceName}.${method.name}`);
     }
@@ -157,9 +160,9 @@ export class CallRunner implements ServerCallOwner {
   }
 
   /** Records a rejected call in the statistics. */
-  countRefused({ ended }: OfferedMethod, { status }: RpcError): void {
+  countRejected({ ended }: RegisteredMethod, { status }: RpcError): void {
     ended[status]!++;
-    if (status === RpcStatus.RESOURCE_EXHAUSTED) this.#context.load.refused++;
+    if (status === RpcStatus.RESOURCE_EXHAUSTED) this.#context.load.rejected++;
   }
 
   /** Registers a new call. The owner must eventually `release` it. */
@@ -168,8 +171,8 @@ export class CallRunner implements ServerCallOwner {
     if (call.offered.streams) {
       this.#streams++;
       this.#streamBytes += call.requestBytes;
-    } else if (call.offered.lasts) this.#waiting++;
-    this.#load.add(call.offered.lasts, 1);
+    } else if (call.offered.longLived) this.#waiting++;
+    this.#load.add(call.offered.longLived, 1);
   }
 
   setDeadline(controller: MprpcController, timeoutMs: number): void {
@@ -182,7 +185,7 @@ export class CallRunner implements ServerCallOwner {
   run(call: ServerCall, request: unknown): void {
     if (call.stream !== null) this.#startStream(call, call.stream, request);
     else if (!this.#mustWait(call)) this.#start(call, request);
-    else if (this.#stuck) this.#refuseStuck(call);
+    else if (this.#stuck) this.#rejectStuck(call);
     else this.#park(call, request);
   }
 
@@ -198,14 +201,14 @@ export class CallRunner implements ServerCallOwner {
 
   #startStream(call: ServerCall, { requests, replies }: CallStream, request: unknown): void {
     const { offered, controller } = call;
-    const given = requests?.messages ?? request;
+    const input = requests?.messages ?? request;
     if (replies === null) {
-      this.#start(call, given);
+      this.#start(call, input);
       return;
     }
     try {
-      const returned = offered.service.callStream?.(offered.method, controller, given);
-      replies.start(sourceOf(returned, controller));
+      const returned = offered.service.callStream?.(offered.method, controller, input);
+      replies.start(toStreamSource(returned, controller));
     } catch (thrown) {
       controller.setThrown(thrown);
       replies.end();
@@ -214,7 +217,7 @@ export class CallRunner implements ServerCallOwner {
 
   /** Returns true if the limits require `call`, which is already counted, to wait. */
   #mustWait({ offered }: ServerCall): boolean {
-    if (offered.lasts) return false;
+    if (offered.longLived) return false;
     if (this.inFlight > this.#context.options.maxCallsInFlight) return true;
     // Abandoned calls count here, because their requests may still be in the service's queue.
     const isAlone = this.#calls.count - this.#streams - this.#waiting === 1;
@@ -231,7 +234,7 @@ export class CallRunner implements ServerCallOwner {
     this.#parkedTimer = setTimeout(() => {
       // The wait is bounded, because cancels and pings are not read during it either.
       this.#unpark();
-      this.#refuseStuck(call);
+      this.#rejectStuck(call);
       this.#owner.onCallsFull(false);
     }, parkedTimeoutMs);
     this.#parkedTimer.unref();
@@ -254,10 +257,10 @@ export class CallRunner implements ServerCallOwner {
   }
 
   /** Rejects a parked or excess call because no earlier call is completing. */
-  #refuseStuck(call: ServerCall): void {
-    call.answered = true;
-    this.#context.load.refused++;
-    this.#owner.refuseBegun(call, noCallEnds(this.#context.options.maxCallsInFlight));
+  #rejectStuck(call: ServerCall): void {
+    call.replied = true;
+    this.#context.load.rejected++;
+    this.#owner.rejectStarted(call, callsStalled(this.#context.options.maxCallsInFlight));
     this.#stuck = true;
   }
 
@@ -265,7 +268,7 @@ export class CallRunner implements ServerCallOwner {
   onDone(call: ServerCall, response: unknown): void {
     this.reportFault(call);
     if (this.#owner.outputOverLimit && mayWait(call)) this.#unsent.push({ call, response });
-    else this.#answer(call, response);
+    else this.#sendReply(call, response);
   }
 
   /** Sends the replies deferred by output backpressure. */
@@ -273,20 +276,20 @@ export class CallRunner implements ServerCallOwner {
     while (!this.#owner.outputOverLimit) {
       const next = this.#unsent.shift();
       if (next === undefined) return;
-      this.#answer(next.call, next.response);
+      this.#sendReply(next.call, next.response);
     }
   }
 
-  #answer(call: ServerCall, response: unknown): void {
-    if (!call.answered) {
-      call.answered = true;
-      this.#owner.answer(call, response);
+  #sendReply(call: ServerCall, response: unknown): void {
+    if (!call.replied) {
+      call.replied = true;
+      this.#owner.sendReply(call, response);
     }
     this.release(call);
   }
 
   release(call: ServerCall): void {
-    const { streams, lasts, ended } = call.offered;
+    const { streams, longLived: lasts, ended } = call.offered;
     ended[call.controller.status]!++;
     this.#calls.remove(call);
     if (streams) {
@@ -303,8 +306,8 @@ export class CallRunner implements ServerCallOwner {
 
   /** Handles a client's cancellation. The call may already have completed. */
   cancel(call: ServerCall): void {
-    if (call.answered) return;
-    call.answered = true;
+    if (call.replied) return;
+    call.replied = true;
     this.#cancel(call);
     this.#startParked();
   }
@@ -316,8 +319,8 @@ export class CallRunner implements ServerCallOwner {
 
   /** Sends the status in the call's controller immediately, and cancels the handler. */
   endEarly(call: ServerCall): void {
-    const { answered } = call;
-    call.answered = true;
+    const { replied: answered } = call;
+    call.replied = true;
     if (!answered) this.#owner.writeStatus(call);
     this.#cancel(call);
   }
@@ -326,7 +329,7 @@ export class CallRunner implements ServerCallOwner {
   endAll(error: RpcError): boolean {
     let any = false;
     this.#calls.forEach((call) => {
-      if (call.answered) return;
+      if (call.replied) return;
       any = true;
       call.controller.setThrown(error);
       this.endEarly(call);
@@ -335,7 +338,7 @@ export class CallRunner implements ServerCallOwner {
   }
 
   #cancel(call: ServerCall): void {
-    if (!call.offered.lasts) {
+    if (!call.offered.longLived) {
       call.abandoned = true;
       this.#abandoned++;
     }
@@ -380,15 +383,15 @@ export class CallRunner implements ServerCallOwner {
     }
     this.#calls.forEach((call) => {
       // One-way calls keep running; calls that failed early are already canceled.
-      if (call.answered) return;
-      call.answered = true;
+      if (call.replied) return;
+      call.replied = true;
       this.#cancel(call);
     });
     if (this.#parked !== null) this.#startParked();
   }
 
   /** Stops counting this connection's calls toward the provider-wide limit. */
-  countApart(): void {
+  detachFromSharedLoad(): void {
     const shared = this.#load;
     this.#load = new CallLoad(Infinity);
     const lasting = this.#streams + this.#waiting;
@@ -417,14 +420,14 @@ export class CallRunner implements ServerCallOwner {
 
 /** Returns true if the reply can be deferred. A response with borrowed memory must be encoded immediately. */
 function mayWait(call: ServerCall): boolean {
-  return !call.answered && !call.streamsReplies && call.offered.service.borrowsBytes !== true;
+  return !call.replied && !call.streamsReplies && call.offered.service.borrowsBytes !== true;
 }
 
 /** Builds a client's `CallOrigin` from its socket, before any request. */
-export function originOf(socket: Socket, peer: string): CallOrigin {
+export function createOrigin(socket: Socket, peer: string): CallOrigin {
   const encrypted = socket instanceof TLSSocket;
   return {
-    revision: 2,
+    protocolVersion: 2,
     peer,
     encrypted,
     isPrivate: encrypted || isLoopback(socket.remoteAddress ?? ""),

@@ -11,7 +11,7 @@ import {
 import type { MprpcController } from "../mprpcController.js";
 import type { MethodDescriptor, RpcService, ServiceDescriptor } from "../api/service.js";
 import { RpcStatus } from "../api/status.js";
-import { messagesReturned } from "../streams/streamSource.js";
+import { toAsyncIterable } from "../streams/streamSource.js";
 
 /** Wraps a service in `interceptors`, outermost first. */
 export function interceptService(
@@ -46,10 +46,10 @@ class InterceptedService implements RpcService {
     request: unknown,
     done: (response: unknown) => void,
   ): void {
-    void this.#answer({ method, controller, request }, done);
+    void this.#handle({ method, controller, request }, done);
   }
 
-  async #answer(call: InterceptedCall, done: (response: unknown) => void): Promise<void> {
+  async #handle(call: InterceptedCall, done: (response: unknown) => void): Promise<void> {
     let message: unknown = null;
     try {
       message = unaryMessage(await this.#unary(call));
@@ -98,6 +98,6 @@ async function startStream(
   { method, controller, request }: InterceptedCall,
 ): Promise<InterceptedReply> {
   const returned = service.callStream!(method, controller, request);
-  const messages = await messagesReturned(returned, controller);
+  const messages = await toAsyncIterable(returned, controller);
   return { kind: "server_stream", messages };
 }

@@ -48,7 +48,7 @@ export interface ListenerTraffic {
 }
 
 /** Connection counts of one port, excluding privileged connections. */
-export interface Counted {
+export interface ConnectionCount {
   readonly clients: number;
   /** Connections whose TLS handshake is still pending. */
   readonly handshakes: number;
@@ -57,7 +57,7 @@ export interface Counted {
 export interface ListenerOwner<C extends AcceptedConnection> {
   readonly options: RpcOptions;
   /** The listeners that share one `maxConnections` limit. A new listener adds itself. */
-  readonly group: Counted[];
+  readonly group: ConnectionCount[];
   /** True if clients can become privileged by authenticating. */
   readonly authenticates: boolean;
   /** Creates the connection for a socket. The owner calls `Listener.remove` when it closes. */
@@ -183,7 +183,7 @@ export class Listener<C extends AcceptedConnection> {
 
   #accept(socket: Socket): void {
     while (this.#isFull && this.#tls?.destroyOldest(tlsHandshakeMsWhenFull) === true) continue;
-    if (this.#closing !== null || (this.#isFull && !this.#makeRoomForSurplus())) {
+    if (this.#closing !== null || (this.#isFull && !this.#admitSurplus())) {
       // An unhandled socket error would crash the process.
       socket.on("error", () => {});
       socket.resetAndDestroy();
@@ -211,14 +211,14 @@ export class Listener<C extends AcceptedConnection> {
    * connections over the limit are therefore admitted to authenticate, evicting the oldest when needed. Returns false
    * if the connection can't be admitted.
    */
-  #makeRoomForSurplus(): boolean {
+  #admitSurplus(): boolean {
     if (!this.#owner.authenticates) return false;
     const { maxConnections } = this.#owner.options;
     if (this.#counted < maxConnections + maxSurplusConnections) return true;
     const [oldest] = this.#surplus.keys();
     if (oldest === undefined) return this.#tls?.destroyOldest(0) === true;
     oldest.reset();
-    this.forget(oldest);
+    this.remove(oldest);
     return true;
   }
 
@@ -234,21 +234,21 @@ export class Listener<C extends AcceptedConnection> {
   /** Called when a client authenticates as privileged. */
   onPrivileged(connection: C): void {
     this.#privileged++;
-    this.#forgetSurplus(connection);
+    this.#clearSurplus(connection);
   }
 
-  #forgetSurplus(connection: C): void {
+  #clearSurplus(connection: C): void {
     clearTimeout(this.#surplus.get(connection));
     this.#surplus.delete(connection);
   }
 
   /** Unregisters a closed connection. Idempotent. */
-  forget(connection: C): void {
+  remove(connection: C): void {
     if (!this.#connections.delete(connection)) return;
     const { receivedBytes, sentBytes } = connection.load;
     this.#closed.receivedBytes += receivedBytes;
     this.#closed.sentBytes += sentBytes;
-    this.#forgetSurplus(connection);
+    this.#clearSurplus(connection);
     if (connection.privileged) this.#privileged--;
     if (this.#connections.size === 0) this.#onEmpty();
   }

@@ -1,4 +1,4 @@
-import { openingOf, ReplyFramer, type RequestHeader } from "../frames/framing.js";
+import { toOpeningMethod, ReplyFramer, type RequestHeader } from "../frames/framing.js";
 import {
   streamsReplies,
   streamsRequests,
@@ -9,7 +9,7 @@ import {
 } from "../api/service.js";
 import { RpcStatus } from "../api/status.js";
 
-export interface OfferedMethod {
+export interface RegisteredMethod {
   readonly service: RpcService;
   readonly method: MethodDescriptor;
   /** Decodes the first frame of a call. */
@@ -18,7 +18,7 @@ export interface OfferedMethod {
   /** True if either side of the call streams. */
   readonly streams: boolean;
   /** True for long-lived calls: streams, and calls that block on other clients. */
-  readonly lasts: boolean;
+  readonly longLived: boolean;
   /** See `RpcService`. */
   readonly maxRequestBytesInFlight: number;
   readonly serviceName: Buffer;
@@ -38,8 +38,8 @@ export class MethodTable {
   authenticates = false;
   readonly #services = new Map<string, ServiceDescriptor>();
   /** Keyed by HTTP/2 path, such as `/shop.Shop/Buy`. */
-  readonly #paths = new Map<string, OfferedMethod>();
-  readonly #buckets: OfferedMethod[][] = Array.from({ length: bucketsCount }, () => []);
+  readonly #paths = new Map<string, RegisteredMethod>();
+  readonly #buckets: RegisteredMethod[][] = Array.from({ length: bucketsCount }, () => []);
 
   /** @throws Error if a service with the same wire name is already registered. */
   add(service: RpcService): void {
@@ -47,22 +47,22 @@ export class MethodTable {
     const other = this.#services.get(name);
     if (other?.fullName === fullName)
       throw new Error(`the service ${fullName} is already registered`);
-    if (other !== undefined) throw new Error(clashOf(name, fullName, other.fullName));
+    if (other !== undefined) throw new Error(formatNameConflict(name, fullName, other.fullName));
     this.#services.set(name, service.descriptor);
     if (service.authenticates === true) this.authenticates = true;
     for (const method of methods) {
-      const opening = openingOf(method);
+      const opening = toOpeningMethod(method);
       const serviceName = Buffer.from(name);
       const methodName = Buffer.from(opening.name);
       const framer = new ReplyFramer(method.response);
       const streams = streamsRequests(method) || streamsReplies(method);
-      const offered: OfferedMethod = {
+      const offered: RegisteredMethod = {
         service,
         method,
         request: opening.request,
         framer,
         streams,
-        lasts: streams || method.waits === true,
+        longLived: streams || method.waits === true,
         maxRequestBytesInFlight: service.maxRequestBytesInFlight ?? Infinity,
         serviceName,
         methodName,
@@ -73,7 +73,7 @@ export class MethodTable {
     }
   }
 
-  get methods(): readonly OfferedMethod[] {
+  get methods(): readonly RegisteredMethod[] {
     return [...this.#paths.values()];
   }
 
@@ -86,11 +86,11 @@ export class MethodTable {
   }
 
   /** Finds a method by the path of a gRPC request: `/shop.Shop/Buy`. */
-  findPath(path: string): OfferedMethod | null {
+  findPath(path: string): RegisteredMethod | null {
     return this.#paths.get(path) ?? null;
   }
 
-  find(header: RequestHeader): OfferedMethod | null {
+  find(header: RequestHeader): RegisteredMethod | null {
     const { bytes, serviceStart, serviceEnd, methodStart, methodEnd } = header;
     for (const offered of this.#bucket(serviceEnd - serviceStart, methodEnd - methodStart)) {
       const same =
@@ -101,12 +101,12 @@ export class MethodTable {
     return null;
   }
 
-  #bucket(serviceLength: number, methodLength: number): OfferedMethod[] {
+  #bucket(serviceLength: number, methodLength: number): RegisteredMethod[] {
     return this.#buckets[(serviceLength * 31 + methodLength) % bucketsCount]!;
   }
 }
 
-function clashOf(name: string, one: string, other: string): string {
+function formatNameConflict(name: string, one: string, other: string): string {
   return `${one} and ${other} both use the wire name ${name}: generate one of them with "mprpc gen --full-names"`;
 }
 

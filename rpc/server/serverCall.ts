@@ -1,5 +1,5 @@
 import type { IncomingRequests } from "./incomingRequests.js";
-import type { OfferedMethod } from "./methodTable.js";
+import type { RegisteredMethod } from "./methodTable.js";
 import type { MprpcController } from "../mprpcController.js";
 import type { StreamSender } from "../streams/streamSender.js";
 
@@ -22,7 +22,7 @@ export const v1Id = -2;
 
 /** Server-side state of a call, from the arrival of its request until its reply is sent. */
 export class ServerCall {
-  readonly offered: OfferedMethod;
+  readonly offered: RegisteredMethod;
   /** The client's id for the call, `oneWayId` or `v1Id`. */
   readonly callId: number;
   readonly controller: MprpcController;
@@ -31,7 +31,7 @@ export class ServerCall {
   previous: ServerCall | null = null;
   next: ServerCall | null = null;
   /** True once a reply has been sent, or if the client expects none. */
-  answered = false;
+  replied = false;
   /** True if the call was canceled or expired while its handler is still running. */
   abandoned = false;
   /** Null for a unary call. */
@@ -40,7 +40,7 @@ export class ServerCall {
 
   constructor(
     owner: ServerCallOwner,
-    offered: OfferedMethod,
+    offered: RegisteredMethod,
     callId: number,
     controller: MprpcController,
     requestBytes: number,
@@ -77,21 +77,21 @@ export class ServerCall {
 export class CallLoad {
   readonly maxCalls: number;
   /** Number of calls rejected by the provider's limits; excludes rejections by services. */
-  refused = 0;
-  #quick = 0;
-  #lasting = 0;
+  rejected = 0;
+  #shortLived = 0;
+  #longLived = 0;
 
   constructor(maxCalls: number) {
     this.maxCalls = maxCalls;
   }
 
-  isFull(lasts: boolean): boolean {
-    return (lasts ? this.#lasting : this.#quick) >= this.maxCalls;
+  isFull(longLived: boolean): boolean {
+    return (longLived ? this.#longLived : this.#shortLived) >= this.maxCalls;
   }
 
-  add(lasts: boolean, count: number): void {
-    if (lasts) this.#lasting += count;
-    else this.#quick += count;
+  add(longLived: boolean, count: number): void {
+    if (longLived) this.#longLived += count;
+    else this.#shortLived += count;
   }
 }
 

@@ -13,7 +13,7 @@ import {
   messageFlag,
   pingFlag,
   pongFlag,
-  refusedFlag,
+  rejectedFlag,
   replyPingFlag,
   RequestHeader,
   tooLarge,
@@ -27,7 +27,7 @@ import { shuttingDown } from "./serverErrors.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 import { isSystemError } from "../connection/systemError.js";
 import { isTlsHello } from "../tls/tlsError.js";
-import { turn } from "../../lib/tick.js";
+import { tick } from "../../lib/tick.js";
 
 /** Requests that one connection may dispatch before it yields to the event loop. */
 export const maxRequestsPerTick = 1024;
@@ -41,7 +41,7 @@ export interface ServerConnectionOwner extends ProviderContext {
 // Bit flags: reasons for which reading is paused.
 const pausedByCalls = 1;
 const pausedByOutput = 2;
-const pausedUntilNextTurn = 4;
+const pausedUntilNextTick = 4;
 
 /**
  * The server side of an mprpc connection. Controls reading and shutdown; its `ServerDispatch` executes the calls.
@@ -70,11 +70,11 @@ export class ServerConnection
   readonly #limits: { readonly maxHeaderBytes: number; maxBodyBytes: number };
   #privileged = false;
   /** The client's protocol version; 0 until its first request. */
-  #revision: 0 | 1 | 2 = 0;
+  #protocolVersion: 0 | 1 | 2 = 0;
   #anyData = false;
   #pauses = 0;
   /** The tick of the last request, and the number of requests still allowed in that tick. */
-  #turn = 0;
+  #tick = 0;
   #requestsLeft: number = maxRequestsPerTick;
   #ending = false;
   #lingerTimer: NodeJS.Timeout | null = null;
@@ -101,7 +101,7 @@ export class ServerConnection
   end(): void {
     if (this.#ending) return;
     this.#ending = true;
-    if (this.#revision === 2) this.#goAway();
+    if (this.#protocolVersion === 2) this.#goAway();
     this.#closeIfDone();
   }
 
@@ -111,10 +111,10 @@ export class ServerConnection
   }
 
   get canPing(): boolean {
-    return this.#revision === 2 && !this.#connection.closed;
+    return this.#protocolVersion === 2 && !this.#connection.closed;
   }
 
-  get canJudge(): boolean {
+  get canDetectTimeout(): boolean {
     return this.#pauses === 0 && !this.#connection.isSending;
   }
 
@@ -166,7 +166,7 @@ export class ServerConnection
 
   onData(chunk: Buffer): void {
     this.#dispatch.chunkArrived();
-    this.#keepalive.heard();
+    this.#keepalive.recordActivity();
     if (!this.#anyData) this.#onFirstData(chunk);
     this.#reader.push(chunk);
     if (this.#pauses !== 0) this.#connection.socket.pause();
@@ -180,7 +180,7 @@ export class ServerConnection
 
   onEnd(): void {
     // A v2 client never half-closes, so a FIN means it has disconnected.
-    if (this.#revision === 2) {
+    if (this.#protocolVersion === 2) {
       this.#connection.destroy(null);
       return;
     }
@@ -223,7 +223,7 @@ export class ServerConnection
     this.#setPaused(pausedByCalls, full);
   }
 
-  onUnanswerable(): void {
+  onCannotReply(): void {
     this.#reader.stop();
   }
 
@@ -236,7 +236,7 @@ export class ServerConnection
   }
 
   onOversized(header: RequestHeader): void {
-    if (this.#revision !== 2) this.#learnRevision(header.callId);
+    if (this.#protocolVersion !== 2) this.#detectProtocol(header.callId);
     const error = tooLarge("request", header.bodySize, this.#limits.maxBodyBytes);
     if ((header.flags & messageFlag) !== 0) {
       this.#dispatch.receiveOversized(header.callId, error);
@@ -244,11 +244,11 @@ export class ServerConnection
     }
     // Protocol v1 has no error replies, and the client would match the next reply to this request.
     if (header.callId === 0) this.#fail(error);
-    else this.#dispatch.refuse(header, error);
+    else this.#dispatch.reject(header, error);
   }
 
   onFrame(header: RequestHeader, bytes: Buffer, start: number, end: number): void {
-    if (this.#revision !== 2) this.#learnRevision(header.callId);
+    if (this.#protocolVersion !== 2) this.#detectProtocol(header.callId);
     this.#countRequest();
     if (header.flags !== 0 && this.#onControl(header, bytes, start, end)) return;
     if (this.#surplus && !this.#authenticates(header)) {
@@ -256,7 +256,7 @@ export class ServerConnection
       this.#connection.reset();
       return;
     }
-    if (this.#ending) this.#dispatch.refuse(header, shuttingDown(), refusedFlag);
+    if (this.#ending) this.#dispatch.reject(header, shuttingDown(), rejectedFlag);
     else this.#dispatch.request(header, bytes, start, end);
   }
 
@@ -265,23 +265,23 @@ export class ServerConnection
    * timers are not starved.
    */
   #countRequest(): void {
-    if (this.#turn !== turn.count) this.#beginTurn();
+    if (this.#tick !== tick.count) this.#beginTick();
     const hasCapacity = this.#privileged || this.#owner.budget.spend(1);
-    if (--this.#requestsLeft <= 0 || !hasCapacity) this.#waitForTurn();
+    if (--this.#requestsLeft <= 0 || !hasCapacity) this.#waitForTick();
   }
 
-  #waitForTurn(): void {
-    this.#setPaused(pausedUntilNextTurn, true);
-    const goOn = (): void => {
-      this.#beginTurn();
-      this.#setPaused(pausedUntilNextTurn, false);
+  #waitForTick(): void {
+    this.#setPaused(pausedUntilNextTick, true);
+    const resume = (): void => {
+      this.#beginTick();
+      this.#setPaused(pausedUntilNextTick, false);
     };
-    if (this.#privileged) setImmediate(goOn);
-    else this.#owner.budget.wait(goOn);
+    if (this.#privileged) setImmediate(resume);
+    else this.#owner.budget.wait(resume);
   }
 
-  #beginTurn(): void {
-    this.#turn = turn.count;
+  #beginTick(): void {
+    this.#tick = tick.count;
     // Large replies lower the limit, because the client may not be reading them.
     const replyShare = this.#dispatch.replyBytes / this.#owner.options.maxOutputBytes;
     this.#requestsLeft = Math.ceil(1 / (1 / maxRequestsPerTick + replyShare));
@@ -306,16 +306,16 @@ export class ServerConnection
     return true;
   }
 
-  #learnRevision(callId: number): void {
-    const revision = callId === 0 ? 1 : 2;
-    if (revision === this.#revision) return;
-    this.#revision = revision;
+  #detectProtocol(callId: number): void {
+    const protocolVersion = callId === 0 ? 1 : 2;
+    if (protocolVersion === this.#protocolVersion) return;
+    this.#protocolVersion = protocolVersion;
     const { clientIdleTimeoutMs, v1IdleTimeoutMs } = this.#owner.options;
-    this.#idle.start(revision === 2 ? clientIdleTimeoutMs : v1IdleTimeoutMs);
-    if (revision === 1) return;
+    this.#idle.start(protocolVersion === 2 ? clientIdleTimeoutMs : v1IdleTimeoutMs);
+    if (protocolVersion === 1) return;
     this.#keepalive.start();
     if (this.#ending) this.#goAway();
-    turn.work(() => this.#greet());
+    tick.work(() => this.#greet());
   }
 
   /**
@@ -349,7 +349,7 @@ export class ServerConnection
   #closeIfDone(): void {
     if (this.#connection.closed || !this.#dispatch.idle) return;
     // C++ clerks treat a FIN as an empty reply, and crash on their next request.
-    if (this.#revision === 2) this.#linger();
+    if (this.#protocolVersion === 2) this.#linger();
     else this.#connection.reset();
   }
 

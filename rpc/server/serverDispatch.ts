@@ -3,18 +3,23 @@ import {
   endFlag,
   messageFlag,
   notifyFlag,
-  refusedFlag,
+  rejectedFlag,
   type RequestHeader,
 } from "../frames/framing.js";
 import { V1Connection } from "../v1/v1Connection.js";
-import type { OfferedMethod } from "./methodTable.js";
+import type { RegisteredMethod } from "./methodTable.js";
 import { MprpcController, type CallOrigin } from "../mprpcController.js";
 import type { Principal } from "../api/peerIdentity.js";
-import { CallRunner, originOf, type CallRunnerOwner, type ProviderContext } from "./callRunner.js";
+import {
+  CallRunner,
+  createOrigin,
+  type CallRunnerOwner,
+  type ProviderContext,
+} from "./callRunner.js";
 import { oneWayId, v1Id, ServerCall, type ServerCallOwner } from "./serverCall.js";
 import { undecodable } from "./serverErrors.js";
 import { ServerReplies } from "./serverReplies.js";
-import { creditOverflow, ServerStreams } from "./serverStreams.js";
+import { creditOverflow, StreamingCalls } from "./streamingCalls.js";
 import { decodePart } from "../api/service.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 
@@ -22,7 +27,7 @@ export interface ServerDispatchOwner {
   /** Backpressure signal: stop dispatching requests while `full` is true. */
   onCallsFull(full: boolean): void;
   /** Stop dispatching requests: the connection is reset once the earlier ones have been replied to. */
-  onUnanswerable(): void;
+  onCannotReply(): void;
   /** Called when a call completes, after its reply, if any, has been queued. */
   onCallEnded(): void;
   /** Called when the client has authenticated. */
@@ -37,7 +42,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
   readonly #peer: string;
   readonly #origin: CallOrigin;
   readonly #runner: CallRunner;
-  readonly #streams: ServerStreams;
+  readonly #streams: StreamingCalls;
   readonly #replies: ServerReplies;
   /** Null until a protocol v1 request arrives. */
   #v1: V1Connection<ServerCall> | null = null;
@@ -54,7 +59,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     this.#connection = connection;
     this.#peer = peer;
     this.#origin = {
-      ...originOf(connection.socket, peer),
+      ...createOrigin(connection.socket, peer),
       authenticate: (principal) => this.#authenticated(principal),
     };
     this.#runner = new CallRunner(peer, context, this);
@@ -66,7 +71,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     this.#replies = new ServerReplies(connection, replyLimits, (call, error) => {
       this.#runner.report(call, error);
     });
-    this.#streams = new ServerStreams(connection, {
+    this.#streams = new StreamingCalls(connection, {
       options,
       replyLimits,
       hold: (call, bytes) => this.#runner.hold(call, bytes),
@@ -115,15 +120,15 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
 
   /** Dispatches a request. As with `FrameSink.onFrame`, the arguments are valid only during the call. */
   request(header: RequestHeader, bytes: Buffer, start: number, end: number): void {
-    const callId = callIdOf(header);
+    const callId = getCallId(header);
     const offered = this.#context.methods.find(header);
-    if (offered === null) this.#refuse(callId, this.#unknownMethod(header));
+    if (offered === null) this.#reject(callId, this.#unknownMethod(header));
     else this.#start(offered, callId, header, bytes, start, end);
   }
 
   /** Rejects a request without invoking a handler. */
-  refuse(header: RequestHeader, error: RpcError, flags = 0): void {
-    this.#refuse(callIdOf(header), error, flags);
+  reject(header: RequestHeader, error: RpcError, flags = 0): void {
+    this.#reject(getCallId(header), error, flags);
   }
 
   /** Handles a client's cancellation. The call may already have completed. */
@@ -149,7 +154,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     const call = this.#streams.find(callId);
     const requests = call?.stream?.requests;
     // Frames may still be in flight after the call has completed.
-    if (!requests || call?.answered) return;
+    if (!requests || call?.replied) return;
     if ((flags & messageFlag) !== 0) {
       const error = requests.receive(bytes, start, end);
       if (error !== null) this.#breakStream(callId, error);
@@ -166,7 +171,7 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
   /** Fails a stream because of a client error. */
   #breakStream(callId: number, error: RpcError): void {
     const call = this.#streams.find(callId);
-    if (call === null || call.answered) return;
+    if (call === null || call.replied) return;
     call.controller.setThrown(error);
     this.#runner.endEarly(call);
   }
@@ -188,23 +193,23 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
       return;
     }
     this.#runner.reportFault(call);
-    this.#v1?.answer(call, response);
+    this.#v1?.sendReply(call, response);
   }
 
-  answer(call: ServerCall, response: unknown): void {
-    this.#replies.answer(call, response, this.#runner.count === 1);
+  sendReply(call: ServerCall, response: unknown): void {
+    this.#replies.sendReply(call, response, this.#runner.count === 1);
   }
 
   writeStatus(call: ServerCall): void {
     this.#replies.writeStatus(call);
   }
 
-  refuseBegun(call: ServerCall, error: RpcError): void {
+  rejectStarted(call: ServerCall, error: RpcError): void {
     if (call.callId === v1Id) {
-      this.#v1?.refuse(call);
+      this.#v1?.reject(call);
       return;
     }
-    this.#refuse(call.callId, error, refusedFlag);
+    this.#reject(call.callId, error, rejectedFlag);
     this.#runner.release(call);
   }
 
@@ -226,31 +231,31 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
   }
 
   #start(
-    offered: OfferedMethod,
+    offered: RegisteredMethod,
     callId: number,
     header: RequestHeader,
     bytes: Buffer,
     start: number,
     end: number,
   ): void {
-    const wrong = !offered.streams
+    const streamRejection = !offered.streams
       ? null
-      : (this.#streams.refusal(offered, callId, header.credit) ??
-        this.#runner.streamRefusal(offered, header.bodySize));
-    if (wrong !== null) {
-      this.#refuseCall(offered, callId, wrong);
+      : (this.#streams.checkRequest(offered, callId, header.credit) ??
+        this.#runner.checkStreamAdmission(offered, header.bodySize));
+    if (streamRejection !== null) {
+      this.#rejectCall(offered, callId, streamRejection);
       return;
     }
-    const refusal = this.#runner.refusal(offered);
-    if (refusal !== null) {
-      this.#refuseCall(offered, callId, refusal, refusedFlag);
+    const rejection = this.#runner.checkAdmission(offered);
+    if (rejection !== null) {
+      this.#rejectCall(offered, callId, rejection, rejectedFlag);
       return;
     }
     let request: unknown;
     try {
       request = decodePart(offered.request, bytes, start, end);
     } catch (error) {
-      this.#refuseCall(offered, callId, undecodable(error));
+      this.#rejectCall(offered, callId, undecodable(error));
       return;
     }
     const call = this.#begin(offered, callId, header);
@@ -262,11 +267,11 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
 
   #authenticated(principal: Principal): void {
     this.#origin.principal = principal;
-    if (principal.privileged) this.#runner.countApart();
+    if (principal.privileged) this.#runner.detachFromSharedLoad();
     this.#owner.onAuthenticated(principal);
   }
 
-  #begin(offered: OfferedMethod, callId: number, header: RequestHeader): ServerCall {
+  #begin(offered: RegisteredMethod, callId: number, header: RequestHeader): ServerCall {
     const controller = new MprpcController();
     controller.metadata = header.metadata.keep();
     const call = new ServerCall(this, offered, callId, controller, header.bodySize);
@@ -277,18 +282,18 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     }
     controller.origin = this.#origin;
     if (header.timeoutMs > 0) this.#runner.setDeadline(controller, header.timeoutMs);
-    if (callId === oneWayId) call.answered = true;
+    if (callId === oneWayId) call.replied = true;
     return call;
   }
 
   #v1Connection(): V1Connection<ServerCall> {
     this.#v1 ??= new V1Connection(
       this.#connection,
-      { ...this.#origin, revision: 1, principal: undefined, authenticate: undefined },
+      { ...this.#origin, protocolVersion: 1, principal: undefined, authenticate: undefined },
       this.#context.options,
       {
         onReplied: (call) => this.#runner.release(call),
-        onUnanswerable: () => this.#owner.onUnanswerable(),
+        onCannotReply: () => this.#owner.onCannotReply(),
         onReplyEncoded: (bytes) => this.#replies.noteSize(bytes),
         onReplyBroken: (call, error) => this.#replies.setBroken(call, error),
       },
@@ -296,20 +301,20 @@ export class ServerDispatch implements ServerCallOwner, CallRunnerOwner {
     return this.#v1;
   }
 
-  #refuse(callId: number, error: RpcError, flags = 0): void {
-    if (callId === v1Id) this.#v1Connection().refuse();
+  #reject(callId: number, error: RpcError, flags = 0): void {
+    if (callId === v1Id) this.#v1Connection().reject();
     else if (callId === oneWayId) this.#context.onError(error, { peer: this.#peer, method: "" });
-    else this.#replies.refuse(callId, error, flags);
+    else this.#replies.reject(callId, error, flags);
   }
 
   /** Rejects a call and records it in the statistics. */
-  #refuseCall(offered: OfferedMethod, callId: number, error: RpcError, flags = 0): void {
-    this.#runner.countRefused(offered, error);
-    this.#refuse(callId, error, flags);
+  #rejectCall(offered: RegisteredMethod, callId: number, error: RpcError, flags = 0): void {
+    this.#runner.countRejected(offered, error);
+    this.#reject(callId, error, flags);
   }
 }
 
-function callIdOf({ callId, flags }: RequestHeader): number {
+function getCallId({ callId, flags }: RequestHeader): number {
   if (callId === 0) return v1Id;
   return (flags & notifyFlag) === 0 ? callId : oneWayId;
 }

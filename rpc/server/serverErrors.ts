@@ -1,5 +1,5 @@
 /** Errors raised by the provider itself rather than by a handler. */
-import { isError, messageOf } from "../../lib/errors.js";
+import { isError, getErrorMessage } from "../../lib/errors.js";
 import type { MprpcController } from "../mprpcController.js";
 import { RpcError, RpcStatus } from "../api/status.js";
 
@@ -44,13 +44,13 @@ export function tooManyAbandoned(calls: number): RpcError {
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }
 
-export function noCallEnds(maxCalls: number): RpcError {
+export function callsStalled(maxCalls: number): RpcError {
   const text = `this connection is at maxCallsInFlight (${maxCalls}) or the service's maxRequestBytesInFlight, and no call is completing`;
   return new RpcError(RpcStatus.RESOURCE_EXHAUSTED, text);
 }
 
 export function undecodable(cause: unknown): RpcError {
-  const text = messageOf(cause);
+  const text = getErrorMessage(cause);
   return new RpcError(RpcStatus.INVALID_ARGUMENT, `the request can't be decoded: ${text}`);
 }
 

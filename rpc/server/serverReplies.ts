@@ -42,7 +42,7 @@ export class ServerReplies {
   }
 
   /** Sends the handler's response. `alone` is true if no other call is in flight on this connection. */
-  answer(call: ServerCall, response: unknown, alone: boolean): void {
+  sendReply(call: ServerCall, response: unknown, alone: boolean): void {
     const { controller, callId } = call;
     if (controller.failed() || call.streamsReplies) {
       this.writeStatus(call);
@@ -67,7 +67,7 @@ export class ServerReplies {
   /** Sends a call's error status, or a stream's final status. */
   writeStatus(call: ServerCall): void {
     try {
-      this.#append(call, lastMetadataOf(call));
+      this.#append(call, getFinalMetadata(call));
     } catch (error) {
       this.setBroken(call, error);
       this.#append(call, noMetadata);
@@ -82,14 +82,14 @@ export class ServerReplies {
   }
 
   /** Rejects a request without invoking a handler. */
-  refuse(callId: number, error: RpcError, flags: number): void {
+  reject(callId: number, error: RpcError, flags: number): void {
     const outcome = { status: error.status, errorText: error.message, flags };
     writeStatus(this.#connection.open(), callId, outcome, this.#limits);
   }
 }
 
 /** Returns the metadata for a call's final frame, which is also its first if the stream had no messages. */
-function lastMetadataOf({ controller, stream }: ServerCall): Metadata {
+function getFinalMetadata({ controller, stream }: ServerCall): Metadata {
   const { replyMetadata, trailingMetadata } = controller;
   const replies = stream === null ? null : stream.replies;
   if (replies === null) return replyMetadata;

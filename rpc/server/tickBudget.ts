@@ -1,11 +1,11 @@
-import { turn } from "../../lib/tick.js";
+import { tick } from "../../lib/tick.js";
 import { Fifo } from "../connection/fifo.js";
 
 /** Time per tick for client requests, after which timers and privileged clients run. */
 const maxRequestMsPerTick = 10;
 
 /** Reading the clock for each request would slow down cheap calls. */
-const requestsPerLookAtClock = 64;
+const requestsPerClockCheck = 64;
 
 /**
  * Limits the total time spent on client requests per event-loop iteration. Otherwise a hundred connections opening
@@ -15,8 +15,8 @@ export class TickBudget {
   /** Connections to resume in a later tick, in FIFO order. */
   readonly #waiting = new Fifo<() => void>();
   #isScheduled = false;
-  #turn = 0;
-  #requestsUntilLook = requestsPerLookAtClock;
+  #tick = 0;
+  #requestsUntilCheck = requestsPerClockCheck;
   /** Set at the tick's first clock check, so that ticks with few requests never read the clock. */
   #untilMs = 0;
   #isSpent = false;
@@ -24,9 +24,9 @@ export class TickBudget {
   /** Charges for `requests` requests or equivalent work. Returns true if this tick has budget left. */
   spend(requests: number): boolean {
     // While connections are waiting, the next tick's budget is reserved for them.
-    if (this.#turn !== turn.count && this.#waiting.length === 0) this.#refill();
-    this.#requestsUntilLook -= requests;
-    if (this.#requestsUntilLook <= 0) this.#lookAtClock();
+    if (this.#tick !== tick.count && this.#waiting.length === 0) this.#refill();
+    this.#requestsUntilCheck -= requests;
+    if (this.#requestsUntilCheck <= 0) this.#checkClock();
     return !this.#isSpent;
   }
 
@@ -37,21 +37,21 @@ export class TickBudget {
   }
 
   /** Calls `resume` in a later tick with budget left, after the connections already waiting. */
-  wait(goOn: () => void): void {
-    this.#waiting.push(goOn);
+  wait(resume: () => void): void {
+    this.#waiting.push(resume);
     this.#schedule();
   }
 
-  #lookAtClock(): void {
-    this.#requestsUntilLook = requestsPerLookAtClock;
+  #checkClock(): void {
+    this.#requestsUntilCheck = requestsPerClockCheck;
     const nowMs = performance.now();
     this.#untilMs ||= nowMs + maxRequestMsPerTick;
     this.#isSpent = nowMs >= this.#untilMs;
   }
 
   #refill(): void {
-    this.#turn = turn.count;
-    this.#requestsUntilLook = requestsPerLookAtClock;
+    this.#tick = tick.count;
+    this.#requestsUntilCheck = requestsPerClockCheck;
     this.#untilMs = 0;
     this.#isSpent = false;
   }

@@ -23,14 +23,14 @@ export class OutputBackpressure {
   }
 
   /** Returns true if `stream` may send now; otherwise its `onDrain` is called when it may. */
-  has(stream: DrainWaiter): boolean {
+  canSend(stream: DrainWaiter): boolean {
     if (this.#connection.outputBytes <= this.#maxOutputBytes) return true;
     if (this.#waiting.size === 0) this.#connection.whenDrained(this.#maxOutputBytes, this.#onDrain);
     this.#waiting.add(stream);
     return false;
   }
 
-  forget(stream: DrainWaiter): void {
+  remove(stream: DrainWaiter): void {
     this.#waiting.delete(stream);
   }
 
@@ -38,6 +38,6 @@ export class OutputBackpressure {
     const streams = [...this.#waiting];
     this.#waiting.clear();
     // A stream that blocks again is queued behind those that have not sent yet.
-    for (const stream of streams) if (this.has(stream)) stream.onDrain();
+    for (const stream of streams) if (this.canSend(stream)) stream.onDrain();
   };
 }

@@ -7,10 +7,10 @@ import type { MprpcController } from "../mprpcController.js";
 const streamMessagesPerTick = 64;
 
 /** Converts a streaming handler's return value to a `StreamSource`. */
-export function sourceOf(returned: unknown, controller: MprpcController): StreamSource {
+export function toStreamSource(returned: unknown, controller: MprpcController): StreamSource {
   if (isStreamSource(returned)) return returned;
   return new IteratedMessages(
-    () => messagesReturned(returned, controller),
+    () => toAsyncIterable(returned, controller),
     (thrown) => controller.setThrown(thrown),
   );
 }
@@ -86,14 +86,14 @@ export class IteratedMessages implements StreamSource {
 
   /** Returns true if the iterator was exhausted, false if the stream was stopped. */
   async #sendAll(iterator: AsyncIterator<unknown>, output: StreamOutput): Promise<boolean> {
-    let inTurn = 0;
+    let sentThisTick = 0;
     for (;;) {
       while (!this.#stopped && !output.ready) {
         await new Promise<void>((resolve) => (this.#wake = resolve));
       }
       // An iterator that always has a message ready would otherwise block the event loop.
-      if (inTurn++ === streamMessagesPerTick) {
-        inTurn = 0;
+      if (sentThisTick++ === streamMessagesPerTick) {
+        sentThisTick = 0;
         await new Promise<void>((resolve) => setImmediate(resolve));
       }
       if (this.#stopped) return false;
@@ -110,11 +110,11 @@ export class IteratedMessages implements StreamSource {
  * is both an AsyncIterable and a thenable, such as a database query, is treated as the AsyncIterable. The wrapper
  * prevents `await` from resolving it.
  */
-export async function messagesReturned(
+export async function toAsyncIterable(
   returned: unknown,
   controller: MprpcController,
 ): Promise<AsyncIterable<unknown>> {
-  if (isStreamSource(returned)) return messagesOf(returned, controller);
+  if (isStreamSource(returned)) return iterateSource(returned, controller);
   const messages = isAsyncIterable(returned) ? returned : await returned;
   if (!isAsyncIterable(messages)) {
     throw new TypeError("a streaming handler must return an AsyncIterable");
@@ -144,7 +144,7 @@ function isAsyncIterable(value: unknown): value is AsyncIterable<unknown> {
 }
 
 /** Adapts a `StreamSource` to an async generator, for interceptors. */
-async function* messagesOf(
+async function* iterateSource(
   source: StreamSource,
   controller: MprpcController,
 ): AsyncGenerator<unknown, void, undefined> {

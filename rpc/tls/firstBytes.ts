@@ -22,7 +22,7 @@ export class FirstBytes {
   }
 
   /** Pushes the buffered bytes back onto the socket for its next reader. */
-  giveBack(): void {
+  unshift(): void {
     this.#socket.off("readable", this.#onReadable);
     this.#socket.off("end", this.#reset);
     this.#socket.unshift(this.#bytes);

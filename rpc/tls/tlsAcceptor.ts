@@ -1,13 +1,13 @@
 import { Socket } from "node:net";
 import { createServer, type Server, type TLSSocket } from "node:tls";
-import { errnoOf } from "../../lib/errors.js";
+import { getErrorCode } from "../../lib/errors.js";
 import { PacedTasks } from "../connection/pacedTasks.js";
 import { isSystemError } from "../connection/systemError.js";
 import type { RpcOptions } from "../options.js";
 import { FirstBytes } from "./firstBytes.js";
 import { isTlsHello, tlsErrorText } from "./tlsError.js";
 import type { TlsCredentials } from "./tlsFiles.js";
-import { MadeOfCredentials, tlsMinVersionDefault, type ServerTlsOptions } from "./tlsOptions.js";
+import { CredentialsCache, defaultTlsMinVersion, type ServerTlsOptions } from "./tlsOptions.js";
 
 /** A handshake costs milliseconds of CPU, so a burst of them must not delay heartbeats. */
 export const tlsHandshakesPerTick = 4;
@@ -44,7 +44,7 @@ export class TlsAcceptor {
   readonly #owner: TlsAcceptorOwner;
   readonly #allowPlain: boolean;
   readonly #maxSilenceMs: number;
-  readonly #server: MadeOfCredentials<Server>;
+  readonly #server: CredentialsCache<Server>;
   /** Connections with a pending handshake, keyed by `getConnectionKey`. */
   readonly #pending = new Map<string, PendingSocket>();
   /** Deduplicates errors, so the same invalid credentials are not reported on every connection. */
@@ -65,8 +65,8 @@ export class TlsAcceptor {
     this.#allowPlain = options.allowPlain ?? false;
     // A plaintext client may stay idle before its first request.
     this.#maxSilenceMs = this.#allowPlain ? firstRequestTimeoutMs : tlsHandshakeTimeoutMs;
-    this.#server = new MadeOfCredentials(options.credentials, (credentials) =>
-      this.#makeServer(options, protocols, credentials, tlsHandshakeTimeoutMs),
+    this.#server = new CredentialsCache(options.credentials, (credentials) =>
+      this.#createServer(options, protocols, credentials, tlsHandshakeTimeoutMs),
     );
     this.#server.refresh();
   }
@@ -77,20 +77,20 @@ export class TlsAcceptor {
   }
 
   accept(socket: Socket): void {
-    const ends = endsOf(socket);
+    const connectionKey = getConnectionKey(socket);
     socket.on("error", () => {});
-    if (ends === null) {
+    if (connectionKey === null) {
       socket.destroy();
       return;
     }
-    this.#pending.set(ends, { socket, since: performance.now() });
-    socket.on("close", () => this.#forget(ends, socket));
+    this.#pending.set(connectionKey, { socket, since: performance.now() });
+    socket.on("close", () => this.#removePending(connectionKey, socket));
     const first = new FirstBytes(socket, this.#maxSilenceMs, (bytes) => {
       if (!this.#allowPlain || isTlsHello(bytes)) {
         handshakes.run(() => this.#beginHandshake(socket, first));
       } else {
-        first.giveBack();
-        this.#forget(ends, socket);
+        first.unshift();
+        this.#removePending(connectionKey, socket);
         this.#owner.onAccepted(socket);
       }
     });
@@ -98,7 +98,7 @@ export class TlsAcceptor {
 
   #beginHandshake(socket: Socket, first: FirstBytes): void {
     if (socket.destroyed) return;
-    first.giveBack();
+    first.unshift();
     // Treat a half-close during the handshake as a disconnect.
     socket.allowHalfOpen = false;
     // The TLS server never listens; the provider accepts connections so that its limits apply.
@@ -115,9 +115,9 @@ export class TlsAcceptor {
   destroyOldest(ms: number): boolean {
     const [oldest] = this.#pending;
     if (oldest === undefined) return false;
-    const [ends, { socket, since }] = oldest;
+    const [connectionKey, { socket, since }] = oldest;
     if (performance.now() - since < ms) return false;
-    this.#pending.delete(ends);
+    this.#pending.delete(connectionKey);
     destroyPending(socket);
     return true;
   }
@@ -139,7 +139,7 @@ export class TlsAcceptor {
     return this.#server.current!;
   }
 
-  #makeServer(
+  #createServer(
     options: ServerTlsOptions,
     protocols: readonly string[],
     credentials: TlsCredentials,
@@ -159,7 +159,7 @@ export class TlsAcceptor {
       ca: credentials.ca ?? [],
       requestCert,
       rejectUnauthorized,
-      minVersion: options.minVersion ?? tlsMinVersionDefault,
+      minVersion: options.minVersion ?? defaultTlsMinVersion,
       handshakeTimeout: timeoutMs,
       ...(protocols.length > 0 && { ALPNProtocols: [...protocols] }),
     });
@@ -169,22 +169,22 @@ export class TlsAcceptor {
   }
 
   #onSecure(socket: TLSSocket): void {
-    const ends = endsOf(socket);
-    if (ends !== null) this.#pending.delete(ends);
+    const connectionKey = getConnectionKey(socket);
+    if (connectionKey !== null) this.#pending.delete(connectionKey);
     this.#owner.onAccepted(socket);
   }
 
   #onFailed(error: Error, socket: TLSSocket): void {
-    const peer = peerOf(socket);
-    const reason = reasonOf(error, socket);
+    const peer = formatPeer(socket);
+    const reason = getFailureReason(error, socket);
     // After a timeout Node leaves the socket open.
     socket.destroy();
     if (reason === null) return;
     this.#owner.onError(new Error(`the TLS handshake failed: ${reason}`, { cause: error }), peer);
   }
 
-  #forget(ends: string, socket: Socket): void {
-    if (this.#pending.get(ends)?.socket === socket) this.#pending.delete(ends);
+  #removePending(connectionKey: string, socket: Socket): void {
+    if (this.#pending.get(connectionKey)?.socket === socket) this.#pending.delete(connectionKey);
   }
 }
 
@@ -195,16 +195,17 @@ function destroyPending(socket: Socket): void {
 }
 
 /** Returns the reason for a handshake failure, or null if the client merely disconnected. */
-function reasonOf(error: Error, socket: TLSSocket): string | null {
+function getFailureReason(error: Error, socket: TLSSocket): string | null {
   // After rejecting a certificate, Node closes the connection and reports ECONNRESET.
-  const refusal: unknown = socket.authorizationError;
-  if (typeof refusal === "string") return `the client's certificate was rejected: ${refusal}`;
-  if (isSystemError(error) || errnoOf(error) === "ECONNRESET") return null;
+  const verifyError: unknown = socket.authorizationError;
+  if (typeof verifyError === "string")
+    return `the client's certificate was rejected: ${verifyError}`;
+  if (isSystemError(error) || getErrorCode(error) === "ECONNRESET") return null;
   return tlsErrorText(error);
 }
 
 /** Returns the client's address and port, with placeholders if unknown. */
-function peerOf(socket: TLSSocket): string {
+function formatPeer(socket: TLSSocket): string {
   // A closed TLS socket loses its addresses, but the underlying TCP socket, `_parent`, keeps them.
   const below: unknown = Reflect.get(socket, "_parent");
   const { remoteAddress, remotePort } =
@@ -213,7 +214,7 @@ function peerOf(socket: TLSSocket): string {
 }
 
 /** Returns the connection's address 4-tuple, or null if it is already closed. */
-function endsOf(socket: Socket): string | null {
+function getConnectionKey(socket: Socket): string | null {
   const { localAddress, localPort, remoteAddress, remotePort } = socket;
   if (remoteAddress === undefined || localAddress === undefined) return null;
   return `${localAddress} ${localPort} ${remoteAddress} ${remotePort}`;

@@ -11,12 +11,12 @@ export function checkCredentials(credentials: TlsCredentials, paths: TlsFilePath
   const { cert, key, ca } = credentials;
   const certName = paths.cert ?? "credentials.cert";
   const keyName = paths.key ?? "credentials.key";
-  if (ca !== undefined) certificatesIn(ca, paths.ca ?? "credentials.ca");
-  const own = cert === undefined ? undefined : certificatesIn(cert, certName)[0]!;
+  if (ca !== undefined) parseCertificates(ca, paths.ca ?? "credentials.ca");
+  const own = cert === undefined ? undefined : parseCertificates(cert, certName)[0]!;
   const secret = key === undefined ? undefined : named(keyName, () => createPrivateKey(key));
   if ((own === undefined) !== (secret === undefined)) {
-    const [given, missing] = own === undefined ? [keyName, certName] : [certName, keyName];
-    throw new Error(`${given} also requires ${missing}`);
+    const [present, missing] = own === undefined ? [keyName, certName] : [certName, keyName];
+    throw new Error(`${present} also requires ${missing}`);
   }
   if (own !== undefined && !own.checkPrivateKey(secret!)) {
     throw new Error(`${keyName} is not the key of ${certName}`);
@@ -27,7 +27,7 @@ const certificatePem =
   /-----BEGIN (?:X509 |TRUSTED )?CERTIFICATE-----[^-]*-----END (?:X509 |TRUSTED )?CERTIFICATE-----/g;
 
 /** @throws Error if `pem` is truncated or contains no valid certificate. */
-export function certificatesIn(pem: string | Buffer, name: string): X509Certificate[] {
+export function parseCertificates(pem: string | Buffer, name: string): X509Certificate[] {
   const text = pem.toString("latin1");
   const found = text.match(certificatePem) ?? [];
   // OpenSSL would silently ignore a truncated block.

@@ -1,14 +1,14 @@
-import { errnoOf, isError, messageOf } from "../../lib/errors.js";
+import { getErrorCode, isError, getErrorMessage } from "../../lib/errors.js";
 
 /** Returns a TLS error's reason. OpenSSL's full messages are cluttered with source locations. */
 export function tlsErrorText(error: unknown): string {
   const reason = isError(error) && "reason" in error ? error.reason : undefined;
-  return typeof reason === "string" && reason !== "" ? reason : messageOf(error);
+  return typeof reason === "string" && reason !== "" ? reason : getErrorMessage(error);
 }
 
 /** Returns true if the handshake may have failed because the peer does not use TLS. */
 export function maybePlain(error: Error): boolean {
-  return ["ECONNRESET", "ERR_SSL_WRONG_VERSION_NUMBER"].includes(errnoOf(error));
+  return ["ECONNRESET", "ERR_SSL_WRONG_VERSION_NUMBER"].includes(getErrorCode(error));
 }
 
 /**

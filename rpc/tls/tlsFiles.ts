@@ -53,7 +53,7 @@ export class TlsFiles implements TlsSource {
     const [cert, key] = [this.paths.cert, this.paths.key].map((path) =>
       this.#ownRequired || existsSync(path ?? "") ? path : undefined,
     );
-    const version = [cert, key, ca].map(versionOf).join(" ");
+    const version = [cert, key, ca].map(getFileVersion).join(" ");
     if (version === this.#version) return this.#credentials;
     this.#credentials = { cert: read(cert), key: read(key), ca: read(ca) };
     this.#version = version;
@@ -61,7 +61,7 @@ export class TlsFiles implements TlsSource {
   }
 }
 
-function versionOf(path: string | undefined): string {
+function getFileVersion(path: string | undefined): string {
   if (path === undefined) return "-";
   const found = statSync(path, { bigint: true });
   // Reading a directory fails without naming the path, and reading a pipe would block the process.

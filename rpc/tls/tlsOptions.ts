@@ -55,19 +55,19 @@ export const clientTlsOptionNames: OptionNames<ClientTlsOptions> = {
   servername: true,
 };
 
-export const tlsMinVersionDefault: SecureVersion = "TLSv1.2";
+export const defaultTlsMinVersion: SecureVersion = "TLSv1.2";
 
 /**
  * Caches an object derived from credentials, such as a TLS context, and rebuilds it when they change. Building one
  * takes milliseconds, too slow to do per connection.
  */
-export class MadeOfCredentials<T> {
+export class CredentialsCache<T> {
   readonly #source: TlsSource;
   readonly #make: (credentials: TlsCredentials) => T;
   #credentials: TlsCredentials | null = null;
-  #made: T | null = null;
+  #value: T | null = null;
   /** Cached validation error of `#credentials`, so they are not rechecked on every connection. */
-  #problem: unknown = null;
+  #error: unknown = null;
 
   constructor(credentials: TlsCredentials | TlsSource, make: (credentials: TlsCredentials) => T) {
     this.#source = "load" in credentials ? credentials : { load: () => credentials };
@@ -76,25 +76,25 @@ export class MadeOfCredentials<T> {
 
   /** The object in use; null before the first success. */
   get current(): T | null {
-    return this.#made;
+    return this.#value;
   }
 
   /** @throws Error if the current credentials are invalid; `current` is left unchanged. */
   refresh(): T {
     const credentials = this.#source.load();
     if (credentials !== this.#credentials) this.#take(credentials);
-    if (this.#problem !== null) throw this.#problem;
-    return this.#made!;
+    if (this.#error !== null) throw this.#error;
+    return this.#value!;
   }
 
   #take(credentials: TlsCredentials): void {
     this.#credentials = credentials;
-    this.#problem = null;
+    this.#error = null;
     try {
       checkCredentials(credentials, this.#source.paths);
-      this.#made = this.#make(credentials);
+      this.#value = this.#make(credentials);
     } catch (error) {
-      this.#problem = error;
+      this.#error = error;
     }
   }
 }

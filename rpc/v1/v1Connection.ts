@@ -21,7 +21,7 @@ export interface V1Owner<Call> {
   /** Called when the call's reply has been sent or discarded. */
   onReplied(call: Call): void;
   /** A request has no possible reply, so the connection will be reset; stop reading requests. */
-  onUnanswerable(): void;
+  onCannotReply(): void;
   onReplyEncoded(bytes: number): void;
   /** The reply can't be encoded, or is too large. */
   onReplyBroken(call: Call, error: unknown): void;
@@ -30,7 +30,7 @@ export interface V1Owner<Call> {
 /** Returns the encoded reply, or null if there is none to send. */
 type Encode = () => Uint8Array | null;
 
-interface Outcome<Call> {
+interface PendingReply<Call> {
   /** Null for a rejected request. */
   readonly call: Call | null;
   /** Null while the call runs. */
@@ -56,7 +56,7 @@ export class V1Connection<Call extends V1Call> {
   readonly #options: RpcOptions;
   readonly #owner: V1Owner<Call>;
   /** One entry per pending request, in arrival order. */
-  readonly #outcomes: Outcome<Call>[] = [];
+  readonly #outcomes: PendingReply<Call>[] = [];
   #writing = false;
   /** True once the client has pipelined requests. */
   #shared = false;
@@ -91,8 +91,8 @@ export class V1Connection<Call extends V1Call> {
   }
 
   /** Resets the connection once all earlier requests have been replied to. */
-  refuse(call: Call | null = null): void {
-    this.#owner.onUnanswerable();
+  reject(call: Call | null = null): void {
+    this.#owner.onCannotReply();
     const outcome = this.#outcomes.find((candidate) => call !== null && candidate.call === call);
     if (outcome === undefined) this.#add({ call, encode: noReply });
     else outcome.encode = noReply;
@@ -103,7 +103,7 @@ export class V1Connection<Call extends V1Call> {
    * Called when the handler finishes. The reply is encoded only when it is next to be sent, so a slow reader holds at
    * most one in memory. A response with borrowed memory is encoded immediately.
    */
-  answer(call: Call, response: unknown): void {
+  sendReply(call: Call, response: unknown): void {
     const outcome = this.#outcomes.find((candidate) => candidate.call === call);
     if (outcome === undefined) {
       // The connection has already closed.
@@ -136,10 +136,10 @@ export class V1Connection<Call extends V1Call> {
     for (const { call, encode } of this.#outcomes.splice(0)) {
       if (call !== null && encode !== null) this.#owner.onReplied(call);
     }
-    this.#origin.onEnded?.(orderly && this.#finished);
+    this.#origin.onClosed?.(orderly && this.#finished);
   }
 
-  #add(outcome: Outcome<Call>): void {
+  #add(outcome: PendingReply<Call>): void {
     if (this.#outcomes.length > 0) this.#shared = true;
     this.#outcomes.push(outcome);
   }

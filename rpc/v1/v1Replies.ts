@@ -27,7 +27,7 @@ export interface V1RepliesOwner {
   /** The server sent an invalid reply; no further input may be read. */
   onGarbage(reason: string): void;
   /** A reply exceeds the size limit; no further input may be read. */
-  onUntrusted(error: RpcError): void;
+  onProtocolError(error: RpcError): void;
 }
 
 /**
@@ -70,7 +70,7 @@ export class V1Replies<Call extends WaitingCall> {
       this.#window.remove(call);
       call.failWith(error, false);
     });
-    this.#owner.onUntrusted(error);
+    this.#owner.onProtocolError(error);
   }
 
   #onReply(reply: Buffer): void {

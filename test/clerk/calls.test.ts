@@ -3,7 +3,7 @@ import { describe, expect, it, vi } from "vitest";
 import { Clerk } from "../../clerk/clerk.js";
 import { writes } from "../../proto/operations.js";
 import { answerAsLeader } from "../support/fakeNode.js";
-import { failureOf, harness, knownHarness, openedHarness } from "./harness.js";
+import { getFailure, harness, knownHarness, openedHarness } from "./harness.js";
 
 describe("values", () => {
   it("that are empty differ from missing keys", async () => {
@@ -61,7 +61,7 @@ describe("values", () => {
   it.each([undefined, 7, null])("fail with INVALID_ARGUMENT for the key %s", async (key) => {
     const { clerk } = knownHarness(1);
     // @ts-expect-error JavaScript code can pass anything.
-    const failure = await failureOf(clerk.get(key));
+    const failure = await getFailure(clerk.get(key));
     expect(failure.code).toBe("INVALID_ARGUMENT");
   });
 });
@@ -69,8 +69,8 @@ describe("values", () => {
 describe("a deadline", () => {
   it("is options.timeoutMs, or the Clerk's default", async () => {
     const { clerk, clock } = await openedHarness(1, { timeoutMs: 1_000 });
-    const own = failureOf(clerk.put("a", "1"));
-    const short = failureOf(clerk.put("a", "1", { timeoutMs: 10 }));
+    const own = getFailure(clerk.put("a", "1"));
+    const short = getFailure(clerk.put("a", "1", { timeoutMs: 10 }));
     let ended = 0;
     void own.then(() => ended++);
     void short.then(() => ended++);
@@ -86,8 +86,8 @@ describe("a deadline", () => {
 
   it("includes queueing time, and a call that expires in the queue is never sent", async () => {
     const { clerk, nodes, clock } = await openedHarness(1, { maxCallsInFlight: 1 });
-    const first = failureOf(clerk.put("a", "1", { timeoutMs: 200 }));
-    const second = failureOf(clerk.put("b", "1", { timeoutMs: 100 }));
+    const first = getFailure(clerk.put("a", "1", { timeoutMs: 200 }));
+    const second = getFailure(clerk.put("b", "1", { timeoutMs: 100 }));
     await clock.advance(200);
     expect(await second).toMatchObject({ code: "TIMEOUT", mayHaveHappened: false });
     expect(await first).toMatchObject({ code: "TIMEOUT", mayHaveHappened: true });
@@ -96,7 +96,7 @@ describe("a deadline", () => {
 
   it("that expires for thousands of calls together sends none of the queued ones", async () => {
     const { clerk, nodes, clock } = await openedHarness(1, { maxCallsInFlight: 2 });
-    const puts = Array.from({ length: 5_000 }, () => failureOf(clerk.put("a", "1")));
+    const puts = Array.from({ length: 5_000 }, () => getFailure(clerk.put("a", "1")));
     await clock.advance(30_000);
     const errors = await Promise.all(puts);
     expect(errors.filter((error) => error.mayHaveHappened)).toHaveLength(2);
@@ -112,7 +112,7 @@ describe("a deadline", () => {
       attemptTimeoutMs: 500,
       silenceMs: Infinity,
     });
-    const failure = failureOf(clerk.put("a", "1", { timeoutMs: 700 }));
+    const failure = getFailure(clerk.put("a", "1", { timeoutMs: 700 }));
     await clock.advance(500);
     expect(nodes[0]!.requests[0]!.answered).toBe(true);
     expect(nodes[1]!.open).toHaveLength(1);
@@ -124,7 +124,7 @@ describe("a deadline", () => {
     const { clerk, nodes, clock } = await openedHarness(1);
     for (const timeoutMs of [0, -1]) {
       const expired = { code: "TIMEOUT", mayHaveHappened: false };
-      expect(await failureOf(clerk.put("a", "1", { timeoutMs }))).toMatchObject(expired);
+      expect(await getFailure(clerk.put("a", "1", { timeoutMs }))).toMatchObject(expired);
     }
     expect(nodes[0]!.requests).toEqual([]);
     nodes[0]!.onRequest = (request) => request.reply("ErrWrongLeader");
@@ -137,7 +137,7 @@ describe("a deadline", () => {
 
   it("of NaN is rejected", async () => {
     const { clerk } = knownHarness(1);
-    const failure = await failureOf(clerk.get("a", { timeoutMs: Number.NaN }));
+    const failure = await getFailure(clerk.get("a", { timeoutMs: Number.NaN }));
     expect(failure.code).toBe("INVALID_ARGUMENT");
   });
 
@@ -169,8 +169,8 @@ describe("an option that is undefined", () => {
       rpc: { maxRequestBytes: undefined },
     });
     const large = new Uint8Array(5 * 1024 * 1024);
-    expect((await failureOf(clerk.put("a", large))).code).toBe("TOO_LARGE");
-    const late = failureOf(clerk.put("a", "1", { timeoutMs: undefined, signal: undefined }));
+    expect((await getFailure(clerk.put("a", large))).code).toBe("TOO_LARGE");
+    const late = getFailure(clerk.put("a", "1", { timeoutMs: undefined, signal: undefined }));
     await clock.advance(29_999);
     expect(nodes[0]!.open).toHaveLength(1);
     await clock.advance(1);
@@ -193,7 +193,7 @@ describe("an AbortSignal", () => {
     process.on("warning", keep);
     const aborter = new AbortController();
     const { signal } = aborter;
-    const puts = Array.from({ length: 100 }, () => failureOf(clerk.put("a", "1", { signal })));
+    const puts = Array.from({ length: 100 }, () => getFailure(clerk.put("a", "1", { signal })));
     await new Promise((resolve) => setImmediate(resolve));
     process.off("warning", keep);
     expect(warnings).toEqual([]);
@@ -205,7 +205,7 @@ describe("an AbortSignal", () => {
   it("cancels a call, with its reason as the error's cause", async () => {
     const { clerk, nodes } = await openedHarness(1);
     const aborter = new AbortController();
-    const failure = failureOf(clerk.put("a", "1", { signal: aborter.signal }));
+    const failure = getFailure(clerk.put("a", "1", { signal: aborter.signal }));
     const reason = new Error("canceled by the test");
     aborter.abort(reason);
     expect(await failure).toMatchObject({
@@ -219,10 +219,10 @@ describe("an AbortSignal", () => {
   it("that is aborted before the call is sent guarantees that the write was not applied", async () => {
     const { clerk, nodes } = await openedHarness(1, { maxCallsInFlight: 1 });
     void clerk.put("a", "1").catch(() => {});
-    const early = await failureOf(clerk.put("b", "1", { signal: AbortSignal.abort() }));
+    const early = await getFailure(clerk.put("b", "1", { signal: AbortSignal.abort() }));
     expect(early).toMatchObject({ code: "CANCELLED", mayHaveHappened: false });
     const aborter = new AbortController();
-    const queued = failureOf(clerk.put("c", "1", { signal: aborter.signal }));
+    const queued = getFailure(clerk.put("c", "1", { signal: aborter.signal }));
     aborter.abort();
     expect(await queued).toMatchObject({ code: "CANCELLED", mayHaveHappened: false });
     expect(nodes[0]!.requests).toHaveLength(1);
@@ -232,8 +232,8 @@ describe("an AbortSignal", () => {
     const { clerk, nodes, clock } = harness(1);
     const aborter = new AbortController();
     const { signal } = aborter;
-    const probing = failureOf(clerk.put("a", "1", { signal }));
-    const reading = failureOf(clerk.get("a", { signal }));
+    const probing = getFailure(clerk.put("a", "1", { signal }));
+    const reading = getFailure(clerk.get("a", { signal }));
     nodes[0]!.open.at(-1)!.fail(RpcStatus.UNAVAILABLE);
     aborter.abort();
     expect((await probing).code).toBe("CANCELLED");
@@ -255,13 +255,13 @@ describe("an AbortSignal", () => {
 describe("close", () => {
   it("rejects in-flight, queued and later calls", async () => {
     const { clerk, nodes, clock } = await openedHarness(1, { maxCallsInFlight: 1 });
-    const flying = failureOf(clerk.put("a", "1"));
-    const waiting = failureOf(clerk.put("b", "1"));
+    const flying = getFailure(clerk.put("a", "1"));
+    const waiting = getFailure(clerk.put("b", "1"));
     await clerk.close();
     await clerk.close();
     expect(await flying).toMatchObject({ code: "CLOSED", mayHaveHappened: true });
     expect(await waiting).toMatchObject({ code: "CLOSED", mayHaveHappened: false });
-    expect(await failureOf(clerk.get("a"))).toMatchObject({ code: "CLOSED" });
+    expect(await getFailure(clerk.get("a"))).toMatchObject({ code: "CLOSED" });
     expect(nodes[0]!.closed).toBe(true);
     expect(nodes[0]!.requests).toHaveLength(1);
     expect((await clerk.status())[0]!.problem).toContain("closed");
@@ -270,7 +270,7 @@ describe("close", () => {
 
   it("cancels an in-flight OpenSession", async () => {
     const { clerk, nodes, clock } = knownHarness(1);
-    const put = failureOf(clerk.put("a", "1"));
+    const put = getFailure(clerk.put("a", "1"));
     await clerk.close();
     expect(await put).toMatchObject({ code: "CLOSED", mayHaveHappened: false });
     nodes[0]!.only.reply("OK");
@@ -302,7 +302,7 @@ describe("concurrency limits", () => {
   it("rejects calls beyond maxQueuedCalls", async () => {
     const { clerk, nodes } = await openedHarness(1, { maxCallsInFlight: 1, maxQueuedCalls: 2 });
     const calls = ["a", "b", "c"].map((key) => clerk.put(key, "1"));
-    const failure = await failureOf(clerk.put("d", "1"));
+    const failure = await getFailure(clerk.put("d", "1"));
     expect(failure).toMatchObject({ code: "QUEUE_FULL", mayHaveHappened: false });
     for (let left = 3; left > 0; left--) nodes[0]!.only.reply("OK");
     await Promise.all(calls);
@@ -362,7 +362,7 @@ describe("the node addresses", () => {
 describe("status", () => {
   it("queries every node and reports the error of each unreachable one", async () => {
     const { clerk, nodes } = knownHarness(3);
-    nodes[1]!.revision = 1;
+    nodes[1]!.protocolVersion = 1;
     const all = clerk.status({ timeoutMs: 100 });
     nodes[0]!.only.fail(RpcStatus.UNAVAILABLE, "connection refused", false);
     nodes[2]!.only.fail(RpcStatus.DEADLINE_EXCEEDED, "no answer within 100 ms");
@@ -383,6 +383,6 @@ describe("status", () => {
     nodes[1]!.only.fail(RpcStatus.UNAVAILABLE, "connection refused", false);
     expect((await one).map(({ id }) => id)).toEqual([1]);
     expect(nodes[0]!.requests).toHaveLength(0);
-    expect((await failureOf(clerk.status({ node: 3 }))).code).toBe("INVALID_ARGUMENT");
+    expect((await getFailure(clerk.status({ node: 3 }))).code).toBe("INVALID_ARGUMENT");
   });
 });

@@ -7,7 +7,7 @@ import { RpcStatus } from "../../rpc/api/status.js";
 import { MprpcChannel } from "../../rpc/index.js";
 import { startTestCluster, type TestCluster } from "../../testing/index.js";
 import { eventually } from "../support/eventually.js";
-import { failureOf } from "./harness.js";
+import { getFailure } from "./harness.js";
 
 /** Tests the Clerk against real nodes. */
 
@@ -57,7 +57,7 @@ it("executes transactions", async () => {
   const store = clerk.namespace("transactions/").withCodec(json<{ seats: number }>());
   await store.put("flight", { seats: 1 });
   const entry = await store.getEntry("flight");
-  const book = (name: string) =>
+  const peerDirectory = (name: string) =>
     store
       .transaction()
       .check("flight", entry!.revision)
@@ -66,7 +66,7 @@ it("executes transactions", async () => {
       .read({ prefix: "" })
       .otherwise((steps) => steps.read("flight"))
       .commit();
-  const results = await Promise.all([book("ada"), book("grace")]);
+  const results = await Promise.all([peerDirectory("ada"), peerDirectory("grace")]);
   const [winner, ...others] = results.filter(({ ok }) => ok);
   expect(others).toEqual([]);
   expect(winner!.reads[0]).toMatchObject([{ value: { seats: 1 } }, { value: { seats: 0 } }]);
@@ -121,7 +121,7 @@ it("deletes keys when their TTL or lease expires", async () => {
   expect((await store.getEntry("kept"))!.ttlMs).toBeGreaterThan(1_000);
   expect((await store.getEntry("leased"))!.lease).toEqual(Buffer.from(lease.id));
   await eventually("the key to expire", async () => (await store.get("short")) === undefined);
-  await lease.end();
+  await lease.revoke();
   expect(await keysOf(store)).toEqual(["kept"]);
   await store.put("kept", "2", { keepTtl: true });
   expect((await store.getEntry("kept"))!.ttlMs).toBeGreaterThan(1_000);
@@ -181,7 +181,7 @@ it.each<[string, string, (store: Namespace) => Promise<unknown>]>([
 ])("fails with %s and a reason: %s", async (code, why, call) => {
   const store = clerk.namespace("errors/");
   await store.put("text", "x");
-  const failure = await failureOf(call(store));
+  const failure = await getFailure(call(store));
   expect(failure).toMatchObject({ code, mayHaveHappened: false });
   expect(failure.message).toContain(why);
   expect(await keysOf(store)).toEqual(["text"]);

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { json, text, type ClerkErrorCode, type ListOptions } from "../../clerk/index.js";
-import { failureOf } from "./harness.js";
+import { getFailure } from "./harness.js";
 import { withStore } from "./storeHarness.js";
 
 describe("a write", () => {
@@ -37,7 +37,7 @@ describe("a write", () => {
       expect(await clerk.add("n", -7)).toBe(-2);
       expect(await clerk.getString("n")).toBe("-2");
       await clerk.put("n", "two");
-      const failure = await failureOf(clerk.add("n", 1));
+      const failure = await getFailure(clerk.add("n", 1));
       expect(failure).toMatchObject({ code: "NOT_A_NUMBER", mayHaveHappened: false });
     }));
 
@@ -54,7 +54,7 @@ describe("a write", () => {
       const lease = Uint8Array.of(7);
       await clerk.put("a", "1", { ttlMs: 1_500 });
       await clerk.put("b", "1", { keepTtl: true });
-      await failureOf(clerk.put("c", "1", { lease }));
+      await getFailure(clerk.put("c", "1", { lease }));
       const operations = nodes[0]!.requests.flatMap(({ write }) => write?.operations ?? []);
       expect(operations).toMatchObject([{ ttlMs: 1_500 }, { keepLease: true }, { lease }]);
     }));
@@ -89,7 +89,7 @@ describe("an invalid argument is rejected before anything is sent:", () => {
   };
   it.each(Object.entries(calls))("%s", (_name, call) =>
     withStore(async ({ clerk, nodes }) => {
-      expect((await failureOf(call(clerk))).code).toBe("INVALID_ARGUMENT");
+      expect((await getFailure(call(clerk))).code).toBe("INVALID_ARGUMENT");
       expect(nodes[0]!.requests).toEqual([]);
     }),
   );
@@ -113,7 +113,7 @@ describe("a read at a past revision", () => {
     withStore(async ({ clerk, model }) => {
       for (let value = 0; value < 3; value++) await clerk.put("x", "1");
       model.store.changesFloor = 3;
-      expect((await failureOf(clerk.get("x", { revision }))).code).toBe(code);
+      expect((await getFailure(clerk.get("x", { revision }))).code).toBe(code);
     }),
   );
 });
@@ -183,7 +183,7 @@ describe("list", () => {
       const loop = clerk.list({ prefix: "" });
       await loop.next();
       model.store.changesFloor = 100;
-      expect((await failureOf(loop.toArray())).code).toBe("COMPACTED");
+      expect((await getFailure(loop.toArray())).code).toBe("COMPACTED");
     }));
 });
 
@@ -217,7 +217,7 @@ describe("a namespace", () => {
         numbers.update("b", () => 2),
         numbers.transaction().put("d", 4).read({ prefix: "" }).commit(),
       ];
-      for (const error of [b!.error!, ...(await Promise.all(reads.map(failureOf)))]) {
+      for (const error of [b!.error!, ...(await Promise.all(reads.map(getFailure)))]) {
         expect(error).toMatchObject({ code: "UNDECODABLE", key: "b" });
         expect(error.message).toContain('key "n/b"');
       }
@@ -231,7 +231,7 @@ describe("a namespace", () => {
       expect(await users.get("1")).toEqual({ name: "Ada" });
       expect(await clerk.withCodec(text).get("1")).toBe('{"name":"Ada"}');
       await clerk.put("2", "{");
-      expect((await failureOf(users.get("2"))).code).toBe("UNDECODABLE");
-      expect((await failureOf(users.put("3", undefined as never))).code).toBe("INVALID_ARGUMENT");
+      expect((await getFailure(users.get("2"))).code).toBe("UNDECODABLE");
+      expect((await getFailure(users.put("3", undefined as never))).code).toBe("INVALID_ARGUMENT");
     }));
 });

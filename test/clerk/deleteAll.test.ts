@@ -2,7 +2,7 @@ import { expect, it } from "vitest";
 import { deleteAll } from "../../clerk/deleteAll.js";
 import { OperationKind, Outcome } from "../../proto/keyValue.js";
 import { RpcStatus } from "../../rpc/api/status.js";
-import { failureOf } from "./harness.js";
+import { getFailure } from "./harness.js";
 import { withStore } from "./storeHarness.js";
 
 it("a batched delete reports partial completion if a later batch fails", () =>
@@ -15,10 +15,10 @@ it("a batched delete reports partial completion if a later batch fails", () =>
       const isDeletion = request.write?.operations[0]?.kind === OperationKind.delete;
       if (isDeletion) deletions++;
       if (isDeletion && deletions === 1) request.answer({ outcome: Outcome.tooManyKeys });
-      else if (deletions < 3) model.answer(request);
+      else if (deletions < 3) model.respond(request);
       else request.fail(RpcStatus.PERMISSION_DENIED, "the user has lost its rights");
     };
-    const failure = await failureOf(deleteAll(clerk, { prefix: "" }));
+    const failure = await getFailure(deleteAll(clerk, { prefix: "" }));
     expect(failure).toMatchObject({ code: "PERMISSION_DENIED", mayHaveHappened: true });
     expect(failure.message).toContain("only partially deleted (5000 keys)");
     expect(model.store.size).toBe(1);

@@ -1,7 +1,7 @@
 import * as fc from "fast-check";
 import { expect, it } from "vitest";
 import { ClerkError } from "../../clerk/errors.js";
-import type { Revision } from "../../clerk/calls/serverNode.js";
+import type { ProtocolVersion } from "../../clerk/calls/serverNode.js";
 import { FaultyCluster, type Faults } from "./faultyCluster.js";
 import { harness } from "./harness.js";
 import { sampleOf } from "../support/thorough.js";
@@ -26,7 +26,7 @@ async function outcomeOf(token: string, append: Promise<unknown>): Promise<Outco
   }
 }
 
-async function run(seed: number, faults: Faults, inFlight: number, revisions: Revision[]) {
+async function run(seed: number, faults: Faults, inFlight: number, revisions: ProtocolVersion[]) {
   const settings = { timeoutMs: 3_000, attemptTimeoutMs: 300, maxCallsInFlight: inFlight };
   const { clerk, clock, nodes } = harness(revisions.length, settings, seed);
   nodes.forEach((node, id) => (node.speaks = revisions[id]!));
@@ -64,7 +64,7 @@ const faultsArbitrary = fc.record({
   expiry: fc.constantFrom(0, 0, 0.02, 0.1),
 });
 
-const clustersArbitrary = fc.constantFrom<Revision[]>([2], [2, 2, 2], [1, 1, 1], [1, 2, 2]);
+const clustersArbitrary = fc.constantFrom<ProtocolVersion[]>([2], [2, 2, 2], [1, 1, 1], [1, 2, 2]);
 
 it("acknowledged appends are applied exactly once, failed ones never, and indeterminate ones at most once", async () => {
   let allDuplicates = 0;

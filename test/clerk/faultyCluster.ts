@@ -37,7 +37,7 @@ export class FaultyCluster {
     if (this.#chance(this.#faults.leaderChange)) this.#leader = this.#pick(this.#nodes.length);
     if (this.#chance(this.#faults.expiry)) this.model.expireAll();
     if (this.#chance(this.#faults.rate)) return this.#misbehave(request);
-    if (id === this.#leader) return this.#later(20, () => this.#answer(request));
+    if (id === this.#leader) return this.#later(20, () => this.#respond(request));
     const hint = this.#pick(this.#nodes.length + 2) - 1;
     this.#later(5, () => request.reply("ErrWrongLeader", hint));
   }
@@ -59,13 +59,13 @@ export class FaultyCluster {
         this.#later(5_000, () => this.#execute(request));
       },
       // The reply arrives after the attempt has timed out.
-      () => this.#later(5_000, () => this.#answer(request)),
+      () => this.#later(5_000, () => this.#respond(request)),
       () => {},
     ];
     faults[this.#pick(faults.length)]!();
   }
 
-  #answer(request: FakeRequest): void {
+  #respond(request: FakeRequest): void {
     request.reply(this.#execute(request), 0, this.model.data.get(request.key));
   }
 

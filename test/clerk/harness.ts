@@ -24,9 +24,9 @@ export function harness(nodeCount: number, settings: ClerkSettings = {}, seed = 
 
 /** Like `harness`, but the Clerk has already detected protocol v2. */
 export function knownHarness(nodeCount: number, settings: ClerkSettings = {}): Harness {
-  const made = harness(nodeCount, settings);
-  for (const node of made.nodes) node.revision = 2;
-  return made;
+  const fixture = harness(nodeCount, settings);
+  for (const node of fixture.nodes) node.protocolVersion = 2;
+  return fixture;
 }
 
 /** Like `knownHarness`, but with an open session. Node 0 is the leader. */
@@ -34,17 +34,17 @@ export async function openedHarness(
   nodeCount: number,
   settings: ClerkSettings = {},
 ): Promise<Harness> {
-  const made = knownHarness(nodeCount, settings);
-  const first = made.clerk.put("warm", "up");
-  made.nodes[0]!.only.reply("OK");
-  made.nodes[0]!.only.reply("OK");
+  const fixture = knownHarness(nodeCount, settings);
+  const first = fixture.clerk.put("warm", "up");
+  fixture.nodes[0]!.only.reply("OK");
+  fixture.nodes[0]!.only.reply("OK");
   await first;
-  for (const node of made.nodes) node.requests.length = 0;
-  return made;
+  for (const node of fixture.nodes) node.requests.length = 0;
+  return fixture;
 }
 
 /** The error that `promise` rejects with. */
-export async function failureOf(promise: Promise<unknown>): Promise<ClerkError> {
+export async function getFailure(promise: Promise<unknown>): Promise<ClerkError> {
   try {
     await promise;
   } catch (error) {

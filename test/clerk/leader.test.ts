@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { RpcStatus } from "../../rpc/api/status.js";
-import { failureOf, harness, knownHarness } from "./harness.js";
+import { getFailure, harness, knownHarness } from "./harness.js";
 
 describe("finding the leader", () => {
   it("follows a hint immediately", async () => {
@@ -73,7 +73,7 @@ describe("finding the leader", () => {
       times.push(clock.now());
       request.reply("ErrWrongLeader");
     };
-    const failure = failureOf(clerk.get("x", { timeoutMs: 2_000 }));
+    const failure = getFailure(clerk.get("x", { timeoutMs: 2_000 }));
     await clock.advance(2_000);
     expect((await failure).code).toBe("TIMEOUT");
     const gaps = times.slice(1).map((time, index) => time - times[index]!);
@@ -88,7 +88,7 @@ describe("finding the leader", () => {
     const { clerk, nodes, clock } = knownHarness(2, { minBackoffMs: 10 });
     nodes[0]!.onRequest = (request) => request.reply("ErrWrongLeader", 2);
     nodes[1]!.onRequest = (request) => request.reply("ErrWrongLeader", 1);
-    const failure = failureOf(clerk.get("x", { timeoutMs: 100 }));
+    const failure = getFailure(clerk.get("x", { timeoutMs: 100 }));
     await clock.advance(100);
     expect((await failure).code).toBe("TIMEOUT");
     expect(nodes[0]!.requests.length).toBeLessThanOrEqual(11);
@@ -117,7 +117,7 @@ describe("finding the leader", () => {
 
   it("fails over even if all calls expire before attemptTimeoutMs", async () => {
     const { clerk, nodes, clock } = knownHarness(2, { attemptTimeoutMs: 500 });
-    const failure = failureOf(clerk.get("x", { timeoutMs: 100 }));
+    const failure = getFailure(clerk.get("x", { timeoutMs: 100 }));
     await clock.advance(100);
     expect((await failure).code).toBe("TIMEOUT");
     void clerk.get("y").catch(() => {});
@@ -126,7 +126,7 @@ describe("finding the leader", () => {
 
   it("fails over from a node whose protocol version is still unknown", async () => {
     const { clerk, nodes, clock } = harness(2, { attemptTimeoutMs: 500 });
-    const failure = failureOf(clerk.put("x", "1", { timeoutMs: 100 }));
+    const failure = getFailure(clerk.put("x", "1", { timeoutMs: 100 }));
     await clock.advance(100);
     expect((await failure).mayHaveHappened).toBe(false);
     void clerk.get("y").catch(() => {});
@@ -138,7 +138,7 @@ describe("a node that fails during protocol detection", () => {
   it("is not tried again, even if no call is still waiting for it", async () => {
     const { clerk, nodes } = harness(2);
     const aborter = new AbortController();
-    const failure = failureOf(clerk.get(new Uint8Array(70_000), { signal: aborter.signal }));
+    const failure = getFailure(clerk.get(new Uint8Array(70_000), { signal: aborter.signal }));
     aborter.abort();
     expect((await failure).code).toBe("CANCELLED");
     nodes[0]!.only.fail(RpcStatus.UNAVAILABLE, "connection refused", false);

@@ -1,29 +1,29 @@
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { Authority } from "../../cli/cert/authority.js";
-import { writeIdentity } from "../../cli/cert/identityFolder.js";
+import { CertificateAuthority } from "../../cli/cert/certificateAuthority.js";
+import { writeIdentity } from "../../cli/cert/identityDirectory.js";
 import { Clerk, type ClerkSettings } from "../../clerk/index.js";
-import { tlsFolder } from "../../rpc/tls/tlsFolder.js";
+import { tlsDirectory } from "../../rpc/tls/tlsDirectory.js";
 import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
-import { failureOf } from "./harness.js";
+import { getFailure } from "./harness.js";
 import { OneUser } from "./oneUser.js";
 import { closeAfterTest } from "../support/fixtures.js";
 import { shareTempDir } from "../support/tempDir.js";
 import { serveModel, type ModelServer } from "../support/kvServices.js";
 
 describe("a Clerk with TLS and access control", () => {
-  const folder = shareTempDir();
+  const directory = shareTempDir();
   const access = new OneUser();
   let server: ModelServer;
 
   beforeAll(async () => {
-    const authority = await Authority.create();
-    const node = await authority.issueNode("a".repeat(32));
-    await writeIdentity(join(folder, "node"), authority.ca, node);
-    await writeIdentity(join(folder, "alice"), authority.ca, await authority.issueClient("alice"));
-    const strange = await Authority.create();
-    await writeIdentity(join(folder, "strange"), strange.ca, await strange.issueClient("alice"));
-    const tls = { credentials: tlsFolder(join(folder, "node")) };
+    const testCa = await CertificateAuthority.create();
+    const node = await testCa.issueNode("a".repeat(32));
+    await writeIdentity(join(directory, "node"), testCa.ca, node);
+    await writeIdentity(join(directory, "alice"), testCa.ca, await testCa.issueClient("alice"));
+    const strange = await CertificateAuthority.create();
+    await writeIdentity(join(directory, "strange"), strange.ca, await strange.issueClient("alice"));
+    const tls = { credentials: tlsDirectory(join(directory, "node")) };
     server = await serveModel(new ExactlyOnceModel(), { tls, services: [access] });
   });
   afterAll(() => server.close());
@@ -33,7 +33,7 @@ describe("a Clerk with TLS and access control", () => {
   const alice = { user: "alice", password: "secret" };
 
   it("logs in once per connection", async () => {
-    const tls = join(folder, "alice");
+    const tls = join(directory, "alice");
     access.logins.length = 0;
     const clerk = connect({ tls, login: alice });
     await clerk.put("x", "1");
@@ -42,8 +42,8 @@ describe("a Clerk with TLS and access control", () => {
   });
 
   it("fails immediately on a wrong password", async () => {
-    const settings = { tls: join(folder, "alice"), login: { ...alice, password: "guess" } };
-    const failure = await failureOf(connect(settings).put("x", "1"));
+    const settings = { tls: join(directory, "alice"), login: { ...alice, password: "guess" } };
+    const failure = await getFailure(connect(settings).put("x", "1"));
     expect(failure).toMatchObject({ code: "UNAUTHENTICATED", mayHaveHappened: false });
     expect(failure.message).toContain("wrong user or password");
     expect(failure.message).not.toContain("guess");
@@ -51,14 +51,14 @@ describe("a Clerk with TLS and access control", () => {
 
   it("sends no password to a node whose certificate is from another CA", async () => {
     access.logins.length = 0;
-    const settings = { tls: join(folder, "strange"), login: alice };
-    const failure = await failureOf(connect(settings).put("x", "1"));
+    const settings = { tls: join(directory, "strange"), login: alice };
+    const failure = await getFailure(connect(settings).put("x", "1"));
     expect(failure).toMatchObject({ code: "UNREACHABLE" });
     expect(access.logins).toEqual([]);
   });
 
   it("fails immediately if the certificates are missing", () => {
-    expect(() => new Clerk([server.address], { tls: join(folder, "bob") })).toThrow(/ca\.crt/);
+    expect(() => new Clerk([server.address], { tls: join(directory, "bob") })).toThrow(/ca\.crt/);
   });
 });
 

@@ -34,9 +34,9 @@ test("a Clerk keeps working when its only configured node is removed", async () 
 
 test("watches miss no events when the leader is removed", async () => {
   const watches = Array.from({ length: 6 }, () => clerk.watch({ prefix: "k" }));
-  const begun = watches.map((watch) => watch.next());
+  const started = watches.map((watch) => watch.next());
   const { revision: first } = await clerk.put("k", "0");
-  await Promise.all(begun);
+  await Promise.all(started);
   const writes = Array.from({ length: 200 }, (_, n) => clerk.append("k", `,${n}`));
   await remove(await cluster.leader());
   await Promise.all(writes);

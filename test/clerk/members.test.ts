@@ -3,7 +3,7 @@ import { memberRefreshMs } from "../../clerk/calls/membership.js";
 import { Clerk } from "../../clerk/index.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { ChangingCluster } from "../support/changingCluster.js";
-import { failureOf, knownHarness, whileTimePasses } from "./harness.js";
+import { getFailure, knownHarness, whileTimePasses } from "./harness.js";
 
 async function valueOf(cluster: ChangingCluster, clerk: Clerk): Promise<string | undefined> {
   return whileTimePasses(cluster.clock, () => clerk.getString("x", { timeoutMs: 5_000 }));
@@ -165,7 +165,7 @@ describe("clerk.members", () => {
     const { members } = cluster.clerk([1, 2]);
     const text = "node 1 is the last voter: add another one first";
     cluster.refusal = { status: RpcStatus.FAILED_PRECONDITION, text, sent: true };
-    const failure = await whileTimePasses(cluster.clock, () => failureOf(members.remove(1)));
+    const failure = await whileTimePasses(cluster.clock, () => getFailure(members.remove(1)));
     expect(failure).toMatchObject({ code: "REJECTED", message: `request rejected: ${text}` });
   });
 
@@ -173,21 +173,21 @@ describe("clerk.members", () => {
     const { clerk, clock, nodes } = knownHarness(1);
     const running = { sent: true, startCancel: () => {} };
     nodes[0]!.call = () => running;
-    const removed = failureOf(clerk.members.remove(1));
+    const removed = getFailure(clerk.members.remove(1));
     await clock.advance(30_000);
     expect(await removed).toMatchObject({ code: "TIMEOUT", mayHaveHappened: true });
-    const unsent = await failureOf(clerk.members.remove(1, { timeoutMs: 0 }));
+    const unsent = await getFailure(clerk.members.remove(1, { timeoutMs: 0 }));
     expect(unsent).toMatchObject({ code: "TIMEOUT", mayHaveHappened: false });
   });
 
   it("validates addresses before sending them", async () => {
     const { members } = new ChangingCluster({ 0: 1 }, 0).clerk([1]);
-    expect((await failureOf(members.add("node"))).code).toBe("INVALID_ARGUMENT");
+    expect((await getFailure(members.add("node"))).code).toBe("INVALID_ARGUMENT");
   });
 
   it("fails with NOT_SUPPORTED on C++ nodes", async () => {
     const { clerk } = knownHarness(1);
-    expect((await failureOf(clerk.members.list())).code).toBe("NOT_SUPPORTED");
-    expect((await failureOf(clerk.members.remove(0))).code).toBe("NOT_SUPPORTED");
+    expect((await getFailure(clerk.members.list())).code).toBe("NOT_SUPPORTED");
+    expect((await getFailure(clerk.members.remove(0))).code).toBe("NOT_SUPPORTED");
   });
 });

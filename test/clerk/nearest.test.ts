@@ -8,12 +8,12 @@ import { knownHarness, whileTimePasses, type Harness } from "./harness.js";
 
 /** Creates three nodes with latencies of 5, 9 and 2 ms. The first is the leader. */
 function farAndNear(): Harness {
-  const made = knownHarness(3);
+  const fixture = knownHarness(3);
   for (const [id, ms] of [5, 9, 2].entries()) {
-    const node = made.nodes[id]!;
+    const node = fixture.nodes[id]!;
     node.onRequest = (request) => {
       const isRead = request.reading?.anyNode === true || request.reading?.stale === true;
-      made.clock.setTimer(ms, () => {
+      fixture.clock.setTimer(ms, () => {
         if (isRead)
           request.answer({ results: [{ entries: [], count: id, more: false }], ageMs: 7 });
         else if (id === 0) answerAsLeader(request);
@@ -21,47 +21,47 @@ function farAndNear(): Harness {
       });
     };
   }
-  return made;
+  return fixture;
 }
 
 /** Performs a nearest read and returns the node that served it. */
-async function askNearest({ clerk, clock }: Harness): Promise<number> {
+async function readNearest({ clerk, clock }: Harness): Promise<number> {
   return whileTimePasses(clock, () => clerk.count("k", { nearest: true }));
 }
 
 describe("a read from the nearest node", () => {
   it("goes to the lowest-latency node, while other calls go to the leader", async () => {
-    const made = farAndNear();
-    await askNearest(made);
-    await made.clock.advance(20);
-    expect(await askNearest(made)).toBe(2);
-    for (const node of made.nodes) node.requests.length = 0;
-    await whileTimePasses(made.clock, () => made.clerk.put("k", "1"));
-    await whileTimePasses(made.clock, () => made.clerk.get("k"));
-    expect(made.nodes.map(({ requests }) => requests.length)).toEqual([3, 0, 0]);
+    const fixture = farAndNear();
+    await readNearest(fixture);
+    await fixture.clock.advance(20);
+    expect(await readNearest(fixture)).toBe(2);
+    for (const node of fixture.nodes) node.requests.length = 0;
+    await whileTimePasses(fixture.clock, () => fixture.clerk.put("k", "1"));
+    await whileTimePasses(fixture.clock, () => fixture.clerk.get("k"));
+    expect(fixture.nodes.map(({ requests }) => requests.length)).toEqual([3, 0, 0]);
   });
 
   it("fails over when that node fails or has no leader", async () => {
-    const made = farAndNear();
-    await askNearest(made);
-    await made.clock.advance(20);
-    const near = made.nodes[2] as FakeNode;
+    const fixture = farAndNear();
+    await readNearest(fixture);
+    await fixture.clock.advance(20);
+    const near = fixture.nodes[2] as FakeNode;
     const { onRequest } = near;
     near.onRequest = (request) => request.fail(RpcStatus.UNAVAILABLE);
-    expect(await askNearest(made)).toBe(0);
+    expect(await readNearest(fixture)).toBe(0);
     near.onRequest = onRequest;
-    await made.clock.advance(2_000);
-    await askNearest(made);
-    await made.clock.advance(20);
-    expect(await askNearest(made)).toBe(2);
+    await fixture.clock.advance(2_000);
+    await readNearest(fixture);
+    await fixture.clock.advance(20);
+    expect(await readNearest(fixture)).toBe(2);
     near.onRequest = (request) => request.answer({ outcome: Outcome.wrongLeader });
-    expect(await askNearest(made)).toBe(0);
+    expect(await readNearest(fixture)).toBe(0);
   });
 
   it("does not mask an unresponsive leader", async () => {
-    const made = farAndNear();
-    const { clerk, clock, nodes } = made;
-    await askNearest(made);
+    const fixture = farAndNear();
+    const { clerk, clock, nodes } = fixture;
+    await readNearest(fixture);
     await clock.advance(20);
     nodes[0]!.onRequest = null;
     const near = nodes[1]!;

@@ -2,7 +2,7 @@ import { beforeEach, describe, expect, it } from "vitest";
 import { Clerk } from "../../clerk/clerk.js";
 import { formatStatus, jsonLines } from "../../cli/status.js";
 import { ExactlyOnceModel } from "../support/exactlyOnceModel.js";
-import { failureOf } from "./harness.js";
+import { getFailure } from "./harness.js";
 import { serveModel, V1Server, type ModelServer } from "../support/kvServices.js";
 import { closeAfterTest } from "../support/fixtures.js";
 
@@ -78,7 +78,7 @@ describe("over TCP", () => {
     const value = "v".repeat(4 * 1024 * 1024);
     await clerk.put("x", value);
     expect(await clerk.getString("x")).toBe(value);
-    const failure = await failureOf(clerk.put("x", new Uint8Array(5 * 1024 * 1024)));
+    const failure = await getFailure(clerk.put("x", new Uint8Array(5 * 1024 * 1024)));
     expect(failure).toMatchObject({ code: "TOO_LARGE", mayHaveHappened: false });
   });
 
@@ -89,7 +89,7 @@ describe("over TCP", () => {
     expect(first).toMatchObject({ id: 0, problem: null });
     expect(first!.status).toMatchObject({ Role: "leader", Term: 7, Keys: 1, CommitIndex: 0 });
     expect(first!.status!.Peers).toEqual([
-      { NodeId: 5, MatchIndex: 0, NextIndex: 0, State: "probe", Answers: false },
+      { NodeId: 5, MatchIndex: 0, NextIndex: 0, State: "probe", Reachable: false },
     ]);
     expect(second!.status!.Role).toBe("follower");
     expect(third).toMatchObject({ status: null });
@@ -97,8 +97,8 @@ describe("over TCP", () => {
     const table = formatStatus([first!, second!, third!]).split("\n");
     expect(table[1]).toMatch(/^0 +127\.0\.0\.1:[0-9]+ +leader +7 +0 +0 +0 +0 +1 +0 B +0 +\S+ +2\b/);
     const [week, years] = [7.5, 3000.5].map((days) => Date.now() + days * 24 * 3600 * 1000);
-    const ends = { CertificateExpiresAtMs: week!, CaExpiresAtMs: years!, Insecure: true };
-    expect(formatStatus([{ ...first!, status: { ...first!.status!, ...ends } }])).toMatch(
+    const cleanups = { CertificateExpiresAtMs: week!, CaExpiresAtMs: years!, Insecure: true };
+    expect(formatStatus([{ ...first!, status: { ...first!.status!, ...cleanups } }])).toMatch(
       / 7\/3000 d, plain {2}The certificate of node 0 ends in 7 days\n/,
     );
     const status = { Keys: 1, Leases: 0, Peers: [{ NodeId: 5, NextIndex: 0 }] };
@@ -107,7 +107,7 @@ describe("over TCP", () => {
 
   it("reports a write as not applied when no node is reachable", async () => {
     await Promise.all(servers.map((server) => server.close()));
-    const failure = await failureOf(clerk.put("x", "1", { timeoutMs: 200 }));
+    const failure = await getFailure(clerk.put("x", "1", { timeoutMs: 200 }));
     expect(failure).toMatchObject({ code: "UNREACHABLE", mayHaveHappened: false });
   });
 });
@@ -118,10 +118,10 @@ describe("over TCP, with a limit on one side only", () => {
     const server = closeAfterTest(await serveModel(model, { maxRequestBytes: 1_000 }));
     const clerk = closeAfterTest(new Clerk([server.address], { rpc: { maxReplyBytes: 500 } }));
     await clerk.put("x", "1");
-    const put = await failureOf(clerk.put("x", "v".repeat(2_000)));
+    const put = await getFailure(clerk.put("x", "v".repeat(2_000)));
     expect(put).toMatchObject({ code: "TOO_LARGE", mayHaveHappened: false });
     await clerk.put("x", "v".repeat(800));
-    expect((await failureOf(clerk.get("x"))).code).toBe("TOO_LARGE");
+    expect((await getFailure(clerk.get("x"))).code).toBe("TOO_LARGE");
     await clerk.put("x", "2");
     expect(await clerk.getString("x")).toBe("2");
   });
@@ -138,7 +138,7 @@ describe("over TCP, with a protocol v1 server", () => {
     expect(await clerk.get("y")).toBeUndefined();
     expect(new Set(server.methods)).toEqual(new Set(["Get", "PutAppend"]));
     expect(server.writes.map(({ RequestId }) => RequestId)).toEqual([1, 2, 3]);
-    const failure = await failureOf(clerk.put("x", new Uint8Array(60_001)));
+    const failure = await getFailure(clerk.put("x", new Uint8Array(60_001)));
     expect(failure).toMatchObject({ code: "TOO_LARGE", mayHaveHappened: false });
     const [status] = await clerk.status();
     expect(status!.problem).toContain("protocol v1");

@@ -5,7 +5,7 @@ import { Clerk, type ClerkNodes } from "../../clerk/index.js";
 import { GrpcServer } from "../../rpc/grpc/index.js";
 import { BalancedChannel, MprpcChannel, MprpcController, RpcProvider } from "../../rpc/index.js";
 import { startTestCluster } from "../../testing/index.js";
-import { failureOf, harness } from "./harness.js";
+import { getFailure, harness } from "./harness.js";
 
 type Use = (clerk: Clerk, options: never) => unknown;
 
@@ -62,7 +62,7 @@ const otherCalls: Record<string, (options: never) => unknown> = {
 /** Returns the message of the INVALID_ARGUMENT error that `use` raises before sending anything. */
 async function rejectionOf(use: Use, options: unknown): Promise<string> {
   const { clerk, nodes } = harness(1);
-  const error = await failureOf(Promise.resolve().then(() => use(clerk, options as never)));
+  const error = await getFailure(Promise.resolve().then(() => use(clerk, options as never)));
   expect(error).toMatchObject({ code: "INVALID_ARGUMENT", mayHaveHappened: false });
   expect(nodes[0]!.requests).toEqual([]);
   return error.message;

@@ -4,7 +4,7 @@ import { RpcStatus } from "../../rpc/index.js";
 
 test("cached UNIMPLEMENTED results are cleared when a node restarts, since it may have been upgraded", () => {
   const channel: ServerChannel = {
-    revision: 2,
+    protocolVersion: 2,
     onConnected: () => {},
     callMethod: (_method, controller, _request, done) => {
       controller.setFailed("there is no such service", RpcStatus.UNIMPLEMENTED);
@@ -15,7 +15,7 @@ test("cached UNIMPLEMENTED results are cleared when a node restarts, since it ma
   };
   const node = new RaftServerRpcUtil("10.0.0.1:1", channel);
   node.openSession(new Uint8Array(16), 100, () => {});
-  expect(node.refusesSessions).toBe(true);
+  expect(node.rejectsSessions).toBe(true);
   channel.onConnected();
-  expect(node.refusesSessions).toBe(false);
+  expect(node.rejectsSessions).toBe(false);
 });

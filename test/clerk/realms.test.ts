@@ -3,14 +3,14 @@ import { expect, test } from "vitest";
 import { bytes, json } from "../../clerk/index.js";
 import { View } from "../../clerk/view.js";
 import { noBytes } from "../../lib/bytes.js";
-import { asError, errnoOf } from "../../lib/errors.js";
+import { asError, getErrorCode } from "../../lib/errors.js";
 
 /** Under Jest, the application and Node.js have different built-in classes. */
 
 test("an error from another realm keeps its identity and code", () => {
   const error: unknown = runInNewContext('Object.assign(new Error("gone"), { code: "ENOENT" })');
   expect(asError(error)).toBe(error);
-  expect(errnoOf(error)).toBe("ENOENT");
+  expect(getErrorCode(error)).toBe("ENOENT");
 });
 
 test("a Uint8Array from another realm is a key, not a range", () => {

@@ -7,7 +7,7 @@ const ticksPerSecond = 50;
 export class SlowLink {
   /** Bytes forwarded to the node. */
   bytesSent = 0;
-  readonly #server = createServer((client) => this.#carry(client));
+  readonly #server = createServer((client) => this.#forward(client));
   readonly #sockets = new Set<Socket>();
   readonly #node: ClerkNode;
   readonly #bytesPerTick: number;
@@ -27,7 +27,7 @@ export class SlowLink {
     for (const socket of this.#sockets) socket.destroy();
   }
 
-  #carry(client: Socket): void {
+  #forward(client: Socket): void {
     const node = connect(this.#node.port, this.#node.host);
     for (const socket of [client, node]) {
       this.#sockets.add(socket);

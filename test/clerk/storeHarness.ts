@@ -8,12 +8,12 @@ export interface StoreHarness extends Harness {
 
 /** Runs `test` with a Clerk connected to one fake node that serves a model store. */
 export async function withStore(
-  test: (made: StoreHarness) => Promise<void>,
+  test: (fixture: StoreHarness) => Promise<void>,
   settings: ClerkSettings = {},
 ): Promise<void> {
-  const made = harness(1, settings);
-  const model = new StoreModel(made.clock);
-  made.nodes[0]!.onRequest = (request) => model.answer(request);
-  await whileTimePasses(made.clock, () => test({ ...made, model }));
-  await made.clerk.close();
+  const fixture = harness(1, settings);
+  const model = new StoreModel(fixture.clock);
+  fixture.nodes[0]!.onRequest = (request) => model.respond(request);
+  await whileTimePasses(fixture.clock, () => test({ ...fixture, model }));
+  await fixture.clerk.close();
 }

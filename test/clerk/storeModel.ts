@@ -14,7 +14,7 @@ import {
   type Result,
   type WriteRequest,
 } from "../../proto/keyValue.js";
-import { Leases } from "../../kvserver/state/leases.js";
+import { LeaseTable } from "../../kvserver/state/leases.js";
 import type { Version } from "../../kvserver/store/versionedStore.js";
 import { holdsFor } from "../linearizability/revisions/transactionModel.js";
 import { itemsOf, ModelStore } from "../support/modelStore.js";
@@ -32,9 +32,9 @@ const maxValueBytes = 1_000;
 /** A minimal model of the `KeyValue` service. See keyValue.proto. */
 export class StoreModel {
   readonly store: ModelStore;
-  readonly #leases = new Leases();
+  readonly #leases = new LeaseTable();
   /** Lease deadlines, keyed by hex lease id. */
-  readonly #endsAt = new Map<string, number>();
+  readonly #expiresAt = new Map<string, number>();
   /** See `ReadReply`. */
   history = noBytes;
   /** Page size in entries: across all results for a read, per result for a write. */
@@ -47,11 +47,11 @@ export class StoreModel {
   constructor(clock: VirtualEnvironment, maxHistoryBytes?: number) {
     this.#clock = clock;
     this.store = new ModelStore(this.#leases, maxHistoryBytes);
-    this.store.countRevisions();
+    this.store.enableRevisions();
   }
 
   /** Handles a request as the leader. */
-  answer(request: FakeRequest): void {
+  respond(request: FakeRequest): void {
     this.reply(request, this.execute(request));
   }
 
@@ -80,7 +80,7 @@ export class StoreModel {
   get data(): Record<string, string> {
     const all = { key: noBytes, end: endOfKeys };
     const versions = itemsOf(this.store.range(all, this.store.revision));
-    return Object.fromEntries(versions.map(({ key, value }) => [textOf(key), textOf(value)]));
+    return Object.fromEntries(versions.map(({ key, value }) => [toText(key), toText(value)]));
   }
 
   // --- Write
@@ -93,7 +93,7 @@ export class StoreModel {
     if (request.requestId < session.mark) return replyOf(Outcome.ok, this.store.revision);
     let done = session.outcomes.get(request.requestId);
     if (done === undefined) {
-      const outcome = this.#carryOut(request);
+      const outcome = this.#applyOperation(request);
       done = { outcome, revision: this.store.commit() };
       session.outcomes.set(request.requestId, done);
       this.onChange();
@@ -108,7 +108,7 @@ export class StoreModel {
     );
   }
 
-  #carryOut({ compares, operations, otherwise }: WriteRequest): Outcome {
+  #applyOperation({ compares, operations, otherwise }: WriteRequest): Outcome {
     const holds = compares.every((compare) => this.#holds(compare));
     const chosen = holds ? operations : otherwise;
     const granted = chosen.filter(({ kind }) => kind === OperationKind.grant);
@@ -131,7 +131,7 @@ export class StoreModel {
     const hasLease =
       this.#leases.find(lease) !== 0 || granted.some((grant) => equalBytes(grant.lease, lease));
     if (kind === OperationKind.put && lease.length > 0 && !hasLease) return Outcome.leaseNotFound;
-    const sum = Number(textOf(before)) + number;
+    const sum = Number(toText(before)) + number;
     return kind === OperationKind.add && !Number.isSafeInteger(sum) ? Outcome.notANumber : null;
   }
 
@@ -144,7 +144,7 @@ export class StoreModel {
     if (kind === OperationKind.put) store.put(key, value, this.#leases.find(lease));
     if (kind === OperationKind.append) store.append(key, value, maxValueBytes);
     if (kind === OperationKind.add)
-      store.put(key, Buffer.from(String(Number(textOf(store.peek(key) ?? noBytes)) + number)));
+      store.put(key, Buffer.from(String(Number(toText(store.peek(key) ?? noBytes)) + number)));
     if (kind === OperationKind.delete)
       for (const { key: found } of itemsOf(store.range({ key, end }, store.revision)))
         store.delete(found);
@@ -162,7 +162,7 @@ export class StoreModel {
     const versions = itemsOf(this.store.range(compare, this.store.revision));
     if (versions.length === 0) return holdsFor(compare);
     return versions.every((version) =>
-      holdsFor(compare, { ...version, lease: this.#leases.idOf(version.lease) }),
+      holdsFor(compare, { ...version, lease: this.#leases.getId(version.lease) }),
     );
   }
 
@@ -174,10 +174,10 @@ export class StoreModel {
     if (lease === 0) return 0;
     const name = Buffer.from(id).toString("hex");
     const ttlMs = promisedMs(this.#leases.ttlMs(lease));
-    const endsAt = this.#clock.now() + ttlMs;
-    this.#endsAt.set(name, endsAt);
+    const expiresAt = this.#clock.now() + ttlMs;
+    this.#expiresAt.set(name, expiresAt);
     this.#clock.setTimer(ttlMs, () => {
-      if (this.#endsAt.get(name) === endsAt) this.endLease(id);
+      if (this.#expiresAt.get(name) === expiresAt) this.endLease(id);
     });
     return ttlMs;
   }
@@ -197,23 +197,23 @@ export class StoreModel {
 
   #read({ reads, revision }: ReadRequest): KvReply {
     const { store } = this;
-    if (revision > store.revision) return replyOf(Outcome.revisionAhead, store.revision);
-    if (revision !== 0 && revision < store.floor) return replyOf(Outcome.revisionGone, store.floor);
+    if (revision > store.revision) return replyOf(Outcome.futureRevision, store.revision);
+    if (revision !== 0 && revision < store.floor) return replyOf(Outcome.compacted, store.floor);
     const at = revision === 0 ? store.revision : revision;
-    let room = this.maxPage;
+    let remaining = this.maxPage;
     const results = reads.map((read) => {
-      const result = this.#readRange(read, at, room);
-      room -= result.entries.length;
+      const result = this.#readRange(read, at, remaining);
+      remaining -= result.entries.length;
       return result;
     });
     return { ...replyOf(Outcome.ok, at, results), history: this.history };
   }
 
-  #readRange(read: RangeRead, revision: number, room = this.maxPage): Result {
+  #readRange(read: RangeRead, revision: number, remaining = this.maxPage): Result {
     const versions = itemsOf(this.store.range(read, revision, read.reverse));
-    const limit = Math.min(room, read.limit === 0 ? Infinity : read.limit);
+    const limit = Math.min(remaining, read.limit === 0 ? Infinity : read.limit);
     if (read.countOnly) return { ...noResult, count: versions.length };
-    const entries = versions.slice(0, limit).map((version) => entryOf(version, read.keysOnly));
+    const entries = versions.slice(0, limit).map((version) => toKvEntry(version, read.keysOnly));
     return { entries, count: 0, more: versions.length > limit };
   }
 }
@@ -224,10 +224,10 @@ function replyOf(outcome: Outcome, revision: number, results: readonly Result[] 
   return { outcome, leader: 0, revision, results };
 }
 
-export function entryOf(version: Version, keysOnly = false): KvEntry {
+export function toKvEntry(version: Version, keysOnly = false): KvEntry {
   return { ...version, value: keysOnly ? noBytes : version.value, lease: noBytes, ttlMs: 0 };
 }
 
-export function textOf(bytes: Uint8Array): string {
+export function toText(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString();
 }

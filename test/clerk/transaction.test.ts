@@ -2,7 +2,7 @@ import { describe, expect, it } from "vitest";
 import { json } from "../../clerk/index.js";
 import { Outcome } from "../../proto/keyValue.js";
 import { RpcStatus } from "../../rpc/api/status.js";
-import { failureOf } from "./harness.js";
+import { getFailure } from "./harness.js";
 import { withStore } from "./storeHarness.js";
 
 describe("a transaction", () => {
@@ -78,7 +78,7 @@ describe("a transaction", () => {
       model.maxPage = 2;
       const node = nodes[0]!;
       node.onRequest = (request) => {
-        model.answer(request);
+        model.respond(request);
         // Another client modifies the keys between pages.
         if (request.write === null) return;
         model.store.put(Buffer.from("d"), Buffer.from("2"));
@@ -100,14 +100,14 @@ describe("a transaction", () => {
       model.maxPage = 2;
       const startMs = clock.now();
       nodes[0]!.onRequest = (request) => {
-        clock.setTimer(600, () => model.answer(request));
+        clock.setTimer(600, () => model.respond(request));
       };
       const reading = clerk
         .transaction()
         .put("x", "")
         .read({ to: "x" })
         .commit({ timeoutMs: 1_000 });
-      expect(await failureOf(reading)).toMatchObject({ code: "TIMEOUT", mayHaveHappened: true });
+      expect(await getFailure(reading)).toMatchObject({ code: "TIMEOUT", mayHaveHappened: true });
       expect(clock.now() - startMs).toBeLessThan(1_100);
     }));
 
@@ -123,7 +123,7 @@ describe("a transaction", () => {
       await clerk.put("a", "1");
       let losses = 2;
       node.onRequest = (request) => {
-        if (request.write === null || losses-- === 0) return model.answer(request);
+        if (request.write === null || losses-- === 0) return model.respond(request);
         model.execute(request);
         request.fail(RpcStatus.UNAVAILABLE, "connection closed");
       };
@@ -138,7 +138,7 @@ describe("a transaction", () => {
     withStore(async ({ clerk, nodes }) => {
       await clerk.put("a", "1");
       nodes[0]!.onRequest = (request) => request.answer({ outcome: Outcome.ok, revision: 9 });
-      const failure = await failureOf(clerk.transaction().put("a", "2").read("a").commit());
+      const failure = await getFailure(clerk.transaction().put("a", "2").read("a").commit());
       expect(failure).toMatchObject({ code: "COMPACTED", mayHaveHappened: true });
     }));
 
@@ -150,16 +150,16 @@ describe("a transaction", () => {
       for (const key of ["a", "b", "c"]) await clerk.put(key, value);
       model.maxPage = maxPage;
       nodes[0]!.onRequest = (request) => {
-        if (request.reading === null) model.answer(request);
+        if (request.reading === null) model.respond(request);
         else request.fail(RpcStatus.PERMISSION_DENIED, "the user has lost its rights");
       };
       const data = clerk.withCodec(json<number>());
       const add = (): ReturnType<typeof data.transaction> => data.transaction().add("n", 1);
-      const failure = await failureOf(add().read({ to: "d" }).commit());
+      const failure = await getFailure(add().read({ to: "d" }).commit());
       expect(failure).toMatchObject({ code, mayHaveHappened: true });
       const changesNothing = data.transaction().check("n", null).put("n", 5);
       const reads = changesNothing.otherwise((steps) => steps.read({ to: "d" })).commit();
-      expect(await failureOf(reads)).toMatchObject({ code, mayHaveHappened: false });
+      expect(await getFailure(reads)).toMatchObject({ code, mayHaveHappened: false });
       expect(model.data).toMatchObject({ n: "1" });
     }),
   );
@@ -177,7 +177,7 @@ describe("a transaction", () => {
       ];
       for (const call of wrong) expect(call).toThrow("invalid argument");
       const early = clerk.transaction().read({ prefix: "a" }).put("ab", "1").commit();
-      expect((await failureOf(early)).message).toContain("after all writes");
+      expect((await getFailure(early)).message).toContain("after all writes");
       expect(nodes[0]!.requests).toEqual([]);
     }));
 
@@ -185,7 +185,7 @@ describe("a transaction", () => {
     withStore(async ({ clerk, nodes }) => {
       const node = nodes[0]!;
       node.onRequest = (request) => request.fail(RpcStatus.FAILED_PRECONDITION, "C++ nodes");
-      const failure = await failureOf(clerk.transaction().put("a", "1").commit());
+      const failure = await getFailure(clerk.transaction().put("a", "1").commit());
       expect(failure).toMatchObject({ code: "NOT_SUPPORTED", mayHaveHappened: false });
     }));
 });

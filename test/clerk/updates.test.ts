@@ -1,6 +1,6 @@
 import { expect, it } from "vitest";
 import { json } from "../../clerk/index.js";
-import { failureOf } from "./harness.js";
+import { getFailure } from "./harness.js";
 import { withStore, type StoreHarness } from "./storeHarness.js";
 
 function writesOf({ nodes }: StoreHarness): number {
@@ -33,15 +33,15 @@ it("an update is retried when another client has modified the key", () =>
   }));
 
 it("concurrent updates of one key are all applied, in shared transactions", () =>
-  withStore(async (made) => {
-    const { clerk, model } = made;
+  withStore(async (fixture) => {
+    const { clerk, model } = fixture;
     const numbers = clerk.withCodec(json<number>());
     const add5Times = async (): Promise<void> => {
       for (let n = 0; n < 5; n++) await numbers.update("a", (value = 0) => value + 1);
     };
     await Promise.all(Array.from({ length: 20 }, add5Times));
     expect(model.data).toEqual({ a: "100" });
-    expect(writesOf(made)).toBeLessThan(15);
+    expect(writesOf(fixture)).toBeLessThan(15);
   }));
 
 it("an update that returns undefined or throws has no effect on the key or other updates", () =>
@@ -78,7 +78,7 @@ it("an update with an async callback is rejected and leaves the value unchanged"
   withStore(async ({ clerk, model }) => {
     await clerk.put("a", "1");
     const update = clerk.withCodec(json()).update("a", async (value) => Promise.resolve(value));
-    expect(await failureOf(update)).toMatchObject({ code: "INVALID_ARGUMENT" });
+    expect(await getFailure(update)).toMatchObject({ code: "INVALID_ARGUMENT" });
     expect(model.data).toEqual({ a: "1" });
   }));
 
@@ -106,9 +106,9 @@ it.each([10, 100_000])("a no-op update may mutate its %i-byte input", (size) =>
 it("an update fails like any other call", () =>
   withStore(async ({ clerk }) => {
     const options = { signal: AbortSignal.abort() };
-    expect((await failureOf(clerk.update("a", () => "1", options))).code).toBe("CANCELLED");
+    expect((await getFailure(clerk.update("a", () => "1", options))).code).toBe("CANCELLED");
     await clerk.close();
-    expect((await failureOf(clerk.update("a", () => "1"))).code).toBe("CLOSED");
+    expect((await getFailure(clerk.update("a", () => "1"))).code).toBe("CLOSED");
   }));
 
 it.each<[string, () => string | undefined]>([

@@ -1,13 +1,13 @@
 import { describe, expect, it } from "vitest";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { answerAsLeader } from "../support/fakeNode.js";
-import { failureOf, harness, openedHarness, type Harness } from "./harness.js";
+import { getFailure, harness, openedHarness, type Harness } from "./harness.js";
 
 /** Creates protocol v1 nodes whose version the Clerk has not detected yet. */
 function v1Nodes(nodeCount: number): Harness {
-  const made = harness(nodeCount);
-  for (const node of made.nodes) node.speaks = 1;
-  return made;
+  const fixture = harness(nodeCount);
+  for (const node of fixture.nodes) node.speaks = 1;
+  return fixture;
 }
 
 describe("a Clerk with protocol v1 nodes", () => {
@@ -54,14 +54,14 @@ describe("a Clerk with protocol v1 nodes", () => {
     const { clerk, nodes, clock } = v1Nodes(1);
     nodes[0]!.onRequest = (request) =>
       request.reply(request.method === "Get" ? "ErrNoKey" : "ErrWrongLeader");
-    const failure = failureOf(clerk.put("a", "1", { timeoutMs: 100 }));
+    const failure = getFailure(clerk.put("a", "1", { timeoutMs: 100 }));
     await clock.advance(100);
     expect(await failure).toMatchObject({ code: "TIMEOUT", mayHaveHappened: true });
   });
 
   it("uses the next id after a failed write", async () => {
     const { clerk, nodes, clock } = v1Nodes(1);
-    const failure = failureOf(clerk.put("a", "1", { timeoutMs: 100 }));
+    const failure = getFailure(clerk.put("a", "1", { timeoutMs: 100 }));
     nodes[0]!.only.reply("ErrNoKey");
     await clock.advance(100);
     expect((await failure).mayHaveHappened).toBe(true);
@@ -71,8 +71,8 @@ describe("a Clerk with protocol v1 nodes", () => {
 
   it("does not send requests over 60,000 bytes", async () => {
     const { clerk, nodes } = v1Nodes(1);
-    const failure = failureOf(clerk.put("a", new Uint8Array(60_000)));
-    const reading = failureOf(clerk.get(new Uint8Array(60_000)));
+    const failure = getFailure(clerk.put("a", new Uint8Array(60_000)));
+    const reading = getFailure(clerk.get(new Uint8Array(60_000)));
     // A large read also waits until the protocol version is known.
     expect(nodes[0]!.only.key).toBe("");
     nodes[0]!.only.reply("ErrNoKey");
@@ -83,7 +83,7 @@ describe("a Clerk with protocol v1 nodes", () => {
 
   it("never sends a session write to a v1 node", async () => {
     const { clerk, nodes } = await openedHarness(2);
-    nodes[1]!.revision = 1;
+    nodes[1]!.protocolVersion = 1;
     nodes[1]!.speaks = 1;
     // The Clerk knows that node 1 uses protocol v1, so the write has no session.
     const put = clerk.put("a", "1");
@@ -94,7 +94,7 @@ describe("a Clerk with protocol v1 nodes", () => {
 
   it("restarts a session write when the next leader turns out to be a v1 node", async () => {
     const { clerk, nodes } = await openedHarness(2);
-    nodes[1]!.revision = 0;
+    nodes[1]!.protocolVersion = 0;
     nodes[1]!.speaks = 1;
     const put = clerk.put("a", "1");
     const first = nodes[0]!.only;
@@ -108,9 +108,9 @@ describe("a Clerk with protocol v1 nodes", () => {
 
   it("does not restart the write when an earlier attempt may have been applied", async () => {
     const { clerk, nodes, clock } = await openedHarness(2);
-    nodes[1]!.revision = 0;
+    nodes[1]!.protocolVersion = 0;
     nodes[1]!.speaks = 1;
-    const failure = failureOf(clerk.put("a", "1", { timeoutMs: 100 }));
+    const failure = getFailure(clerk.put("a", "1", { timeoutMs: 100 }));
     nodes[0]!.only.fail(RpcStatus.UNAVAILABLE, "connection reset", true);
     nodes[1]!.onRequest = answerAsLeader;
     nodes[0]!.onRequest = (request) =>
@@ -128,7 +128,7 @@ describe("a Clerk with protocol v1 nodes", () => {
     nodes[0]!.only.reply("OK");
     await first;
     // The node was replaced by one that uses protocol v2.
-    nodes[0]!.revision = 2;
+    nodes[0]!.protocolVersion = 2;
     nodes[0]!.speaks = 2;
     void clerk.put("a", "2").catch(() => {});
     expect(nodes[0]!.only.method).toBe("OpenSession");
@@ -142,7 +142,7 @@ describe("a Clerk with nodes in C++-compatible mode", () => {
     const puts = ["a", "b"].map((key) => clerk.put(key, "1"));
     node!.only.reply("ErrNoKey");
     expect(node!.only.method).toBe("OpenSession");
-    node!.refusesSessions = true;
+    node!.rejectsSessions = true;
     node!.only.fail(RpcStatus.UNIMPLEMENTED);
     for (const [index, key] of ["a", "b"].entries()) {
       expect(node!.only.key).toBe(key);
@@ -156,8 +156,8 @@ describe("a Clerk with nodes in C++-compatible mode", () => {
     const { clerk, nodes, clock } = harness(1);
     const [node] = nodes;
     node!.onRequest = answerAsLeader;
-    for (const refuses of [true, false]) {
-      node!.refusesSessions = refuses;
+    for (const isRejecting of [true, false]) {
+      node!.rejectsSessions = isRejecting;
       const put = clerk.put("a", "1");
       await clock.advance(10);
       await put;

@@ -7,7 +7,7 @@ import type { WatchRequest } from "../../proto/keyValue.js";
 import { watchRequestCodec, type Init } from "../../proto/keyValueCodecs.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { ChangingCluster } from "../support/changingCluster.js";
-import { failureOf, harness, whileTimePasses, type Harness } from "./harness.js";
+import { getFailure, harness, whileTimePasses, type Harness } from "./harness.js";
 import { StoreModel } from "./storeModel.js";
 import { WatchModel } from "./watchModel.js";
 import { roundTrip } from "../support/encoding.js";
@@ -22,18 +22,18 @@ interface Watched extends Harness {
 
 /** Runs `test` with a Clerk of three nodes that share a store. */
 async function withWatches(
-  test: (made: Watched) => Promise<void>,
+  test: (fixture: Watched) => Promise<void>,
   maxHistoryBytes?: number,
   settings: ClerkSettings = {},
 ): Promise<void> {
-  const made = harness(3, settings);
+  const fixture = harness(3, settings);
   const streams: WatchModel[] = [];
   let histories = 0;
   const restore = (): StoreModel => {
-    const model = new StoreModel(made.clock, maxHistoryBytes);
+    const model = new StoreModel(fixture.clock, maxHistoryBytes);
     model.history = Uint8Array.of(++histories);
-    for (const node of made.nodes) {
-      node.onRequest = (request) => model.answer(request);
+    for (const node of fixture.nodes) {
+      node.onRequest = (request) => model.respond(request);
       node.onWatch = (request) => {
         const stream = new WatchModel(model, roundTrip(watchRequestCodec, request));
         streams.push(stream);
@@ -46,8 +46,8 @@ async function withWatches(
     return model;
   };
   const model = restore();
-  await whileTimePasses(made.clock, () => test({ ...made, model, streams, restore }));
-  await made.clerk.close();
+  await whileTimePasses(fixture.clock, () => test({ ...fixture, model, streams, restore }));
+  await fixture.clerk.close();
 }
 
 /** Formats an event as `put a=1@2`. */
@@ -134,7 +134,7 @@ describe("a watch", () => {
       await clerk.delete("a");
       expect(await next).toEqual(["delete a@5"]);
       const later = clerk.watch("a", { fromRevision: 7 });
-      expect((await failureOf(later.next())).code).toBe("FUTURE_REVISION");
+      expect((await getFailure(later.next())).code).toBe("FUTURE_REVISION");
       await Promise.all([past, all].map((events) => events.return()));
     }));
 
@@ -208,13 +208,13 @@ describe("a watch", () => {
         break;
       }
       const controller = new AbortController();
-      const cancelled = failureOf(clerk.watch("a", { signal: controller.signal }).next());
+      const cancelled = getFailure(clerk.watch("a", { signal: controller.signal }).next());
       await clock.advance(10);
       const stream = streams.at(-1)!;
       controller.abort();
       expect((await cancelled).code).toBe("CANCELLED");
       await expect(stream.next()).rejects.toThrow("the watch has ended");
-      const closed = failureOf(clerk.watch("a").next());
+      const closed = getFailure(clerk.watch("a").next());
       await clock.advance(10);
       await clerk.close();
       expect((await closed).code).toBe("CLOSED");
@@ -243,7 +243,7 @@ describe("a watch", () => {
     const model = new StoreModel(cluster.clock);
     const streams = new Map<number, WatchModel>();
     for (const port of [1, 2]) {
-      cluster.node(port).onRequest = (request) => model.answer(request);
+      cluster.node(port).onRequest = (request) => model.respond(request);
       cluster.node(port).onWatch = (request) => {
         const stream = new WatchModel(model, roundTrip(watchRequestCodec, request));
         // Node 0 serves a single stream, and is then removed.
@@ -271,7 +271,7 @@ describe("a watch", () => {
       async ({ clerk, clock, nodes }) => {
         for (const node of nodes)
           node.onWatch = () => ({ next: () => new Promise(() => {}), cancel() {} });
-        const closed = failureOf(clerk.watch("a").next());
+        const closed = getFailure(clerk.watch("a").next());
         await clock.advance(10);
         await clerk.put("a", "1", { timeoutMs: 100 });
         await clerk.close();
@@ -297,6 +297,6 @@ describe("a watch", () => {
           return stream;
         };
       }
-      expect((await failureOf(clerk.watch("a").next())).code).toBe("NOT_SUPPORTED");
+      expect((await getFailure(clerk.watch("a").next())).code).toBe("NOT_SUPPORTED");
     }));
 });

@@ -3,7 +3,7 @@ import { equalBytes } from "../../lib/bytes.js";
 import { Outcome, type KvEntry, type WatchReply, type WatchRequest } from "../../proto/keyValue.js";
 import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { isInRange, itemsOf, type ModelStore } from "../support/modelStore.js";
-import { entryOf, type StoreModel } from "./storeModel.js";
+import { toKvEntry, type StoreModel } from "./storeModel.js";
 
 /** A watch stream on a `StoreModel`. Each reply carries all new events. */
 export class WatchModel implements WatchStream {
@@ -12,7 +12,7 @@ export class WatchModel implements WatchStream {
   readonly #history: Uint8Array;
   #from: number;
   /** The first reply is sent immediately. */
-  #hasBegun = false;
+  #hasStarted = false;
   #failure: RpcError | null = null;
   #wake: () => void = () => {};
 
@@ -51,20 +51,20 @@ export class WatchModel implements WatchStream {
     const history = this.#history;
     const wanted = this.request.history;
     if (this.#from <= floor || (wanted.length > 0 && !equalBytes(wanted, history)))
-      return { outcome: Outcome.revisionGone, revision: floor, events: [], history };
+      return { outcome: Outcome.compacted, revision: floor, events: [], history };
     if (this.#from > revision + 1)
-      return { outcome: Outcome.revisionAhead, revision, events: [], history };
+      return { outcome: Outcome.futureRevision, revision, events: [], history };
     const changes = itemsOf(this.#store.changes(this.#from - 1));
     const events = changes
       .filter(({ now }) => this.request.ranges.some((range) => isInRange(now.key, range)))
-      .map(({ now, before }) => ({ entry: entryOf(now), previous: this.#previous(before) }));
-    if (events.length === 0 && this.#hasBegun) return null;
-    this.#hasBegun = true;
+      .map(({ now, before }) => ({ entry: toKvEntry(now), previous: this.#previous(before) }));
+    if (events.length === 0 && this.#hasStarted) return null;
+    this.#hasStarted = true;
     this.#from = revision + 1;
     return { outcome: Outcome.ok, revision, events, history };
   }
 
-  #previous(before: Parameters<typeof entryOf>[0] | null): KvEntry | null {
-    return before !== null && this.request.previous ? entryOf(before) : null;
+  #previous(before: Parameters<typeof toKvEntry>[0] | null): KvEntry | null {
+    return before !== null && this.request.previous ? toKvEntry(before) : null;
   }
 }

@@ -15,7 +15,7 @@ import {
   type ServiceDescriptor,
 } from "../../rpc/index.js";
 import { ReflectionService } from "../../rpc/services/index.js";
-import { codecOf, Protos, type AnyMessage } from "../rpc/gen/support.js";
+import { getCodec, Protos, type AnyMessage } from "../rpc/gen/support.js";
 import { hasOpenssl, TestPki } from "../support/certificates.js";
 import { mprpcScript } from "../support/processCluster.js";
 import { runInTerminal, type Ran } from "../support/terminal.js";
@@ -69,7 +69,7 @@ class Shop implements RpcService {
     const { lines, note } = request as { lines: { item: string; count: bigint }[]; note: unknown };
     const [line] = lines;
     if (line?.item === "gone") {
-      const value = encode(codecOf(codecs, "OutOfStock"), { item: line.item });
+      const value = encode(getCodec(codecs, "OutOfStock"), { item: line.item });
       const details = [
         { type: "shop.v1.OutOfStock", value },
         { type: "shop.v1.Unheard", value: Uint8Array.of(1, 2) },
@@ -138,7 +138,7 @@ beforeAll(async () => {
 
 afterAll(async () => {
   await shop.provider.close(0);
-  rmSync(protos.folder, { recursive: true, force: true });
+  rmSync(protos.directory, { recursive: true, force: true });
 });
 
 describe("mprpc call", () => {
@@ -155,9 +155,9 @@ describe("mprpc call", () => {
   it("escapes control characters that a server sends", async () => {
     const failed = await call("Shop.Buy", JSON.stringify({ lines: [{ item: hostileText }] }));
     expect(failed.err).toBe("mprpc: ABORTED: \\x1b[2J\\x9b2J\\u202e\n");
-    const told = await call("Shop.Buy", "{}", "--metadata", `key=${hostileText}`);
-    expect(told.out).toContain("key=\\u001b[2J\\u009b2J\\u202e");
-    expect(JSON.parse(told.out)).toMatchObject({ seen: `key=${hostileText}` });
+    const reported = await call("Shop.Buy", "{}", "--metadata", `key=${hostileText}`);
+    expect(reported.out).toContain("key=\\u001b[2J\\u009b2J\\u202e");
+    expect(JSON.parse(reported.out)).toMatchObject({ seen: `key=${hostileText}` });
     const provider = new RpcProvider();
     const service = { name: "x", fullName: hostileText, methods: [] };
     provider.notifyService(new ReflectionService({ services: [service] }));
@@ -291,9 +291,9 @@ message Order {
   it("uses .proto files when the server has no Reflection service", async () => {
     const silent = await start({}, false);
     const file = ["--proto", protos.path("shop.proto")];
-    const refused = await run([silent.address, "list"]);
-    expect(refused).toMatchObject({ code: 64 + RpcStatus.UNIMPLEMENTED });
-    expect(refused.err).toContain("pass its .proto file with --proto");
+    const rejected = await run([silent.address, "list"]);
+    expect(rejected).toMatchObject({ code: 64 + RpcStatus.UNIMPLEMENTED });
+    expect(rejected.err).toContain("pass its .proto file with --proto");
     expect(await run([silent.address, ...file, "list"])).toMatchObject({
       code: 0,
       out: "shop.v1.Shop\n",

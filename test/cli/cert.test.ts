@@ -7,7 +7,7 @@ import { connect, createServer } from "node:tls";
 import { beforeEach, describe, expect, it } from "vitest";
 import { command } from "../../cli/cert.js";
 import { MprpcConfig } from "../../config/mprpcConfig.js";
-import { anyNodeName, nodeNameOf } from "../../rpc/tls/tlsFolder.js";
+import { anyNodeName, getNodeDnsName } from "../../rpc/tls/tlsDirectory.js";
 import { runInTerminal } from "../support/terminal.js";
 import { tempDir } from "../support/tempDir.js";
 
@@ -23,14 +23,14 @@ async function errorOf(...args: string[]): Promise<string> {
 }
 
 describe("mprpc cert", () => {
-  let folder = "";
+  let directory = "";
   let nodeList = "";
-  const read = (...path: string[]): string => readFileSync(join(folder, ...path), "latin1");
+  const read = (...path: string[]): string => readFileSync(join(directory, ...path), "latin1");
   const idOf = (node: number): string => MprpcConfig.loadFile(nodeList).nodes[node]!.nodeId!;
 
   beforeEach(() => {
-    folder = tempDir();
-    nodeList = join(folder, "nodes.conf");
+    directory = tempDir();
+    nodeList = join(directory, "nodes.conf");
     const nodes = "node0ip=127.0.0.1\nnode0port=1\nnode1ip=127.0.0.1\nnode1port=2";
     writeFileSync(nodeList, nodes);
   });
@@ -78,10 +78,10 @@ describe("mprpc cert", () => {
   ];
 
   it("lets nodes and users connect only to the intended node", async () => {
-    await cert("init", folder);
-    await cert("node", folder, "-f", nodeList);
-    await cert("client", folder, "alice");
-    const first = nodeNameOf(idOf(0));
+    await cert("init", directory);
+    await cert("node", directory, "-f", nodeList);
+    await cert("client", directory, "alice");
+    const first = getNodeDnsName(idOf(0));
     expect(await connectionProblem("alice", "node0", anyNodeName)).toBe("");
     expect(await connectionProblem("node1", "node0", first)).toBe("");
     expect(await connectionProblem("node0", "node1", first)).toBe("ERR_TLS_CERT_ALTNAME_INVALID");
@@ -95,8 +95,8 @@ describe("mprpc cert", () => {
     ["fe80::1%eth0", "IP Address:FE80:0:0:0:0:0:0:1"],
   ])("includes the host %s in the node certificate, for etcd clients", async (host, name) => {
     writeFileSync(nodeList, `node0ip=${host}\nnode0port=1\n`);
-    await cert("init", folder);
-    await cert("node", folder, "-f", nodeList);
+    await cert("init", directory);
+    await cert("node", directory, "-f", nodeList);
     expect(namesOf("node0")!.split(", ")).toContain(name);
   });
 
@@ -106,78 +106,80 @@ describe("mprpc cert", () => {
   ])(
     "includes the host %s of a node that joins later, and keeps it on renewal",
     async (host, name) => {
-      await cert("init", folder);
-      await cert("node", folder, "--new", "spare", "--host", host);
+      await cert("init", directory);
+      await cert("node", directory, "--new", "spare", "--host", host);
       const names = namesOf("spare");
       expect(names!.split(", ")).toContain(name);
-      await cert("node", folder, "--new", "spare");
+      await cert("node", directory, "--new", "spare");
       expect(namesOf("spare")).toBe(names);
     },
   );
 
   it("rejects a host that is invalid or already in the config file", async () => {
-    await cert("init", folder);
-    expect(await errorOf("node", folder, "--new", "a", "--host", "b c")).toContain(
+    await cert("init", directory);
+    expect(await errorOf("node", directory, "--new", "a", "--host", "b c")).toContain(
       "not a valid host name",
     );
-    expect(await errorOf("node", folder, "-f", nodeList, "--host", "b")).toContain(
+    expect(await errorOf("node", directory, "-f", nodeList, "--host", "b")).toContain(
       "--host requires --new",
     );
   });
 
   it("creates files that other users cannot read", async () => {
-    await cert("init", folder);
-    await cert("node", folder, "-f", nodeList, "-i", "1");
+    await cert("init", directory);
+    await cert("node", directory, "-f", nodeList, "-i", "1");
     for (const file of ["ca.key", "node1/tls.key"])
-      expect(statSync(join(folder, file)).mode & 0o777).toBe(0o600);
+      expect(statSync(join(directory, file)).mode & 0o777).toBe(0o600);
   });
 
   it("renews a node certificate with the same id and a new key", async () => {
-    await cert("init", folder);
-    await cert("node", folder, "-f", nodeList, "-i", "1");
+    await cert("init", directory);
+    await cert("node", directory, "-f", nodeList, "-i", "1");
     const [id, key] = [idOf(1), read("node1", "tls.key")];
     expect(idOf(0)).toBeUndefined();
-    await cert("node", folder, "-f", nodeList);
+    await cert("node", directory, "-f", nodeList);
     expect(idOf(1)).toBe(id);
     expect(read("node1", "tls.key")).not.toBe(key);
     expect(namesOf("node1")).toBe(
-      `DNS:${nodeNameOf(id)}, DNS:${anyNodeName}, IP Address:127.0.0.1`,
+      `DNS:${getNodeDnsName(id)}, DNS:${anyNodeName}, IP Address:127.0.0.1`,
     );
   });
 
   it("issues a certificate for a node that joins later, and renews it with the same id", async () => {
-    await cert("init", folder);
-    await cert("node", folder, "--new", "spare");
+    await cert("init", directory);
+    await cert("node", directory, "--new", "spare");
     const [names, key] = [namesOf("spare"), read("spare", "tls.key")];
     expect(names).toMatch(new RegExp(`^DNS:[0-9a-f]{32}.${anyNodeName}, DNS:${anyNodeName}$`));
-    await cert("node", folder, "--new", "spare");
+    await cert("node", directory, "--new", "spare");
     expect(namesOf("spare")).toBe(names);
     expect(read("spare", "tls.key")).not.toBe(key);
   });
 
   it("rotates the CA without nodes ever rejecting each other", async () => {
-    await cert("init", folder);
-    await cert("node", folder, "-f", nodeList);
+    await cert("init", directory);
+    await cert("node", directory, "-f", nodeList);
     const before = read("ca.crt");
-    await cert("init", folder, "--add");
+    await cert("init", directory, "--add");
     expect(await bothWays()).toEqual(["", ""]);
-    await cert("node", folder, "-f", nodeList, "-i", "0");
+    await cert("node", directory, "-f", nodeList, "-i", "0");
     expect(await bothWays()).toEqual(["", ""]);
-    await cert("node", folder, "-f", nodeList, "-i", "1");
-    await cert("init", folder, "--only-newest");
+    await cert("node", directory, "-f", nodeList, "-i", "1");
+    await cert("init", directory, "--only-newest");
     expect(await bothWays()).toEqual(["", ""]);
     expect(read("node0", "ca.crt")).not.toContain(before);
   });
 
   it("reports actionable errors", async () => {
-    expect(await errorOf("client", folder, "alice")).toContain(`run "mprpc cert init ${folder}"`);
-    await cert("init", folder);
-    expect(await errorOf("init", folder)).toContain("ca.crt already exists");
-    expect(await errorOf("node", folder)).toContain("-f FILE is missing");
-    expect(await errorOf("node", folder, "-f", nodeList, "-i", "2")).toContain(
+    expect(await errorOf("client", directory, "alice")).toContain(
+      `run "mprpc cert init ${directory}"`,
+    );
+    await cert("init", directory);
+    expect(await errorOf("init", directory)).toContain("ca.crt already exists");
+    expect(await errorOf("node", directory)).toContain("-f FILE is missing");
+    expect(await errorOf("node", directory, "-f", nodeList, "-i", "2")).toContain(
       "node 2 is not defined",
     );
     for (const name of ["node1", "../alice", ".", "", "a b", "x".repeat(65)])
-      expect(await errorOf("client", folder, name)).toContain("invalid name");
+      expect(await errorOf("client", directory, name)).toContain("invalid name");
   });
 });

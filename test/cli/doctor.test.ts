@@ -1,8 +1,8 @@
 /** `mprpc doctor` against real nodes, so that the diagnosis is tested with the errors that really occur. */
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, it, vi } from "vitest";
-import { Authority } from "../../cli/cert/authority.js";
-import { writeIdentity } from "../../cli/cert/identityFolder.js";
+import { CertificateAuthority } from "../../cli/cert/certificateAuthority.js";
+import { writeIdentity } from "../../cli/cert/identityDirectory.js";
 import { command as doctor } from "../../cli/doctor.js";
 import { diagnose, type Verdict } from "../../kvserver/admin/diagnosis.js";
 import { observe } from "../../kvserver/admin/observer.js";
@@ -36,15 +36,15 @@ describe("a cluster without TLS", () => {
   let cluster: InProcessCluster;
 
   it.each([
-    { size: 3, mayFail: 0, isOneWay: false },
-    { size: 3, mayFail: 0, isOneWay: true },
-    { size: 5, mayFail: 1, isOneWay: true },
+    { size: 3, faultTolerance: 0, isOneWay: false },
+    { size: 3, faultTolerance: 0, isOneWay: true },
+    { size: 5, faultTolerance: 1, isOneWay: true },
   ])(
     "with a broken link between followers gets the same verdict from every node: %o",
     async (given) => {
-      const { size, mayFail, isOneWay } = given;
+      const { size, faultTolerance, isOneWay } = given;
       cluster = await startNodes(size);
-      await expectDiagnosis(cluster.nodes, ["Healthy.", `"mayFail":${mayFail + 1}`]);
+      await expectDiagnosis(cluster.nodes, ["Healthy.", `"faultTolerance":${faultTolerance + 1}`]);
       const leader = await cluster.leader();
       const [a, b] = [...cluster.nodes.keys()].filter((id) => id !== leader) as [number, number];
       cluster.cutLink(a, b);
@@ -52,13 +52,13 @@ describe("a cluster without TLS", () => {
       const link = isOneWay ? `node ${a} can't reach node ${b}` : `nodes ${a} and ${b} can't reach`;
       const texts = [
         `The cluster is available, but links between nodes are broken: ${link}`,
-        `"mayFail":${mayFail}`,
+        `"faultTolerance":${faultTolerance}`,
       ];
       await vi.waitFor(async () => {
         const { sentence } = await expectDiagnosis(cluster.nodes, texts);
         for (const id of cluster.nodes.keys()) {
           const { nodes, atMs } = await observe(cluster.node(id));
-          expect(diagnose(nodes, atMs)).toMatchObject({ sentence, mayFail });
+          expect(diagnose(nodes, atMs)).toMatchObject({ sentence, faultTolerance });
         }
       }, patienceMs);
     },
@@ -67,9 +67,9 @@ describe("a cluster without TLS", () => {
   it("that is bootstrapping reports the node that it is waiting for", async () => {
     cluster = await startNodes(3);
     await cluster.stopAll();
-    const folder = path.join(cluster.dataDir, "new");
-    await ClusterKey.create(path.join(folder, "cluster.key"));
-    for (const id of [0, 1]) await cluster.startIn(folder, id);
+    const directory = path.join(cluster.dataDir, "new");
+    await ClusterKey.create(path.join(directory, "cluster.key"));
+    for (const id of [0, 1]) await cluster.startIn(directory, id);
     await expectDiagnosis(cluster.nodes, [
       "The cluster is new, and is waiting for node 2.",
       "Start node 2",
@@ -79,17 +79,21 @@ describe("a cluster without TLS", () => {
   it("reports a wrong cluster key", async () => {
     cluster = await startNodes(3);
     await cluster.stop(2);
-    const folder = path.join(cluster.dataDir, "other");
-    await ClusterKey.create(path.join(folder, "cluster.key"));
-    await cluster.startIn(folder, 2);
-    const texts = ["Node 2 is cut off", "Give all nodes the same cluster key", '"mayFail":0'];
+    const directory = path.join(cluster.dataDir, "other");
+    await ClusterKey.create(path.join(directory, "cluster.key"));
+    await cluster.startIn(directory, 2);
+    const texts = [
+      "Node 2 is cut off",
+      "Give all nodes the same cluster key",
+      '"faultTolerance":0',
+    ];
     await expectDiagnosis(cluster.nodes, texts);
   });
 
   it("reports unnecessary certificates and a wrong port, and does not forward client probes", async () => {
     cluster = await startNodes(1);
     const certs = path.join(cluster.dataDir, "certs");
-    await writeIdentity(certs, (await Authority.create()).ca);
+    await writeIdentity(certs, (await CertificateAuthority.create()).ca);
     await expectDiagnosis(cluster.nodes, ["Can't connect", "omit --certs"], ["--certs", certs]);
     const host = "127.0.0.1";
     await expectDiagnosis(
@@ -118,7 +122,7 @@ describe("a healthy cluster with TLS is not reported as down", () => {
   it("without --certs", () => expectRejection("pass --certs DIR", []));
 
   it("with another CA", async () => {
-    await writeIdentity(cluster.certs("other"), (await Authority.create()).ca);
+    await writeIdentity(cluster.certs("other"), (await CertificateAuthority.create()).ca);
     await expectRejection("the ca.crt of this cluster", ["--certs", cluster.certs("other")]);
   });
 

@@ -14,9 +14,9 @@ import { FakeNode, type FakeRequest } from "../support/fakeNode.js";
 import { settled, VirtualEnvironment } from "../support/virtualClock.js";
 import { runInTerminal, type Ran } from "../support/terminal.js";
 
-type Answer = (request: FakeRequest, model: ExactlyOnceModel) => void;
+type Responder = (request: FakeRequest, model: ExactlyOnceModel) => void;
 
-const asLeader: Answer = (request, model) => {
+const asLeader: Responder = (request, model) => {
   if (request.put !== null) return request.reply(model.apply(request.put));
   if (request.method === "OpenSession") model.open(request.clientId);
   const value = model.data.get(request.key);
@@ -27,7 +27,7 @@ const asLeader: Answer = (request, model) => {
 /** Runs commands in virtual time against one `FakeNode`, whose responses the test chooses. */
 class ScriptedCli {
   readonly model = new ExactlyOnceModel();
-  answer: Answer = asLeader;
+  answer: Responder = asLeader;
   stdoutIsTty = false;
   env: Record<string, string> = { KV_NODES: "config/nodes.conf" };
 
@@ -46,7 +46,7 @@ class ScriptedCli {
     const results: Ran[] = [];
     const terminal = { env, stdoutIsTty, stdin: Readable.from([Buffer.from(stdin)]) };
     void runInTerminal(command(settings), args, terminal).then((ran) => results.push(ran));
-    for (let turn = 0; turn < 10_000 && results.length === 0; turn++) {
+    for (let tick = 0; tick < 10_000 && results.length === 0; tick++) {
       await settled();
       await clock.advance(10);
     }
@@ -186,7 +186,7 @@ critical: Can't connect to any node, so the state of the cluster is unknown
        that the node is running, and that no firewall rejects the connection
 `);
   const json = JSON.parse((await cluster.run(doctorCommand, ["--json"])).out) as Verdict;
-  expect(json).toMatchObject({ severity: "critical", mayFail: 0 });
+  expect(json).toMatchObject({ severity: "critical", faultTolerance: 0 });
 });
 
 describe("bench", () => {

@@ -16,7 +16,7 @@ import { InProcessCluster } from "../support/inProcessCluster.js";
 
 let cluster: InProcessCluster;
 let clerk: Clerk;
-const folder = shareTempDir();
+const directory = shareTempDir();
 let env: Record<string, string>;
 
 beforeAll(async () => {
@@ -158,15 +158,15 @@ describe("txn", () => {
   });
 
   it("executes a transaction given as JSON", async () => {
-    const refused = await kv(["txn"], swap);
-    expect(refused).toEqual({
+    const rejected = await kv(["txn"], swap);
+    expect(rejected).toEqual({
       code: 1,
       out: "",
       err: "mprpc: a transaction condition was not met\n",
     });
     await clerk.put("txn/a", "1");
-    await writeFile(path.join(folder, "swap.json"), swap);
-    const [done] = await jsonOf(["txn", path.join(folder, "swap.json")]);
+    await writeFile(path.join(directory, "swap.json"), swap);
+    const [done] = await jsonOf(["txn", path.join(directory, "swap.json")]);
     expect(done).toMatchObject({ ok: true, reads: [{ key: "txn/a", value: "2" }] });
     expect((await clerk.list({ prefix: "txn/" }).toArray()).map(({ key }) => key)).toEqual([
       "txn/a",

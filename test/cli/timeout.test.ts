@@ -22,19 +22,19 @@ const busyCluster: RpcService = {
 };
 
 const provider = new RpcProvider();
-const folder = shareTempDir();
+const directory = shareTempDir();
 let nodes: string;
 
 beforeAll(async () => {
   provider.notifyService(busyCluster);
   const { port } = await provider.run("127.0.0.1", 0);
-  nodes = path.join(folder, "nodes.conf");
+  nodes = path.join(directory, "nodes.conf");
   await writeFile(nodes, `node0ip=127.0.0.1\nnode0port=${port}\n`);
 });
 afterAll(() => provider.close(0));
 
 test.each([
-  ["backup", () => runInTerminal(backup, [path.join(folder, "x.backup"), ...options()])],
+  ["backup", () => runInTerminal(backup, [path.join(directory, "x.backup"), ...options()])],
   ["member list", () => runInTerminal(member, ["list", ...options()])],
   ["top", () => runInTerminal(top, options())],
 ])("%s honors --timeout", async (_name, run) => {

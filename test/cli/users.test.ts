@@ -18,7 +18,7 @@ import { shareTempDir } from "../support/tempDir.js";
 import { InProcessCluster } from "../support/inProcessCluster.js";
 import { hasTool } from "../support/tools.js";
 
-const folder = shareTempDir();
+const directory = shareTempDir();
 let cluster: InProcessCluster;
 
 beforeAll(async () => (cluster = await InProcessCluster.start()));
@@ -52,14 +52,14 @@ it("show key and range permissions, and preserve them when a role is updated", a
   const change = { set_role: { name: "ranger", range_grants }, sets_range_grants: true };
   await withAccess({}, terminal, (access) => access.change(change));
   await output(role, "set ranger --read c/");
-  const rights = "(read a) (write a) (read from a to b) (write from b)";
-  expect(await output(role, "list")).toBe(`ranger --read c/ ${rights}\n`);
+  const permissions = "(read a) (write a) (read from a to b) (write from b)";
+  expect(await output(role, "list")).toBe(`ranger --read c/ ${permissions}\n`);
   await output(role, "remove ranger");
 });
 
 it("create users, and grant and revoke permissions", async () => {
-  const root = join(folder, "root");
-  const ada = join(folder, "ada");
+  const root = join(directory, "root");
+  const ada = join(directory, "ada");
   // Users can be fully set up before access control is enforced.
   await output(role, "set writer --read a/ --write a/");
   await output(user, `set ada --role writer --requests 1000 --token ${ada}`);
@@ -95,7 +95,7 @@ it("create users, and grant and revoke permissions", async () => {
 });
 
 it("write a token to an owner-only file and never print it", async () => {
-  const file = join(folder, "token");
+  const file = join(directory, "token");
   const printed = await run(user, `set bob --token ${file}`, "", {
     env: { KV_NODES: cluster.nodesFile, KV_USER: "root", KV_PASSWORD: "new" },
   });
@@ -106,10 +106,10 @@ it("write a token to an owner-only file and never print it", async () => {
 });
 
 it("let the doctor inspect nodes that hide their details from unauthenticated clients", async () => {
-  const stranger = await run(doctor, `-f ${cluster.nodesFile}`);
-  expect(stranger).toMatchObject({ code: 1, err: "" });
-  expect(stranger.out).not.toContain("Healthy");
-  expect(stranger.out).toContain("Authenticate as a user with read permission for all keys");
+  const anonymous = await run(doctor, `-f ${cluster.nodesFile}`);
+  expect(anonymous).toMatchObject({ code: 1, err: "" });
+  expect(anonymous.out).not.toContain("Healthy");
+  expect(anonymous.out).toContain("Authenticate as a user with read permission for all keys");
   const env = { KV_USER: "root", KV_PASSWORD: "new" };
   const { code, out } = await run(doctor, `-f ${cluster.nodesFile}`, "", { env });
   expect({ code, out }).toEqual({ code: 0, out: "Healthy. Tolerates 1 node failure.\n" });

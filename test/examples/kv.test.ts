@@ -9,7 +9,7 @@ import { isAllowed } from "../../examples/kv/rateLimiter.js";
 import { webServer } from "../../examples/kv/sharedSessions.js";
 import { leadAndWork } from "../../examples/kv/worker.js";
 import { startTestCluster, type TestCluster } from "../../testing/index.js";
-import { failureOf } from "../clerk/harness.js";
+import { getFailure } from "../clerk/harness.js";
 import { eventually } from "../support/eventually.js";
 
 let cluster: TestCluster;
@@ -62,7 +62,7 @@ describe("examples/kv", () => {
         await new Promise((resolve) => setTimeout(resolve, 5));
         running--;
       };
-      return failureOf(runCronJob(cluster.clerk(), { name: "count", everyMs: 50, run }, signal));
+      return getFailure(runCronJob(cluster.clerk(), { name: "count", everyMs: 50, run }, signal));
     });
     await eventually("some runs", async () => runs.length >= 5);
     const [first] = runs;
@@ -89,7 +89,7 @@ describe("examples/kv", () => {
         const timeMs = Number(await clerk.getString(`cron/${name}/last`));
         runs.push(Math.floor(timeMs / everyMs));
       };
-      return { runs, end: failureOf(runCronJob(clerk, { name, everyMs, run }, stop.signal)) };
+      return { runs, end: getFailure(runCronJob(clerk, { name, everyMs, run }, stop.signal)) };
     };
     // The next multiple of the long period is 50 days away, beyond the 24-day limit of Node's timers.
     const long = start("long", begin + 2 ** 32);
@@ -150,7 +150,7 @@ describe("examples/kv", () => {
           expect((await ifLeading().put("worker", `${process}`).commit()).ok).toBe(true);
       };
       const worker = { name: "count", address: `process ${process}`, work };
-      return failureOf(leadAndWork(cluster.clerk(), worker, signal));
+      return getFailure(leadAndWork(cluster.clerk(), worker, signal));
     });
     const first = Number(await eventually("the first worker", () => clerk.getString("worker")));
     expect(await clerk.election("count").leader()).toBe(`process ${first}`);
@@ -171,10 +171,10 @@ describe("examples/kv", () => {
     const done = new Set<string>();
     const run = async (): Promise<void> => void done.add("job");
     const work = async (): Promise<void> => void done.add("work");
-    const job = failureOf(runCronJob(clerk, { name: "a", everyMs: 50, run }, stop.signal));
+    const job = getFailure(runCronJob(clerk, { name: "a", everyMs: 50, run }, stop.signal));
     const working = leadAndWork(clerk, { name: "b", address: "", work }, stop.signal);
     // This call times out after the calls above.
-    await failureOf(clerk.get("x"));
+    await getFailure(clerk.get("x"));
     await lonely.start(0);
     await working;
     await eventually("the job", async () => done.size === 2);

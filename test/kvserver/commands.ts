@@ -13,18 +13,21 @@ import { encode } from "../support/encoding.js";
 export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 
 /** Creates a Put without a session, with `fields` overriding the defaults. */
-export function opOf(fields: Partial<Op>): Op {
+export function createOp(fields: Partial<Op>): Op {
   const numbers = { requestId: 0, firstUnfinished: 0, logTimeMs: 0 };
   const defaults = { key: noBytes, value: noBytes, clientId: noBytes, ...numbers };
   return { operation: "Put", ...defaults, ...fields };
 }
 
-export function commandOf(fields: Partial<Op>, codec: "compact" | "boost" = "compact"): Uint8Array {
-  return encodeOp(opOf(fields), codec);
+export function createCommand(
+  fields: Partial<Op>,
+  codec: "compact" | "boost" = "compact",
+): Uint8Array {
+  return encodeOp(createOp(fields), codec);
 }
 
 /** Encodes a `KeyValue` write request as a log command. */
-export function writeOf(request: Init<WriteRequest>, logTimeMs = 0): Uint8Array {
+export function createWrite(request: Init<WriteRequest>, logTimeMs = 0): Uint8Array {
   return encodeWrite(logTimeMs, encode(writeRequestCodec, request));
 }
 

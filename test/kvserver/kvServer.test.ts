@@ -13,7 +13,7 @@ import type { RaftPeer } from "../../raft/raftPeer.js";
 import { interceptService } from "../../rpc/server/interceptService.js";
 import { RpcStatus } from "../../rpc/api/status.js";
 import { eventually } from "../support/eventually.js";
-import { errOf, v1, v2, TestServer, textOf, type Outcome, type Write } from "./testServer.js";
+import { getErr, v1, v2, TestServer, toText, type Outcome, type Write } from "./testServer.js";
 import { tempDir } from "../support/tempDir.js";
 
 /** Tests a single KvServer on a real data directory, called in-process. */
@@ -45,9 +45,9 @@ async function start(
   server = new TestServer(persister, { options, raftOptions, environment, peers });
 }
 
-async function lead(...config: Parameters<typeof start>): Promise<void> {
+async function startAsLeader(...config: Parameters<typeof start>): Promise<void> {
   await start(...config);
-  await server.leads();
+  await server.waitForLeadership();
 }
 
 beforeEach(() => void (dir = tempDir()));
@@ -67,31 +67,31 @@ describe("KvServer", () => {
   it.each([v1, v2])(
     "rejects a command that is too large for the log, protocol v$revision",
     async (origin) => {
-      await lead({}, [null], { maxRecordBytes: 1_000 });
+      await startAsLeader({}, [null], { maxRecordBytes: 1_000 });
       const Key = "x";
       const { controller } = await server.putAppend({ Key, Value: Buffer.alloc(1_000) }, origin);
       expect(controller.status).toBe(RpcStatus.INVALID_ARGUMENT);
       expect(controller.errorText()).toMatch(
         /^the write's log entry is 10\d\d bytes; the limit is 9\d\d$/,
       );
-      expect(await errOf(server.putAppend({ Key, Value: Buffer.alloc(900) }, origin))).toBe("OK");
+      expect(await getErr(server.putAppend({ Key, Value: Buffer.alloc(900) }, origin))).toBe("OK");
     },
   );
 
   it("puts, appends and gets", async () => {
-    await lead();
+    await startAsLeader();
     const Key = "x";
-    expect(await errOf(server.get("x"))).toBe("ErrNoKey");
+    expect(await getErr(server.get("x"))).toBe("ErrNoKey");
     const first = { Key, Value: "1", ClientId: alice, RequestId: 1 };
-    expect(await errOf(server.putAppend(first))).toBe("OK");
+    expect(await getErr(server.putAppend(first))).toBe("OK");
     const second = { ...first, Value: "2", Op: "Append", RequestId: 2 };
-    expect(await errOf(server.putAppend(second))).toBe("OK");
-    expect(await errOf(server.get("x"))).toBe("OK");
+    expect(await getErr(server.putAppend(second))).toBe("OK");
+    expect(await getErr(server.get("x"))).toBe("OK");
     expect(await server.read("x")).toBe("12");
   });
 
   it("returns the value as of the read, even when an interceptor delays the reply", async () => {
-    await lead();
+    await startAsLeader();
     await putLetters("a");
     const slowed = interceptService(server.plain, [
       (next) => async (one) => {
@@ -100,34 +100,34 @@ describe("KvServer", () => {
         return reply;
       },
     ]);
-    expect(textOf((await server.get("x", v2, slowed)).response["Value"])).toBe("a".repeat(64));
+    expect(toText((await server.get("x", v2, slowed)).response["Value"])).toBe("a".repeat(64));
   });
 
   it("distinguishes an empty value from a missing key", async () => {
-    await lead();
+    await startAsLeader();
     await server.putAppend({ Key: "e", ClientId: alice, RequestId: 1 });
-    expect(await errOf(server.get("e"))).toBe("OK");
-    expect(await errOf(server.get("f"))).toBe("ErrNoKey");
+    expect(await getErr(server.get("e"))).toBe("OK");
+    expect(await getErr(server.get("f"))).toBe("ErrNoKey");
   });
 
   it.each([
     ["a Clerk's", { FirstUnfinished: 1 }],
     ["a client that opens no session", {}],
   ])("applies a retried request once, even after a restart: %s", async (_, session) => {
-    await lead();
+    await startAsLeader();
     if ("FirstUnfinished" in session) await server.openSession(alice);
     const append = { Key: "k", Value: "v", Op: "Append" };
     const request = { ...append, ClientId: alice, RequestId: 1, ...session };
     await Promise.all([server.putAppend(request), server.putAppend(request)]);
     await server.putAppend(request);
     await server.stop();
-    await lead();
-    expect(await errOf(server.putAppend(request))).toBe("OK");
+    await startAsLeader();
+    expect(await getErr(server.putAppend(request))).toBe("OK");
     expect(await server.read("k")).toBe("v");
   });
 
   it("applies two identical requests without a ClientId separately", async () => {
-    await lead();
+    await startAsLeader();
     const request = { Key: "k", Value: "v", Op: "Append" };
     await server.putAppend(request);
     await server.putAppend(request);
@@ -135,15 +135,15 @@ describe("KvServer", () => {
   });
 
   it("rejects a write in a session that was never opened", async () => {
-    await lead();
+    await startAsLeader();
     const request = { Key: "k", ClientId: alice, RequestId: 1, FirstUnfinished: 1 };
-    expect(await errOf(server.putAppend(request))).toBe("ErrSessionExpired");
-    expect(await errOf(server.openSession(alice))).toBe("OK");
-    expect(await errOf(server.putAppend(request))).toBe("OK");
+    expect(await getErr(server.putAppend(request))).toBe("ErrSessionExpired");
+    expect(await getErr(server.openSession(alice))).toBe("OK");
+    expect(await getErr(server.putAppend(request))).toBe("OK");
   });
 
   it("explains why a request is invalid", async () => {
-    await lead();
+    await startAsLeader();
     const wrong: [Write, string][] = [
       [{ Op: "NoSuchOperation" }, "Op"],
       [{ Key: "k".repeat(65_537) }, "maxKeyBytes"],
@@ -160,13 +160,13 @@ describe("KvServer", () => {
 
   it("returns ErrWrongLeader on a node without a leader", async () => {
     await start({}, [null, silentPeer(), silentPeer()]);
-    expect(await errOf(server.putAppend({ Key: "k" }))).toBe("ErrWrongLeader");
-    expect(await errOf(server.get("k"))).toBe("ErrWrongLeader");
-    expect(await errOf(server.openSession(alice))).toBe("ErrWrongLeader");
+    expect(await getErr(server.putAppend({ Key: "k" }))).toBe("ErrWrongLeader");
+    expect(await getErr(server.get("k"))).toBe("ErrWrongLeader");
+    expect(await getErr(server.openSession(alice))).toBe("ErrWrongLeader");
   });
 
   it("takes snapshots, and recovers data and sessions from them", async () => {
-    await lead({ snapshotLogBytes: 20_000, trailingEntries: 5 });
+    await startAsLeader({ snapshotLogBytes: 20_000, trailingEntries: 5 });
     const value = Buffer.alloc(500, "v");
     let id = 0;
     const put = (): Promise<unknown> =>
@@ -180,7 +180,7 @@ describe("KvServer", () => {
     const last = { Key: "z", Value: value, Op: "Append", ClientId: alice, RequestId: id + 1 };
     await server.putAppend(last);
     await server.stop();
-    await lead({ snapshotLogBytes: 20_000, trailingEntries: 5 });
+    await startAsLeader({ snapshotLogBytes: 20_000, trailingEntries: 5 });
     await server.putAppend(last);
     expect((await server.get("z")).response["Value"]).toHaveLength(500);
     expect((await server.get("k1")).response["Value"]).toHaveLength(500);
@@ -188,14 +188,14 @@ describe("KvServer", () => {
   });
 
   it("writes commands for C++ nodes with commandCodec=boost", async () => {
-    await lead({ commandCodec: "boost" });
+    await startAsLeader({ commandCodec: "boost" });
     await server.putAppend({ Key: "k", Value: "v", ClientId: alice, RequestId: 1 });
     await server.stop();
     await start();
-    const commands = persister.recovered.entries.map((entry) => textOf(entry.command));
+    const commands = persister.recovered.entries.map((entry) => toText(entry.command));
     expect(commands.length).toBeGreaterThanOrEqual(2);
     for (const command of commands) expect(command).toMatch(/^22 serialization::archive /);
-    await server.leads();
+    await server.waitForLeadership();
     expect(await server.read("k")).toBe("v");
   });
 
@@ -208,17 +208,17 @@ describe("KvServer", () => {
   });
 
   it("rejects a RequestId that does not fit the C++ command format", async () => {
-    await lead({ commandCodec: "boost" });
+    await startAsLeader({ commandCodec: "boost" });
     const { controller } = await server.putAppend({ ClientId: alice, RequestId: 2 ** 31 });
     expect(controller.error()).toMatchObject({ code: "INVALID_ARGUMENT" });
   });
 
   it("rejects sessions, and writes that C++ nodes would skip, in a cluster with C++ nodes", async () => {
-    await lead({ commandCodec: "boost" });
+    await startAsLeader({ commandCodec: "boost" });
     const opened = await server.openSession(alice);
     expect(opened.controller.error()).toMatchObject({ code: "UNIMPLEMENTED" });
     const marked = await server.putAppend({ ClientId: alice, RequestId: 1, FirstUnfinished: 1 });
-    expect(textOf(marked.response["Err"])).toBe("ErrSessionExpired");
+    expect(toText(marked.response["Err"])).toBe("ErrSessionExpired");
     for (const args of [{ RequestId: 1 }, { ClientId: alice }])
       expect((await server.putAppend(args)).controller.error()).toMatchObject({
         code: "INVALID_ARGUMENT",
@@ -227,22 +227,22 @@ describe("KvServer", () => {
   });
 
   it("reports its state", async () => {
-    await lead();
+    await startAsLeader();
     await server.putAppend({ Key: "k", ClientId: alice, RequestId: 1 });
-    const leads = { NodeId: 0, Role: "leader", LeaderHint: 1 };
-    expect(await server.status()).toMatchObject({ ...leads, Keys: 1, Sessions: 1 });
+    const isLeading = { NodeId: 0, Role: "leader", LeaderHint: 1 };
+    expect(await server.status()).toMatchObject({ ...isLeading, Keys: 1, Sessions: 1 });
   });
 });
 
 describe("a put without a quorum", () => {
   it("returns ErrWrongLeader to a protocol v1 client after consensusTimeoutMs", async () => {
     const peers = [null, votingPeer(), silentPeer()];
-    await lead({ consensusTimeoutMs: 50 }, peers);
-    expect(await errOf(server.putAppend({ Key: "k" }, v1))).toBe("ErrWrongLeader");
+    await startAsLeader({ consensusTimeoutMs: 50 }, peers);
+    expect(await getErr(server.putAppend({ Key: "k" }, v1))).toBe("ErrWrongLeader");
   });
 
   it("returns UNAVAILABLE to a protocol v2 client, because the write may still be applied", async () => {
-    await lead({}, [null, votingPeer(), silentPeer()]);
+    await startAsLeader({}, [null, votingPeer(), silentPeer()]);
     const { controller } = await server.putAppend({ Key: "k", ClientId: alice, RequestId: 1 });
     expect(controller.error()).toMatchObject({ code: "UNAVAILABLE" });
   });
@@ -255,14 +255,14 @@ describe("a protocol v1 client that reads a large value", () => {
     [1_018, "ErrValueTooLarge"],
     [100_000, "ErrValueTooLarge"],
   ])("of %i bytes gets %s", async (length, expected) => {
-    await lead({ consensusTimeoutMs: 50 });
+    await startAsLeader({ consensusTimeoutMs: 50 });
     await server.putAppend({ Key: "k", Value: "v".repeat(length) });
-    expect(await errOf(server.get("k", v1))).toBe(expected);
-    expect(await errOf(server.get("k"))).toBe("OK");
+    expect(await getErr(server.get("k", v1))).toBe(expected);
+    expect(await getErr(server.get("k"))).toBe("OK");
   });
 
   it("gets the value when maxV1ReplyBytes is larger", async () => {
-    await lead({ maxV1ReplyBytes: 2_000 });
+    await startAsLeader({ maxV1ReplyBytes: 2_000 });
     await server.putAppend({ Key: "k", Value: "v".repeat(1_500) });
     expect((await server.get("k", v1)).response["Value"]).toHaveLength(1_500);
   });
@@ -271,15 +271,15 @@ describe("a protocol v1 client that reads a large value", () => {
 describe("a leader that is transferring leadership", () => {
   it("holds write responses until it can name the next leader", async () => {
     await handingOver();
-    const answers: unknown[] = [];
+    const responses: unknown[] = [];
     const calls = [putLetters("b"), server.putAppend({ Key: "x" }, v1)];
     for (const each of calls)
-      void each.then(({ response }) => answers.push(response["LeaderHint"]));
+      void each.then(({ response }) => responses.push(response["LeaderHint"]));
     await new Promise(setImmediate);
-    expect(answers).toEqual([]);
+    expect(responses).toEqual([]);
     await heartbeatOf(1);
     await Promise.all(calls);
-    expect(answers).toEqual([2, 2]);
+    expect(responses).toEqual([2, 2]);
     expect((await putLetters("c")).response["LeaderHint"]).toBe(2);
   });
 
@@ -299,10 +299,10 @@ describe("a leader that is transferring leadership", () => {
   });
 
   it("does not report itself as leader before it knows the committed membership", async () => {
-    await lead({}, [null, votingPeer(), silentPeer()]);
+    await startAsLeader({}, [null, votingPeer(), silentPeer()]);
     expect(server.kvServer.services[3].ListMembers().leader).toBe(0);
     await server.stop();
-    await lead({}, [null, followingPeer(), silentPeer()]);
+    await startAsLeader({}, [null, followingPeer(), silentPeer()]);
     await eventually(
       "the node to become leader",
       async () => server.kvServer.services[3].ListMembers().leader,
@@ -311,14 +311,14 @@ describe("a leader that is transferring leadership", () => {
 
   it("returns ErrWrongLeader when no other node becomes leader", async () => {
     await handingOver();
-    expect(await errOf(putLetters("b"))).toBe("ErrWrongLeader");
+    expect(await getErr(putLetters("b"))).toBe("ErrWrongLeader");
   });
 
   it("returns ErrWrongLeader when it stops", async () => {
     await handingOver();
     const put = putLetters("b");
     await server.stop();
-    expect(await errOf(put)).toBe("ErrWrongLeader");
+    expect(await getErr(put)).toBe("ErrWrongLeader");
   });
 });
 
@@ -342,7 +342,7 @@ it("serves unauthenticated clients after a restart if the users in its log were 
 
 /** Makes this node the leader, syncs its follower, and starts a leadership transfer. */
 async function handingOver(): Promise<void> {
-  await lead({}, [null, followingPeer(), silentPeer()]);
+  await startAsLeader({}, [null, followingPeer(), silentPeer()]);
   await putLetters("a");
   expect(server.raft.transferLeadership(1)).toBe(true);
 }
@@ -414,21 +414,21 @@ function write(Op: string, n: number, bytes: number): Promise<Outcome> {
 }
 
 describe("a leader whose memory for small values is nearly full", () => {
-  const refusal = { status: RpcStatus.RESOURCE_EXHAUSTED };
+  const rejection = { status: RpcStatus.RESOURCE_EXHAUSTED };
 
   it("rejects writes that need more memory before logging them, and serves other requests", async () => {
     limitMemory();
-    await lead();
+    await startAsLeader();
     let n = 0;
     while (!(await write("Put", n, 10_000)).controller.failed()) n++;
     expect(n).toBeGreaterThan(20);
     const { lastLogIndex } = server.raft.status();
     for (const outcome of [write("Put", n, 1), write("Put", 0, 10_001), write("Append", 0, 1)])
-      expect((await outcome).controller.error()).toMatchObject(refusal);
+      expect((await outcome).controller.error()).toMatchObject(rejection);
     expect(server.raft.status().lastLogIndex).toBe(lastLogIndex);
     expect((await server.get("k0")).response["Value"]).toHaveLength(10_000);
     // Smaller values free memory.
-    for (let i = 0; i < n; i++) expect(await errOf(write("Put", i, 100))).toBe("OK");
-    expect(await errOf(write("Put", n, 10_000))).toBe("OK");
+    for (let i = 0; i < n; i++) expect(await getErr(write("Put", i, 100))).toBe("OK");
+    expect(await getErr(write("Put", n, 10_000))).toBe("OK");
   });
 });

@@ -29,7 +29,7 @@ test("one client's large puts don't starve another client's small put", async ()
   const { host, port } = await provider.run("127.0.0.1", 0);
   const connect = () => new kvServerRpc_Stub(closeAfterTest(new MprpcChannel({ host, port })));
   const [bulk, small] = [connect(), connect()];
-  await server.leads();
+  await server.waitForLeadership();
   await put(small, "first", 1);
   // Stall the disk, so that every accepted write stays queued.
   persister.save = () => {};

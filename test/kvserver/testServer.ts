@@ -31,8 +31,8 @@ export interface Outcome {
   readonly response: Record<string, unknown>;
 }
 
-export const v1: CallOrigin = { revision: 1, peer: "test" };
-export const v2: CallOrigin = { revision: 2, peer: "test" };
+export const v1: CallOrigin = { protocolVersion: 1, peer: "test" };
+export const v2: CallOrigin = { protocolVersion: 2, peer: "test" };
 
 /** Node 0 with its Raft and KvServer, called in-process. */
 export class TestServer {
@@ -54,7 +54,7 @@ export class TestServer {
     return this.kvServer.services[0];
   }
 
-  async leads(): Promise<void> {
+  async waitForLeadership(): Promise<void> {
     await eventually("a leader", async () => this.raft.getState().isLeader);
   }
 
@@ -93,7 +93,7 @@ export class TestServer {
 
   /** The value of `key` as text. */
   async read(key: string): Promise<string> {
-    return textOf((await this.get(key)).response["Value"]);
+    return toText((await this.get(key)).response["Value"]);
   }
 
   async status(): Promise<raftKVRpcProctoc.StatusReply> {
@@ -108,11 +108,11 @@ export class TestServer {
   }
 }
 
-export function textOf(bytes: unknown): string {
+export function toText(bytes: unknown): string {
   return Buffer.from(bytes as Uint8Array).toString();
 }
 
 /** Returns the reply's `Err` field. */
-export async function errOf(outcome: Promise<Outcome>): Promise<string> {
-  return textOf((await outcome).response["Err"]);
+export async function getErr(outcome: Promise<Outcome>): Promise<string> {
+  return toText((await outcome).response["Err"]);
 }

@@ -128,15 +128,15 @@ function getReply(value: Buffer): Buffer {
  * Returns the leader's OK reply. Like the C++ client, retries on the new leader if leadership changes, which can happen
  * on a busy machine while a large value is stored.
  */
-async function ask(request: Buffer, length: number): Promise<Buffer> {
+async function sendRequest(request: Buffer, length: number): Promise<Buffer> {
   for (;;) {
     const client = await V1Client.open(portOf(await cluster.leader()));
     client.write(request);
     const begin = await client.take(okReply.length);
-    const isAnswered = begin.equals(okReply);
-    const reply = isAnswered ? [begin, await client.take(length - begin.length)] : [];
+    const hasResponse = begin.equals(okReply);
+    const reply = hasResponse ? [begin, await client.take(length - begin.length)] : [];
     client.close();
-    if (isAnswered) return Buffer.concat(reply);
+    if (hasResponse) return Buffer.concat(reply);
   }
 }
 
@@ -148,8 +148,8 @@ describe("a protocol v1 client", () => {
     ["every byte value", allBytes],
     ["1 MiB", Buffer.alloc(1 << 20, allBytes)],
   ])("puts and gets a value of %s", async (name, value) => {
-    await ask(putAppend("Put", name, value), okReply.length);
-    const reply = await ask(getFrame(name), getReply(value).length);
+    await sendRequest(putAppend("Put", name, value), okReply.length);
+    const reply = await sendRequest(getFrame(name), getReply(value).length);
     expect(value.equals(GetReplyCodec.decode(reply).Value)).toBe(true);
   });
 

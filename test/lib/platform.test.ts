@@ -42,10 +42,10 @@ describe.each(["linux", "darwin", "win32"] as const)("%s", (name) => {
     `;
     const child = fork("-e", [script], { execArgv: [] });
     await once(child, "message");
-    expect(await platform.startOfProcess(child.pid!)).not.toBeNull();
+    expect(await platform.getProcessStartTime(child.pid!)).not.toBeNull();
     platform.stopChild(child);
     expect(await once(child, "exit")).toEqual([7, null]);
-    expect(await platform.startOfProcess(child.pid!)).toBeNull();
+    expect(await platform.getProcessStartTime(child.pid!)).toBeNull();
     expect(platform.hasLostParent(process.ppid)).toBe(false);
     expect(platform.hasLostParent(child.pid!)).toBe(true);
   });

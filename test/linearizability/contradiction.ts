@@ -16,14 +16,14 @@ export function findContradiction(
   operations: readonly Operation[],
   search: (history: readonly Operation[]) => SearchResult,
 ): Contradiction {
-  const answered = operations.filter(({ outcome }) => outcome === "ok");
-  answered.sort((a, b) => a.returnTime - b.returnTime);
+  const completed = operations.filter(({ outcome }) => outcome === "ok");
+  completed.sort((a, b) => a.returnTime - b.returnTime);
   let linearized: readonly Operation[] = [];
   let legal = 0;
-  let illegal = answered.length;
+  let illegal = completed.length;
   while (illegal - legal > 1) {
     const middle = (legal + illegal) >>> 1;
-    const originals = upToReturn(operations, answered, middle);
+    const originals = upToReturn(operations, completed, middle);
     const order = search([...originals.keys()]);
     if (order === "stopped") break;
     if (order) {
@@ -33,17 +33,17 @@ export function findContradiction(
       illegal = middle;
     }
   }
-  return { linearized, unexplained: answered[illegal - 1]! };
+  return { linearized, unexplained: completed[illegal - 1]! };
 }
 
 /** Returns the history as of the first `count` returns; each operation maps to its original. */
 function upToReturn(
   operations: readonly Operation[],
-  answered: readonly Operation[],
+  completed: readonly Operation[],
   count: number,
 ): Map<Operation, Operation> {
-  const returned = new Set(answered.slice(0, count));
-  const now = answered[count - 1]!.returnTime;
+  const returned = new Set(completed.slice(0, count));
+  const now = completed[count - 1]!.returnTime;
   const known = new Map<Operation, Operation>();
   for (const operation of operations) {
     if (operation.callTime > now) continue;

@@ -1,6 +1,6 @@
 /** Generates histories of a correct store: each operation takes effect atomically between its call and return. */
 import { Prng } from "../support/prng.js";
-import type { Operation, Outcome } from "./operation.js";
+import type { Operation, OperationOutcome } from "./operation.js";
 
 export interface HistoryShape {
   readonly seed: number;
@@ -25,7 +25,7 @@ interface Draft {
   readonly value: string;
   readonly callTime: number;
   readonly returnTime: number;
-  readonly outcome: Outcome;
+  readonly outcome: OperationOutcome;
   /** Infinity if the operation never takes effect. */
   readonly effectTime: number;
 }

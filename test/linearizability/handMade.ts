@@ -7,21 +7,21 @@ const key = bytes("k");
 
 type Span = readonly [callTime: number, returnTime: number];
 
-const answered = (client: string, [callTime, returnTime]: Span) =>
+const completed = (client: string, [callTime, returnTime]: Span) =>
   ({ client, key, outcome: "ok", callTime, returnTime }) as const;
 
 export function put(client: string, value: string, span: Span): Operation {
-  return { ...answered(client, span), kind: "put", value: bytes(value) };
+  return { ...completed(client, span), kind: "put", value: bytes(value) };
 }
 
 export function append(client: string, value: string, span: Span): Operation {
-  return { ...answered(client, span), kind: "append", value: bytes(value) };
+  return { ...completed(client, span), kind: "append", value: bytes(value) };
 }
 
 /** `output`: null for a missing key. */
 export function get(client: string, output: string | null, span: Span): Operation {
   const found = output === null ? undefined : bytes(output);
-  return { ...answered(client, span), kind: "get", output: found };
+  return { ...completed(client, span), kind: "get", output: found };
 }
 
 /** Returns a copy of the operation with an unknown outcome. */

@@ -28,7 +28,7 @@ export type {
   GetOperation,
   HistoryErrorCode,
   Operation,
-  Outcome,
+  OperationOutcome,
   WriteOperation,
 } from "./operation.js";
 export { HistoryRecorder } from "./recorder.js";
@@ -36,12 +36,12 @@ export type { OperationCall, OperationHandle, RecorderOptions } from "./recorder
 export { CallRecorder } from "./revisions/callRecorder.js";
 export { ChangeLog, type Replica } from "./revisions/changeLog.js";
 export { checkExclusion, fencedSpans, type Span } from "./revisions/exclusion.js";
-export type { Answer, ReadCall, StoreCall, WriteCall } from "./revisions/storeCall.js";
+export type { StoreResponse, ReadCall, StoreCall, WriteCall } from "./revisions/storeCall.js";
 export { checkTransactions } from "./revisions/transactions.js";
 export {
   checkWatcher,
   checkWatchReplies,
-  type Progress,
+  type WatchProgress,
   type SeenEvent,
   type Watched,
 } from "./revisions/watchers.js";

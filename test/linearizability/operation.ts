@@ -4,13 +4,13 @@
  * `ok`: the store responded. `failed`: the operation did not happen and never will. `unknown`: it may take effect at
  * any time after the call, or never.
  */
-export type Outcome = "ok" | "failed" | "unknown";
+export type OperationOutcome = "ok" | "failed" | "unknown";
 
 interface Call {
   /** Names a lane in the visualization. A client may have several operations in flight. */
   readonly client: string;
   readonly key: Uint8Array;
-  readonly outcome: Outcome;
+  readonly outcome: OperationOutcome;
   /**
    * In any unit, on a single clock for the whole history. Operations are concurrent unless one returned before the
    * other was called; equal times count as concurrent.

@@ -1,6 +1,6 @@
 import type { Mutant } from "./mutant.js";
 
-const rights = "kvserver/access/requestRights.ts";
+const permissionsFile = "kvserver/access/permissions.ts";
 const clients = "kvserver/access/clients.ts";
 const layer = "access";
 
@@ -26,31 +26,31 @@ export const accessMutants: readonly Mutant[] = [
     name: "else branch not authorized",
     breaks: "permissions are not checked in the `otherwise` branch of a transaction",
     layer,
-    file: rights,
-    from: "deniedInOperations(otherwise, user, state)",
+    file: permissionsFile,
+    from: "checkOperations(otherwise, user, state)",
     to: "null",
   },
   {
     name: "compare without read permission",
     breaks: "a client can infer the value of any key through comparisons",
     layer,
-    file: rights,
-    from: "deniedInReads(compares, user) ??",
+    file: permissionsFile,
+    from: "checkReads(compares, user) ??",
     to: "",
   },
   {
     name: "delete without read permission",
     breaks: "a write-only client can enumerate keys by deleting them",
     layer,
-    file: rights,
-    from: 'return deniedInRange("write", operation, user) ?? deniedInRange("read", operation, user);',
-    to: 'return deniedInRange("write", operation, user);',
+    file: permissionsFile,
+    from: 'checkRangeAccess("write", operation, user) ?? checkRangeAccess("read", operation, user)',
+    to: 'checkRangeAccess("write", operation, user)',
   },
   {
     name: "lease revocation not authorized",
     breaks: "a client can revoke a lease and thereby delete keys that it cannot write",
     layer,
-    file: rights,
+    file: permissionsFile,
     from: "if (!user[permission].includes({ key, end: noBytes }))",
     to: "if (key.length < 0)",
   },
@@ -67,8 +67,8 @@ export const accessMutants: readonly Mutant[] = [
     breaks: "a watch continues after its user's read permission is revoked",
     layer,
     file: "kvserver/watch/watchHub.ts",
-    from: "if (refusal !== null) watcher.fail(refusal.status, refusal.text);",
-    to: "void refusal;",
+    from: "if (rejection !== null) watcher.fail(rejection.status, rejection.text);",
+    to: "void rejection;",
   },
   {
     name: "new leader authorizes with stale state",

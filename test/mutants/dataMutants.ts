@@ -9,8 +9,8 @@ export const dataMutants: readonly Mutant[] = [
     breaks: "a retried transaction evaluates its comparisons and writes again",
     layer,
     file: "kvserver/state/stateMachine.ts",
-    from: "return known ?? this.#carriedOut(this.#transactions.carryOut(request));",
-    to: "return this.#carriedOut(this.#transactions.carryOut(request)) ?? known;",
+    from: "return known ?? this.#commitWrite(this.#transactions.execute(request));",
+    to: "return this.#commitWrite(this.#transactions.execute(request)) ?? known;",
   },
   {
     name: "retry returns current values",
@@ -18,7 +18,7 @@ export const dataMutants: readonly Mutant[] = [
     layer,
     file: "kvserver/service/keyValueService.ts",
     from: "if (known !== null) return write.applied(known);",
-    to: "if (known !== null) return write.applied(known + 16 * (state.machine.data.revision - revisionOf(known)));",
+    to: "if (known !== null) return write.applied(known + 16 * (state.machine.data.revision - unpackRevision(known)));",
   },
   {
     name: "lease expires during an election",
@@ -33,8 +33,8 @@ export const dataMutants: readonly Mutant[] = [
     breaks: "a deposed leader confirms a lease renewal that the new leader does not honor",
     layer,
     file: "kvserver/service/keepAlives.ts",
-    from: "if (lease === null) this.#askMajority(answer);",
-    to: "if (lease === null) answer(true);",
+    from: "if (lease === null) this.#confirmWithQuorum(respond);",
+    to: "if (lease === null) respond(true);",
   },
   {
     name: "lease expires before its deadline",
@@ -65,7 +65,7 @@ export const dataMutants: readonly Mutant[] = [
     breaks: "the data outgrows the memory of the smallest node",
     layer,
     file: "kvserver/service/dataLimit.ts",
-    from: "this.#maxBytes = Math.min(this.maxOwnBytes, ...this.#ofOthers.values());",
+    from: "this.#maxBytes = Math.min(this.maxOwnBytes, ...this.#peerLimits.values());",
     to: "this.#maxBytes = this.maxOwnBytes;",
   },
   {

@@ -49,8 +49,8 @@ export const electionMutants: readonly Mutant[] = [
     breaks: "the RequestVote reply is sent before the term and vote are persisted",
     layer,
     file,
-    from: "voteState: this.#voteStateOf(request, granted),\n    };\n    this.#outbox.reply(replyTo, reply, this.#hardStateUnsaved);",
-    to: "voteState: this.#voteStateOf(request, granted),\n    };\n    this.#outbox.reply(replyTo, reply, false);",
+    from: "voteState: this.#toVoteState(request, granted),\n    };\n    this.#outbox.reply(replyTo, reply, this.#hardStateUnsaved);",
+    to: "voteState: this.#toVoteState(request, granted),\n    };\n    this.#outbox.reply(replyTo, reply, false);",
   },
   {
     name: "vote never saved",
@@ -129,7 +129,7 @@ export const electionMutants: readonly Mutant[] = [
     breaks: "neither of two concurrent pre-candidates yields, so the vote is split",
     layer,
     file,
-    from: "if (this.#preVote !== null) this.#giveWayTo(request);",
+    from: "if (this.#preVote !== null) this.#yieldTo(request);",
     to: "",
   },
   {
@@ -162,7 +162,7 @@ export const electionMutants: readonly Mutant[] = [
     layer,
     file,
     from: "if (this.#diskStalls(leader)) this.#stepDown",
-    to: "if (this.#diskMovedAt === Infinity) this.#stepDown",
+    to: "if (this.#diskProgressAt === Infinity) this.#stepDown",
   },
   {
     name: "election timeout not randomized",

@@ -51,8 +51,8 @@ export const http2Mutants: readonly Mutant[] = [
       "an identical header block reuses the cached headers although the HPACK table has changed",
     layer,
     file: "rpc/http2/hpackDecoder.ts",
-    from: "length <= maxRepeatedBytes && this.#table.changes === changes",
-    to: "length <= maxRepeatedBytes",
+    from: "length <= maxCachedBlockBytes && this.#table.changes === changes",
+    to: "length <= maxCachedBlockBytes",
   },
   {
     name: "rejected header list not decoded",

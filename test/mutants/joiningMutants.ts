@@ -11,8 +11,8 @@ export const joiningMutants: readonly Mutant[] = [
     breaks: "a node with a new data directory assumes that its cluster is new, too",
     layer,
     file: "raft/persister/walPersister.ts",
-    from: "hardState: settings.newNodeVotes ? nobody : joining,",
-    to: "hardState: nobody,",
+    from: "hardState: settings.newNodeVotes ? emptyHardState : joining,",
+    to: "hardState: emptyHardState,",
   },
   {
     name: "joining node votes",

@@ -54,8 +54,8 @@ export const logMutants: readonly Mutant[] = [
     breaks: "the leader commits its whole log once a majority has replied to any recent request",
     layer,
     file: leader,
-    from: "const index = this.#quorumOf(this.#log.durableIndex, (follower) => follower.matchIndex);",
-    to: "const since = this.#heartbeatAt - this.#options.heartbeatMs;\n    const answers = this.#followers.filter(({ ackedSentAt }) => ackedSentAt >= since);\n    const index = 2 * (answers.length + 1) > this.#configuration.voters.length ? this.#log.durableIndex : 0;",
+    from: "const index = this.#quorumValue(this.#log.durableIndex, (follower) => follower.matchIndex);",
+    to: "const since = this.#heartbeatAt - this.#options.heartbeatMs;\n    const isResponsive = this.#followers.filter(({ ackedSentAt }) => ackedSentAt >= since);\n    const index = 2 * (isResponsive.length + 1) > this.#configuration.voters.length ? this.#log.durableIndex : 0;",
   },
   {
     name: "heartbeat acknowledges everything",
@@ -70,8 +70,8 @@ export const logMutants: readonly Mutant[] = [
     breaks: "the leader counts itself toward the quorum for entries that it has not persisted",
     layer,
     file: leader,
-    from: "const index = this.#quorumOf(this.#log.durableIndex, (follower) => follower.matchIndex);",
-    to: "const index = this.#quorumOf(this.#log.lastIndex, (follower) => follower.matchIndex);",
+    from: "const index = this.#quorumValue(this.#log.durableIndex, (follower) => follower.matchIndex);",
+    to: "const index = this.#quorumValue(this.#log.lastIndex, (follower) => follower.matchIndex);",
   },
   {
     name: "acknowledgement before it is on disk",

@@ -8,14 +8,14 @@ import {
   documentFile,
   isCaught,
   knownFailure,
-  lineOf,
+  formatVerdict,
   renewed,
-  survivorsOf,
+  getSurvivors,
   type Outcome,
   type Verdict,
 } from "./report.js";
 import type { SuiteResult } from "./runSuite.js";
-import { filesOf, suiteNames, type SuiteName } from "./suites.js";
+import { getSuiteFiles, suiteNames, type SuiteName } from "./suites.js";
 
 /** A suite that exceeds this timeout is considered hung, which counts as catching the mutant. */
 const maxSuiteMs = 900_000;
@@ -58,7 +58,7 @@ const greenSuites = new Set<string>();
 
 /** Verifies the baseline: the suite must pass on the unmodified source. */
 async function mustBeGreen(layer: Mutant["layer"], suite: SuiteName): Promise<void> {
-  const files = filesOf(layer, suite).join(" ");
+  const files = getSuiteFiles(layer, suite).join(" ");
   if (greenSuites.has(files)) return;
   const { result, seconds } = await run(layer, suite);
   const { failure, tests } = result ?? { failure: { test: "", message: "no result" }, tests: 0 };
@@ -177,13 +177,13 @@ const verdicts: Verdict[] = [];
 for (const mutant of chosen) {
   const verdict = await judge(mutant, write);
   verdicts.push(verdict);
-  console.log(lineOf(verdict));
+  console.log(formatVerdict(verdict));
 }
 if (write) {
   // Re-read the report, since a concurrent run may have updated it.
   writeFileSync(documentFile, await renewed(readFileSync(documentFile, "utf8"), verdicts));
 }
-const survivors = survivorsOf(verdicts);
+const survivors = getSurvivors(verdicts);
 console.log(
   `The tests caught ${verdicts.length - survivors.length} of ${verdicts.length} mutants.`,
 );

@@ -15,7 +15,7 @@ export const memberMutants: readonly Mutant[] = [
       "an outgoing voter, possibly the leader, still counts toward the new configuration's quorum",
     layer,
     file: configuration,
-    from: "const voters = votersOf(record);",
+    from: "const voters = getVoterIds(record);",
     to: 'const voters = record.members.filter(({ role }) => role !== "learner").map(({ id }) => id);',
   },
   {
@@ -23,7 +23,7 @@ export const memberMutants: readonly Mutant[] = [
     breaks: "a learner counts toward the quorum while its promotion is still pending",
     layer,
     file: configuration,
-    from: "const voters = votersOf(record);",
+    from: "const voters = getVoterIds(record);",
     to: 'const voters = record.members.filter((one) => one.role === "voter" || one.becomesVoter).map(({ id }) => id);',
   },
   {
@@ -31,15 +31,15 @@ export const memberMutants: readonly Mutant[] = [
     breaks: "thesis §4.2.2: a voter learns of its demotion before the change is committed",
     layer,
     file: leader,
-    from: "this.#configuration.decides(id) ? Infinity : this.#log.commitIndex",
-    to: "this.#configuration.decides(id) ? Infinity : Infinity",
+    from: "this.#configuration.hasVote(id) ? Infinity : this.#log.commitIndex",
+    to: "this.#configuration.hasVote(id) ? Infinity : Infinity",
   },
   {
     name: "learner promoted too early",
     breaks: "a learner is promoted before it has reported whether it is eligible to vote",
     layer,
     file: "raft/core/progress.ts",
-    from: "return this.joining === 0 && this.hasAnswered;",
+    from: "return this.joining === 0 && this.hasResponded;",
     to: "return this.joining === 0;",
   },
   {
@@ -47,7 +47,7 @@ export const memberMutants: readonly Mutant[] = [
     breaks: "a candidate also requests votes from non-voters",
     layer,
     file: core,
-    from: "return this.#configuration.decidingWithout(this.id);",
+    from: "return this.#configuration.votersWithout(this.id);",
     to: "return this.#configuration.membersWithout(this.id);",
   },
   {
@@ -55,7 +55,7 @@ export const memberMutants: readonly Mutant[] = [
     breaks: "a non-voter starts an election",
     layer,
     file: core,
-    from: "return this.#configuration.decides(this.id);",
+    from: "return this.#configuration.hasVote(this.id);",
     to: "return true;",
   },
   {
@@ -122,7 +122,7 @@ export const memberMutants: readonly Mutant[] = [
     layer,
     file: leader,
     from: "else if (this.#configuration.hasVoter(this.#id))",
-    to: "else if (this.#configuration.decides(this.#id))",
+    to: "else if (this.#configuration.hasVote(this.#id))",
   },
   {
     name: "snapshot omits the members",

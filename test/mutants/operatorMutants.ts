@@ -38,8 +38,8 @@ export const operatorMutants: readonly Mutant[] = [
     breaks: "a retried join request adds a second member",
     layer,
     file: plan,
-    from: "if (storageId !== undefined && repeated !== undefined)",
-    to: "if (storageId === undefined && repeated !== undefined)",
+    from: "if (storageId !== undefined && duplicate !== undefined)",
+    to: "if (storageId === undefined && duplicate !== undefined)",
   },
   {
     name: "replaced voter removed immediately",
@@ -94,7 +94,7 @@ export const operatorMutants: readonly Mutant[] = [
     breaks: "a backup is not verified after writing, so corruption goes undetected until restore",
     layer: "backup",
     file: writeBackup,
-    from: "await readBack(temporary, summary, world);",
+    from: "await readBack(temporary, summary, context);",
     to: "",
   },
   {

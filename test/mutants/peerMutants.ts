@@ -6,7 +6,7 @@ const credentials = "raft/transport/nodeCredentials.ts";
 const clusterKey = "raft/transport/clusterKey.ts";
 const peer = "raft/raftRpcUtil.ts";
 const sender = "raft/driver/snapshotSender.ts";
-const book = "raft/transport/peerDirectory.ts";
+const directoryFile = "raft/transport/peerDirectory.ts";
 const layer = "peer";
 
 /** Peer authentication and transport. */
@@ -16,7 +16,7 @@ export const peerMutants: readonly Mutant[] = [
     breaks: "anyone who knows the cluster id and the key id can connect as a node",
     layer,
     file: handshake,
-    from: 'if (!key.isProof(args.Proof, "client", client.KeyId, hellos))',
+    from: 'if (!key.verifyProof(args.Proof, "client", client.KeyId, hellos))',
     to: "if (args.Proof.length === 0)",
   },
   {
@@ -24,7 +24,7 @@ export const peerMutants: readonly Mutant[] = [
     breaks: "a node sends its log to any process that listens on a peer's address",
     layer,
     file: credentials,
-    from: 'if (!key.isProof(Proof, "server", key.keyId, hellos))',
+    from: 'if (!key.verifyProof(Proof, "server", key.keyId, hellos))',
     to: "if (Proof.length === 0)",
   },
   {
@@ -64,7 +64,7 @@ export const peerMutants: readonly Mutant[] = [
     breaks: "any node, or any user with the cluster key, can impersonate any node",
     layer,
     file: handshake,
-    from: 'return ids.includes(book.certificateIdOf(Member - 1) ?? "none");',
+    from: 'return ids.includes(directory.getCertificateId(Member - 1) ?? "none");',
     to: "return ids !== null;",
   },
   {
@@ -119,7 +119,7 @@ export const peerMutants: readonly Mutant[] = [
     name: "member removed by an uncommitted record",
     breaks: "a node shuts down permanently because of a membership change that is never committed",
     layer,
-    file: book,
+    file: directoryFile,
     from: "this.#learn(committed);",
     to: "this.#learn(newest);",
   },
@@ -127,7 +127,7 @@ export const peerMutants: readonly Mutant[] = [
     name: "removed member accepted",
     breaks: "a node that was down during a membership change accepts requests from removed nodes",
     layer,
-    file: book,
+    file: directoryFile,
     from: "if (members.index <= Math.max(this.#committed.index, this.#recordsUpTo)) return;",
     to: "return;",
   },
@@ -136,7 +136,7 @@ export const peerMutants: readonly Mutant[] = [
     breaks: "peers keep using the old address of a node that restarted on a new one",
     layer,
     file: handshake,
-    from: "if (book?.met(node, args) === true) book.onMoved(node);",
-    to: "book?.met(node, args);",
+    from: "if (directory?.handleIntroduction(node, args) === true) directory.onMoved(node);",
+    to: "directory?.handleIntroduction(node, args);",
   },
 ];

@@ -39,7 +39,7 @@ export function isCaught({ result }: Outcome): boolean {
   return result === null || result.failure !== null;
 }
 
-export function survivorsOf(verdicts: readonly Verdict[]): string[] {
+export function getSurvivors(verdicts: readonly Verdict[]): string[] {
   return verdicts
     .filter(({ outcomes }) => !Object.values(outcomes).some(isCaught))
     .map(({ mutant }) => mutant.name);
@@ -56,8 +56,8 @@ function cell(suite: SuiteName, outcome?: Outcome): string {
   if (result === null) return `timed out after ${seconds(outcome)}`;
   if (result.failure === null) return nothing;
   const { test, message } = result.failure;
-  const told = suite === "seeds" ? withoutEvent(message) : (test.split(":")[0] ?? test);
-  return `${shortened(told).replaceAll("|", "\\|")} (${seconds(outcome)})`;
+  const reported = suite === "seeds" ? withoutEvent(message) : (test.split(":")[0] ?? test);
+  return `${shortened(reported).replaceAll("|", "\\|")} (${seconds(outcome)})`;
 }
 
 /** Strips the event number and time from "seed 3, event 5261, 1234.567 ms: message". */
@@ -103,7 +103,7 @@ export function knownFailure(page: string, mutant: Mutant, suite: SuiteName): st
   return text.replace(/(\.\.\.)? \([\d.]+ s\)$/, "").replaceAll("\\|", "|");
 }
 
-export function lineOf({ mutant, outcomes }: Verdict): string {
+export function formatVerdict({ mutant, outcomes }: Verdict): string {
   const ran = suiteNames.filter((suite) => outcomes[suite] !== undefined);
   return [mutant.name, ...ran.map((suite) => `    ${suite}: ${cell(suite, outcomes[suite])}`)].join(
     "\n",

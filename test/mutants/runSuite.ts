@@ -10,7 +10,7 @@ import { relative } from "node:path";
 import { startVitest, type TestCase, type Vitest } from "vitest/node";
 import { applyEdit, getEdits, type Edit, type Mutant } from "./mutant.js";
 import { mutants } from "./mutants.js";
-import { filesOf, type SuiteName } from "./suites.js";
+import { getSuiteFiles, type SuiteName } from "./suites.js";
 
 /** Generous, so that tests don't time out on a busy machine. The parent process kills a hung suite. */
 const maxTestMs = 600_000;
@@ -64,7 +64,7 @@ async function main(): Promise<void> {
   const [layer, suite, name, test] = process.argv.slice(2);
   process.env["THOROUGH"] = "1";
   const mutant = mutants.find((each) => each.name === name);
-  const files = filesOf(layer as Mutant["layer"], suite as SuiteName);
+  const files = getSuiteFiles(layer as Mutant["layer"], suite as SuiteName);
   const vitest = await startVitest(
     "test",
     files,

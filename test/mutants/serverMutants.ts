@@ -50,7 +50,7 @@ export const serverMutants: readonly Mutant[] = [
     layer,
     file: "raft/raft.ts",
     from: "this.#held.holdForNewSave(messages);",
-    to: "this.#held.holdForNewSave({ requests: messages.requests, replies: [] });\n      for (const reply of messages.replies) this.#answer(reply);",
+    to: "this.#held.holdForNewSave({ requests: messages.requests, replies: [] });\n      for (const reply of messages.replies) this.#sendReply(reply);",
   },
   {
     name: "log never synced",
@@ -72,7 +72,7 @@ export const serverMutants: readonly Mutant[] = [
     breaks: "a torn write stays in the log and may be read later",
     layer: "storage",
     file: "raft/persister/log/logRecovery.ts",
-    from: "if (torn !== null) await this.#cut(torn, names);",
+    from: "if (torn !== null) await this.#truncateTornTail(torn, names);",
     to: "",
   },
   {

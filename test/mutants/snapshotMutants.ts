@@ -17,7 +17,7 @@ export const snapshotMutants: readonly Mutant[] = [
     also: [
       {
         file: log,
-        from: "invariant(snapshot.index > this.#commit, () => `snapshot ${snapshot.index} moves back`);",
+        from: "invariant(snapshot.index > this.#commit, () => `snapshot ${snapshot.index} is not ahead of the commit index`);",
         to: "",
       },
     ],

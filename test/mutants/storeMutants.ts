@@ -41,7 +41,7 @@ export const storeMutants: readonly Mutant[] = [
     breaks: "dropped versions are freed although an open capture has not read them yet",
     layer,
     file: "kvserver/store/history.ts",
-    from: "Math.min(this.#first, this.#held, ",
+    from: "Math.min(this.#first, this.#pinnedFrom, ",
     to: "Math.min(this.#first, ",
   },
   {

@@ -66,7 +66,7 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
       "test/rpc/requestStreams.test.ts",
       "test/rpc/streamCredit.test.ts",
       "test/rpc/streams.test.ts",
-      "test/rpc/tls/tlsFolder.test.ts",
+      "test/rpc/tls/tlsDirectory.test.ts",
     ],
   },
   http2: {
@@ -86,11 +86,11 @@ const suites: Readonly<Record<Layer, Readonly<Record<SuiteName, readonly string[
     rules: [
       "test/kvserver/access/access.test.ts",
       "test/kvserver/access/keyRanges.test.ts",
-      "test/kvserver/etcd/rights.test.ts",
+      "test/kvserver/etcd/permissions.test.ts",
     ],
   },
 };
 
-export function filesOf(layer: Layer, suite: SuiteName): string[] {
+export function getSuiteFiles(layer: Layer, suite: SuiteName): string[] {
   return [...suites[layer][suite]];
 }

@@ -18,8 +18,8 @@ export const versionMutants: readonly Mutant[] = [
     breaks: "the leader raises the version to its own maximum as soon as all members respond",
     layer,
     file: leader,
-    from: "ackedSentAt > answeredSince ? knownVersion : 0",
-    to: "ackedSentAt > answeredSince ? Math.max(version, knownVersion) : 0",
+    from: "ackedSentAt > activeSince ? knownVersion : 0",
+    to: "ackedSentAt > activeSince ? Math.max(version, knownVersion) : 0",
   },
   {
     name: "version raised while a member is down",
@@ -27,8 +27,8 @@ export const versionMutants: readonly Mutant[] = [
       "the leader trusts the last version that a down member reported, although it may be downgraded",
     layer,
     file: leader,
-    from: "ackedSentAt > answeredSince ? knownVersion : 0",
-    to: "ackedSentAt < answeredSince ? Math.max(1, knownVersion) : knownVersion",
+    from: "ackedSentAt > activeSince ? knownVersion : 0",
+    to: "ackedSentAt < activeSince ? Math.max(1, knownVersion) : knownVersion",
   },
   {
     name: "new version sent to an old binary",

@@ -60,7 +60,7 @@ async function expectSigns(cluster: ProcessCluster, leader: number, signs: Signs
   expect(said).toMatch(signs.doctor);
   await expectAlerts(address, signs.alerts);
   if (opened === null) return;
-  const { page, complaints } = opened;
+  const { page, warnings: complaints } = opened;
   await page.getByRole("heading", { level: 1, name: signs.page }).waitFor({ timeout: patienceMs });
   expect(complaints).toEqual([]);
   await page.context().close();

@@ -2,8 +2,8 @@ import { readFile, writeFile } from "node:fs/promises";
 import { expect, test } from "vitest";
 import { command as call } from "../../cli/call.js";
 import type { Clerk } from "../../clerk/index.js";
-import type { Leases } from "../../kvserver/admin/api/types.js";
-import { clientTlsOf } from "../../rpc/tls/tlsFolder.js";
+import type { LeaseList } from "../../kvserver/admin/api/types.js";
+import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
 import { atLeader, membersAt } from "../support/clusterCalls.js";
 import { callPauseMs, eventually } from "../support/eventually.js";
 import type { ProcessCluster } from "../support/processCluster.js";
@@ -86,7 +86,7 @@ test("a removed node is locked out even if it kept its credentials", async () =>
   cluster = await startProcesses(3, [], { tls: true });
   const clerk = cluster.clerk();
   await clerk.put("x", "1");
-  const tls = clientTlsOf(cluster.certs("me"));
+  const tls = createClientTlsOptions(cluster.certs("me"));
   const removal = atLeader(cluster.nodes, (stub) => stub.RemoveMember({ id: 2 }), tls);
   expect((await removal).members).toHaveLength(3);
   expect(await cluster.processes.get(2)!.exited).toEqual({ code: 78, signal: null });
@@ -120,10 +120,10 @@ test("watched keys are hidden from a client without a certificate, even on the n
     }
     return undefined;
   });
-  const leases = (await (await fetch(`${watchedPage}api/leases`)).json()) as Leases;
+  const leases = (await (await fetch(`${watchedPage}api/leases`)).json()) as LeaseList;
   expect(leases).toEqual({
     leases: [],
-    leftOut: 0,
+    omittedCount: 0,
     watchers: [],
     showsAllLeases: false,
     showsAllWatchers: false,

@@ -2,7 +2,7 @@ import path from "node:path";
 import { beforeEach, expect, onTestFinished, test } from "vitest";
 import { formatConfigFile, MprpcConfig } from "../../config/index.js";
 import { KvNode } from "../../kvserver/process/node.js";
-import { placeIn } from "../../kvserver/process/place.js";
+import { createBootstrap } from "../../kvserver/process/nodeBootstrap.js";
 import { readSettings } from "../../kvserver/settings.js";
 import { silentLogger } from "../../lib/logger.js";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
@@ -19,7 +19,7 @@ async function start(nodeList: MprpcConfig, id: number, clusterKey: ClusterKey):
   const logged: string[] = [];
   const settings = readSettings(nodeList);
   const node = await KvNode.start({
-    place: placeIn(nodeList, id),
+    bootstrap: createBootstrap(nodeList, id),
     dataDir,
     newNode: "join",
     clusterKey,

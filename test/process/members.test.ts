@@ -79,7 +79,7 @@ test("a learner never votes, and does not affect availability if it never starts
   const learner = await cluster.join(3, ["--learner"]);
   await eventually("the learner to catch up", async () =>
     (await membersAt(cluster.nodes)).members.some(
-      ({ id, answers, behind }) => id === 3 && answers && !behind,
+      ({ id, reachable, behind }) => id === 3 && reachable && !behind,
     ),
   );
   const { port } = await deadAddress();
@@ -177,7 +177,7 @@ test("a new node whose config file lists more nodes does not stop the only node 
 /** Returns true if the leader is in contact with `member`. */
 async function isHeard(member: number): Promise<boolean> {
   const { members: all } = await membersAt(cluster.nodes);
-  return all.some(({ id, answers }) => id === member && answers === true);
+  return all.some(({ id, reachable }) => id === member && reachable === true);
 }
 
 /** Returns an address with no listener. */

@@ -1,7 +1,7 @@
 /** Connects more clients than the node's file descriptor limit allows. */
 import { connect } from "node:net";
 import { expect, it, onTestFinished } from "vitest";
-import { listens } from "../../kvserver/data/listens.js";
+import { isPortOpen } from "../../kvserver/data/portProbe.js";
 import { eventually } from "../support/eventually.js";
 import { freePorts } from "../support/freePorts.js";
 import { createProcesses } from "../support/fixtures.js";
@@ -29,7 +29,7 @@ it.each([
   const node = cluster.start(0, [], `ulimit -n ${maxFiles}`);
   const clerk = cluster.client;
   await clerk.put("k", "v");
-  if (atEtcd) await eventually("the etcd port", async () => listens("127.0.0.1", etcdPort));
+  if (atEtcd) await eventually("the etcd port", async () => isPortOpen("127.0.0.1", etcdPort));
   for (let i = 0; i < 2 * maxFiles; i++) {
     if (atOwn) await callIn(cluster.ports[0]!);
     if (atEtcd) await callIn(etcdPort);

@@ -12,7 +12,7 @@ test("a cluster that lost two of three nodes can be recovered with new nodes", a
   for (const value of ["1;", "2;", "3;"]) await clerk.append("log", value);
   await clerk.close();
   await eventually("all nodes to catch up", async () =>
-    (await membersAt(cluster.nodes)).members.every(({ answers, behind }) => answers && !behind),
+    (await membersAt(cluster.nodes)).members.every(({ reachable, behind }) => reachable && !behind),
   );
   await cluster.stopAll("SIGKILL");
 

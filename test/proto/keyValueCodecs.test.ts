@@ -103,7 +103,7 @@ const requests = {
   KeepAliveRequest: {
     ours: keepAliveRequestCodec,
     theirs: generated.KeepAliveRequestCodec,
-    message: fc.record({ leases: listOf(bytes), look: flag }),
+    message: fc.record({ leases: listOf(bytes), queryOnly: flag }),
   },
 };
 const replies = {
@@ -172,10 +172,10 @@ describe.each(Object.entries({ ...requests, ...replies }))("%s", (name, codecs) 
       fc.property(anyMessage, fc.nat(), fc.nat(255), (message, place, byte) => {
         const garbage = encode(ours, message);
         if (garbage.length > 0) garbage[place % garbage.length] = byte;
-        const refused = getDecodeError(ours, garbage);
-        expect(refused === null || refused.startsWith(`${name}: `)).toBe(true);
+        const rejected = getDecodeError(ours, garbage);
+        expect(rejected === null || rejected.startsWith(`${name}: `)).toBe(true);
         const alone =
-          name in replies && refused !== null && getDecodeError(theirs, garbage) === null;
+          name in replies && rejected !== null && getDecodeError(theirs, garbage) === null;
         expect(alone).toBe(false);
       }),
     );

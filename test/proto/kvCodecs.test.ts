@@ -104,10 +104,10 @@ describe.each(Object.entries(messages))("%s", (name, { fields, ...codecs }) => {
       fc.property(anyMessage, fc.nat(), fc.nat(255), (message, place, byte) => {
         const garbage = encode(ours, message);
         if (garbage.length > 0) garbage[place % garbage.length] = byte;
-        const refused = getDecodeError(ours, garbage);
-        expect(refused === null || refused.startsWith(`${name}: `)).toBe(true);
+        const rejected = getDecodeError(ours, garbage);
+        expect(rejected === null || rejected.startsWith(`${name}: `)).toBe(true);
         // The generated codec is stricter: it also rejects fields with the wrong wire type.
-        expect(refused !== null && getDecodeError(generated, garbage) === null).toBe(false);
+        expect(rejected !== null && getDecodeError(generated, garbage) === null).toBe(false);
       }),
     );
   });

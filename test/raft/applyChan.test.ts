@@ -81,10 +81,10 @@ test("the consumer can close the channel from its callback", async () => {
 
 test("notifies the producer when the queue has drained", async () => {
   const chan = newChan(2);
-  let rooms = 0;
-  chan.onDrain = () => rooms++;
+  let drains = 0;
+  chan.onDrain = () => drains++;
   expect(chan.push(command(1))).toBe(true);
   expect(chan.push(command(2))).toBe(false);
   expect(indexes((await chan.popBatch())!)).toEqual([1, 2]);
-  expect(rooms).toBe(1);
+  expect(drains).toBe(1);
 });

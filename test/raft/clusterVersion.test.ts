@@ -6,9 +6,9 @@ import { closeAfterTest } from "../support/fixtures.js";
 let cluster: RaftDrivers;
 
 /** Starts three nodes whose binaries support the given cluster versions. */
-async function startCluster(...programs: number[]): Promise<void> {
+async function startCluster(...versions: number[]): Promise<void> {
   cluster = closeAfterTest(new RaftDrivers(3));
-  programs.forEach((version, id) => (cluster.programs[id] = version));
+  versions.forEach((version, id) => (cluster.programs[id] = version));
   await cluster.startAll();
   await cluster.commit("first");
 }

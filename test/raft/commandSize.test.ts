@@ -20,7 +20,10 @@ afterEach(async () => {
   for (const close of closing.splice(0).toReversed()) await close();
 });
 
-async function lead(peers: readonly (RaftPeer | null)[], persister: WalPersister): Promise<Raft> {
+async function startLeader(
+  peers: readonly (RaftPeer | null)[],
+  persister: WalPersister,
+): Promise<Raft> {
   const node = new Raft({ options: raft });
   closing.push(() => node.stop());
   node.init(peers, 0, persister, new ApplyChan({ maxApplyEntries: 64, maxApplyBytes: 1 << 20 }));
@@ -37,7 +40,7 @@ async function takesUpTo(node: Raft, bytes: number): Promise<void> {
 
 test("command size is limited by the WAL record size", async () => {
   const persister = await open(new MemoryDisk(), { maxRecordBytes: 2_000 });
-  const node = await lead([null], persister);
+  const node = await startLeader([null], persister);
   expect(node.maxCommandBytes).toBe(persister.maxCommandBytes);
   expect(node.maxCommandBytes).toBeGreaterThan(1_900);
   await takesUpTo(node, node.maxCommandBytes);
@@ -61,7 +64,7 @@ test("command size is limited by the peer request size, including overhead", asy
   const { port } = await provider.run("127.0.0.1", 0);
   closing.push(() => provider.close(0));
   const peer = new RaftRpcUtil({ host: "127.0.0.1", port, rpc });
-  const node = await lead([null, peer], await open(new MemoryDisk()));
+  const node = await startLeader([null, peer], await open(new MemoryDisk()));
   expect(node.maxCommandBytes).toBeGreaterThan(1_900);
   await takesUpTo(node, node.maxCommandBytes);
   expect(largest).toBe(node.maxCommandBytes);

@@ -121,22 +121,22 @@ it("leadership moves to a node with free disk space, and writes fail if there is
   for (let round = 0; round < 6; round++) {
     // Change the disks one at a time, at random points in the transfer that the previous change triggered.
     const from = prng.int(0, 2);
-    const inTurn = nodes.map((_, i) => nodes[(from + i) % 3]!);
-    for (const node of [await cluster.leaderNode(), ...inTurn]) {
+    const inSequence = nodes.map((_, i) => nodes[(from + i) % 3]!);
+    for (const node of [await cluster.leaderNode(), ...inSequence]) {
       diskOf(node).freeBytes = () => 0;
       await new Promise((resolve) => setTimeout(resolve, prng.int(0, 30)));
     }
     await eventually("a disk-full rejection", async () => {
       const started = cluster.currentLeader()?.raft.start(Buffer.from("perhaps"));
-      return started?.refusal === "diskIsLow";
+      return started?.rejection === "diskIsLow";
     });
     for (const { raft } of nodes) raft.start(Buffer.from("refused"));
     await readsGoOn();
-    const roomy = prng.pick(nodes);
-    diskOf(roomy).freeBytes = () => much;
+    const nodeWithSpace = prng.pick(nodes);
+    diskOf(nodeWithSpace).freeBytes = () => much;
     await eventually(
       "the node with free space to become leader",
-      async () => cluster.currentLeader() === roomy,
+      async () => cluster.currentLeader() === nodeWithSpace,
     );
     await cluster.commit(`b${round}`);
     for (const node of nodes) diskOf(node).freeBytes = () => much;

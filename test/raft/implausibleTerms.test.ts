@@ -16,7 +16,7 @@ import { open } from "./persister/support.js";
 const hugeTerm = 2 ** 53 - 1;
 
 let raft: Raft;
-let complaints: string[];
+let warnings: string[];
 
 /** Creates a peer whose reply term is computed from the request term. */
 function peer(termOf: (term: number) => number): RaftPeer {
@@ -38,8 +38,8 @@ function peer(termOf: (term: number) => number): RaftPeer {
 }
 
 beforeEach(() => {
-  complaints = [];
-  const note = (_fields: object, text: string): void => void complaints.push(text);
+  warnings = [];
+  const note = (_fields: object, text: string): void => void warnings.push(text);
   const log = { debug: () => {}, info: () => {}, warn: note, error: note };
   const options = { minElectionTimeoutMs: 60_000, maxElectionTimeoutMs: 120_000 };
   raft = new Raft({ log, options });
@@ -52,9 +52,9 @@ async function start(peers: readonly (RaftPeer | null)[]): Promise<void> {
   raft.init(peers, 0, await open(new MemoryDisk()), applyChan);
 }
 
-function ask(method: string, request: object): Promise<MprpcController> {
+function sendRequest(method: string, request: object): Promise<MprpcController> {
   const controller = new MprpcController();
-  controller.origin = { revision: 2, peer: "", principal: identityOf(1) };
+  controller.origin = { protocolVersion: 2, peer: "", principal: identityOf(1) };
   const descriptor = raftService.methods.find(({ name }) => name === method)!;
   return new Promise((resolve) => {
     new RaftService(raft).callMethod(descriptor, controller, request, () => resolve(controller));
@@ -96,12 +96,12 @@ test.each(requests)(
   "a request with an implausible term is rejected: %s",
   async (method, requestOf) => {
     await start([null, peer((term) => term), peer((term) => term)]);
-    const controller = await ask(method, requestOf(hugeTerm));
+    const controller = await sendRequest(method, requestOf(hugeTerm));
     expect(controller.status).toBe(RpcStatus.INVALID_ARGUMENT);
     expect(controller.errorText()).toContain(`term ${hugeTerm} is implausible`);
     expect(raft.getState().term).toBe(0);
     // A large but plausible term, as when a new node joins a cluster that has had many elections.
-    expect((await ask(method, requestOf(2 ** 32))).failed()).toBe(false);
+    expect((await sendRequest(method, requestOf(2 ** 32))).failed()).toBe(false);
     expect(raft.getState().term).toBe(2 ** 32);
   },
 );
@@ -113,7 +113,7 @@ test("a reply with an implausible term is ignored, and the node is elected and c
       debug: () => {},
       info: () => {},
       warn: () => {},
-      error: (_, text) => complaints.push(text),
+      error: (_, text) => warnings.push(text),
     },
   });
   await start([null, peer(() => hugeTerm), peer((term) => term)]);
@@ -121,5 +121,5 @@ test("a reply with an implausible term is ignored, and the node is elected and c
   const { index } = raft.start(Uint8Array.of(1));
   await eventually("a commit", async () => raft.status().commitIndex >= index);
   expect(raft.getState().term).toBeLessThan(2 ** 32);
-  expect(complaints[0]).toContain(`term ${hugeTerm} is implausible`);
+  expect(warnings[0]).toContain(`term ${hugeTerm} is implausible`);
 });

@@ -23,7 +23,7 @@ function peerWith(Util: typeof RaftRpcUtil): {
   const open = (): PeerChannel => {
     const channel = count++;
     return {
-      revision: 2,
+      protocolVersion: 2,
       onConnectionLost: () => {},
       onConnectFailed: () => {},
       connectNow: () => {},

@@ -29,9 +29,9 @@ const service = new RaftService(raft);
 const addresses = await CppNodeAddresses.of([0, 1, 2].map((id) => ({ host: `10.0.0.${id}` })));
 
 /** Creates a connection from `host`, authenticated as node `member` if given. */
-function connection(revision: 1 | 2, host: string, member?: number): CallOrigin {
+function connection(protocolVersion: 1 | 2, host: string, member?: number): CallOrigin {
   const principal = member === undefined ? undefined : identityOf(member);
-  return { revision, peer: `${host}:40000`, principal };
+  return { protocolVersion, peer: `${host}:40000`, principal };
 }
 
 function send(to: RaftService, name: string, request: object, origin: CallOrigin): RpcStatus {

@@ -46,7 +46,7 @@ function balance(
   return { channel, stub: new kvServerRpc_Stub(channel) };
 }
 
-async function ask(stub: kvServerRpc_Stub, times: number): Promise<string> {
+async function callWithRetries(stub: kvServerRpc_Stub, times: number): Promise<string> {
   const answers = [];
   for (let i = 0; i < times; i++) answers.push(text((await stub.Get({})).Value));
   return answers.join("");
@@ -56,17 +56,17 @@ describe("pick_first", () => {
   test("uses the first server until its connection is lost, then the next one", async () => {
     const all = await startAll(3);
     const { stub } = balance(all.map(({ port }) => port));
-    expect(await ask(stub, 3)).toBe("000");
+    expect(await callWithRetries(stub, 3)).toBe("000");
     await all[0]!.provider.close(0);
-    expect(await ask(stub, 3)).toBe("111");
+    expect(await callWithRetries(stub, 3)).toBe("111");
     await all[1]!.provider.close(0);
-    expect(await ask(stub, 2)).toBe("22");
+    expect(await callWithRetries(stub, 2)).toBe("22");
   });
 
   test("skips unreachable servers", async () => {
     const [only] = await startAll(1);
     const { stub } = balance([await deadPort(), await deadPort(), only!.port]);
-    expect(await ask(stub, 2)).toBe("00");
+    expect(await callWithRetries(stub, 2)).toBe("00");
   });
 
   test("fails with the last server's error when no server can be reached", async () => {
@@ -84,12 +84,12 @@ describe("pick_first", () => {
   test("uses a server again after it was restarted", async () => {
     const [first] = await startAll(1);
     const { stub } = balance([first!.port, await deadPort()], { minBackoffMs: 1, maxBackoffMs: 2 });
-    expect(await ask(stub, 1)).toBe("0");
+    expect(await callWithRetries(stub, 1)).toBe("0");
     await first!.provider.close(0);
     await expect(stub.Get({})).rejects.toMatchObject({ code: "UNAVAILABLE" });
     const again = await startProvider({}, first!.port);
     again.service.get = () => ({ Value: bytes("again") });
-    await expect.poll(() => ask(stub, 1).catch(() => "")).toBe("again");
+    await expect.poll(() => callWithRetries(stub, 1).catch(() => "")).toBe("again");
   });
 });
 
@@ -105,7 +105,7 @@ describe("round_robin", () => {
       () => channel.channels.every(({ state }) => state === "ready"),
       "all servers are connected",
     );
-    const answers = await ask(stub, 9);
+    const answers = await callWithRetries(stub, 9);
     for (const n of ["0", "1", "2"]) expect(answers.split(n)).toHaveLength(4);
   });
 
@@ -116,14 +116,14 @@ describe("round_robin", () => {
     const { channel, stub } = balance(ports, options);
     await stub.Get({});
     await all[0]!.provider.close(0);
-    expect(await ask(stub, 4)).toBe("1111");
+    expect(await callWithRetries(stub, 4)).toBe("1111");
     const again = await startProvider({}, ports[0]);
     again.service.get = () => ({ Value: bytes("0") });
     await until(() => {
       void stub.Get({});
       return channel.channels[0]!.state === "ready";
     }, "the first server is reconnected");
-    expect((await ask(stub, 4)).split("0")).toHaveLength(3);
+    expect((await callWithRetries(stub, 4)).split("0")).toHaveLength(3);
   });
 
   test("sends few calls to a server that accepts connections but does not respond", async () => {

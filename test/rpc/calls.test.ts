@@ -61,7 +61,7 @@ describe("a call", () => {
     const reply = await get(running.stub, "key");
     expect(text(reply.Err)).toBe("OK");
     expect(text(reply.Value)).toBe("key");
-    expect(seen?.revision).toBe(2);
+    expect(seen?.protocolVersion).toBe(2);
     expect(seen?.peer).toMatch(/^127\.0\.0\.1:\d+$/);
     expect(running.stub.channel).toMatchObject({ revision: 2, state: "ready" });
   });

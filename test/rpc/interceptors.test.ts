@@ -44,7 +44,7 @@ function noting(name: string, notes: string[]): Interceptor {
   };
 }
 
-const refusing: Interceptor = () => () => Promise.reject(denied);
+const rejecting: Interceptor = () => () => Promise.reject(denied);
 const throwing: Interceptor = () => () => {
   throw new Error("a mistake");
 };
@@ -107,7 +107,7 @@ describe("channel interceptors", () => {
     const { feed, port } = await startFeed();
     const plain = openChannel(port);
     const cases = [
-      [refusing, "PERMISSION_DENIED", "not you"],
+      [rejecting, "PERMISSION_DENIED", "not you"],
       [throwing, "INTERNAL", "an interceptor failed"],
       [crossed({ kind: "unary", message: undefined }), "INTERNAL", "an interceptor failed"],
     ] as const;
@@ -226,7 +226,7 @@ describe("provider interceptors", () => {
 
   test("may throw before the handler runs", async () => {
     for (const [interceptor, code, reports] of [
-      [refusing, "PERMISSION_DENIED", 0],
+      [rejecting, "PERMISSION_DENIED", 0],
       [throwing, "INTERNAL", 2],
     ] as const) {
       const { feed, port, errors } = await startFeed({ interceptors: [interceptor] });
@@ -290,16 +290,16 @@ describe("provider interceptors", () => {
   });
 
   test("receive a copy of a response whose buffer the service reuses", async () => {
-    const lent = Buffer.from("as it was");
+    const borrowed = Buffer.from("as it was");
     const { feed, provider, port } = await startFeed({ interceptors: [noting("a", [])] });
     const name = "Lender";
-    const answers: unknown[] = [{ Value: lent }, { Value: "no bytes" }];
+    const answers: unknown[] = [{ Value: borrowed }, { Value: "no bytes" }];
     provider.notifyService({
       descriptor: { ...feed.descriptor, name },
       borrowsBytes: true,
       callMethod: (_method, _controller, _request, done) => {
         done(answers.shift());
-        lent.fill("x");
+        borrowed.fill("x");
       },
     });
     const channel = openChannel(port);
@@ -312,7 +312,7 @@ describe("provider interceptors", () => {
   });
 
   test("a service without streams rejects streaming calls with UNIMPLEMENTED", async () => {
-    const { feed, provider, port } = await startFeed({ interceptors: [refusing] });
+    const { feed, provider, port } = await startFeed({ interceptors: [rejecting] });
     const name = "Bare";
     provider.notifyService({
       descriptor: { ...feed.descriptor, name },

@@ -211,12 +211,12 @@ describe("MprpcChannel", () => {
     const connectTimeoutMs = 20;
     const stub = new kvServerRpc_Stub(openChannel(port, { connectTimeoutMs }));
     const reply = stub.Get({ Key: bytes("k") });
-    const standStill = (): void => {
+    const blockEventLoop = (): void => {
       const end = performance.now() + 3 * connectTimeoutMs;
       while (performance.now() < end);
     };
     // The socket starts connecting in the first tick.
-    process.nextTick(() => process.nextTick(standStill));
+    process.nextTick(() => process.nextTick(blockEventLoop));
     expect(text((await reply).Value)).toBe("k");
   });
 
@@ -230,10 +230,10 @@ describe("MprpcChannel", () => {
     await first.provider.close(0);
     await until(() => lost.length === 1, "the channel detects the disconnect");
     expect(lost[0]!.code).toBe("UNAVAILABLE");
-    expect(channel.revision).toBeUndefined();
+    expect(channel.protocolVersion).toBeUndefined();
     await startProvider({}, first.port);
     expect(text((await stub.Get({ Key: bytes("again") })).Value)).toBe("again");
-    expect(channel.revision).toBe(2);
+    expect(channel.protocolVersion).toBe(2);
   });
 
   test("when the connection is lost, in-flight calls fail and queued calls use the next connection", async () => {

@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { noBytes } from "../../lib/bytes.js";
 import { GetReplyCodec, kvServerRpc_Stub, RpcReplyHeaderCodec } from "../../proto/index.js";
-import { refusedFlag } from "../../rpc/frames/framing.js";
+import { rejectedFlag } from "../../rpc/frames/framing.js";
 import { RpcStatus, type RpcError, type RpcProviderOptions } from "../../rpc/index.js";
 import { maxTransferMs } from "../../rpc/options.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
@@ -309,8 +309,8 @@ describe("a call abandoned by its client", () => {
     );
     client.send(Buffer.concat([frame({ call_id: 2, flags: 1 }), get(4, bytes("k"))]));
     await until(() => statuses(client.received).has(4), "a reply");
-    const refused = replies(client.received).find(({ call_id }) => call_id === 4);
-    expect(refused).toMatchObject({ status: RpcStatus.RESOURCE_EXHAUSTED, flags: refusedFlag });
+    const rejected = replies(client.received).find(({ call_id }) => call_id === 4);
+    expect(rejected).toMatchObject({ status: RpcStatus.RESOURCE_EXHAUSTED, flags: rejectedFlag });
     release();
     await until(() => statuses(client.received).has(3), "the handlers are done");
     client.send(get(5, bytes("k")));
@@ -329,8 +329,8 @@ describe("a call abandoned by its client", () => {
     vi.advanceTimersByTime(parkedTimeoutMs);
     await until(() => controllers[0]!.isCanceled(), "the cancel is read");
     await until(() => statuses(client.received).has(2), "a reply");
-    const [refused] = replies(client.received);
-    expect(refused).toMatchObject({ status: RpcStatus.RESOURCE_EXHAUSTED, flags: refusedFlag });
+    const [rejected] = replies(client.received);
+    expect(rejected).toMatchObject({ status: RpcStatus.RESOURCE_EXHAUSTED, flags: rejectedFlag });
   });
 
   test("does not block its channel, even if the handler never finishes", async () => {

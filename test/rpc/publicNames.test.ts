@@ -21,14 +21,14 @@ it.each([
       "RpcError RpcErrorOptions RpcProvider RpcProviderOptions RpcService RpcStatus RpcStatusName " +
       "ServerAddress ServerErrorContext ServerTlsOptions ServiceDescriptor StreamFlow StreamOutput " +
       "StreamReply StreamSink StreamSource TlsCredentials TlsFilePaths TlsFiles TlsSource UnaryChannel UnaryReply " +
-      "anyNodeName getCertificateExpiry clientTlsOf detail findDetail interceptChannel nodeIdsIn nodeNameOf " +
-      "streamsReplies streamsRequests tlsFolder traceChannel traceService",
+      "anyNodeName getCertificateExpiry createClientTlsOptions detail findDetail interceptChannel getCertificateNodeIds getNodeDnsName " +
+      "streamsReplies streamsRequests tlsDirectory traceChannel traceService",
   ],
   [
     "runtime.ts",
     "ByteWriter CallOptions MessageReader MessageStream MethodDescriptor MprpcController NamedCodec RpcChannel " +
       "RpcService ServiceDescriptor UnaryChannel bigintKey booleanKey callServerStream callUnary defineCodec " +
-      "integerKey protobuf requestsOf settle unimplemented utilWithoutLong",
+      "integerKey protobuf toRequestSource settle unimplemented utilWithoutLong",
   ],
 ])("%s exports these names and no others", (file, names) => {
   expect(exportedNames(file).join(" ")).toBe(names);

@@ -2,7 +2,7 @@
 import { PassThrough } from "node:stream";
 import { describe, expect, test } from "vitest";
 import { callUnary } from "../../rpc/api/stub.js";
-import { requestsOf } from "../../rpc/client/requestSource.js";
+import { toRequestSource } from "../../rpc/client/requestSource.js";
 import {
   BalancedChannel,
   interceptChannel,
@@ -130,7 +130,7 @@ describe("a request stream", () => {
       callMethod: upload.callMethod.bind(upload),
     });
     const method = { ...joinMethod, serviceName: "Old" };
-    const asStream = callUnary<unknown, unknown>(channel, method, requestsOf(keys("a")));
+    const asStream = callUnary<unknown, unknown>(channel, method, toRequestSource(keys("a")));
     await expect(asStream).rejects.toMatchObject({
       code: "UNIMPLEMENTED",
       message: "service Old has no method Join(stream)",
@@ -297,12 +297,12 @@ describe("when a request stream terminates early, both sides get the reason", ()
     await expect(join(channel, broken())).rejects.toMatchObject({ code: "INTERNAL", cause });
     await until(() => seen.error !== null, "the end of the handler's loop");
     expect(seen.error).toMatchObject({ code: "CANCELLED" });
-    const refused = new RpcError(RpcStatus.DATA_LOSS, "the file is damaged");
-    async function* damaged() {
+    const rejected = new RpcError(RpcStatus.DATA_LOSS, "the file is damaged");
+    async function* corrupt() {
       yield* keys("a");
-      throw refused;
+      throw rejected;
     }
-    expect((await collect(echo(channel, damaged()))).error).toMatchObject({ code: "DATA_LOSS" });
+    expect((await collect(echo(channel, corrupt()))).error).toMatchObject({ code: "DATA_LOSS" });
     expect(errors).toEqual([]);
   });
 

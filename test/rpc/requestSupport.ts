@@ -12,7 +12,7 @@ import {
 } from "../../rpc/index.js";
 import { callUnary, settle } from "../../rpc/api/stub.js";
 import { callServerStream } from "../../rpc/client/messageStream.js";
-import { requestsOf, type Requests } from "../../rpc/client/requestSource.js";
+import { toRequestSource, type Requests } from "../../rpc/client/requestSource.js";
 import { bytes, closeLater } from "./support.js";
 
 type Request = GetArgs.$Properties;
@@ -106,7 +106,7 @@ export async function join(
   options?: CallOptions | MprpcController,
 ): Promise<string> {
   const any: MethodDescriptor<unknown, GetReply> = joinMethod;
-  const { Value } = await callUnary(channel, any, requestsOf(requests), options);
+  const { Value } = await callUnary(channel, any, toRequestSource(requests), options);
   return Buffer.from(Value).toString();
 }
 
@@ -116,5 +116,5 @@ export function echo(
   options?: CallOptions | MprpcController,
 ): MessageStream<GetReply> {
   const any: MethodDescriptor<unknown, GetReply> = echoMethod;
-  return callServerStream(channel, any, requestsOf(requests), options);
+  return callServerStream(channel, any, toRequestSource(requests), options);
 }

@@ -11,7 +11,7 @@ const seconds = Number(process.env["SOAK_SECONDS"] ?? 2);
 const seed = Number(process.env["SOAK_SEED"] ?? 1);
 const lanes = 32;
 /** With fewer replies the test would prove little. */
-const minAnswers = 200;
+const minReplies = 200;
 
 /** A relay that resets either all connections together, or one in the middle of a chunk. */
 async function startRelay(port: number, prng: Prng) {
@@ -98,7 +98,7 @@ test(
     let answers = 0;
     const lane = async (): Promise<void> => {
       // On a busy machine most calls exceed their deadlines of a few milliseconds.
-      while (performance.now() < endsAt || answers < minAnswers) {
+      while (performance.now() < endsAt || answers < minReplies) {
         const key = `call ${outcomes.size}`;
         const outcome = { dones: 0, status: RpcStatus.OK, notSent: false, value: "" };
         outcomes.set(key, outcome);

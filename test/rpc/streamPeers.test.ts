@@ -23,7 +23,7 @@ import {
 } from "./wireFrames.js";
 
 /** Starts a server that calls `answer` for each request, and a channel to it. */
-async function answering(
+async function startScriptedServer(
   answer: (header: RpcHeader, connection: RawSocket) => void,
   options: Parameters<typeof openChannel>[1] = {},
 ): Promise<{ readonly channel: MprpcChannel; readonly headers: RpcHeader[] }> {
@@ -48,7 +48,7 @@ describe("a client-side stream", () => {
   test("sends its window and no deadline, and grants half a window at a time", async () => {
     const cost = 100 + 2 + 16;
     const window = 10 * cost;
-    const { channel, headers } = await answering(
+    const { channel, headers } = await startScriptedServer(
       ({ call_id, flags, credit }, connection) => {
         if (flags === 0 || flags === 8) {
           for (let sent = 0; sent < credit / cost; sent++) {
@@ -72,7 +72,7 @@ describe("a client-side stream", () => {
   });
 
   test("sends its deadline", async () => {
-    const { channel, headers } = await answering(({ call_id }, connection) => {
+    const { channel, headers } = await startScriptedServer(({ call_id }, connection) => {
       connection.send(replyFrame({ call_id }));
     });
     await collect(watch(channel, { timeoutMs: 5_000 }));
@@ -80,7 +80,7 @@ describe("a client-side stream", () => {
     expect(headers[0]!.timeout_ms).toBeLessThanOrEqual(5_000);
   });
 
-  const misdeeds: [string, (id: number) => Buffer, string, string][] = [
+  const violations: [string, (id: number) => Buffer, string, string][] = [
     [
       "exceeds its credit",
       (id) => Buffer.concat(Array.from({ length: 9 }, () => messageFrame(id, new Uint8Array(500)))),
@@ -100,10 +100,10 @@ describe("a client-side stream", () => {
       "maxReplyBytes",
     ],
   ];
-  test.each(misdeeds)(
+  test.each(violations)(
     "fails and is canceled when the server %s",
     async (_name, frames, code, why) => {
-      const { channel, headers } = await answering(
+      const { channel, headers } = await startScriptedServer(
         ({ call_id, flags, method_name }, connection) => {
           if (text(method_name) === "Watch") connection.send(frames(call_id));
           else if (flags === 0)
@@ -120,7 +120,7 @@ describe("a client-side stream", () => {
   );
 
   test("fails when its last frame has a message; later frames are ignored", async () => {
-    const { channel } = await answering(({ call_id }, connection) => {
+    const { channel } = await startScriptedServer(({ call_id }, connection) => {
       connection.send(replyFrame({ call_id }, encodeReply(bytes("v"))));
       connection.send(messageFrame(call_id, bytes("late")));
     });
@@ -129,7 +129,7 @@ describe("a client-side stream", () => {
   });
 
   test("a unary call that receives a stream fails and is canceled", async () => {
-    const { channel, headers } = await answering(({ call_id, flags }, connection) => {
+    const { channel, headers } = await startScriptedServer(({ call_id, flags }, connection) => {
       if (flags === 0) connection.send(messageFrame(call_id, bytes("v")));
     });
     await expect(get(channel, "k")).rejects.toMatchObject({ code: "INTERNAL" });
@@ -137,10 +137,10 @@ describe("a client-side stream", () => {
   });
 
   test("is retried on the next connection when a draining server rejects it", async () => {
-    let refused = 0;
-    const { channel, headers } = await answering(({ call_id, credit }, connection) => {
+    let rejected = 0;
+    const { channel, headers } = await startScriptedServer(({ call_id, credit }, connection) => {
       if (credit === 0) return;
-      if (refused++ === 0) {
+      if (rejected++ === 0) {
         connection.send(replyFrame({ flags: 2 }));
         connection.send(replyFrame({ call_id, status: 14, flags: 8 }));
         return;
@@ -153,19 +153,19 @@ describe("a client-side stream", () => {
   });
 
   test("to a protocol v1 server fails with UNIMPLEMENTED, whether or not it is the first call", async () => {
-    const { channel } = await answering((_header, connection) =>
+    const { channel } = await startScriptedServer((_header, connection) =>
       connection.send(encodeReply(bytes("v"))),
     );
     expect((await collect(watch(channel))).error?.code).toBe("UNIMPLEMENTED");
     expect(text((await get(channel, "k")).Value)).toBe("v");
-    expect(channel.revision).toBe(1);
+    expect(channel.protocolVersion).toBe(1);
     const second = watch(channel);
     expect((await collect(second)).error?.code).toBe("UNIMPLEMENTED");
     expect(second.controller.notSent).toBe(true);
   });
 
   test("to an unresponsive server fails after callTimeoutMs", async () => {
-    const { channel } = await answering(() => {}, { callTimeoutMs: 30 });
+    const { channel } = await startScriptedServer(() => {}, { callTimeoutMs: 30 });
     expect((await collect(watch(channel))).error?.code).toBe("DEADLINE_EXCEEDED");
   });
 });
@@ -224,7 +224,7 @@ describe("one-way calls", () => {
     const channel = openChannel(port);
     const names = Array.from({ length: 100 }, (_, index) => `${index}`);
     channel.notify(getMethod, { Key: bytes("first") });
-    await until(() => channel.revision === 2, "the protocol version is known");
+    await until(() => channel.protocolVersion === 2, "the protocol version is known");
     for (const name of names) channel.notify(getMethod, { Key: bytes(name) });
     await until(() => keys.length === 101, "all calls have arrived");
     expect(keys).toEqual(["first", ...names]);
@@ -332,7 +332,7 @@ describe("one-way calls", () => {
   });
 
   test("to a protocol v1 server are ordinary calls whose replies are dropped", async () => {
-    const { channel, headers } = await answering((_header, connection) =>
+    const { channel, headers } = await startScriptedServer((_header, connection) =>
       connection.send(encodeReply(bytes("v"))),
     );
     await get(channel, "k");
@@ -356,7 +356,7 @@ describe("pings", () => {
   });
 
   test("a channel responds to the server's ping", async () => {
-    const { channel, headers } = await answering(({ call_id, flags }, connection) => {
+    const { channel, headers } = await startScriptedServer(({ call_id, flags }, connection) => {
       if (flags !== 0) return;
       connection.send(replyFrame({ flags: 4 }));
       connection.send(replyFrame({ call_id }, encodeReply(bytes("v"))));

@@ -198,9 +198,9 @@ describe("a stream fails", () => {
       const channel = openChannel(port, { maxStreams });
       const open = Array.from({ length: Math.min(maxStreams, 3) }, () => watch(channel));
       for (const stream of open) expect(text((await stream.next()).value!.Value)).toBe("open");
-      const refused = watch(channel);
-      expect((await collect(refused)).error?.code).toBe("RESOURCE_EXHAUSTED");
-      expect(refused.controller.notSent).toBe(maxStreams === 2);
+      const rejected = watch(channel);
+      expect((await collect(rejected)).error?.code).toBe("RESOURCE_EXHAUSTED");
+      expect(rejected.controller.notSent).toBe(maxStreams === 2);
       expect(text((await get(channel, "unary calls go on")).Value)).toBe("unary calls go on");
       channel.close();
       for (const stream of open) expect((await collect(stream)).error?.code).toBe("CANCELLED");
@@ -217,8 +217,8 @@ describe("a stream fails", () => {
     const large = "x".repeat(4 * 1024 * 1024);
     const open = Array.from({ length: 15 }, () => watch(channel, {}, large));
     for (const stream of open) expect(text((await stream.next()).value!.Value)).toBe("open");
-    const refused = [watch(channel, {}, large), watch(channel, {}, large)].map(collect);
-    expect(await Promise.race(refused)).toMatchObject({ error: { code: "RESOURCE_EXHAUSTED" } });
+    const rejected = [watch(channel, {}, large), watch(channel, {}, large)].map(collect);
+    expect(await Promise.race(rejected)).toMatchObject({ error: { code: "RESOURCE_EXHAUSTED" } });
     expect(text((await watch(channel).next()).value!.Value)).toBe("open");
   });
 

@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { RpcHeaderCodec } from "../../proto/index.js";
 import { RpcError, RpcProvider, RpcStatus, type MprpcController } from "../../rpc/index.js";
 import { ByteWriter } from "../../rpc/protobuf/byteWriter.js";
-import { callKindOf } from "../../rpc/client/clientCall.js";
+import { createCallKind } from "../../rpc/client/clientCall.js";
 import {
   creditFlag,
   endFlag,
@@ -13,7 +13,7 @@ import {
   notifyFlag,
   pingFlag,
   pongFlag,
-  refusedFlag,
+  rejectedFlag,
   replyCreditFlag,
   ReplyFramer,
   replyPingFlag,
@@ -62,7 +62,11 @@ const limits = { maxHeaderBytes: 1024, maxBodyBytes: 1024 };
 const check = new RequestFramer(HealthMethods.Check);
 const watch = new RequestFramer(HealthMethods.Watch);
 const reply = new ReplyFramer(HealthMethods.Check.response);
-const checkAll = callKindOf({ ...HealthMethods.Check, name: "CheckAll", kind: "client_stream" });
+const checkAll = createCallKind({
+  ...HealthMethods.Check,
+  name: "CheckAll",
+  kind: "client_stream",
+});
 const shop = { service: "shop" };
 const serving = { status: ServingStatus.SERVING };
 const token = [{ key: "token", value: Buffer.from("t1") }];
@@ -108,7 +112,7 @@ const encoders: Readonly<Record<string, (writer: ByteWriter) => unknown>> = {
     writeStatus(
       writer,
       6,
-      { status: RpcStatus.UNAVAILABLE, errorText: "draining", flags: refusedFlag },
+      { status: RpcStatus.UNAVAILABLE, errorText: "draining", flags: rejectedFlag },
       limits,
     ),
 };

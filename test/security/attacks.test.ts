@@ -9,16 +9,16 @@ import {
 } from "node:net";
 import { connect as connectTls, createServer as createTlsServer } from "node:tls";
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
-import { Authority } from "../../cli/cert/authority.js";
+import { CertificateAuthority } from "../../cli/cert/certificateAuthority.js";
 import { Clerk } from "../../clerk/index.js";
 import { realEnvironment } from "../../lib/environment.js";
 import { platform } from "../../lib/platform.js";
 import { Access_Stub, raftRpc_Stub } from "../../proto/index.js";
 import { RpcError } from "../../rpc/api/status.js";
-import { tlsFolder } from "../../rpc/tls/tlsFolder.js";
+import { tlsDirectory } from "../../rpc/tls/tlsDirectory.js";
 import { eventually, patienceMs } from "../support/eventually.js";
 import { sampleOf } from "../support/thorough.js";
-import { failureOf } from "../clerk/harness.js";
+import { getFailure } from "../clerk/harness.js";
 import { closeAfterTest } from "../support/fixtures.js";
 import type { InProcessCluster } from "../support/inProcessCluster.js";
 import { addUser, changeAccess, nodeCredentials, startSecured } from "../support/access.js";
@@ -33,7 +33,7 @@ let cluster: InProcessCluster;
 beforeAll(async () => {
   cluster = await startSecured(3, electionTimeouts);
   await addUser(cluster, "ada", [{ prefix: Buffer.from("a/"), read: true, write: true }]);
-  await cluster.addCertificate("mallory", await Authority.create());
+  await cluster.addCertificate("mallory", await CertificateAuthority.create());
 });
 afterAll(() => cluster?.close());
 
@@ -81,7 +81,7 @@ async function received(server: Server, sockets: "connection" | "secureConnectio
   });
   onTestFinished(() => clerk.close());
   // The deadline may expire during a backoff or during an attempt.
-  expect((await failureOf(clerk.get("a/x"))).code).toMatch(/UNREACHABLE|TIMEOUT/);
+  expect((await getFailure(clerk.get("a/x"))).code).toMatch(/UNREACHABLE|TIMEOUT/);
   return Buffer.concat(bytes);
 }
 
@@ -112,7 +112,7 @@ describe("Raft messages are rejected", () => {
 describe("a client", () => {
   it("is unauthenticated with a certificate from another CA or with a node certificate", async () => {
     for (const certs of ["mallory", "node0"])
-      expect(await failureOf(cluster.clerkAs(certs).get("a/x"))).toMatchObject({
+      expect(await getFailure(cluster.clerkAs(certs).get("a/x"))).toMatchObject({
         code: "UNAUTHENTICATED",
       });
   });
@@ -135,7 +135,7 @@ describe("a client", () => {
 
   it("can't connect without TLS or with an outdated TLS version", async () => {
     const plain = cluster.clerk({ timeoutMs: 500 });
-    expect((await failureOf(plain.get("a/x"))).code).toMatch(/UNREACHABLE|TIMEOUT/);
+    expect((await getFailure(plain.get("a/x"))).code).toMatch(/UNREACHABLE|TIMEOUT/);
     const { host, port } = cluster.nodes[0]!;
     const { ca } = cluster.authority!;
     const old = connectTls({
@@ -152,7 +152,7 @@ describe("a client", () => {
 
 describe("a Clerk with a password sends nothing", () => {
   it("to a server that presents a user certificate", async () => {
-    const credentials = tlsFolder(cluster.certs("ada")).load();
+    const credentials = tlsDirectory(cluster.certs("ada")).load();
     expect(await received(createTlsServer(credentials), "secureConnection")).toHaveLength(0);
   });
 
@@ -187,7 +187,7 @@ describe("revoked permissions", () => {
     await takeRights();
     await root.put("a/secret", "1");
     for (const watch of watches)
-      expect(await failureOf(watch.next())).toMatchObject({ code: "PERMISSION_DENIED" });
+      expect(await getFailure(watch.next())).toMatchObject({ code: "PERMISSION_DENIED" });
     await giveRights();
   });
 
@@ -205,7 +205,7 @@ describe("revoked permissions", () => {
       await ada.put("a/x", "allowed");
       await takeRights();
       await cluster.changeLeader();
-      expect(await failureOf(ada.put("a/x", "refused"))).toMatchObject({
+      expect(await getFailure(ada.put("a/x", "refused"))).toMatchObject({
         code: "PERMISSION_DENIED",
       });
       await giveRights();

@@ -38,7 +38,7 @@ function messageOf<Req>(method: MethodDescriptor<Req>, request: Req): Message {
 async function helloOf(keyFile: string): Promise<Message> {
   const key = await ClusterKey.loadOrCreate(keyFile);
   const versions = { clusterVersion: 2, knownVersion: 2 };
-  const raft = { ...versions, memberKnows: () => {}, nodeConnected: () => {} };
+  const raft = { ...versions, setSupportedVersion: () => {}, nodeConnected: () => {} };
   const handshake = new NodeHandshake({
     key,
     me: 1,
@@ -59,7 +59,7 @@ async function helloOf(keyFile: string): Promise<Message> {
 function frameOf({ method, request }: Message, index: number, damage: number, prng: Prng): Buffer {
   const service_name = bytes(method.serviceName);
   const method_name = bytes(method.name);
-  const sent = prng.chance(damage) ? Buffer.concat(mutate([[request]], prng).pieces) : request;
+  const sent = prng.chance(damage) ? Buffer.concat(mutate([[request]], prng).chunks) : request;
   return frame({ service_name, method_name, call_id: index + 1 }, sent);
 }
 

@@ -1,4 +1,4 @@
-import { clusterVersionOf } from "../../raft/core/clusterVersions.js";
+import { parseClusterVersion } from "../../raft/core/clusterVersions.js";
 import type { ClusterVersion, LogEntry, RaftCore } from "../../raft/core/index.js";
 
 /** The subset of `NodeView` used here. */
@@ -21,7 +21,7 @@ export class VersionRules {
 
   /** Checks that a leader's `entry` does not raise the version beyond what any node supports. */
   logged(entry: LogEntry, nodes: readonly Node[]): string | null {
-    const raised = clusterVersionOf(entry);
+    const raised = parseClusterVersion(entry);
     // A cluster's first leader does not wait for members that it has not contacted.
     if (raised === undefined || this.isForced || entry.index === 1) return null;
     const old = nodes.find(({ knownVersion }) => knownVersion < raised.version);
@@ -30,7 +30,7 @@ export class VersionRules {
   }
 
   committed(entry: LogEntry): void {
-    const version = clusterVersionOf(entry);
+    const version = parseClusterVersion(entry);
     if (version !== undefined) this.#committed.push({ index: entry.index, version });
   }
 

@@ -56,7 +56,7 @@ export async function nodeCredentials(
     raft: {
       clusterVersion: knownVersion,
       knownVersion,
-      memberKnows: () => {},
+      setSupportedVersion: () => {},
       nodeConnected: () => {},
     },
   });

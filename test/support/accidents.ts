@@ -2,8 +2,8 @@
 import { spawn } from "node:child_process";
 import { statfs, writeFile } from "node:fs/promises";
 import path from "node:path";
-import { Authority } from "../../cli/cert/authority.js";
-import { writeIdentity } from "../../cli/cert/identityFolder.js";
+import { CertificateAuthority } from "../../cli/cert/certificateAuthority.js";
+import { writeIdentity } from "../../cli/cert/identityDirectory.js";
 import { MprpcConfig } from "../../config/index.js";
 import { FailingDisk } from "../process/failingDisk.js";
 import { callPauseMs } from "./eventually.js";
@@ -66,7 +66,7 @@ export async function reissueCertificate(
   id: number,
   options: { days?: number } = {},
 ): Promise<void> {
-  const authority = await Authority.load(cluster.certs());
+  const authority = await CertificateAuthority.load(cluster.certs());
   const { nodeId } = MprpcConfig.loadFile(cluster.nodesFile).nodes[id]!;
   await writeIdentity(
     cluster.certs(`node${id}`),

@@ -69,7 +69,7 @@ export class ChangingCluster {
       this.clock.setTimer(0, () => {
         const answer = this.#serve(port, name, request);
         if ("status" in answer) return done(null, answer);
-        node.revision = node.speaks;
+        node.protocolVersion = node.speaks;
         return done(answer as never, null);
       });
       return { sent: true, startCancel: () => {} };
@@ -129,7 +129,7 @@ export class ChangingCluster {
     const members = Object.entries(this.#ports).map(([member, port]) => ({
       id: Number(member),
       addresses: [`node:${port}`],
-      answers: this.#idAt(port) !== undefined,
+      reachable: this.#idAt(port) !== undefined,
       ...this.details[Number(member)],
     }));
     return {

@@ -4,7 +4,7 @@ import type {
   AttemptFailure,
   GetRequest,
   PutAppendRequest,
-  Revision,
+  ProtocolVersion,
   ServerNode,
   ServerReply,
   ServerStatus,
@@ -124,7 +124,7 @@ export class FakeRequest implements Attempt {
   }
 
   #succeed(reply: object): void {
-    this.#node.revision = this.#node.speaks;
+    this.#node.protocolVersion = this.#node.speaks;
     this.#end(reply, null);
   }
 
@@ -158,9 +158,9 @@ export class FakeNode implements ServerNode {
   readonly address: string;
   readonly clock: VirtualEnvironment;
   /** The value of `revision` from the first reply on. */
-  speaks: Revision = 2;
-  revision: Revision = 0;
-  refusesSessions = false;
+  speaks: ProtocolVersion = 2;
+  protocolVersion: ProtocolVersion = 0;
+  rejectsSessions = false;
   closed = false;
   readonly requests: FakeRequest[] = [];
   /** Serves the watches. */

@@ -2,8 +2,8 @@ import { randomBytes } from "node:crypto";
 import { mkdtemp, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { Authority } from "../../cli/cert/authority.js";
-import { writeIdentity } from "../../cli/cert/identityFolder.js";
+import { CertificateAuthority } from "../../cli/cert/certificateAuthority.js";
+import { writeIdentity } from "../../cli/cert/identityDirectory.js";
 import type { Clerk, ClerkSettings } from "../../clerk/index.js";
 import { formatConfigFile, MprpcConfig } from "../../config/index.js";
 import type { KvNode, NodeConfig } from "../../kvserver/process/node.js";
@@ -24,7 +24,7 @@ import { RpcError, RpcStatus } from "../../rpc/api/status.js";
 import { callUnary } from "../../rpc/api/stub.js";
 import type { MethodDescriptor } from "../../rpc/api/service.js";
 import { MprpcChannel, type MprpcChannelOptions } from "../../rpc/mprpcChannel.js";
-import { clientTlsOf } from "../../rpc/tls/tlsFolder.js";
+import { createClientTlsOptions } from "../../rpc/tls/tlsDirectory.js";
 import { defaultSettings, TestCluster } from "../../testing/testCluster.js";
 import { freePorts } from "./freePorts.js";
 import { eventually, patienceMs } from "./eventually.js";
@@ -61,7 +61,7 @@ export class InProcessCluster extends TestCluster {
   readonly nodesFile: string;
   readonly config: MprpcConfig;
   /** Set with the option `tls`. */
-  readonly authority: Authority | undefined;
+  readonly authority: CertificateAuthority | undefined;
   protected override readonly maxLeaderMs = patienceMs;
   readonly #options: InProcessOptions;
   readonly #channels: MprpcChannel[] = [];
@@ -74,10 +74,10 @@ export class InProcessCluster extends TestCluster {
     config: MprpcConfig,
     dataDir: string,
     options: InProcessOptions,
-    authority?: Authority,
+    authority?: CertificateAuthority,
   ) {
     super({
-      nodeList: config,
+      config,
       settings: readSettings(config),
       dataDir,
       log: options.log ?? silentLogger,
@@ -105,7 +105,7 @@ export class InProcessCluster extends TestCluster {
       lines.push(...ports.map((_, id) => `node${id}id=${randomBytes(16).toString("hex")}\n`));
     const file =
       formatConfigFile(ports.map((port) => ({ host: "127.0.0.1", port }))) + lines.join("");
-    const authority = tls ? await Authority.create() : undefined;
+    const authority = tls ? await CertificateAuthority.create() : undefined;
     const cluster = new InProcessCluster(
       MprpcConfig.parse(file, "nodes.conf"),
       dataDir,
@@ -149,7 +149,7 @@ export class InProcessCluster extends TestCluster {
     }: Partial<MprpcChannelOptions> & { readonly certs?: string | undefined } = {},
   ): MprpcChannel {
     const { host, port } = this.nodes[id]!;
-    const tls = certs === undefined ? {} : { tls: clientTlsOf(this.certs(certs)) };
+    const tls = certs === undefined ? {} : { tls: createClientTlsOptions(this.certs(certs)) };
     return this.closeFirst(
       new MprpcChannel({ host, port, connectTimeoutMs: patienceMs, ...tls, ...options }),
     );
@@ -254,7 +254,7 @@ export class InProcessCluster extends TestCluster {
     return entry && text(entry.value);
   }
 
-  async #issueCertificates(authority: Authority): Promise<void> {
+  async #issueCertificates(authority: CertificateAuthority): Promise<void> {
     for (const { id, nodeId, host } of this.config.nodes)
       await writeIdentity(
         this.certs(`node${id}`),

@@ -120,11 +120,11 @@ export class ModelStore implements VersionedStore {
     return true;
   }
 
-  forget(revision: number): void {
+  compact(revision: number): void {
     this.#forgotten = Math.max(this.#forgotten, revision);
   }
 
-  countRevisions(): void {
+  enableRevisions(): void {
     this.#counts = true;
   }
 

@@ -98,7 +98,7 @@ export class RaftDrivers extends NodeGroup<RaftNode> {
       fs: this.disks[id]!.mount(),
       spaceCheckMs: 1,
       // A disk that stalls must not stop the event loop.
-      syncPolicy: { waits: () => false, observe: () => {} },
+      syncPolicy: { shouldSyncInline: () => false, observe: () => {} },
     });
     const node: RaftNode = {
       raft: new Raft({
@@ -134,8 +134,8 @@ export class RaftDrivers extends NodeGroup<RaftNode> {
     this.slots[id] = node;
     for (const other of this.running()) {
       if (other === node) continue;
-      other.raft.memberKnows(id, node.raft.knownVersion);
-      node.raft.memberKnows(other.raft.id, other.raft.knownVersion);
+      other.raft.setSupportedVersion(id, node.raft.knownVersion);
+      node.raft.setSupportedVersion(other.raft.id, other.raft.knownVersion);
     }
     return node;
   }

@@ -34,13 +34,13 @@ export class TestTerminal implements Terminal {
     this.err += text;
   }
 
-  async ask(prompt: string): Promise<string | null> {
+  async prompt(prompt: string): Promise<string | null> {
     const answer = this.answers.shift() ?? null;
     if (answer !== null) this.writeErr(`${prompt}${answer}\n`);
     return answer;
   }
 
-  async askSecret(): Promise<string | null> {
+  async promptSecret(): Promise<string | null> {
     return this.secrets.shift() ?? null;
   }
 

@@ -9,7 +9,7 @@ const names = ["chromium", "chromium-browser", "google-chrome"];
 export const chromiumPath =
   (process.env.PATH ?? "")
     .split(path.delimiter)
-    .flatMap((folder) => names.map((name) => path.join(folder, name)))
+    .flatMap((directory) => names.map((name) => path.join(directory, name)))
     .find(isExecutable) ?? null;
 
 if (chromiumPath === null) reportMissing(`none of ${names.join(", ")} is on the PATH`);
@@ -33,13 +33,13 @@ export async function openPage(
   browser: Browser,
   address: string,
   options: BrowserContextOptions = {},
-): Promise<{ readonly page: Page; readonly complaints: readonly string[] }> {
+): Promise<{ readonly page: Page; readonly warnings: readonly string[] }> {
   const page = await (await browser.newContext(options)).newPage();
-  const complaints: string[] = [];
+  const warnings: string[] = [];
   page.on("console", (message) => {
-    if (["error", "warning"].includes(message.type())) complaints.push(message.text());
+    if (["error", "warning"].includes(message.type())) warnings.push(message.text());
   });
-  page.on("pageerror", ({ message }) => complaints.push(message));
+  page.on("pageerror", ({ message }) => warnings.push(message));
   await page.goto(address);
-  return { page, complaints };
+  return { page, warnings };
 }

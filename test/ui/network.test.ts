@@ -35,7 +35,7 @@ describe.skipIf(chromiumPath === null)("on a non-loopback address, the admin UI"
   async function keysFor(options: BrowserContextOptions): Promise<Page> {
     // The browser does not trust the cluster's CA.
     const context = { ignoreHTTPSErrors: true, ...options };
-    const { page, complaints } = await openPage(browser, `${address}#keys`, context);
+    const { page, warnings: complaints } = await openPage(browser, `${address}#keys`, context);
     await page.getByRole("link", { name: "shop/" }).waitFor();
     expect(complaints).toEqual([]);
     return page;
@@ -56,8 +56,8 @@ describe.skipIf(chromiumPath === null)("on a non-loopback address, the admin UI"
   });
 
   test("shows the keys of the user identified by a client certificate", async () => {
-    const folder = cluster.certs("root");
-    const files = { certPath: join(folder, "tls.crt"), keyPath: join(folder, "tls.key") };
+    const directory = cluster.certs("root");
+    const files = { certPath: join(directory, "tls.crt"), keyPath: join(directory, "tls.key") };
     const clientCertificates = [{ origin: new URL(address).origin, ...files }];
     const page = await keysFor({ clientCertificates });
     expect(await page.getByRole("link", { name: "staff/" }).count()).toBe(1);

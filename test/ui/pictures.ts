@@ -9,25 +9,25 @@ import { startScenario, type AccidentName } from "../support/accidents.js";
 import { openPage, startBrowser } from "./browser.js";
 import type { ProcessCluster } from "../support/processCluster.js";
 
-interface Picture {
+interface Screenshot {
   readonly name: string;
-  readonly accident: AccidentName;
+  readonly incident: AccidentName;
   readonly view?: string;
   readonly colorScheme?: "dark";
 }
 
-const pictures: readonly Picture[] = [
-  { name: "healthy", accident: "none" },
-  { name: "keys", accident: "none", view: `#keys?key=${base64("config/limits")}` },
-  { name: "locks", accident: "none", view: "#locks" },
-  { name: "full-disk", accident: "fullDisk" },
-  { name: "slow-disk", accident: "slowDisk" },
-  { name: "expired-certificate", accident: "expiredCertificate" },
-  { name: "flood", accident: "flood" },
-  { name: "nodes-gone", accident: "nodesGone", colorScheme: "dark" },
+const screenshots: readonly Screenshot[] = [
+  { name: "healthy", incident: "none" },
+  { name: "keys", incident: "none", view: `#keys?key=${base64("config/limits")}` },
+  { name: "locks", incident: "none", view: "#locks" },
+  { name: "full-disk", incident: "fullDisk" },
+  { name: "slow-disk", incident: "slowDisk" },
+  { name: "expired-certificate", incident: "expiredCertificate" },
+  { name: "flood", incident: "flood" },
+  { name: "nodes-gone", incident: "nodesGone", colorScheme: "dark" },
 ];
 
-const folder = "docs/pictures";
+const directory = "docs/pictures";
 const viewport = { width: 1080, height: 860 };
 /** How long the cluster runs before and after the fault is injected. */
 const [beforeMs, afterMs] = [60_000, 40_000];
@@ -52,8 +52,8 @@ async function watchConfig(clerk: ProcessCluster["client"]): Promise<void> {
   for await (const event of clerk.watch({ prefix: "config/" })) void event;
 }
 
-async function take(browser: Browser, accident: AccidentName, wanted: readonly Picture[]) {
-  const scenario = await startScenario(accident);
+async function take(browser: Browser, incident: AccidentName, wanted: readonly Screenshot[]) {
+  const scenario = await startScenario(incident);
   if (typeof scenario === "string") throw new Error(scenario);
   const { cluster } = scenario;
   try {
@@ -66,22 +66,22 @@ async function take(browser: Browser, accident: AccidentName, wanted: readonly P
       const { page } = await openPage(browser, address, { viewport, colorScheme });
       await page.locator("section").last().waitFor();
       await sleep(1000);
-      await page.screenshot({ path: `${folder}/${name}.png` });
-      console.log(`${folder}/${name}.png`);
+      await page.screenshot({ path: `${directory}/${name}.png` });
+      console.log(`${directory}/${name}.png`);
     }
   } finally {
     await cluster.close();
   }
 }
 
-await mkdir(folder, { recursive: true });
+await mkdir(directory, { recursive: true });
 const names = process.argv.slice(2);
-const chosen = pictures.filter(({ name }) => names.length === 0 || names.includes(name));
+const chosen = screenshots.filter(({ name }) => names.length === 0 || names.includes(name));
 const browser = await startBrowser();
-for (const accident of new Set(chosen.map((picture) => picture.accident)))
+for (const incident of new Set(chosen.map((picture) => picture.incident)))
   await take(
     browser,
-    accident,
-    chosen.filter((picture) => picture.accident === accident),
+    incident,
+    chosen.filter((picture) => picture.incident === incident),
   );
 await browser.close();

@@ -15,7 +15,7 @@ const dayMs = 24 * 60 * minuteMs;
 const gib = 1024 ** 3;
 
 /** Describes how a state differs from a healthy three-node cluster. */
-interface Accident {
+interface Incident {
   overview?: Partial<Overview>;
   /** Per-node overrides, keyed by node id. */
   nodes?: Readonly<Record<number, Partial<NodeView>>>;
@@ -38,7 +38,7 @@ export interface RecordedState {
 
 const gone = { answers: false, syncP99Ms: -1, memoryBytes: -1, diskFreeBytes: -1, startedMs: -1 };
 
-const accidents: Readonly<Record<string, (nowMs: number) => Accident>> = {
+const incidents: Readonly<Record<string, (nowMs: number) => Incident>> = {
   healthy: () => ({}),
   fullDisk: (nowMs) => ({
     overview: trouble("critical", "The disk of node 0 is full. Tolerates 1 node failure.", 1, [
@@ -48,7 +48,7 @@ const accidents: Readonly<Record<string, (nowMs: number) => Accident>> = {
         node: 0,
         what: "The disk of node 0 is full",
         why: "only 12.1 MiB free, which is below diskReserveBytes. The cluster rejects writes until space is freed",
-        doNext:
+        remedy:
           'Free up space on the disk with /var/lib/mprpc/node0, or enlarge the disk. The node then resumes automatically and reports this in its log: "journalctl -u mprpc" or /var/lib/mprpc/node0.log',
       },
     ]),
@@ -69,7 +69,7 @@ const accidents: Readonly<Record<string, (nowMs: number) => Accident>> = {
           node: 0,
           what: "The disk of node 0 is slow",
           why: "its median sync latency is 310.0 ms, compared with 0.9 ms on other nodes. The other nodes commit writes without it, but if some of them fail, writes will wait for this disk",
-          doNext:
+          remedy:
             "On the machine of node 0, check for write-heavy processes (iostat -x 1, iotop) and disk errors (dmesg, smartctl)",
         },
       ],
@@ -88,12 +88,12 @@ const accidents: Readonly<Record<string, (nowMs: number) => Accident>> = {
           node: 2,
           what: "The certificate of node 2 has expired",
           why: "with an expired certificate, neither clients nor the other nodes can connect to the node",
-          doNext:
+          remedy:
             'Run "mprpc cert node DIR -f NODES -i 2", where DIR is the directory with ca.key and NODES is the config file. Copy DIR/node2 to the machine of node 2. No restart is required',
         },
       ],
     ),
-    nodes: { 2: { ...gone, behindEntries: 120_442 } },
+    nodes: { 2: { ...gone, lagEntries: 120_442 } },
     events: [
       {
         atMs: nowMs - 42 * minuteMs,
@@ -106,13 +106,13 @@ const accidents: Readonly<Record<string, (nowMs: number) => Accident>> = {
         what: "The certificate of node 2 has expired",
         atMs: nowMs,
         why: "with an expired certificate, neither clients nor the other nodes can connect to the node",
-        doNext: "Renew it",
+        remedy: "Renew it",
       },
       {
         what: "The certificate of node 0 expires",
         atMs: nowMs + 3 * dayMs,
         why: "node certificates are valid for one year, CA certificates for ten",
-        doNext:
+        remedy:
           'Run "mprpc cert node DIR -f NODES -i 0", where DIR is the directory with ca.key and NODES is the config file. Copy DIR/node0 to the machine of node 0. No restart is required',
       },
     ],
@@ -129,7 +129,7 @@ const accidents: Readonly<Record<string, (nowMs: number) => Accident>> = {
           node: 0,
           what: "The user import is flooding the cluster",
           why: "it sends 48,200 requests and 11.8 MiB per second, 97 % of all requests, and node 0 is busy 99 % of the time. This delays other clients",
-          doNext:
+          remedy:
             'Stop the client: on 10.0.7.31, "ss -tnp sport = :52144" shows the process. Or rate-limit the user: "mprpc user set import --requests N"',
         },
       ],
@@ -150,10 +150,10 @@ const accidents: Readonly<Record<string, (nowMs: number) => Accident>> = {
         node,
         what: `Node ${node} is not responding`,
         why: "the request timed out",
-        doNext: `Start it again. If its process has exited, the last line of its log and its exit code say why (docs/guides/cluster.md, "Exit codes"). If its machine is lost: "mprpc member replace ${node} HOST:PORT"`,
+        remedy: `Start it again. If its process has exited, the last line of its log and its exit code say why (docs/guides/cluster.md, "Exit codes"). If its machine is lost: "mprpc member replace ${node} HOST:PORT"`,
       })),
     ),
-    nodes: { 3: { ...gone, behindEntries: 90_113 }, 4: { ...gone, behindEntries: 20_480 } },
+    nodes: { 3: { ...gone, lagEntries: 90_113 }, 4: { ...gone, lagEntries: 20_480 } },
     events: [
       { atMs: nowMs - 2 * minuteMs, kind: "election", text: "Node 0 became the leader in term 8" },
       { atMs: nowMs - 9 * minuteMs, kind: "finding", text: "Node 3 is not responding" },
@@ -169,7 +169,7 @@ const accidents: Readonly<Record<string, (nowMs: number) => Accident>> = {
           severity: "critical",
           what: "The cluster has no leader and is unavailable",
           why: "only 2 of 5 voters can be reached, and a quorum is 3",
-          doNext: "Start the nodes that are down",
+          remedy: "Start the nodes that are down",
         },
       ]),
     },
@@ -177,12 +177,12 @@ const accidents: Readonly<Record<string, (nowMs: number) => Accident>> = {
   }),
 };
 
-export const stateNames = Object.keys(accidents);
+export const stateNames = Object.keys(incidents);
 
 export function recordedState(name: string, nowMs = Date.now()): RecordedState {
-  const accident = accidents[name]!(nowMs);
+  const incident = incidents[name]!(nowMs);
   const points = Array.from({ length: 180 }, (_, at) =>
-    pointAt(nowMs - (179 - at) * 5000, accident),
+    pointAt(nowMs - (179 - at) * 5000, incident),
   );
   const { put, stages, writesPerS, readsPerS } = points.at(-1)!;
   return {
@@ -194,9 +194,9 @@ export function recordedState(name: string, nowMs = Date.now()): RecordedState {
       term: 8,
       verdict: "ok",
       sentence: "Healthy. Tolerates 1 node failure.",
-      mayFail: 1,
+      faultTolerance: 1,
       findings: [],
-      nodes: nodesOf(nowMs, accident),
+      nodes: nodesOf(nowMs, incident),
       rates: { writesPerS, readsPerS, watchEventsPerS: 310 },
       stages,
       put,
@@ -212,10 +212,10 @@ export function recordedState(name: string, nowMs = Date.now()): RecordedState {
         connections: 1355,
         maxConnections: 10_000,
       },
-      ...accident.overview,
+      ...incident.overview,
     },
     events: [
-      ...(accident.events ?? []),
+      ...(incident.events ?? []),
       { atMs: nowMs - 3 * 60 * minuteMs, kind: "backup", text: "Node 1 wrote a backup of 3.4 GiB" },
       { atMs: nowMs - 2 * dayMs, kind: "members", text: "Node 2 joined" },
       { atMs: nowMs - 12 * dayMs, kind: "start", text: "Node 0 started" },
@@ -225,16 +225,16 @@ export function recordedState(name: string, nowMs = Date.now()): RecordedState {
         what: "The certificate of node 2 has expired",
         atMs: nowMs,
         why: "with an expired certificate, neither clients nor the other nodes can connect to the node",
-        doNext: "Renew it",
+        remedy: "Renew it",
       },
-      ...(accident.forecasts ?? []),
+      ...(incident.forecasts ?? []),
       {
         what: "Storage fills up",
         atMs: nowMs + 64 * dayMs,
         why: "3.1 GiB of 8 GiB used",
-        doNext: "Delete keys, or raise maxDataBytes on all nodes",
+        remedy: "Delete keys, or raise maxDataBytes on all nodes",
       },
-      { what: "The disk of node 0 is full", atMs: null, why: "181 GiB free", doNext: "" },
+      { what: "The disk of node 0 is full", atMs: null, why: "181 GiB free", remedy: "" },
     ],
   };
 }
@@ -242,20 +242,20 @@ export function recordedState(name: string, nowMs = Date.now()): RecordedState {
 function trouble(
   verdict: Overview["verdict"],
   sentence: string,
-  mayFail: number,
+  faultTolerance: number,
   findings: Finding[],
 ): Partial<Overview> {
-  return { verdict, sentence, mayFail, findings };
+  return { verdict, sentence, faultTolerance, findings };
 }
 
-function nodesOf(nowMs: number, { size = 3, nodes = {} }: Accident): NodeView[] {
+function nodesOf(nowMs: number, { size = 3, nodes = {} }: Incident): NodeView[] {
   return Array.from({ length: size }, (_, id) => ({
     id,
     addresses: [`10.0.0.${id + 11}:8000`],
     role: id === 0 ? "leader" : "follower",
     isSelf: id === 0,
-    answers: true,
-    behindEntries: 0,
+    reachable: true,
+    lagEntries: 0,
     version: "0.2.0",
     startedMs: nowMs - (12 - id) * dayMs,
     syncP99Ms: 1.9 + id * 0.2,
@@ -266,7 +266,7 @@ function nodesOf(nowMs: number, { size = 3, nodes = {} }: Accident): NodeView[] 
 }
 
 /** Deterministic in `atMs`, so that repeated requests return the same values. */
-function pointAt(atMs: number, { slower = {}, busier = 1, sinceMs = Infinity }: Accident): Point {
+function pointAt(atMs: number, { slower = {}, busier = 1, sinceMs = Infinity }: Incident): Point {
   const slot = Math.floor(atMs / 5000);
   const noise = (at: number): number =>
     1 + 0.25 * Math.sin(slot * (0.7 + at)) + 0.15 * Math.sin(slot / 9);

@@ -1,5 +1,5 @@
 /** Fixture keys, locks and watchers. Some contain XSS payloads. */
-import type { KeyEntry, KeyPage, KeyView, Leases } from "../../kvserver/admin/api/types.js";
+import type { KeyEntry, KeyPage, KeyView, LeaseList } from "../../kvserver/admin/api/types.js";
 
 const script = `<script>document.title="taken"</script><img src=x onerror='document.title="taken"'>`;
 
@@ -52,22 +52,22 @@ export function keyView(parameters: URLSearchParams): KeyView | null {
     key,
     value,
     valueBytes: value.length,
-    isCut: false,
+    isTruncated: false,
     revision: 18_204_001,
     createRevision: 17_000_320,
     version: 4,
     ttlMs: null,
     lease: null,
     history: [
-      { revision: 18_204_001, value, isCut: false },
-      { revision: 18_100_754, value: "an older value", isCut: false },
-      { revision: 18_100_201, value: null, isCut: false },
+      { revision: 18_204_001, value, isTruncated: false },
+      { revision: 18_100_754, value: "an older value", isTruncated: false },
+      { revision: 18_100_201, value: null, isTruncated: false },
     ],
     historyFloor: 18_100_000,
   };
 }
 
-export function leases(nowMs: number): Leases {
+export function leases(nowMs: number): LeaseList {
   const leftMs = 10_000 - (nowMs % 6000);
   return {
     leases: [
@@ -89,16 +89,16 @@ export function leases(nowMs: number): Leases {
         waiting: 0,
       },
     ],
-    leftOut: 0,
+    omittedCount: 0,
     showsAllLeases: true,
     showsAllWatchers: true,
     watchers: [
-      { peer: "10.0.7.4:40112", user: "search", ranges: ["config/*"], behindRevisions: 0 },
+      { peer: "10.0.7.4:40112", user: "search", ranges: ["config/*"], lagRevisions: 0 },
       {
         peer: "10.0.7.9:51820",
         user: "",
         ranges: ["orders/*", "config/limits"],
-        behindRevisions: 1204,
+        lagRevisions: 1204,
       },
     ],
   };

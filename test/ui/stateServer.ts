@@ -18,20 +18,20 @@ export function createStateServer(): Server {
   return createServer(({ url = "/" }, response) => {
     const { pathname, searchParams } = new URL(url, "http://localhost");
     const [, state = "", ...rest] = pathname.split("/");
-    if (stateNames.includes(state)) void answer(state, rest.join("/"), searchParams, response);
+    if (stateNames.includes(state)) void respond(state, rest.join("/"), searchParams, response);
     else
       sendHtml(response, stateNames.map((name) => `<p><a href="/${name}/">${name}</a>`).join(""));
   });
 }
 
-async function answer(
+async function respond(
   state: string,
   path: string,
   parameters: URLSearchParams,
   response: ServerResponse,
 ): Promise<void> {
   const recorded = recordedState(state);
-  const answers: Readonly<Record<string, () => unknown>> = {
+  const routes: Readonly<Record<string, () => unknown>> = {
     "api/overview": () => recorded.overview,
     "api/series": () => ({ points: recorded.points }),
     "api/timeline": () => ({ events: recorded.events }),
@@ -41,9 +41,9 @@ async function answer(
     "api/key": () => keyView(parameters),
   };
   if (path === "api/events") return stream(state, response);
-  const make = answers[path];
-  if (make === undefined) return sendFile(path || "index.html", response);
-  const body = make();
+  const create = routes[path];
+  if (create === undefined) return sendFile(path || "index.html", response);
+  const body = create();
   response.writeHead(body === null ? 404 : 200, { "content-type": "application/json" });
   response.end(JSON.stringify(body ?? { error: "key not found" }));
 }

@@ -36,7 +36,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
   });
 
   test.each(stateNames)("shows the diagnosis first: %s", async (name) => {
-    const { page, complaints } = await openPage(browser, `${address}/${name}/`);
+    const { page, warnings: complaints } = await openPage(browser, `${address}/${name}/`);
     const { sentence, findings, verdict } = recordedState(name).overview;
     await page.getByRole("heading", { level: 1, name: sentence }).waitFor();
     const text = (await page.getByRole("status").textContent())!.toLowerCase();
@@ -121,7 +121,7 @@ describe.skipIf(chromiumPath === null)("the admin UI", () => {
   });
 
   test("renders untrusted keys and values as text", async () => {
-    const { page, complaints } = await openPage(browser, `${address}/healthy/#keys`);
+    const { page, warnings: complaints } = await openPage(browser, `${address}/healthy/#keys`);
     await page.getByRole("link", { name: "guests/" }).click();
     await page.getByRole("link", { name: "<script>" }).click();
     await page.getByRole("link", { name: "onerror" }).click();

@@ -1,9 +1,9 @@
-import type { Forecasts, Overview, Timeline } from "../../kvserver/admin/api/types.js";
+import type { Forecasts, Overview, TimelineResponse } from "../../kvserver/admin/api/types.js";
 import { clockTime, relative } from "../format.js";
-import { type Live, usePolled } from "../node.js";
+import { type Live, usePolled } from "../api.js";
 import { Load } from "./load.js";
 import { Nodes } from "./nodes.js";
-import { Room } from "./room.js";
+import { Usage } from "./usage.js";
 import { Verdict } from "./verdict.js";
 
 /** Polling interval for data that rarely changes. */
@@ -17,7 +17,7 @@ const nowWithinMs = 60_000;
 /** The health view: summary and findings first, then supporting details in troubleshooting order. */
 export function Health({ live }: { readonly live: Live }) {
   const { overview } = live;
-  const timeline = usePolled<Timeline>("api/timeline", slowPollMs).value;
+  const timeline = usePolled<TimelineResponse>("api/timeline", slowPollMs).value;
   return (
     <>
       <Verdict live={live} />
@@ -26,9 +26,9 @@ export function Health({ live }: { readonly live: Live }) {
           <Nodes overview={overview} />
           <Load overview={overview} events={timeline?.events ?? []} />
           <div class="columns">
-            <Room store={overview.store} />
-            <Ahead overview={overview} />
-            <Past overview={overview} timeline={timeline} />
+            <Usage store={overview.store} />
+            <ForecastList overview={overview} />
+            <RecentEvents overview={overview} timeline={timeline} />
           </div>
         </div>
       )}
@@ -36,7 +36,7 @@ export function Health({ live }: { readonly live: Live }) {
   );
 }
 
-function Ahead({ overview: { nowMs } }: { readonly overview: Overview }) {
+function ForecastList({ overview: { nowMs } }: { readonly overview: Overview }) {
   const forecasts = usePolled<Forecasts>("api/forecast", slowPollMs).value?.forecasts;
   const ahead = forecasts?.filter(({ atMs }) => atMs !== null).slice(0, entriesShown);
   return (
@@ -44,7 +44,7 @@ function Ahead({ overview: { nowMs } }: { readonly overview: Overview }) {
       <h2>Expiry and capacity forecast</h2>
       {ahead?.length === 0 && <p class="quiet">Nothing upcoming.</p>}
       <ul class="entries">
-        {ahead?.map(({ what, atMs, why, doNext }) => {
+        {ahead?.map(({ what, atMs, why, remedy }) => {
           const leftMs = atMs! - nowMs;
           const isNow = leftMs < nowWithinMs;
           return (
@@ -52,7 +52,7 @@ function Ahead({ overview: { nowMs } }: { readonly overview: Overview }) {
               {isNow ? <b class="trouble">now</b> : <Time atMs={atMs!} nowMs={nowMs} />}
               <div>
                 {what}
-                {!isNow && leftMs < soonMs && <p class="quiet">{`${why}. ${doNext}.`}</p>}
+                {!isNow && leftMs < soonMs && <p class="quiet">{`${why}. ${remedy}.`}</p>}
               </div>
             </li>
           );
@@ -62,12 +62,12 @@ function Ahead({ overview: { nowMs } }: { readonly overview: Overview }) {
   );
 }
 
-interface PastProps {
+interface RecentEventsProps {
   readonly overview: Overview;
-  readonly timeline: Timeline | null;
+  readonly timeline: TimelineResponse | null;
 }
 
-function Past({ overview, timeline }: PastProps) {
+function RecentEvents({ overview, timeline }: RecentEventsProps) {
   return (
     <section>
       <h2>Recent events</h2>

@@ -7,7 +7,7 @@ import type {
   TimelineEvent,
 } from "../../kvserver/admin/api/types.js";
 import { clockTime, count, latency } from "../format.js";
-import { usePolled } from "../node.js";
+import { usePolled } from "../api.js";
 import { Graph } from "./graph.js";
 
 const pollMs = 5000;
@@ -18,10 +18,10 @@ type Moment = Pick<Point, "put" | "stages" | "writesPerS" | "readsPerS">;
 
 const latencies: Readonly<Record<string, (moment: Moment) => Latency>> = {
   total: ({ put }) => put,
-  queue: ({ stages }) => stageOf(stages, "queue"),
-  disk: ({ stages }) => stageOf(stages, "disk"),
-  replication: ({ stages }) => stageOf(stages, "network"),
-  apply: ({ stages }) => stageOf(stages, "apply"),
+  queue: ({ stages }) => findStage(stages, "queue"),
+  disk: ({ stages }) => findStage(stages, "disk"),
+  replication: ({ stages }) => findStage(stages, "network"),
+  apply: ({ stages }) => findStage(stages, "apply"),
 };
 
 const rates: Readonly<Record<string, (moment: Moment) => number>> = {
@@ -51,7 +51,7 @@ export function Load({ overview, events }: LoadProps) {
     .filter(({ kind }) => kind === "election")
     .map(({ atMs }) => atMs)
     .filter((atMs) => atMs > last - minutes * minuteMs && atMs < last);
-  const maxLatency = roundedUp(Math.max(1, ...points.map(({ put }) => put.p99Ms)));
+  const maxLatency = roundUp(Math.max(1, ...points.map(({ put }) => put.p99Ms)));
   const common = { shownMs: minutes * minuteMs, times, marks: elections, chosen, choose };
   return (
     <section>
@@ -66,7 +66,7 @@ export function Load({ overview, events }: LoadProps) {
         class="load"
         tabIndex={0}
         aria-label="Latency and load. The left and right arrow keys select a time."
-        onKeyDown={({ key }) => choose(moved(key, chosen, points.length))}
+        onKeyDown={({ key }) => choose(moveSelection(key, chosen, points.length))}
       >
         <tbody>
           <tr>
@@ -108,7 +108,7 @@ export function Load({ overview, events }: LoadProps) {
                 <Graph
                   {...common}
                   line={points.map(of)}
-                  max={roundedUp(Math.max(10, ...points.map(of)))}
+                  max={roundUp(Math.max(10, ...points.map(of)))}
                   format={count}
                 />
               </td>
@@ -131,18 +131,18 @@ function TimeAxis({ minutes }: { readonly minutes: number }) {
   );
 }
 
-function stageOf(stages: Point["stages"], name: Point["stages"][number]["name"]): Latency {
+function findStage(stages: Point["stages"], name: Point["stages"][number]["name"]): Latency {
   return stages.find((stage) => stage.name === name) ?? { p50Ms: 0, p99Ms: 0 };
 }
 
 /** Rounds up to 1, 2 or 5 times a power of ten, to keep a graph's scale stable. */
-function roundedUp(value: number): number {
+function roundUp(value: number): number {
   const power = 10 ** Math.floor(Math.log10(value));
   return [1, 2, 5, 10].map((digit) => digit * power).find((round) => round >= value) ?? value;
 }
 
 /** The arrow keys move the selected sample; any other key clears the selection. */
-function moved(key: string, chosen: number | null, length: number): number | null {
+function moveSelection(key: string, chosen: number | null, length: number): number | null {
   const step = key === "ArrowLeft" ? -1 : key === "ArrowRight" ? 1 : null;
   if (step === null || length === 0) return null;
   return Math.min(length - 1, Math.max(0, (chosen ?? length) + step));

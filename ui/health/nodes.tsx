@@ -11,14 +11,14 @@ export function Nodes({ overview }: { readonly overview: Overview }) {
         columns={["Node", "Role", "Lag", "Fsync p99", "Disk free", "Memory", "Uptime", "Version"]}
         rows={nodes.map((node) => ({
           key: `${node.id}`,
-          hasTrouble: !node.answers,
+          hasTrouble: !node.reachable,
           cells: [
             <Name
               node={node}
               hasTrouble={findings.some((one) => one.node === node.id && one.severity !== "notice")}
             />,
-            !node.answers ? "unreachable" : node.role,
-            count(node.behindEntries),
+            !node.reachable ? "unreachable" : node.role,
+            count(node.lagEntries),
             latency(node.syncP99Ms),
             bytes(node.diskFreeBytes),
             bytes(node.memoryBytes),

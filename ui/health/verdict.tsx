@@ -1,19 +1,19 @@
 import type { Finding, Overview, Severity } from "../../kvserver/admin/api/types.js";
 import { clockTime } from "../format.js";
-import type { Live } from "../node.js";
+import type { Live } from "../api.js";
 
 const severityNames = { ok: "", notice: "Notice", warning: "Warning", critical: "Critical" };
 
 export function Verdict({ live }: { readonly live: Live }) {
   const { overview, isLive } = live;
-  if (!isLive) return <Silent live={live} />;
+  if (!isLive) return <Disconnected live={live} />;
   if (overview === null) return <h1>Connecting…</h1>;
   return (
     <div role="status">
       <Headline severity={overview.verdict}>{overview.sentence}</Headline>
       <ul class="findings">
         {overview.findings.map((finding) => (
-          <Entry
+          <FindingItem
             key={`${finding.id} ${finding.node}`}
             finding={finding}
             isAlone={overview.findings.length === 1}
@@ -42,13 +42,13 @@ function Headline({ severity, children }: HeadlineProps) {
   );
 }
 
-interface EntryProps {
+interface FindingItemProps {
   readonly finding: Finding;
   /** True for a sole finding, whose title is omitted because the headline already states it. */
   readonly isAlone: boolean;
 }
 
-function Entry({ finding: { severity, what, why, doNext }, isAlone }: EntryProps) {
+function FindingItem({ finding: { severity, what, why, remedy }, isAlone }: FindingItemProps) {
   return (
     <li class={severity}>
       {!isAlone && (
@@ -58,7 +58,7 @@ function Entry({ finding: { severity, what, why, doNext }, isAlone }: EntryProps
       )}
       <p>{why}.</p>
       <p>
-        <b>What to do:</b> <WithCommands text={`${doNext}.`} />
+        <b>What to do:</b> <WithCommands text={`${remedy}.`} />
       </p>
     </li>
   );
@@ -71,13 +71,13 @@ function WithCommands({ text }: { readonly text: string }) {
 }
 
 /** Shown while disconnected. Lists the other nodes, because the node serving the UI may be the one that failed. */
-function Silent({ live: { overview, heardMs } }: { readonly live: Live }) {
+function Disconnected({ live: { overview, receivedMs: receivedMs } }: { readonly live: Live }) {
   if (overview === null)
     return <Headline severity="critical">This node is not responding.</Headline>;
   return (
     <div role="status">
       <Headline severity="critical">
-        {`Node ${overview.node} has not responded since ${clockTime(heardMs)}.`}
+        {`Node ${overview.node} has not responded since ${clockTime(receivedMs)}.`}
       </Headline>
       <p>
         The data below is stale. Open the admin UI of another node

@@ -1,7 +1,7 @@
 /** Converts keys to base64url, the encoding used by the admin API. */
 
 /** Encodes a key entered by the user. \xNN denotes one byte; all other text is UTF-8. */
-export function base64Of(typed: string): string {
+export function encodeKey(typed: string): string {
   const parts = typed.split(/\\x([0-9a-f]{2})/i);
   // Odd-numbered parts are the captured hex digits.
   const bytes = parts.flatMap((part, at) =>
@@ -11,7 +11,7 @@ export function base64Of(typed: string): string {
 }
 
 /** Returns the parent prefix: `a/` for `a/b/`. */
-export function parentOf(prefixBase64: string): string {
+export function getParentPrefix(prefixBase64: string): string {
   const prefix = atob(prefixBase64.replaceAll("-", "+").replaceAll("_", "/"));
   return encode(prefix.slice(0, prefix.lastIndexOf("/", prefix.length - 2) + 1));
 }

@@ -1,6 +1,6 @@
 import type { KeyVersion, KeyView } from "../../kvserver/admin/api/types.js";
 import { bytes, count, counted, span } from "../format.js";
-import { usePolled } from "../node.js";
+import { usePolled } from "../api.js";
 
 const pollMs = 2000;
 
@@ -36,7 +36,7 @@ function Details({ view }: { readonly view: KeyView }) {
         {ttlMs !== null && `, expires in ${span(ttlMs)}`}
         {lease !== null && `, attached to lease ${lease}`}
       </p>
-      <Value text={view.value} isCut={view.isCut} />
+      <Value text={view.value} isTruncated={view.isTruncated} />
       <h3>Previous values</h3>
       {older.map((one) => (
         <Version key={one.revision} version={one} />
@@ -50,23 +50,23 @@ function Details({ view }: { readonly view: KeyView }) {
   );
 }
 
-function Version({ version: { revision, value, isCut } }: { readonly version: KeyVersion }) {
+function Version({ version: { revision, value, isTruncated } }: { readonly version: KeyVersion }) {
   if (value === null) return <p>Deleted at revision {count(revision)}</p>;
   return (
     <details>
       <summary>
         <span class="quiet">{count(revision)}</span> <code>{value.slice(0, 200)}</code>
       </summary>
-      <Value text={value} isCut={isCut} />
+      <Value text={value} isTruncated={isTruncated} />
     </details>
   );
 }
 
-function Value({ text, isCut }: { readonly text: string; readonly isCut: boolean }) {
+function Value({ text, isTruncated }: { readonly text: string; readonly isTruncated: boolean }) {
   return (
     <>
       <pre tabIndex={0}>{text}</pre>
-      {isCut && <p class="quiet">The value is truncated.</p>}
+      {isTruncated && <p class="quiet">The value is truncated.</p>}
     </>
   );
 }

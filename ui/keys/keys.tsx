@@ -1,8 +1,8 @@
 import type { KeyEntry, KeyPage } from "../../kvserver/admin/api/types.js";
 import { bytes, count, counted } from "../format.js";
-import { usePolled } from "../node.js";
+import { usePolled } from "../api.js";
 import { linkTo } from "../route.js";
-import { parentOf } from "./base64.js";
+import { getParentPrefix } from "./base64.js";
 import { KeyDetails } from "./keyDetails.js";
 import { Search } from "./search.js";
 
@@ -28,7 +28,7 @@ export function Keys({ parameters }: { readonly parameters: URLSearchParams }) {
         <ul onKeyDown={moveFocus}>
           {prefix && (
             <li key="">
-              <a href={linkTo("keys", { prefix: parentOf(prefix) })}>Up</a>
+              <a href={linkTo("keys", { prefix: getParentPrefix(prefix) })}>Up</a>
             </li>
           )}
           {page?.entries.map((entry) => (

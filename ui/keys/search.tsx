@@ -1,6 +1,6 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { linkTo } from "../route.js";
-import { base64Of } from "./base64.js";
+import { encodeKey } from "./base64.js";
 
 const searchLink = "#keys?search";
 
@@ -31,7 +31,7 @@ export function Search({ shown }: { readonly shown: string }) {
   }, [shown]);
   const search = (typed: string): void => {
     setText(typed);
-    location.replace(linkTo("keys", { prefix: base64Of(typed) }));
+    location.replace(linkTo("keys", { prefix: encodeKey(typed) }));
   };
   return (
     <label>

@@ -1,28 +1,28 @@
-import type { Leases } from "../../kvserver/admin/api/types.js";
+import type { LeaseList } from "../../kvserver/admin/api/types.js";
 import { count, span } from "../format.js";
-import { usePolled } from "../node.js";
+import { usePolled } from "../api.js";
 import { Table } from "../table.js";
 
 const pollMs = 2000;
 
 export function Locks() {
-  const { value, error } = usePolled<Leases>("api/leases", pollMs);
+  const { value, error } = usePolled<LeaseList>("api/leases", pollMs);
   if (value === null)
     return <p class={error === null ? "quiet" : "trouble"}>{error ?? "Loading…"}</p>;
   const locks = value.leases.filter(({ isLock }) => isLock);
   // Exclude the leases of lock waiters, which are counted in the lock's row.
   const others = value.leases.filter(
-    ({ isLock, id, keys }) => !isLock && keys.every((key) => lockOf(key, id) === key),
+    ({ isLock, id, keys }) => !isLock && keys.every((key) => getLockName(key, id) === key),
   );
-  const isComplete = value.leftOut === 0 && value.showsAllLeases;
+  const isComplete = value.omittedCount === 0 && value.showsAllLeases;
   return (
     <>
       {!value.showsAllLeases && (
         <p class="quiet">Only leases on keys that you may read are shown.</p>
       )}
-      {value.leftOut > 0 && (
+      {value.omittedCount > 0 && (
         <p class="trouble">
-          {`Only the oldest leases are shown: ${count(value.leftOut)} are omitted and may hold locks.`}
+          {`Only the oldest leases are shown: ${count(value.omittedCount)} are omitted and may hold locks.`}
         </p>
       )}
       <section class="leases">
@@ -35,9 +35,9 @@ export function Locks() {
             .map(({ id, keys, waiting, leftMs }) => ({
               key: id,
               cells: [
-                <Codes texts={keys.map((key) => lockOf(key, id))} />,
+                <Codes texts={keys.map((key) => getLockName(key, id))} />,
                 count(waiting),
-                endOf(leftMs),
+                formatExpiry(leftMs),
                 <code>{id}</code>,
               ],
             }))}
@@ -50,7 +50,7 @@ export function Locks() {
           ifEmpty={isComplete ? "No other leases." : "None to show."}
           rows={others.map(({ id, keys, leftMs }) => ({
             key: id,
-            cells: [<Codes texts={keys} />, endOf(leftMs), <code>{id}</code>],
+            cells: [<Codes texts={keys} />, formatExpiry(leftMs), <code>{id}</code>],
           }))}
         />
       </section>
@@ -62,9 +62,9 @@ export function Locks() {
         <Table
           columns={["Client", "User", "Key ranges", "Lag (revisions)"]}
           ifEmpty={value.showsAllWatchers ? "No watchers." : "None to show."}
-          rows={value.watchers.map(({ peer, user, ranges, behindRevisions }, at) => ({
+          rows={value.watchers.map(({ peer, user, ranges, lagRevisions: lagRevisions }, at) => ({
             key: `${peer} ${at}`,
-            cells: [peer, user || "–", <Codes texts={ranges} />, count(behindRevisions)],
+            cells: [peer, user || "–", <Codes texts={ranges} />, count(lagRevisions)],
           }))}
         />
       </section>
@@ -73,11 +73,11 @@ export function Locks() {
 }
 
 /** Returns the lock name. The Clerk appends the lease id to it to form each contender's key. */
-function lockOf(key: string, lease: string): string {
+function getLockName(key: string, lease: string): string {
   return key.endsWith(`/${lease}`) ? key.slice(0, -lease.length - 1) : key;
 }
 
-function endOf(leftMs: number | null): string {
+function formatExpiry(leftMs: number | null): string {
   return leftMs === null ? "known only to the leader" : `in ${span(leftMs)}`;
 }
 

@@ -23,7 +23,7 @@ const changesPerTick = 4_096;
 const separator = "/".charCodeAt(0);
 
 /** Lists one level of the key hierarchy under `prefix`, with "/" as the delimiter. */
-export function keyPage(
+export function listKeys(
   { machine }: Store,
   user: User,
   prefix: Uint8Array,
@@ -37,11 +37,11 @@ export function keyPage(
     const cursor = data.range({ key: from, end }, data.revision);
     let found = cursor.next();
     while (found === undefined) found = cursor.next();
-    if (found === null) return { prefix: textOf(prefix), entries, afterBase64: null };
+    if (found === null) return { prefix: toDisplayText(prefix), entries, afterBase64: null };
     const key = Uint8Array.from(found.key);
     const slash = key.indexOf(separator, prefix.length);
     if (slash < 0) {
-      if (user.read.includes({ key, end: noBytes })) entries.push(keyEntry(key, found));
+      if (user.read.includes({ key, end: noBytes })) entries.push(toKeyEntry(key, found));
       from = Buffer.concat([key, Uint8Array.of(0)]);
       continue;
     }
@@ -50,35 +50,35 @@ export function keyPage(
       const mayCount = user.read.includes(below);
       entries.push({
         kind: "prefix",
-        name: textOf(below.key),
+        name: toDisplayText(below.key),
         prefixBase64: base64(below.key),
         keys: mayCount ? (data.countNow(below, maxCountedKeys) ?? maxCountedKeys) : 0,
       });
     }
     from = below.end;
   }
-  return { prefix: textOf(prefix), entries, afterBase64: base64(from) };
+  return { prefix: toDisplayText(prefix), entries, afterBase64: base64(from) };
 }
 
-function keyEntry(key: Uint8Array, { value, modRevision }: Version): KeyEntry {
-  const [name, valueBytes] = [textOf(key), value.length];
+function toKeyEntry(key: Uint8Array, { value, modRevision }: Version): KeyEntry {
+  const [name, valueBytes] = [toDisplayText(key), value.length];
   return { kind: "key", name, keyBase64: base64(key), valueBytes, revision: modRevision };
 }
 
 /** Returns a key's current value and its history, or null if the key does not exist. */
-export async function keyView(store: Store, key: Uint8Array): Promise<KeyView | null> {
+export async function getKeyView(store: Store, key: Uint8Array): Promise<KeyView | null> {
   const { data, leases, logTimeMs } = store.machine;
   const newest = data.newest(key);
   if (newest === undefined) return null;
   const { createRevision, modRevision, version, lease } = newest;
-  const shown = valueOf(newest, valueBytesShown);
-  const leaseId = lease === 0 ? noBytes : leases.idOf(lease);
+  const shown = formatValue(newest, valueBytesShown);
+  const leaseId = lease === 0 ? noBytes : leases.getId(lease);
   const ttlMs =
     leaseId.length > 0 ? store.leaseLeftMs(lease) : leases.deadlineMs(lease) - logTimeMs;
   const view = {
-    key: textOf(key),
+    key: toDisplayText(key),
     value: shown.value,
-    isCut: shown.isCut,
+    isTruncated: shown.isTruncated,
     valueBytes: newest.value.length,
     revision: modRevision,
     createRevision,
@@ -87,11 +87,11 @@ export async function keyView(store: Store, key: Uint8Array): Promise<KeyView | 
     lease: leaseId.length > 0 ? escapeBytes(leaseId) : null,
     historyFloor: data.floor,
   };
-  return { ...view, history: await historyOf(data, key) };
+  return { ...view, history: await readHistory(data, key) };
 }
 
 /** Returns a key's versions, newest first. Deletions are not indexed, so this scans the whole history in batches. */
-async function historyOf(
+async function readHistory(
   data: Pick<VersionedStore, "changes" | "floor">,
   key: Uint8Array,
 ): Promise<KeyVersion[]> {
@@ -119,20 +119,23 @@ async function historyOf(
   for (const version of versions.toReversed()) {
     // Escaping a binary value can take milliseconds, so yield to avoid delaying heartbeats.
     await nextTick();
-    shown.push(versionOf(version));
+    shown.push(toKeyVersion(version));
   }
   return shown;
 }
 
-function versionOf(version: Version): KeyVersion {
+function toKeyVersion(version: Version): KeyVersion {
   const isDeletion = version.version === 0;
-  const { value, isCut } = valueOf(version, oldValueBytesShown);
-  return { revision: version.modRevision, value: isDeletion ? null : value, isCut };
+  const { value, isTruncated } = formatValue(version, oldValueBytesShown);
+  return { revision: version.modRevision, value: isDeletion ? null : value, isTruncated };
 }
 
-function valueOf({ value }: Version, bytesShown: number): { value: string; isCut: boolean } {
-  const isCut = value.length > bytesShown;
-  return { value: textOf(value.subarray(0, bytesShown), "\n\t"), isCut };
+function formatValue(
+  { value }: Version,
+  bytesShown: number,
+): { value: string; isTruncated: boolean } {
+  const isTruncated = value.length > bytesShown;
+  return { value: toDisplayText(value.subarray(0, bytesShown), "\n\t"), isTruncated };
 }
 
 function base64(bytes: Uint8Array): string {
@@ -140,7 +143,7 @@ function base64(bytes: Uint8Array): string {
 }
 
 /** Decodes bytes for display, escaping non-printable characters other than those in `except`. */
-export function textOf(bytes: Uint8Array, except = ""): string {
+export function toDisplayText(bytes: Uint8Array, except = ""): string {
   try {
     // Streaming mode tolerates a truncated multi-byte character at the end.
     const text = new TextDecoder("utf-8", { fatal: true }).decode(bytes, { stream: true });

@@ -1,13 +1,13 @@
-import { equalBytes, hexOf, latin1Of, noBytes } from "../../../lib/bytes.js";
+import { equalBytes, toHex, toLatin1, noBytes } from "../../../lib/bytes.js";
 import { prefixRange, type Range } from "../../../proto/keyValue.js";
 import type { AccessControl } from "../../access/accessControl.js";
 import type { User } from "../../access/users.js";
 import type { KvServer } from "../../kvServer.js";
-import { textOf } from "./keys.js";
-import type { Leases, LeaseView, WatcherView } from "./types.js";
+import { toDisplayText } from "./keys.js";
+import type { LeaseList, LeaseView, WatcherView } from "./types.js";
 
 type Store = Pick<KvServer, "machine" | "leaseLeftMs" | "watches"> & {
-  readonly access: Pick<AccessControl, "userOf">;
+  readonly access: Pick<AccessControl, "getUser">;
 };
 
 const maxLeases = 1_000;
@@ -15,17 +15,17 @@ const maxKeysPerLease = 20;
 const maxWatchers = 1_000;
 
 /** The clients that hold or wait for one lock: see clerk/locks/. */
-interface Queue {
+interface LockQueue {
   first: number;
   members: number;
 }
 
 /** Lists locks, other leases, and this node's watchers. */
-export function leasesOf(store: Store, user: User): Leases {
-  const leftOut = Math.max(0, store.machine.leases.sharedCount - maxLeases);
+export function listLeases(store: Store, user: User): LeaseList {
+  const omittedCount = Math.max(0, store.machine.leases.sharedCount - maxLeases);
   return {
     leases: leaseViews(store, user),
-    leftOut,
+    omittedCount,
     watchers: watcherViews(store, user),
     showsAllLeases: user.read.isAll,
     showsAllWatchers: user.isAdmin,
@@ -34,39 +34,39 @@ export function leasesOf(store: Store, user: User): Leases {
 
 function leaseViews(store: Store, user: User): LeaseView[] {
   const { leases, data } = store.machine;
-  const queues = new Map<string, Queue>();
+  const queues = new Map<string, LockQueue>();
   const shown: number[] = [];
   for (const lease of leases.allShared()) if (shown.push(lease) === maxLeases) break;
   const found = shown.map((lease) => {
-    const id = hexOf(leases.idOf(lease));
+    const id = toHex(leases.getId(lease));
     const keys: string[] = [];
-    let place: { readonly queue: Queue; readonly revision: number } | null = null;
-    for (const key of leases.keysOf(lease, data)) {
+    let position: { readonly queue: LockQueue; readonly revision: number } | null = null;
+    for (const key of leases.getKeys(lease, data)) {
       if (keys.length === maxKeysPerLease) break;
       if (!user.read.includes({ key, end: noBytes })) continue;
-      keys.push(textOf(key));
-      const text = latin1Of(key);
+      keys.push(toDisplayText(key));
+      const text = toLatin1(key);
       if (!text.endsWith(id)) continue;
       const revision = data.newest(key)!.createRevision;
       const queue = queues.get(text.slice(0, -id.length)) ?? { first: Infinity, members: 0 };
       queues.set(text.slice(0, -id.length), queue);
       queue.first = Math.min(queue.first, revision);
       queue.members++;
-      place = { queue, revision };
+      position = { queue, revision };
     }
-    return { lease, id, keys, place };
+    return { lease, id, keys, place: position };
   });
   return found
     .filter(({ lease, keys }) => keys.length > 0 || leases.keyCount(lease) === 0)
-    .map(({ lease, id, keys, place }) => {
-      const isLock = place !== null && place.revision === place.queue.first;
+    .map(({ lease, id, keys, place: position }) => {
+      const isLock = position !== null && position.revision === position.queue.first;
       return {
         id,
         ttlMs: leases.ttlMs(lease),
         leftMs: store.leaseLeftMs(lease),
         keys,
         isLock,
-        waiting: isLock ? place.queue.members - 1 : 0,
+        waiting: isLock ? position.queue.members - 1 : 0,
       };
     });
 }
@@ -75,7 +75,7 @@ function leaseViews(store: Store, user: User): LeaseView[] {
 function watcherViews({ watches, access, machine }: Store, user: User): WatcherView[] {
   const watchers = watches.watchers.map((watcher) => ({
     watcher,
-    name: access.userOf(watcher.controller).name,
+    name: access.getUser(watcher.controller).name,
   }));
   return watchers
     .filter(({ name }) => user.isAdmin || (name !== "" && name === user.name))
@@ -83,8 +83,8 @@ function watcherViews({ watches, access, machine }: Store, user: User): WatcherV
     .map(({ watcher, name }) => ({
       peer: watcher.controller.peer,
       user: name,
-      ranges: watcher.request.ranges.map(rangeText),
-      behindRevisions:
+      ranges: watcher.request.ranges.map(formatRange),
+      lagRevisions:
         watcher.group === null || watcher.group.isUpToDate(watcher.reached)
           ? 0
           : machine.data.revision - watcher.reached,
@@ -92,8 +92,8 @@ function watcherViews({ watches, access, machine }: Store, user: User): WatcherV
 }
 
 /** Formats a range as "key", "prefix*" or "start … end". */
-function rangeText({ key, end }: Range): string {
-  if (end.length === 0) return textOf(key);
-  if (equalBytes(end, prefixRange(key).end)) return `${textOf(key)}*`;
-  return `${textOf(key)} … ${textOf(end)}`;
+function formatRange({ key, end }: Range): string {
+  if (end.length === 0) return toDisplayText(key);
+  if (equalBytes(end, prefixRange(key).end)) return `${toDisplayText(key)}*`;
+  return `${toDisplayText(key)} … ${toDisplayText(end)}`;
 }

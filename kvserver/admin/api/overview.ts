@@ -1,15 +1,15 @@
 import type { NodeStatus } from "../../../proto/status.js";
 import type { Member } from "../../../raft/core/members.js";
-import { latencyOf, stagesOf, sumOf, type ClusterView } from "../clusterView.js";
-import { leaderOf, type Observation } from "../observer.js";
+import { getLatency, getStages, sumLoad, type ClusterView } from "../clusterView.js";
+import { findLeader, type Observation } from "../observer.js";
 import type { NodeView, Overview } from "./types.js";
 
-/** @param seesClients whether the response may include client addresses and user names. */
-export function overviewOf(view: ClusterView, seesClients: boolean): Overview {
+/** @param includeClients whether the response may include client addresses and user names. */
+export function buildOverview(view: ClusterView, includeClients: boolean): Overview {
   const { raft } = view.config;
   const { nodes, atMs } = view.latest;
-  const { severity, sentence, mayFail, findings } = view.verdict(seesClients);
-  const leader = leaderOf(nodes);
+  const { severity, sentence, faultTolerance, findings } = view.verdict(includeClients);
+  const leader = findLeader(nodes);
   const own = nodes.find(({ id }) => id === raft.id)?.status ?? null;
   const status = leader?.status ?? own;
   const load = leader?.status?.Load ?? null;
@@ -20,16 +20,16 @@ export function overviewOf(view: ClusterView, seesClients: boolean): Overview {
     term: raft.term,
     verdict: severity,
     sentence,
-    mayFail,
+    faultTolerance,
     findings: [...findings],
-    nodes: raft.members.members.map((member) => nodeView(member, view.latest, leader, raft.id)),
+    nodes: raft.members.members.map((member) => toNodeView(member, view.latest, leader, raft.id)),
     rates: {
-      readsPerS: sumOf(nodes, "ReadsPerS"),
+      readsPerS: sumLoad(nodes, "ReadsPerS"),
       writesPerS: load?.WritesPerS ?? -1,
-      watchEventsPerS: sumOf(nodes, "WatchEventsPerS"),
+      watchEventsPerS: sumLoad(nodes, "WatchEventsPerS"),
     },
-    stages: stagesOf(load),
-    put: latencyOf(load, "total"),
+    stages: getStages(load),
+    put: getLatency(load, "total"),
     store: {
       revision: status?.Revision ?? -1,
       keys: status?.Keys ?? -1,
@@ -37,7 +37,7 @@ export function overviewOf(view: ClusterView, seesClients: boolean): Overview {
       maxDataBytes: status?.MaxDataBytes ?? -1,
       historyBytes: status?.HistoryBytes ?? -1,
       leases: status?.Leases ?? -1,
-      watchers: sumOf(nodes, "Watchers"),
+      watchers: sumLoad(nodes, "Watchers"),
       sessions: status?.Sessions ?? -1,
       connections: own?.Load?.Connections ?? -1,
       maxConnections: own?.Load?.MaxConnections ?? -1,
@@ -45,7 +45,7 @@ export function overviewOf(view: ClusterView, seesClients: boolean): Overview {
   };
 }
 
-function nodeView(
+function toNodeView(
   { id, addresses, role }: Member,
   { nodes, atMs }: Observation,
   leader: NodeStatus | undefined,
@@ -56,14 +56,14 @@ function nodeView(
   const peer = leader?.status?.Peers.find(({ NodeId }) => NodeId === id);
   // A new leader resets every match index to 0, so 0 means unknown.
   const isMatchKnown = peer !== undefined && peer.MatchIndex > 0;
-  const behindEntries = isMatchKnown ? leader!.status!.LastLogIndex - peer.MatchIndex : -1;
+  const lagEntries = isMatchKnown ? leader!.status!.LastLogIndex - peer.MatchIndex : -1;
   return {
     id,
     addresses: [...addresses],
     role: id === leader?.id ? "leader" : role === "voter" ? "follower" : role,
     isSelf: id === me,
-    answers: status !== null && peer?.Answers !== false,
-    behindEntries: id === leader?.id ? 0 : behindEntries,
+    reachable: status !== null && peer?.Reachable !== false,
+    lagEntries: id === leader?.id ? 0 : lagEntries,
     version: status?.Version ?? "",
     startedMs: status?.UptimeMs ? atMs - status.UptimeMs : -1,
     syncP99Ms: load?.SyncP99Ms ?? -1,

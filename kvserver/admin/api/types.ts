@@ -28,7 +28,7 @@ export interface Finding {
   node?: number;
   what: string;
   why: string;
-  doNext: string;
+  remedy: string;
 }
 
 export type StageName = "queue" | "disk" | "network" | "apply";
@@ -49,8 +49,8 @@ export interface NodeView {
   role: "leader" | "follower" | "learner" | "leaving";
   isSelf: boolean;
   /** Whether the node has responded to the leader within the last election timeout. */
-  answers: boolean;
-  behindEntries: number;
+  reachable: boolean;
+  lagEntries: number;
   /** Empty until the node has reported its status; the following numbers are -1 until then. */
   version: string;
   startedMs: number;
@@ -69,7 +69,7 @@ export interface Overview {
   /** One-line health summary, such as "Healthy. Tolerates 1 node failure." */
   sentence: string;
   /** Number of additional voter failures that the cluster can tolerate. */
-  mayFail: number;
+  faultTolerance: number;
   findings: Finding[];
   nodes: NodeView[];
   rates: { readsPerS: number; writesPerS: number; watchEventsPerS: number };
@@ -120,7 +120,7 @@ export interface KeyVersion {
   revision: number;
   /** Null if the key was deleted at this revision. */
   value: string | null;
-  isCut: boolean;
+  isTruncated: boolean;
 }
 
 export interface KeyView {
@@ -128,7 +128,7 @@ export interface KeyView {
   value: string;
   valueBytes: number;
   /** Whether `value` has been truncated. */
-  isCut: boolean;
+  isTruncated: boolean;
   revision: number;
   createRevision: number;
   version: number;
@@ -156,14 +156,14 @@ export interface WatcherView {
   peer: string;
   user: string;
   ranges: string[];
-  behindRevisions: number;
+  lagRevisions: number;
 }
 
-export interface Leases {
+export interface LeaseList {
   /** Up to 1000 leases, oldest first. */
   leases: LeaseView[];
   /** Number of newer leases omitted from `leases`. */
-  leftOut: number;
+  omittedCount: number;
   /** Watchers on the node that served this response. */
   watchers: WatcherView[];
   /** False if the list may be filtered by the user's permissions. */
@@ -178,7 +178,7 @@ export interface TimelineEvent {
 }
 
 /** Cluster events, newest first. */
-export interface Timeline {
+export interface TimelineResponse {
   events: TimelineEvent[];
 }
 
@@ -188,7 +188,7 @@ export interface Forecast {
   /** Null if beyond the forecast horizon; the current time if the event has already occurred. */
   atMs: number | null;
   why: string;
-  doNext: string;
+  remedy: string;
 }
 
 /** Forecasts, soonest first. */

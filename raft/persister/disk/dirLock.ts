@@ -27,7 +27,7 @@ export async function lockDirectory(
   system = platform,
 ): Promise<() => Promise<void>> {
   const boot = await system.bootId();
-  const started = await system.startOfProcess(process.pid);
+  const started = await system.getProcessStartTime(process.pid);
   const own = `lock.${process.pid}.${started}.${boot}.${randomBytes(4).toString("hex")}`;
   const path = join(directory, own);
   await writeFile(path, "", { flag: "wx", mode: 0o600 });
@@ -37,7 +37,7 @@ export async function lockDirectory(
       const [, pid, start, holderBoot] = lockName.exec(name) ?? [];
       if (pid === undefined || name === own) continue;
       const file = join(directory, name);
-      if (holderBoot === boot && (await system.startOfProcess(Number(pid))) === start) {
+      if (holderBoot === boot && (await system.getProcessStartTime(Number(pid))) === start) {
         throw new StorageError("LOCKED", `process ${pid} has ${directory} open`, { file });
       }
       await rm(file, { force: true });

@@ -7,7 +7,7 @@
  *       +------------------------+
  *         free >= reserve + reserve / 4
  */
-import { errnoOf } from "../../../lib/errors.js";
+import { getErrorCode } from "../../../lib/errors.js";
 import type { DiskSpace } from "../persister.js";
 import type { StorageFs } from "./storageFs.js";
 
@@ -89,7 +89,7 @@ export class DiskReserve {
     } catch (error) {
       // Not fatal: if the disk really is full, a write will fail.
       if (!this.#hasWarned)
-        log("cannot determine the free disk space", { directory, why: errnoOf(error) });
+        log("cannot determine the free disk space", { directory, why: getErrorCode(error) });
       this.#hasWarned = true;
     }
   }

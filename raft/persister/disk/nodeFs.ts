@@ -3,7 +3,7 @@ import * as fs from "node:fs";
 import { dirname, resolve } from "node:path";
 import { promisify } from "node:util";
 import { lockDirectory } from "./dirLock.js";
-import { errnoOf } from "../../../lib/errors.js";
+import { getErrorCode } from "../../../lib/errors.js";
 import { platform } from "../../../lib/platform.js";
 import { StorageError, systemError } from "./storageError.js";
 import type { StorageFile, StorageFs } from "./storageFs.js";
@@ -47,7 +47,7 @@ export function writeFullySync(
   writeSome: WriteSome<number>,
 ): void {
   for (let done = 0; done < length;) {
-    done += progressOf(writeSome(done, position + done), file, position + done);
+    done += checkProgress(writeSome(done, position + done), file, position + done);
   }
 }
 
@@ -59,11 +59,11 @@ export async function writeFully(
   writeSome: WriteSome<Promise<number>>,
 ): Promise<void> {
   for (let done = 0; done < length;) {
-    done += progressOf(await writeSome(done, position + done), file, position + done);
+    done += checkProgress(await writeSome(done, position + done), file, position + done);
   }
 }
 
-function progressOf(written: number, file: string, offset: number): number {
+function checkProgress(written: number, file: string, offset: number): number {
   if (written > 0) return written;
   throw new StorageError("IO", "write returned 0 bytes", { file, offset });
 }
@@ -157,11 +157,12 @@ async function makeDirectory(path: string): Promise<void> {
   try {
     await fs.promises.mkdir(path, { mode: 0o700 });
   } catch (error) {
-    if (errnoOf(error) === "ENOENT" && parent !== path) {
+    if (getErrorCode(error) === "ENOENT" && parent !== path) {
       await makeDirectory(parent);
       return makeDirectory(path);
     }
-    if (errnoOf(error) !== "EEXIST" || !(await fs.promises.stat(path)).isDirectory()) throw error;
+    if (getErrorCode(error) !== "EEXIST" || !(await fs.promises.stat(path)).isDirectory())
+      throw error;
     return syncIfOwn(parent);
   }
   await platform.syncDirectory(parent);
@@ -172,7 +173,7 @@ async function syncIfOwn(path: string): Promise<void> {
   try {
     await platform.syncDirectory(path);
   } catch (error) {
-    if (!["EACCES", "EPERM", "EROFS", "EINVAL"].includes(errnoOf(error))) throw error;
+    if (!["EACCES", "EPERM", "EROFS", "EINVAL"].includes(getErrorCode(error))) throw error;
   }
 }
 

@@ -1,4 +1,4 @@
-import { errnoOf } from "../../../lib/errors.js";
+import { getErrorCode } from "../../../lib/errors.js";
 
 /** Storage error codes and their message prefixes. The codes are stable. */
 export const storageErrorCodes = {
@@ -54,8 +54,8 @@ export class StorageError extends Error {
 
 function message(code: StorageErrorCode, explanation: string, at: StorageErrorDetails): string {
   const offset = at.offset === undefined ? "" : ` at byte ${at.offset}`;
-  const place = at.file === undefined ? "" : ` (${at.file}${offset})`;
-  return `${storageErrorCodes[code]}: ${explanation}${place}`;
+  const location = at.file === undefined ? "" : ` (${at.file}${offset})`;
+  return `${storageErrorCodes[code]}: ${explanation}${location}`;
 }
 
 const codeOfErrno: Readonly<Record<string, StorageErrorCode>> = {
@@ -74,7 +74,7 @@ const codeOfErrno: Readonly<Record<string, StorageErrorCode>> = {
 /** Converts an operating system error to a `StorageError`. */
 export function systemError(cause: unknown, doing: string, file: string): StorageError {
   if (cause instanceof StorageError) return cause;
-  const errno = errnoOf(cause);
+  const errno = getErrorCode(cause);
   return new StorageError(codeOfErrno[errno] ?? "IO", `${doing} failed with ${errno}`, {
     file,
     cause,
@@ -82,10 +82,10 @@ export function systemError(cause: unknown, doing: string, file: string): Storag
 }
 
 /** Corruption cannot be repaired locally, but the other nodes have a copy of the data. */
-export const damageAdvice =
+export const corruptionAdvice =
   "start the node with --rebuild while all other nodes are running, to resync its data from them. " +
   "A single-node cluster must be restored from a backup: see mprpc restore";
 
-export function damaged(explanation: string, file: string, offset: number): StorageError {
-  return new StorageError("CORRUPT", `${explanation}; ${damageAdvice}`, { file, offset });
+export function corruptionError(explanation: string, file: string, offset: number): StorageError {
+  return new StorageError("CORRUPT", `${explanation}; ${corruptionAdvice}`, { file, offset });
 }

@@ -34,7 +34,7 @@ const minBufferBytes = 64 * 1024;
 export class BufferPool {
   readonly #free: Uint8Array[] = [];
   readonly #bytesKept: number;
-  #lent = 0;
+  #borrowed = 0;
 
   /** @param bytesKept larger buffers are not reused. */
   constructor(bytesKept: number) {
@@ -45,7 +45,7 @@ export class BufferPool {
   take(): Uint8Array {
     // Needing a third buffer means that the disk is slow, so the batch will be large. Start with a large buffer.
     const bytes =
-      this.#lent++ < buffersKept ? minBufferBytes : Math.max(minBufferBytes, this.#bytesKept);
+      this.#borrowed++ < buffersKept ? minBufferBytes : Math.max(minBufferBytes, this.#bytesKept);
     return this.#free.pop() ?? Buffer.allocUnsafeSlow(bytes);
   }
 
@@ -53,14 +53,15 @@ export class BufferPool {
   grow(buffer: Uint8Array, used: number, needed: number): Uint8Array {
     const doubled = buffer.length * 2;
     // Cap the growth at `bytesKept` if possible, because larger buffers are not pooled.
-    const roomy = buffer.length < this.#bytesKept ? Math.min(doubled, this.#bytesKept) : doubled;
-    const larger = Buffer.allocUnsafeSlow(Math.max(needed, roomy));
+    const grownBytes =
+      buffer.length < this.#bytesKept ? Math.min(doubled, this.#bytesKept) : doubled;
+    const larger = Buffer.allocUnsafeSlow(Math.max(needed, grownBytes));
     larger.set(buffer.subarray(0, used));
     return larger;
   }
 
-  give(buffer: Uint8Array): void {
-    this.#lent--;
+  release(buffer: Uint8Array): void {
+    this.#borrowed--;
     if (this.#free.length < buffersKept && buffer.length <= this.#bytesKept)
       this.#free.push(buffer);
   }
@@ -160,7 +161,7 @@ export class Batch {
 
   /** Returns the buffer to the pool. */
   release(): void {
-    this.#pool.give(this.#buffer);
+    this.#pool.release(this.#buffer);
   }
 
   #joins(entry: LogEntry): boolean {

@@ -72,7 +72,7 @@ export class BatchQueue {
   }
 
   addHardState(state: HardState): void {
-    const batch = this.#batchWithRoom(recordBytes(hardStatePayloadBytes));
+    const batch = this.#batchWithCapacity(recordBytes(hardStatePayloadBytes));
     this.hardState = state;
     batch.addHardState(state);
   }
@@ -81,7 +81,7 @@ export class BatchQueue {
   addEntry(entry: LogEntry): number {
     this.#closeIfLarge();
     // Recompute the cost after a possible rotation: in a new segment, the entry needs its own record.
-    const batch = this.#batchWithRoom(this.#batch().cost(entry));
+    const batch = this.#batchWithCapacity(this.#batch().cost(entry));
     const bytes = batch.cost(entry);
     batch.addEntry(entry);
     this.last = { index: entry.index, term: entry.term };
@@ -89,7 +89,7 @@ export class BatchQueue {
   }
 
   addReset(base: LogEnd): void {
-    const batch = this.#batchWithRoom(recordBytes(resetPayloadBytes));
+    const batch = this.#batchWithCapacity(recordBytes(resetPayloadBytes));
     this.last = base;
     batch.addReset(base);
   }
@@ -114,7 +114,7 @@ export class BatchQueue {
     return batch;
   }
 
-  #batchWithRoom(bytes: number): Batch {
+  #batchWithCapacity(bytes: number): Batch {
     // An oversized record goes into a new segment, which grows beyond the usual size.
     if (!this.#hasCapacity(bytes) && !this.#isFresh()) this.#rotate();
     return this.#batch();

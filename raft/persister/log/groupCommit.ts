@@ -86,10 +86,10 @@ export class GroupCommit {
   request(): void {
     if (this.#scheduled || this.#running) return;
     this.#scheduled = true;
-    this.#environment.schedule(this.#onTurnEnd);
+    this.#environment.schedule(this.#onTickEnd);
   }
 
-  readonly #onTurnEnd = (): void => {
+  readonly #onTickEnd = (): void => {
     this.#scheduled = false;
     this.#next();
   };
@@ -134,14 +134,16 @@ export class GroupCommit {
     if (bytes.length === 0) {
       this.#finish(batch);
       if (this.#queue.hasPending) this.request();
-    } else if (this.#policy.waits(batch.entryCount, bytes.length, this.#environment.diskIsBusy())) {
-      this.#writeAndWait(batch, file, bytes, startedAt);
+    } else if (
+      this.#policy.shouldSyncInline(batch.entryCount, bytes.length, this.#environment.diskIsBusy())
+    ) {
+      this.#writeInline(batch, file, bytes, startedAt);
     } else {
       void this.#writeInPool(batch, file, bytes, startedAt);
     }
   }
 
-  #writeAndWait(batch: Batch, file: StorageFile, bytes: Uint8Array, startedAt: number): void {
+  #writeInline(batch: Batch, file: StorageFile, bytes: Uint8Array, startedAt: number): void {
     try {
       file.writeSync(bytes, batch.start);
       file.dataSyncSync();

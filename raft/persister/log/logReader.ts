@@ -8,7 +8,7 @@ import {
   segmentSequence,
 } from "./segment.js";
 import { type ScanResult, scanSegment } from "./segmentScan.js";
-import { damageAdvice, damaged, StorageError } from "../disk/storageError.js";
+import { corruptionAdvice, corruptionError, StorageError } from "../disk/storageError.js";
 import { type StorageFs, withFile } from "../disk/storageFs.js";
 
 export interface LogReaderOptions {
@@ -31,7 +31,7 @@ export interface SegmentReading extends ScanResult {
 }
 
 /** Called for corruption that a crash cannot explain. Reading continues unless the callback throws. */
-export type OnDamage = (error: StorageError) => void;
+export type OnCorruption = (error: StorageError) => void;
 
 export class LogReader {
   /** The replayed log: one part, or several if corruption splits it. */
@@ -45,8 +45,8 @@ export class LogReader {
   }
 
   /** Reads all segments in `names` in order, omitting those with an invalid record. */
-  async readAll(names: readonly string[], onDamage: OnDamage): Promise<SegmentReading[]> {
-    const sequences = this.#sequences(names, onDamage);
+  async readAll(names: readonly string[], onCorruption: OnCorruption): Promise<SegmentReading[]> {
+    const sequences = this.#sequences(names, onCorruption);
     const readings: SegmentReading[] = [];
     let before: SegmentReading | null = null;
     let reading = sequences.length === 0 ? null : this.#readBytes(sequences[0]!);
@@ -56,22 +56,23 @@ export class LogReader {
       // Read ahead while this file's checksums are being verified.
       if (next !== undefined) reading = this.#readBytes(next);
       if (before?.sequence !== sequence - 1) before = null;
-      const found = await this.#scan(sequence, current, before?.sealed === true, onDamage);
+      const found = await this.#scan(sequence, current, before?.sealed === true, onCorruption);
       if (found !== null) readings.push(found);
       if (found !== null && before !== null && hasContent(found))
-        this.#checkSealed(before, onDamage);
-      before = found !== null && this.#checkEnd(found, onDamage) ? found : null;
+        this.#checkSealed(before, onCorruption);
+      before = found !== null && this.#checkEnd(found, onCorruption) ? found : null;
     }
-    this.#checkComplete(sequences, readings, onDamage);
+    this.#checkComplete(sequences, readings, onCorruption);
     return readings;
   }
 
-  #sequences(names: readonly string[], onDamage: OnDamage): number[] {
+  #sequences(names: readonly string[], onCorruption: OnCorruption): number[] {
     const found = names.map(segmentSequence).filter((sequence) => sequence !== null);
     found.sort((a, b) => a - b);
-    if (found.length === 0) onDamage(this.#missing(1));
+    if (found.length === 0) onCorruption(this.#missing(1));
     found.forEach((sequence, at) => {
-      if (at > 0 && sequence !== found[at - 1]! + 1) onDamage(this.#missing(found[at - 1]! + 1));
+      if (at > 0 && sequence !== found[at - 1]! + 1)
+        onCorruption(this.#missing(found[at - 1]! + 1));
     });
     return found;
   }
@@ -84,7 +85,7 @@ export class LogReader {
     sequence: number,
     reading: Promise<Uint8Array>,
     follows: boolean,
-    onDamage: OnDamage,
+    onCorruption: OnCorruption,
   ): Promise<SegmentReading | null> {
     const { storageId, maxRecordBytes } = this.#options;
     const path = this.#options.path(sequence);
@@ -102,18 +103,23 @@ export class LogReader {
       return { ...result, sequence, bytes, sealed, firstIndex, lastIndex, marked };
     } catch (error) {
       if (!(error instanceof StorageError)) throw error;
-      onDamage(error);
+      onCorruption(error);
       return null;
     }
   }
 
-  #checkEnd({ sequence, end, provedBy, marked }: SegmentReading, onDamage: OnDamage): boolean {
+  #checkEnd(
+    { sequence, end, provedBy, marked }: SegmentReading,
+    onCorruption: OnCorruption,
+  ): boolean {
     const path = this.#options.path(sequence);
     if (provedBy !== null) {
       const why = `a synced record is corrupt: a later write follows it at byte ${provedBy}`;
-      onDamage(damaged(why, path, end));
+      onCorruption(corruptionError(why, path, end));
     } else if (marked > end) {
-      onDamage(damaged(`the log was synced up to byte ${marked}, but ends here`, path, end));
+      onCorruption(
+        corruptionError(`the log was synced up to byte ${marked}, but ends here`, path, end),
+      );
     } else {
       return true;
     }
@@ -131,38 +137,39 @@ export class LogReader {
     return withFile(this.#fs, path, "read", async (file) => {
       const size = await file.size();
       const maxSize = 2 ** 30 + this.#options.maxRecordBytes;
-      if (size > maxSize) throw damaged(`the segment is too large (${size} bytes)`, path, maxSize);
+      if (size > maxSize)
+        throw corruptionError(`the segment is too large (${size} bytes)`, path, maxSize);
       const bytes = new Uint8Array(Buffer.allocUnsafeSlow(size).buffer);
       return bytes.subarray(0, await file.read(bytes, 0));
     });
   }
 
   /** A segment's seal is always synced before anything is written to the next segment. */
-  #checkSealed(before: SegmentReading, onDamage: OnDamage): void {
+  #checkSealed(before: SegmentReading, onCorruption: OnCorruption): void {
     if (before.sealed) return;
     const why = "the segment is not sealed, but the log continues in the next segment";
-    onDamage(damaged(why, this.#options.path(before.sequence), before.end));
+    onCorruption(corruptionError(why, this.#options.path(before.sequence), before.end));
   }
 
   #checkComplete(
     sequences: readonly number[],
     readings: readonly SegmentReading[],
-    onDamage: OnDamage,
+    onCorruption: OnCorruption,
   ): void {
     const last = readings.findLast(hasRecords);
     const [first] = sequences;
     if (last === undefined && readings.length === sequences.length && first !== undefined) {
       const path = this.#options.path(first);
-      onDamage(damaged("the log contains no records", path, segmentHeaderBytes));
+      onCorruption(corruptionError("the log contains no records", path, segmentHeaderBytes));
     }
     // The next segment is always created before the seal is written, so it must exist.
     if (last?.sealed === true && last.sequence === sequences.at(-1)) {
-      onDamage(this.#missing(last.sequence + 1));
+      onCorruption(this.#missing(last.sequence + 1));
     }
   }
 
   #missing(sequence: number): StorageError {
-    const why = `WAL segment ${sequence} is missing; ${damageAdvice}`;
+    const why = `WAL segment ${sequence} is missing; ${corruptionAdvice}`;
     return new StorageError("MISSING", why, { file: this.#options.path(sequence) });
   }
 }

@@ -15,12 +15,12 @@ const maxQuarantined = 9;
  * diagnosis, so once there are nine, each new copy overwrites the last.
  * @param names the files already in the directory.
  */
-export function asidePath(path: string, names: readonly string[]): string {
-  let aside = `${path}.broken`;
-  for (let copy = 2; copy <= maxQuarantined && names.includes(basename(aside)); copy++) {
-    aside = `${path}.broken-${copy}`;
+export function getQuarantinePath(path: string, names: readonly string[]): string {
+  let quarantinePath = `${path}.broken`;
+  for (let copy = 2; copy <= maxQuarantined && names.includes(basename(quarantinePath)); copy++) {
+    quarantinePath = `${path}.broken-${copy}`;
   }
-  return aside;
+  return quarantinePath;
 }
 
 /** Logs the repairs made during recovery. */
@@ -62,7 +62,7 @@ export class LogRecovery {
       this.#files.add(sequence, lastIndex);
     }
     const torn = tornSegment(readings);
-    if (torn !== null) await this.#cut(torn, names);
+    if (torn !== null) await this.#truncateTornTail(torn, names);
     await this.#makeDurable(readings.findLast(hasRecords)!);
     const { hardState, entries, last } = this.#reader.parts[0]!;
     const position = await this.#openCurrent(readings);
@@ -88,21 +88,21 @@ export class LogRecovery {
    * would be unsafe: if that fsync failed, the next recovery could read zeros from the page cache while the disk still
    * holds the torn bytes.
    */
-  async #cut(tail: SegmentReading, names: readonly string[]): Promise<void> {
+  async #truncateTornTail(tail: SegmentReading, names: readonly string[]): Promise<void> {
     const path = this.#files.path(tail.sequence);
     const torn = tail.bytes.subarray(tail.end, tail.contentEnd);
-    const aside = asidePath(path, names);
+    const quarantinePath = getQuarantinePath(path, names);
     this.#options.log("truncated a torn write at the end of the WAL", {
       file: path,
       offset: tail.end,
       bytes: torn.length,
-      keptIn: aside,
+      keptIn: quarantinePath,
     });
-    await withFile(this.#fs, aside, "create", async (file) => {
+    await withFile(this.#fs, quarantinePath, "create", async (file) => {
       await file.write(torn, 0);
       await dataSync(file);
     });
-    await this.#fs.syncDirectory(dirname(aside));
+    await this.#fs.syncDirectory(dirname(quarantinePath));
     await replaceFile(this.#fs, path, async (file) => {
       await file.write(tail.bytes.subarray(0, tail.end), 0);
       // Zero the rest, or a stale record could become valid again once the log grows up to it.

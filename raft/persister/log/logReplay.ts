@@ -13,7 +13,7 @@ import {
   RecordType,
   startPayloadBytes,
 } from "./record.js";
-import { damaged, StorageError } from "../disk/storageError.js";
+import { corruptionError, StorageError } from "../disk/storageError.js";
 
 export class LogReplay {
   hardState: HardState = { term: 0, votedFor: -1 };
@@ -42,8 +42,9 @@ export class LogReplay {
 
   readonly visit = (record: RecordView): void => {
     const isStart = record.type === RecordType.start;
-    if (isStart !== this.#isFirstRecord) this.#wrong("missing or misplaced start record", record);
-    if (this.sealed) this.#wrong("unexpected record after the seal", record);
+    if (isStart !== this.#isFirstRecord)
+      this.#throwCorrupt("missing or misplaced start record", record);
+    if (this.sealed) this.#throwCorrupt("unexpected record after the seal", record);
     this.#isFirstRecord = false;
     this.#apply(record);
   };
@@ -53,7 +54,7 @@ export class LogReplay {
       case RecordType.start:
         return this.#start(record);
       case RecordType.hardState:
-        this.#needs(record, hardStatePayloadBytes);
+        this.#checkLength(record, hardStatePayloadBytes);
         this.hardState = getHardState(this.#segment, record.payloadStart);
         return this.#checkHardState(record);
       case RecordType.entries:
@@ -75,7 +76,7 @@ export class LogReplay {
   }
 
   #start(record: RecordView): void {
-    this.#needs(record, startPayloadBytes);
+    this.#checkLength(record, startPayloadBytes);
     const hardState = getHardState(this.#segment, record.payloadStart);
     const last = getLogEnd(this.#segment, record.payloadStart + hardStatePayloadBytes);
     if (this.#isFirstSegment) {
@@ -90,7 +91,10 @@ export class LogReplay {
       last.index !== this.last.index ||
       last.term !== this.last.term
     ) {
-      this.#wrong("the segment does not continue from the end of the previous segment", record);
+      this.#throwCorrupt(
+        "the segment does not continue from the end of the previous segment",
+        record,
+      );
     }
   }
 
@@ -98,7 +102,7 @@ export class LogReplay {
     const bytes = this.#segment;
     const { payloadStart, payloadEnd } = record;
     if (payloadEnd - payloadStart < entriesHeaderBytes)
-      this.#wrong("a record is too short", record);
+      this.#throwCorrupt("a record is too short", record);
     const first = getU64(bytes, payloadStart);
     const term = getU64(bytes, payloadStart + 8);
     const count = getU32(bytes, payloadStart + 16);
@@ -106,7 +110,7 @@ export class LogReplay {
     const type = hasType ? { type: getU32(bytes, payloadStart + 20) } : null;
     const next = this.last.index + 1;
     if (count === 0 || first === 0 || first > next) {
-      this.#wrong(`found entry ${first}, expected entry ${next}`, record);
+      this.#throwCorrupt(`found entry ${first}, expected entry ${next}`, record);
     }
     this.#truncate(first);
     this.firstIndexOfSegment = Math.min(this.firstIndexOfSegment || first, first);
@@ -115,7 +119,8 @@ export class LogReplay {
     for (let i = 0; i < count; i++) {
       const commandAt = at + entryHeaderBytes;
       at = commandAt <= payloadEnd ? commandAt + getU32(bytes, commandAt - 4) : Infinity;
-      if (at > payloadEnd) this.#wrong("an entry extends past the end of its record", record);
+      if (at > payloadEnd)
+        this.#throwCorrupt("an entry extends past the end of its record", record);
       // The constructor is 20% faster than `subarray`, which speeds up restarts.
       const command = new Uint8Array(buffer, byteOffset + commandAt, at - commandAt);
       const entry = { index: first + i, term, command };
@@ -134,32 +139,33 @@ export class LogReplay {
   }
 
   #reset(record: RecordView): void {
-    this.#needs(record, resetPayloadBytes);
+    this.#checkLength(record, resetPayloadBytes);
     this.last = getLogEnd(this.#segment, record.payloadStart);
     this.entries.length = 0;
     this.#checkEnd(record);
   }
 
-  #needs(record: RecordView, bytes: number): void {
+  #checkLength(record: RecordView, bytes: number): void {
     if (record.payloadEnd - record.payloadStart !== bytes) {
-      this.#wrong("invalid record length", record);
+      this.#throwCorrupt("invalid record length", record);
     }
   }
 
   #checkHardState(record: RecordView): void {
     const { term, votedFor } = this.hardState;
-    if (!Number.isSafeInteger(term) || votedFor < -1) this.#wrong("invalid hard state", record);
+    if (!Number.isSafeInteger(term) || votedFor < -1)
+      this.#throwCorrupt("invalid hard state", record);
   }
 
   #checkEnd(record: RecordView): void {
     const { index, term } = this.last;
     if (!Number.isSafeInteger(index) || !Number.isSafeInteger(term)) {
-      this.#wrong("an index or term exceeds 2^53", record);
+      this.#throwCorrupt("an index or term exceeds 2^53", record);
     }
   }
 
   /** The record's checksum is valid, so this indicates a bug in the binary that wrote it. */
-  #wrong(explanation: string, record: RecordView): never {
-    throw damaged(explanation, this.#file, record.offset);
+  #throwCorrupt(explanation: string, record: RecordView): never {
+    throw corruptionError(explanation, this.#file, record.offset);
   }
 }

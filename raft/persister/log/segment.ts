@@ -4,7 +4,7 @@
  */
 import { getU32, getU64, putU32, putU64 } from "../../../lib/bytes.js";
 import { crc32c } from "../../../lib/crc32c.js";
-import { damaged, StorageError } from "../disk/storageError.js";
+import { corruptionError, StorageError } from "../disk/storageError.js";
 import { checkFileFormat, fileFormat } from "../fileFormat.js";
 import { storageIdBytes } from "../identity.js";
 
@@ -72,13 +72,14 @@ export function checkSegmentHeader(
   sequence: number,
   file: string,
 ): void {
-  if (bytes.length < segmentHeaderBytes) throw damaged("the segment has no header", file, 0);
+  if (bytes.length < segmentHeaderBytes)
+    throw corruptionError("the segment has no header", file, 0);
   if (Buffer.compare(bytes.subarray(0, MAGIC.length), MAGIC) !== 0) {
-    throw damaged("the file is not a log segment", file, 0);
+    throw corruptionError("the file is not a log segment", file, 0);
   }
   // Verify the checksum first, so that a bit flip is not mistaken for a newer version.
   if (getU32(bytes, CRC_AT) !== crc32c(bytes, 0, CRC_AT)) {
-    throw damaged("checksum mismatch in the segment header", file, 0);
+    throw corruptionError("checksum mismatch in the segment header", file, 0);
   }
   checkFileFormat(getU32(bytes, 8), file);
   const id = bytes.subarray(16, 16 + storageIdBytes);
@@ -96,17 +97,17 @@ export function checkSegmentHeader(
   const size = getU64(bytes, SIZE_AT);
   if (bytes.length < size) {
     const explanation = `the segment is truncated: expected ${size} bytes, found ${bytes.length}`;
-    throw damaged(explanation, file, bytes.length);
+    throw corruptionError(explanation, file, bytes.length);
   }
 }
 
 /** Returns the storage id from a segment header, or null if the header is corrupt. */
-export function storageIdOf(header: Uint8Array): Uint8Array | null {
-  const isWhole =
+export function readStorageId(header: Uint8Array): Uint8Array | null {
+  const isIntact =
     header.length >= CRC_AT + 4 &&
     Buffer.compare(header.subarray(0, MAGIC.length), MAGIC) === 0 &&
     getU32(header, CRC_AT) === crc32c(header, 0, CRC_AT);
-  return isWhole ? header.slice(16, 16 + storageIdBytes) : null;
+  return isIntact ? header.slice(16, 16 + storageIdBytes) : null;
 }
 
 /**
@@ -124,6 +125,6 @@ export function encodeSegmentMark({ seed }: SegmentIdentity, end: number): Uint8
 export function readSegmentMark(segment: Uint8Array, { seed }: SegmentIdentity): number {
   const mark = segment.subarray(segmentMarkAt, segmentMarkAt + MARK_BYTES);
   if (mark.length < MARK_BYTES) return 0;
-  const isWhole = getU32(mark, MARK_CRC_AT) === crc32c(mark, 0, MARK_CRC_AT, seed);
-  return isWhole ? getU64(mark, 0) : 0;
+  const isIntact = getU32(mark, MARK_CRC_AT) === crc32c(mark, 0, MARK_CRC_AT, seed);
+  return isIntact ? getU64(mark, 0) : 0;
 }

@@ -25,7 +25,7 @@ interface Segment {
 
 export class SegmentFiles {
   /** Called before a segment file is created. */
-  onMake: () => void = () => {};
+  onCreate: () => void = () => {};
   /** A progress counter, incremented for each write during preallocation. */
   steps = 0;
 
@@ -89,7 +89,7 @@ export class SegmentFiles {
       // Create segments in order, because recovery treats a gap in the sequence as a lost file.
       const before = this.#preparing.get(sequence - 1) ?? Promise.resolve();
       made = before
-        .then(() => this.#make(sequence, sparse))
+        .then(() => this.#create(sequence, sparse))
         .finally(() => this.#preparing.delete(sequence));
       this.#preparing.set(sequence, made);
     }
@@ -142,8 +142,8 @@ export class SegmentFiles {
     }
   }
 
-  async #make(sequence: number, sparse: boolean): Promise<void> {
-    this.onMake();
+  async #create(sequence: number, sparse: boolean): Promise<void> {
+    this.onCreate();
     const path = this.path(sequence);
     const file = await this.#fs.open(path + temporarySuffix, "create");
     try {

@@ -8,7 +8,7 @@
  * before `end`, they belong to the torn batch. Otherwise they belong to a later batch, which proves that the bytes at
  * `end` had been synced and are corrupt.
  */
-import { endOfContent } from "../../../lib/bytes.js";
+import { findContentEnd } from "../../../lib/bytes.js";
 import { readRecord, recordAlignment, type RecordView } from "./record.js";
 import { type SegmentIdentity, segmentHeaderBytes } from "./segment.js";
 
@@ -36,7 +36,7 @@ export function scanSegment(
     end = record.end;
   }
   const provedBy = findLaterBatch(segment, identity, end, maxRecordBytes);
-  return { end, provedBy, contentEnd: endOfContent(segment, end) };
+  return { end, provedBy, contentEnd: findContentEnd(segment, end) };
 }
 
 /** Finds the first valid record after `end` that belongs to a later batch than the bytes at `end`. */

@@ -7,7 +7,7 @@
  */
 export interface SyncPolicy {
   /** Returns true if this batch should be synced inline. */
-  waits(entries: number, bytes: number, diskIsBusy: boolean): boolean;
+  shouldSyncInline(entries: number, bytes: number, diskIsBusy: boolean): boolean;
   /** Records that a batch took `ms` to write and sync. */
   observe(entries: number, ms: number): void;
 }
@@ -35,7 +35,7 @@ export class AdaptiveSync implements SyncPolicy {
   #entries = 0;
   /** Average latency of inline fsyncs only, because those in the thread pool take longer. */
   #ms = 0;
-  #waiting = false;
+  #isInline = false;
   /** Number of batches until inline fsync is tried again. */
   #pause = 0;
 
@@ -43,23 +43,23 @@ export class AdaptiveSync implements SyncPolicy {
     this.#options = options;
   }
 
-  waits(entries: number, bytes: number, diskIsBusy: boolean): boolean {
+  shouldSyncInline(entries: number, bytes: number, diskIsBusy: boolean): boolean {
     const { maxSyncInlineEntries, maxSyncInlineBytes } = this.#options;
     if (this.#pause > 0) this.#pause--;
-    this.#waiting =
+    this.#isInline =
       !diskIsBusy &&
       this.#pause === 0 &&
       this.#entries <= maxSyncInlineEntries &&
       entries <= 2 * maxSyncInlineEntries &&
       bytes <= maxSyncInlineBytes;
-    return this.#waiting;
+    return this.#isInline;
   }
 
   observe(entries: number, ms: number): void {
     this.#entries += (entries - this.#entries) * NEWEST;
     // This includes fsyncs in the thread pool, so that inline fsync stays off while the disk is slow.
     if (ms >= SLOW_SYNC_MS) this.#pause = this.#options.syncRetryBatches;
-    if (!this.#waiting) return;
+    if (!this.#isInline) return;
     const { maxSyncInlineMs } = this.#options;
     this.#ms += (Math.min(ms, MAX_STALL * maxSyncInlineMs) - this.#ms) * NEWEST;
     if (this.#ms <= maxSyncInlineMs) return;

@@ -21,7 +21,7 @@ export interface WalOptions extends GroupCommitEnvironment {
   readonly bufferBytesKept: number;
   readonly maxFilledBatchBytes: number;
   /** Returns true if there is enough free space to safely create a sparse segment. */
-  readonly diskIsRoomy: () => boolean;
+  readonly hasAmpleDiskSpace: () => boolean;
 }
 
 /**
@@ -145,9 +145,9 @@ export class Wal {
   /** Resolves when everything added so far is durable. Rejects after a failure. */
   flush(): Promise<void> {
     return new Promise((resolve, reject) => {
-      const forget = this.#latch.whenFailed(reject);
+      const unsubscribe = this.#latch.whenFailed(reject);
       this.#queue.addCallback(() => {
-        forget();
+        unsubscribe();
         resolve();
       });
       this.#wake();
@@ -191,8 +191,8 @@ export class Wal {
   #prepare(sequence: number): void {
     if (sequence <= this.#preparedSequence) return;
     this.#preparedSequence = sequence;
-    const { maxFilledBatchBytes, diskIsRoomy } = this.#options;
-    const sparse = this.#commit.batchBytes > maxFilledBatchBytes && diskIsRoomy();
+    const { maxFilledBatchBytes, hasAmpleDiskSpace } = this.#options;
+    const sparse = this.#commit.batchBytes > maxFilledBatchBytes && hasAmpleDiskSpace();
     this.#files.prepare(sequence, sparse).catch((error: unknown) => {
       this.#latch.fail(error, this.#files.path(sequence));
     });

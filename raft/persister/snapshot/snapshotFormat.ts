@@ -11,7 +11,7 @@ import { clusterIdBytes, firstVersion } from "../../core/clusterVersions.js";
 import { decodeMembers, encodeMembers } from "../../core/members.js";
 import { getU32, getU64, noBytes, putU32, putU64 } from "../../../lib/bytes.js";
 import { crc32c } from "../../../lib/crc32c.js";
-import { damaged, StorageError } from "../disk/storageError.js";
+import { corruptionError, StorageError } from "../disk/storageError.js";
 import { checkFileFormat, fileFormat } from "../fileFormat.js";
 import { storageIdBytes } from "../identity.js";
 
@@ -32,7 +32,7 @@ export function snapshotName(meta: SnapshotMeta): string {
 }
 
 /** Parses the term and index from a snapshot file name. Returns null for other files. */
-export function snapshotOfName(name: string): SnapshotMeta | null {
+export function parseSnapshotName(name: string): SnapshotMeta | null {
   const match = /^snapshot-(\d{1,16})-(\d{1,16})$/.exec(name);
   return match === null ? null : { term: Number(match[1]), index: Number(match[2]) };
 }
@@ -68,7 +68,7 @@ export function decodeCluster(
   file: string,
 ): Pick<SnapshotMeta, "clusterVersion" | "members"> {
   if (crc32c(cluster) !== getU32(header, CLUSTER_CRC_AT) || cluster.length < clusterIdBytes)
-    throw damaged("the snapshot's cluster section is corrupt", file, snapshotHeaderBytes);
+    throw corruptionError("the snapshot's cluster section is corrupt", file, snapshotHeaderBytes);
   const version = getU32(header, CLUSTER_VERSION_AT);
   const record = cluster.subarray(clusterIdBytes);
   return {
@@ -93,10 +93,10 @@ export function checkSnapshotHeader(
     bytes.length === snapshotHeaderBytes &&
     Buffer.compare(bytes.subarray(0, MAGIC.length), MAGIC) === 0 &&
     getU32(bytes, HEADER_CRC_AT) === crc32c(bytes, 0, HEADER_CRC_AT);
-  if (!isHeader) throw damaged("the snapshot header is corrupt", file, 0);
+  if (!isHeader) throw corruptionError("the snapshot header is corrupt", file, 0);
   checkFileFormat(getU32(bytes, 8), file);
   if (getU32(bytes, 12) !== snapshotBlockBytes)
-    throw damaged("the snapshot has an unknown block size", file, 12);
+    throw corruptionError("the snapshot has an unknown block size", file, 12);
   const id = bytes.subarray(16, 16 + storageIdBytes);
   if (Buffer.compare(id, storageId) !== 0) {
     throw new StorageError("FOREIGN", "the snapshot has a different storage id", {
@@ -145,10 +145,10 @@ export function decodeSnapshotTrailer(
     Buffer.compare(trailer.subarray(0, END_MAGIC.length), END_MAGIC) === 0 &&
     getU32(trailer, TRAILER_CRC_AT) === crc32c(trailer, 0, TRAILER_CRC_AT, seed);
   if (!isTrailer)
-    throw damaged("the snapshot trailer is missing or corrupt", file, Math.max(0, at));
+    throw corruptionError("the snapshot trailer is missing or corrupt", file, Math.max(0, at));
   const size = getU64(trailer, 8);
   if (stateAt + size + blockCount(size) * 4 !== at) {
-    throw damaged(
+    throw corruptionError(
       `the snapshot's state size of ${size} bytes does not match the file size`,
       file,
       at + 8,

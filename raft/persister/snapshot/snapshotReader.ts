@@ -15,7 +15,7 @@ import {
   snapshotSeed,
   snapshotTrailerBytes,
 } from "./snapshotFormat.js";
-import { damaged, StorageError } from "../disk/storageError.js";
+import { corruptionError, StorageError } from "../disk/storageError.js";
 import { readPart, type StorageFile, type StorageFs } from "../disk/storageFs.js";
 
 /** Bytes verified per event-loop iteration, which takes less than a millisecond. */
@@ -74,7 +74,7 @@ export class FileSnapshotReader implements SnapshotReader {
       const tableAt = stateAt + size;
       const table = await readPart(file, tableAt, end - tableAt);
       if (crc32c(table, 0, table.length, seed) !== tableCrc) {
-        throw damaged("the snapshot's checksum table is corrupt", path, tableAt);
+        throw corruptionError("the snapshot's checksum table is corrupt", path, tableAt);
       }
       return new FileSnapshotReader(file, whole, size, seed, stateAt, table);
     } catch (error) {
@@ -127,11 +127,11 @@ export class FileSnapshotReader implements SnapshotReader {
   #checkBlocks(bytes: Uint8Array, firstBlock: number, expected: number): void {
     for (let at = 0, block = firstBlock; at < expected; at += snapshotBlockBytes, block++) {
       const end = Math.min(at + snapshotBlockBytes, expected);
-      const isWhole =
+      const isIntact =
         end <= bytes.length && crc32c(bytes, at, end, this.#seed) === this.#crc(block);
-      if (isWhole) continue;
+      if (isIntact) continue;
       const offset = this.#stateAt + block * snapshotBlockBytes;
-      throw damaged("checksum mismatch in a snapshot block", this.#file.path, offset);
+      throw corruptionError("checksum mismatch in a snapshot block", this.#file.path, offset);
     }
   }
 

@@ -9,7 +9,7 @@ import type { FailureLatch } from "../disk/failureLatch.js";
 import { StorageError } from "../disk/storageError.js";
 import { type StorageFs, temporarySuffix } from "../disk/storageFs.js";
 import type { SnapshotKind, SnapshotReader, SnapshotWriter } from "../persister.js";
-import { snapshotName, snapshotOfName } from "./snapshotFormat.js";
+import { snapshotName, parseSnapshotName } from "./snapshotFormat.js";
 import { FileSnapshotReader } from "./snapshotReader.js";
 import { FileSnapshotWriter, type SnapshotWriterOptions } from "./snapshotWriter.js";
 
@@ -134,7 +134,7 @@ export class SnapshotStore {
   async removeOlder(than: SnapshotMeta): Promise<void> {
     let removed = false;
     for (const name of await this.#fs.list(this.directory)) {
-      const meta = snapshotOfName(name);
+      const meta = parseSnapshotName(name);
       if (meta === null || name === snapshotName(than) || meta.index > than.index) continue;
       await this.#fs.unlink(join(this.directory, name));
       removed = true;

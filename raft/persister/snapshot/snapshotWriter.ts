@@ -88,7 +88,7 @@ export class FileSnapshotWriter implements SnapshotWriter {
   async write(chunk: Uint8Array): Promise<void> {
     this.#mustBeWriting();
     this.#addToBlocks(chunk);
-    await this.#inTurn(() => this.#append(chunk));
+    await this.#enqueue(() => this.#append(chunk));
   }
 
   /** True if all written data is on disk. */
@@ -98,7 +98,7 @@ export class FileSnapshotWriter implements SnapshotWriter {
 
   async sync(): Promise<void> {
     this.#mustBeWriting();
-    await this.#inTurn(async () => {
+    await this.#enqueue(async () => {
       await this.#flush();
       await this.#sync();
     });
@@ -107,7 +107,7 @@ export class FileSnapshotWriter implements SnapshotWriter {
   async commit(): Promise<void> {
     this.#mustBeWriting();
     this.#state = "committing";
-    await this.#inTurn(async () => {
+    await this.#enqueue(async () => {
       if (this.#stateBytes % snapshotBlockBytes !== 0) this.#crcs.push(this.#crc);
       await this.#append(encodeSnapshotEnd(this.#stateBytes, this.#crcs, this.#seed));
       await this.#flush();
@@ -134,7 +134,7 @@ export class FileSnapshotWriter implements SnapshotWriter {
   }
 
   /** Serializes operations, so that the file is never closed during a write. */
-  #inTurn(operation: () => Promise<void>): Promise<void> {
+  #enqueue(operation: () => Promise<void>): Promise<void> {
     const done = this.#busy.then(() => this.#latch.guard(this.#file.path, operation));
     this.#busy = done.catch(() => {});
     return done;
@@ -147,11 +147,11 @@ export class FileSnapshotWriter implements SnapshotWriter {
 
   #addToBlocks(chunk: Uint8Array): void {
     for (let at = 0; at < chunk.length;) {
-      const room = snapshotBlockBytes - (this.#stateBytes % snapshotBlockBytes);
-      const end = Math.min(at + room, chunk.length);
+      const remaining = snapshotBlockBytes - (this.#stateBytes % snapshotBlockBytes);
+      const end = Math.min(at + remaining, chunk.length);
       this.#crc = crc32c(chunk, at, end, this.#crc);
       this.#stateBytes += end - at;
-      if (end - at === room) {
+      if (end - at === remaining) {
         this.#crcs.push(this.#crc);
         this.#crc = this.#seed;
       }

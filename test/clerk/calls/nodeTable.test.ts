@@ -1,12 +1,12 @@
 import { expect, test } from "vitest";
-import type { Member, Members } from "../../../clerk/calls/members.js";
+import type { ClusterMember, MemberList } from "../../../clerk/calls/members.js";
 import { NodeTable } from "../../../clerk/calls/nodeTable.js";
 import { VirtualEnvironment } from "../../support/virtualClock.js";
 import { FakeNode } from "../../support/fakeNode.js";
 
 const environment = new VirtualEnvironment();
 
-function memberAt(id: number, at: number): Member {
+function memberAt(id: number, at: number): ClusterMember {
   return {
     id,
     role: "voter",
@@ -19,9 +19,9 @@ function memberAt(id: number, at: number): Member {
 }
 
 /** The member list reported by member 0, with member 1 on `port`. */
-function membersWith(port: number, index: number): Members {
+function membersWith(port: number, index: number): MemberList {
   return {
-    answeredBy: 0,
+    reportedBy: 0,
     leader: undefined,
     index,
     members: [memberAt(0, 1), memberAt(1, port)],

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import { RpcStatus } from "../../../rpc/api/status.js";
 import { tooLarge } from "../../../rpc/frames/framing.js";
-import { failureOf, knownHarness, openedHarness } from "../harness.js";
+import { getFailure, knownHarness, openedHarness } from "../harness.js";
 
 describe("mayHaveHappened", () => {
   it("is false when no node could be reached", async () => {
@@ -10,7 +10,7 @@ describe("mayHaveHappened", () => {
       node.onRequest = (request) =>
         request.fail(RpcStatus.UNAVAILABLE, "connection refused", false);
     }
-    const failure = failureOf(clerk.put("x", "1", { timeoutMs: 300 }));
+    const failure = getFailure(clerk.put("x", "1", { timeoutMs: 300 }));
     await clock.advance(300);
     const error = await failure;
     expect(error).toMatchObject({ code: "UNREACHABLE", mayHaveHappened: false });
@@ -24,7 +24,7 @@ describe("mayHaveHappened", () => {
       node.onRequest = (request) =>
         request.fail(RpcStatus.UNAVAILABLE, "connection refused", false);
     }
-    const failure = failureOf(clerk.put("x", "1", { timeoutMs: 300 }));
+    const failure = getFailure(clerk.put("x", "1", { timeoutMs: 300 }));
     await clock.advance(300);
     expect(await failure).toMatchObject({ code: "UNREACHABLE", mayHaveHappened: false });
     expect(nodes[0]!.requests.every(({ method }) => method === "Write")).toBe(true);
@@ -33,7 +33,7 @@ describe("mayHaveHappened", () => {
   it("is false when every node rejected the write", async () => {
     const { clerk, nodes, clock } = await openedHarness(2);
     for (const node of nodes) node.onRequest = (request) => request.reply("ErrWrongLeader");
-    const failure = failureOf(clerk.put("x", "1", { timeoutMs: 300 }));
+    const failure = getFailure(clerk.put("x", "1", { timeoutMs: 300 }));
     await clock.advance(300);
     expect(await failure).toMatchObject({ code: "TIMEOUT", mayHaveHappened: false });
     expect((await failure).message).toContain("not the leader");
@@ -41,7 +41,7 @@ describe("mayHaveHappened", () => {
 
   it("is true when an attempt is in flight at the deadline", async () => {
     const { clerk, nodes, clock } = await openedHarness(2);
-    const failure = failureOf(clerk.put("x", "1", { timeoutMs: 300 }));
+    const failure = getFailure(clerk.put("x", "1", { timeoutMs: 300 }));
     await clock.advance(300);
     expect(await failure).toMatchObject({ code: "TIMEOUT", mayHaveHappened: true });
     expect((await failure).message).toContain("may have been applied");
@@ -50,7 +50,7 @@ describe("mayHaveHappened", () => {
 
   it("is false when the attempt that is pending at the deadline was not sent", async () => {
     const { clerk, nodes, clock } = await openedHarness(2);
-    const failure = failureOf(clerk.put("x", "1", { timeoutMs: 300 }));
+    const failure = getFailure(clerk.put("x", "1", { timeoutMs: 300 }));
     nodes[0]!.only.sent = false;
     await clock.advance(300);
     expect(await failure).toMatchObject({ mayHaveHappened: false });
@@ -62,7 +62,7 @@ describe("mayHaveHappened", () => {
     ["the attempt timed out", RpcStatus.DEADLINE_EXCEEDED],
   ])("stays true when %s, even if all nodes later reject the write", async (_case, code) => {
     const { clerk, nodes, clock } = await openedHarness(2);
-    const failure = failureOf(clerk.put("x", "1", { timeoutMs: 300 }));
+    const failure = getFailure(clerk.put("x", "1", { timeoutMs: 300 }));
     nodes[0]!.only.fail(code, "gone", true);
     for (const node of nodes) node.onRequest = (request) => request.reply("ErrWrongLeader");
     nodes[1]!.only.reply("ErrWrongLeader");
@@ -73,7 +73,7 @@ describe("mayHaveHappened", () => {
   it("is true for an unknown outcome", async () => {
     const { clerk, nodes, clock } = await openedHarness(1);
     nodes[0]!.onRequest = (request) => request.reply("ErrNew");
-    const failure = failureOf(clerk.put("x", "1", { timeoutMs: 300 }));
+    const failure = getFailure(clerk.put("x", "1", { timeoutMs: 300 }));
     await clock.advance(300);
     expect(await failure).toMatchObject({ code: "TIMEOUT", mayHaveHappened: true });
     expect((await failure).message).toContain("returned the unknown outcome 99");
@@ -95,7 +95,7 @@ describe("mayHaveHappened", () => {
 
   it("is false when the value would be too large, even if an earlier attempt had no reply", async () => {
     const { clerk, nodes } = await openedHarness(2);
-    const failure = failureOf(clerk.append("x", "1"));
+    const failure = getFailure(clerk.append("x", "1"));
     nodes[0]!.only.fail(RpcStatus.UNAVAILABLE, "connection reset", true);
     nodes[1]!.only.reply("ErrValueTooLarge");
     expect(await failure).toMatchObject({ code: "VALUE_TOO_LARGE", mayHaveHappened: false });
@@ -107,7 +107,7 @@ describe("mayHaveHappened", () => {
     [RpcStatus.UNAUTHENTICATED, "UNAUTHENTICATED"],
   ])("is false when a node rejects the write with status %i", async (status, code) => {
     const { clerk, nodes } = await openedHarness(2);
-    const failure = failureOf(clerk.put("x", "1"));
+    const failure = getFailure(clerk.put("x", "1"));
     nodes[0]!.only.fail(status, "the key is too long");
     expect(await failure).toMatchObject({ code, mayHaveHappened: false });
     expect((await failure).message).toContain("the key is too long");
@@ -115,7 +115,7 @@ describe("mayHaveHappened", () => {
 
   it("is false for a read", async () => {
     const { clerk, clock } = await openedHarness(1);
-    const failure = failureOf(clerk.get("x", { timeoutMs: 300 }));
+    const failure = getFailure(clerk.get("x", { timeoutMs: 300 }));
     await clock.advance(300);
     expect(await failure).toMatchObject({ code: "TIMEOUT", mayHaveHappened: false });
     expect((await failure).message).toContain("the get received no response");
@@ -127,7 +127,7 @@ describe("RESOURCE_EXHAUSTED", () => {
     const { clerk, nodes, clock } = await openedHarness(2, { minBackoffMs: 10, maxBackoffMs: 20 });
     nodes[0]!.onRequest = (request) =>
       request.fail(RpcStatus.RESOURCE_EXHAUSTED, "too much to commit");
-    const failure = failureOf(clerk.put("x", "1", { timeoutMs: 300 }));
+    const failure = getFailure(clerk.put("x", "1", { timeoutMs: 300 }));
     await clock.advance(300);
     expect(await failure).toMatchObject({ code: "TIMEOUT", mayHaveHappened: false });
     expect(nodes[0]!.requests.length).toBeGreaterThan(10);
@@ -145,21 +145,21 @@ describe("RESOURCE_EXHAUSTED", () => {
 
   it("for a frame above the node's limit: the write fails immediately", async () => {
     const { clerk, nodes } = await openedHarness(2);
-    const failure = failureOf(clerk.put("x", "1"));
+    const failure = getFailure(clerk.put("x", "1"));
     nodes[0]!.only.fail(RpcStatus.RESOURCE_EXHAUSTED, "request over maxRequestBytes (10)");
     expect(await failure).toMatchObject({ code: "TOO_LARGE", mayHaveHappened: false });
   });
 
   it("for an oversized reply: the write was applied", async () => {
     const { clerk, nodes } = await openedHarness(2);
-    const failure = failureOf(clerk.transaction().append("log", "1").read("large").commit());
+    const failure = getFailure(clerk.transaction().append("log", "1").read("large").commit());
     nodes[0]!.only.fail(RpcStatus.RESOURCE_EXHAUSTED, tooLarge("reply", 11, 10).message);
     expect(await failure).toMatchObject({ code: "TOO_LARGE", mayHaveHappened: true });
   });
 
   it("from a cluster at its storage limit: the write fails immediately", async () => {
     const { clerk, nodes } = await openedHarness(2);
-    const failure = failureOf(clerk.put("x", "1"));
+    const failure = getFailure(clerk.put("x", "1"));
     const text = "the cluster takes no more than 1.0 GiB (maxDataBytes): delete keys";
     nodes[0]!.only.fail(RpcStatus.RESOURCE_EXHAUSTED, text);
     expect(await failure).toMatchObject({ code: "STORE_FULL", mayHaveHappened: false });
@@ -167,7 +167,7 @@ describe("RESOURCE_EXHAUSTED", () => {
 
   it("is avoided: key and value over maxRequestBytes are not sent", async () => {
     const { clerk, nodes } = knownHarness(1, { rpc: { maxRequestBytes: 1256 } });
-    const failure = failureOf(clerk.put("x", new Uint8Array(1000)));
+    const failure = getFailure(clerk.put("x", new Uint8Array(1000)));
     expect(await failure).toMatchObject({ code: "TOO_LARGE", mayHaveHappened: false });
     expect(nodes[0]!.requests).toHaveLength(0);
     void clerk.put("x", new Uint8Array(999)).catch(() => {});

@@ -53,14 +53,14 @@ describe("Schedule", () => {
 
   it("spreads many simultaneously due calls over several event-loop iterations", async () => {
     const clock = new VirtualEnvironment();
-    const perTurn = new Map<number, number>();
+    const perTick = new Map<number, number>();
     const schedule: Schedule = new Schedule(clock, (call, now) => {
-      perTurn.set(now, (perTurn.get(now) ?? 0) + 1);
+      perTick.set(now, (perTick.get(now) ?? 0) + 1);
       schedule.remove(call);
     });
     for (let call = 0; call < 10_000; call++) schedule.add(callUntil(5));
     await clock.advance(100);
-    const counts = [...perTurn.values()];
+    const counts = [...perTick.values()];
     expect(counts.reduce((sum, count) => sum + count, 0)).toBe(10_000);
     expect(Math.max(...counts)).toBeLessThanOrEqual(1_000);
   });

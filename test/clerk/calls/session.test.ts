@@ -3,7 +3,7 @@ import { Session } from "../../../clerk/calls/session.js";
 import { v1ClientId } from "../../../clerk/cpp/v1.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
 import { answerAsLeader } from "../../support/fakeNode.js";
-import { failureOf, harness, knownHarness, openedHarness } from "../harness.js";
+import { getFailure, harness, knownHarness, openedHarness } from "../harness.js";
 
 describe("opening a session", () => {
   it("happens once, on the first write, with a random 16-byte id", async () => {
@@ -51,7 +51,7 @@ describe("opening a session", () => {
   it("proceeds when the user may not read the empty key", async () => {
     const { clerk, nodes } = harness(1);
     const put = clerk.put("a", "1");
-    nodes[0]!.revision = 2;
+    nodes[0]!.protocolVersion = 2;
     nodes[0]!.only.fail(RpcStatus.PERMISSION_DENIED, "no right to read");
     expect(nodes[0]!.only.method).toBe("OpenSession");
     nodes[0]!.only.reply("OK");
@@ -75,7 +75,7 @@ describe("opening a session", () => {
 
   it("sends no session write to a node whose protocol version is unknown", async () => {
     const { clerk, nodes } = await openedHarness(2);
-    nodes[1]!.revision = 0;
+    nodes[1]!.protocolVersion = 0;
     const put = clerk.put("a", "1");
     nodes[0]!.only.reply("ErrWrongLeader", 2);
     expect(nodes[1]!.only.method).toBe("Get");
@@ -88,7 +88,7 @@ describe("opening a session", () => {
     const { clerk, nodes, clock } = knownHarness(1);
     nodes[0]!.onRequest = (request) =>
       request.fail(RpcStatus.UNAVAILABLE, "connection refused", false);
-    const failure = failureOf(clerk.put("a", "1", { timeoutMs: 50 }));
+    const failure = getFailure(clerk.put("a", "1", { timeoutMs: 50 }));
     await clock.advance(50);
     expect(await failure).toMatchObject({ code: "UNREACHABLE", mayHaveHappened: false });
     expect((await failure).message).toContain("connection refused");
@@ -97,7 +97,7 @@ describe("opening a session", () => {
   it("stops when no write waits for the session, and starts again with the next write", async () => {
     const { clerk, nodes, clock } = knownHarness(1);
     nodes[0]!.onRequest = (request) => request.reply("ErrWrongLeader");
-    const failure = failureOf(clerk.put("a", "1", { timeoutMs: 50 }));
+    const failure = getFailure(clerk.put("a", "1", { timeoutMs: 50 }));
     await clock.advance(1_000);
     expect((await failure).code).toBe("TIMEOUT");
     const sent = nodes[0]!.requests.length;
@@ -122,7 +122,7 @@ describe("opening a session", () => {
 
   it("fails the waiting writes when a node rejects OpenSession", async () => {
     const { clerk, nodes } = knownHarness(1);
-    const failures = [failureOf(clerk.put("a", "1")), failureOf(clerk.put("b", "1"))];
+    const failures = [getFailure(clerk.put("a", "1")), getFailure(clerk.put("b", "1"))];
     nodes[0]!.only.fail(RpcStatus.PERMISSION_DENIED, "not for you");
     for (const failure of failures) {
       expect(await failure).toMatchObject({ code: "PERMISSION_DENIED", mayHaveHappened: false });
@@ -148,7 +148,7 @@ describe("session expiry", () => {
 
   it("fails a write that may have been applied already", async () => {
     const { clerk, nodes } = await openedHarness(2);
-    const failure = failureOf(clerk.put("a", "1"));
+    const failure = getFailure(clerk.put("a", "1"));
     nodes[0]!.only.fail(RpcStatus.UNAVAILABLE, "connection reset", true);
     nodes[1]!.only.reply("ErrSessionExpired");
     expect(await failure).toMatchObject({ code: "SESSION_EXPIRED", mayHaveHappened: true });
@@ -183,7 +183,7 @@ describe("session expiry", () => {
     const { clerk, nodes, clock } = await openedHarness(1, { minBackoffMs: 10 });
     nodes[0]!.onRequest = (request) =>
       request.reply(request.method === "Write" ? "ErrSessionExpired" : "OK");
-    const failure = failureOf(clerk.put("a", "1", { timeoutMs: 1_000 }));
+    const failure = getFailure(clerk.put("a", "1", { timeoutMs: 1_000 }));
     await clock.advance(1_000);
     expect(await failure).toMatchObject({ code: "TIMEOUT", mayHaveHappened: false });
     expect(nodes[0]!.requests.length).toBeLessThan(220);
@@ -209,7 +209,7 @@ describe("FirstUnfinished", () => {
 
   it("advances past a failed write", async () => {
     const { clerk, nodes, clock } = await openedHarness(1);
-    const failure = failureOf(clerk.put("a", "1", { timeoutMs: 100 }));
+    const failure = getFailure(clerk.put("a", "1", { timeoutMs: 100 }));
     await clock.advance(100);
     await failure;
     void clerk.put("b", "2").catch(() => {});

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import type { FakeNode, FakeRequest } from "../../support/fakeNode.js";
-import { failureOf, harness, knownHarness, openedHarness } from "../harness.js";
+import { getFailure, harness, knownHarness, openedHarness } from "../harness.js";
 
 /** These tests simulate a hung leader: its connections stay open, but it sends nothing. */
 
@@ -10,12 +10,12 @@ function follow(node: FakeNode, leader: number): void {
   node.onRequest = (request) => request.reply("ErrWrongLeader", leader + 1);
 }
 
-function lead(node: FakeNode): void {
+function actAsLeader(node: FakeNode): void {
   node.onRequest = (request) =>
     request.reply(request.method === "Get" && request.key !== "x" ? "ErrNoKey" : "OK", 0, "1");
 }
 
-function keysAsked(node: FakeNode): string[] {
+function getRequestedKeys(node: FakeNode): string[] {
   return node.requests.map(({ key }) => key);
 }
 
@@ -26,7 +26,7 @@ describe("an unresponsive leader", () => {
     for (const node of [first, second]) follow(node, 0);
     const values = Promise.all([clerk.getString("x"), clerk.getString("x")]);
     await clock.advance(370);
-    lead(second);
+    actAsLeader(second);
     follow(first, 2);
     await clock.advance(100);
     expect(await values).toEqual(["1", "1"]);
@@ -50,7 +50,7 @@ describe("an unresponsive leader", () => {
     follow(nodes[2]!, 0);
     const value = clerk.getString("x");
     await clock.advance(1_000);
-    expect(keysAsked(nodes[2]!).every((key) => key === "")).toBe(true);
+    expect(getRequestedKeys(nodes[2]!).every((key) => key === "")).toBe(true);
     expect(nodes[0]!.open).toHaveLength(1);
     nodes[0]!.only.reply("OK", 0, "1");
     expect(await value).toBe("1");
@@ -61,14 +61,14 @@ describe("an unresponsive leader", () => {
     for (const node of nodes.slice(1)) follow(node, 0);
     void clerk.get("x").catch(() => {});
     await clock.advance(1_000);
-    const asked = nodes[1]!.requests.length + nodes[2]!.requests.length;
-    expect(asked).toBeGreaterThanOrEqual(6);
-    expect(asked).toBeLessThanOrEqual(10);
+    const requested = nodes[1]!.requests.length + nodes[2]!.requests.length;
+    expect(requested).toBeGreaterThanOrEqual(6);
+    expect(requested).toBeLessThanOrEqual(10);
   });
 
   it("has its writes retried on another node with the same ids", async () => {
     const { clerk, nodes, clock } = await openedHarness(3, settings);
-    for (const node of nodes.slice(1)) lead(node);
+    for (const node of nodes.slice(1)) actAsLeader(node);
     const done = clerk.append("x", "1");
     await clock.advance(210);
     await done;
@@ -81,7 +81,7 @@ describe("an unresponsive leader", () => {
     const { clerk, nodes, clock } = await openedHarness(2, settings);
     nodes[1]!.onRequest = (request) =>
       request.method === "Get" ? request.reply("ErrNoKey") : request.reply("ErrWrongLeader");
-    const failure = failureOf(clerk.append("x", "1", { timeoutMs: 1_000 }));
+    const failure = getFailure(clerk.append("x", "1", { timeoutMs: 1_000 }));
     await clock.advance(1_000);
     expect((await failure).mayHaveHappened).toBe(true);
   });
@@ -125,7 +125,7 @@ describe("other nodes are not probed", () => {
   it("when the leader or the other node uses protocol v1", async () => {
     for (const v1Node of [0, 1]) {
       const { clerk, nodes, clock } = knownHarness(2, settings);
-      nodes[v1Node]!.revision = 1;
+      nodes[v1Node]!.protocolVersion = 1;
       void clerk.get("x").catch(() => {});
       await clock.advance(1_900);
       expect(nodes[1]!.requests).toHaveLength(0);
@@ -135,7 +135,7 @@ describe("other nodes are not probed", () => {
 
 it("a node that hangs before its protocol version is known is also replaced", async () => {
   const { clerk, nodes, clock } = harness(2, settings);
-  lead(nodes[1]!);
+  actAsLeader(nodes[1]!);
   const done = clerk.put("x", "1");
   await clock.advance(120);
   await done;

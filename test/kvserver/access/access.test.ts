@@ -13,7 +13,7 @@ import { keepAliveMethod, type Init } from "../../../proto/keyValueCodecs.js";
 import type { PeerIdentity } from "../../../rpc/api/peerIdentity.js";
 import type { MethodDescriptor } from "../../../rpc/api/service.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
-import { anyNodeName } from "../../../rpc/tls/tlsFolder.js";
+import { anyNodeName } from "../../../rpc/tls/tlsDirectory.js";
 import type { CallOrigin } from "../../../rpc/mprpcController.js";
 import { countCompares } from "../../support/countCompares.js";
 import { eventually } from "../../support/eventually.js";
@@ -21,7 +21,7 @@ import { identityOf } from "../../support/identityOf.js";
 import { captureState } from "../../../kvserver/state/stateSnapshot.js";
 import { noBytes } from "../../../lib/bytes.js";
 import { bytes } from "../commands.js";
-import { connection, SecuredServer, tokenOf, type Change } from "./securedServer.js";
+import { connection, SecuredServer, getTestToken, type Change } from "./securedServer.js";
 
 let store: SecuredServer;
 
@@ -31,9 +31,9 @@ beforeEach(async () => {
 
 afterEach(() => store.stop());
 
-const grant = (prefix: string, rights: { read?: true; write?: true }) => ({
+const grant = (prefix: string, permissions: { read?: true; write?: true }) => ({
   prefix: bytes(prefix),
-  ...rights,
+  ...permissions,
 });
 
 const step = (operation: Init<KvOperation>): Init<WriteRequest> => ({ operations: [operation] });
@@ -89,8 +89,8 @@ describe("with users", () => {
   });
 
   test("an unauthenticated client is denied everything", async () => {
-    const stranger = identityOf(1, { isMember: false });
-    for (const origin of [connection(), connection({ principal: stranger })]) {
+    const anonymous = identityOf(1, { isMember: false });
+    for (const origin of [connection(), connection({ principal: anonymous })]) {
       expect(await store.put("a/1", origin)).toMatchObject({ status: "UNAUTHENTICATED" });
       const read = await store.read({ reads: [{ key: bytes("a/1") }] }, origin);
       expect(read.status).toBe("UNAUTHENTICATED");
@@ -208,7 +208,7 @@ describe("with users", () => {
   });
 
   test("protocol v1 clients get the permissions of the configured user", async () => {
-    const old = connection({ revision: 1 });
+    const old = connection({ protocolVersion: 1 });
     expect(await store.put("a/1", old)).toMatchObject({ status: "PERMISSION_DENIED" });
     await store.user("old", { roles: ["a"] }, root);
     expect(await store.put("a/1", old)).toMatchObject({ status: "OK" });
@@ -233,8 +233,8 @@ describe("with users", () => {
     const user = await store.user("ranger", { roles: ["ranges"] }, root);
     const writable = async (): Promise<string[]> => {
       const keys = ["one", "one\0", "onf", "p", "w", "x", "x/1", "y"];
-      const answers = await Promise.all(keys.map((key) => store.put(key, user)));
-      return keys.filter((_key, i) => answers[i]!.status === "OK");
+      const responses = await Promise.all(keys.map((key) => store.put(key, user)));
+      return keys.filter((_key, i) => responses[i]!.status === "OK");
     };
     expect(await writable()).toEqual(["one", "x", "x/1"]);
     await store.change(
@@ -391,6 +391,6 @@ describe("with users", () => {
     expect(lines).toContain('"audit":"denied","user":"app","peer":"test","method":"Write"');
     expect(lines).toContain('"audit":"login","user":"app"');
     expect(lines).not.toContain("secret-");
-    expect(lines).not.toContain(tokenOf("app"));
+    expect(lines).not.toContain(getTestToken("app"));
   });
 });

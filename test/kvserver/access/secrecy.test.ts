@@ -115,7 +115,7 @@ const anyCall: fc.Arbitrary<Call> = fc.oneof(
 );
 
 test("no response depends on keys that the client may not read", async () => {
-  let answers = 0;
+  let responses = 0;
   await fc.assert(
     fc.asyncProperty(anyCall, async (call) => {
       const [first, second] = await Promise.all(
@@ -126,9 +126,9 @@ test("no response depends on keys that the client may not read", async () => {
         }),
       );
       expect(first).toEqual(second);
-      if (first!.status === "OK") answers++;
+      if (first!.status === "OK") responses++;
     }),
     { numRuns: sampleOf(3_000) },
   );
-  expect(answers).toBeGreaterThan(100);
+  expect(responses).toBeGreaterThan(100);
 });

@@ -28,7 +28,7 @@ export type Change = mprpc.access.v1.ChangeRequest.$Properties;
 
 /** Creates a loopback connection. */
 export function connection(fields: Partial<CallOrigin> = {}): CallOrigin {
-  const origin: CallOrigin = { revision: 2, peer: "test", isPrivate: true, ...fields };
+  const origin: CallOrigin = { protocolVersion: 2, peer: "test", isPrivate: true, ...fields };
   origin.authenticate = (principal) => {
     origin.principal = principal;
   };
@@ -36,7 +36,7 @@ export function connection(fields: Partial<CallOrigin> = {}): CallOrigin {
 }
 
 /** The result of a call: a reply, or an error status and message. */
-export interface Answer<Reply> {
+export interface CallResult<Reply> {
   readonly status: string;
   readonly text: string;
   readonly reply: Reply | null;
@@ -88,7 +88,7 @@ export class SecuredServer {
     method: MethodDescriptor<Req, Res>,
     request: Req,
     origin: CallOrigin = connection(),
-  ): Promise<Answer<Res>> {
+  ): Promise<CallResult<Res>> {
     const { services } = this.server.kvServer;
     const service: RpcService = services.find(
       ({ descriptor }) => descriptor.name === method.serviceName,
@@ -106,7 +106,7 @@ export class SecuredServer {
     );
   }
 
-  change(change: Change, origin?: CallOrigin): Promise<Answer<unknown>> {
+  change(change: Change, origin?: CallOrigin): Promise<CallResult<unknown>> {
     return this.call(AccessMethods.Change, change, origin);
   }
 
@@ -116,7 +116,7 @@ export class SecuredServer {
     fields: Change["set_user"] = {},
     origin?: CallOrigin,
   ): Promise<CallOrigin> {
-    const token = tokenOf(name);
+    const token = getTestToken(name);
     const { status, text } = await this.change(
       {
         set_user: { ...fields, name },
@@ -135,15 +135,15 @@ export class SecuredServer {
     return origin;
   }
 
-  write(request: Init<WriteRequest>, origin?: CallOrigin): Promise<Answer<KvReply>> {
+  write(request: Init<WriteRequest>, origin?: CallOrigin): Promise<CallResult<KvReply>> {
     return this.call(writeMethod, request, origin);
   }
 
-  put(key: string, origin?: CallOrigin): Promise<Answer<KvReply>> {
+  put(key: string, origin?: CallOrigin): Promise<CallResult<KvReply>> {
     return this.write({ operations: [{ key: bytes(key), value: bytes("value") }] }, origin);
   }
 
-  read(request: Init<ReadRequest>, origin?: CallOrigin): Promise<Answer<KvReply>> {
+  read(request: Init<ReadRequest>, origin?: CallOrigin): Promise<CallResult<KvReply>> {
     return this.call(readMethod, request, origin);
   }
 
@@ -163,6 +163,6 @@ export class SecuredServer {
 }
 
 /** Derives a deterministic token from the user name. */
-export function tokenOf(user: string): string {
+export function getTestToken(user: string): string {
   return `${user} `.padEnd(40, "x");
 }

@@ -1,6 +1,6 @@
 import { request as httpRequest } from "node:http";
 import { afterAll, beforeAll, expect, it } from "vitest";
-import type { KeyPage, KeyView, Leases, Overview } from "../../../kvserver/admin/api/types.js";
+import type { KeyPage, KeyView, LeaseList, Overview } from "../../../kvserver/admin/api/types.js";
 import { freePorts } from "../../support/freePorts.js";
 import { AccessMethods } from "../../../proto/index.js";
 import { callUnary } from "../../../rpc/api/stub.js";
@@ -18,13 +18,17 @@ beforeAll(async () => {
 
 afterAll(() => cluster.close());
 
-interface Answer {
+interface CallResult {
   readonly status: number;
   readonly text: string;
 }
 
 /** Uses `node:http`, because `fetch` would not send some of these headers. */
-function get(path: string, headers: Record<string, string> = {}, method = "GET"): Promise<Answer> {
+function get(
+  path: string,
+  headers: Record<string, string> = {},
+  method = "GET",
+): Promise<CallResult> {
   return new Promise((resolve, reject) => {
     httpRequest({ host: "127.0.0.1", port, path, headers, method }, (response) => {
       let text = "";
@@ -57,7 +61,7 @@ it("serves a cluster overview and streams updates", async () => {
     const found = await json<Overview>("/api/overview");
     return found.leader !== null && found;
   });
-  expect(overview).toMatchObject({ node: 0, leader: 0, verdict: "ok", mayFail: 0 });
+  expect(overview).toMatchObject({ node: 0, leader: 0, verdict: "ok", faultTolerance: 0 });
   expect(overview.nodes).toMatchObject([{ id: 0, role: "leader", isSelf: true, answers: true }]);
 
   const events = await fetch(`http://127.0.0.1:${port}/api/events`);
@@ -110,7 +114,7 @@ it("shows locks, their waiters, and watchers", async () => {
   const stopped = new AbortController();
   const waiting = second.lock("door", { signal: stopped.signal }).catch(() => {});
   const { leases, watchers } = await eventually("the second client to wait", async () => {
-    const found = await json<Leases>("/api/leases");
+    const found = await json<LeaseList>("/api/leases");
     return found.leases.some((lease) => lease.waiting === 1) && found.watchers.length > 0 && found;
   });
   expect(leases.filter(({ isLock }) => isLock)).toHaveLength(1);
@@ -125,9 +129,9 @@ it("reports how many leases it omits, since one of them may hold a lock", async 
   const clerk = cluster.clerk();
   await Promise.all(Array.from({ length: 1_000 }, () => clerk.lease({ ttlMs: patienceMs })));
   const lock = await clerk.lock("late");
-  const { leases, leftOut } = await json<Leases>("/api/leases");
+  const { leases, omittedCount } = await json<LeaseList>("/api/leases");
   expect(leases.some(({ isLock }) => isLock)).toBe(false);
-  expect(leftOut).toBeGreaterThan(0);
+  expect(omittedCount).toBeGreaterThan(0);
   await lock.release();
   await clerk.close();
 });

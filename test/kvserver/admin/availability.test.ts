@@ -2,9 +2,9 @@ import { describe, expect, it } from "vitest";
 import { diagnose, type Verdict } from "../../../kvserver/admin/diagnosis.js";
 import type { NodeStatus } from "../../../proto/status.js";
 import { Prng } from "../../support/prng.js";
-import { clusterOf } from "./status.js";
+import { createStatuses } from "./status.js";
 
-const refused = "connect ECONNREFUSED";
+const rejected = "connect ECONNREFUSED";
 const follower = { Role: "follower", Peers: [] };
 
 /** @param links broken links; "1>2" means that node 1 can't reach node 2. */
@@ -41,17 +41,17 @@ function judge(nodes: NodeStatus[]): Verdict & { ids: string[] } {
 
 describe("fault tolerance", () => {
   it("is zero if two of three nodes can't reach each other", () => {
-    expect(judge(breakLinks(clusterOf(3), ["1>2", "2>1"]))).toMatchObject({
+    expect(judge(breakLinks(createStatuses(3), ["1>2", "2>1"]))).toMatchObject({
       severity: "warning",
-      mayFail: 0,
+      faultTolerance: 0,
       sentence:
         "The cluster is available, but links between nodes are broken: nodes 1 and 2 can't reach each other. Another node failure may cause an outage.",
     });
   });
 
   it("counts a link only if it works in both directions", () => {
-    const { mayFail, sentence } = judge(breakLinks(clusterOf(3), ["2>1"]));
-    expect(mayFail).toBe(0);
+    const { faultTolerance, sentence } = judge(breakLinks(createStatuses(3), ["2>1"]));
+    expect(faultTolerance).toBe(0);
     expect(sentence).toContain("node 2 can't reach node 1");
   });
 
@@ -73,37 +73,43 @@ describe("fault tolerance", () => {
         quorums.every((set) => set.some((id) => failed.includes(id))),
       );
       const expected = Math.max(0, Math.min(...fatal.map(({ length }) => length)) - 1);
-      expect({ links, mayFail: judge(breakLinks(clusterOf(size), links)).mayFail }).toEqual({
+      expect({
         links,
-        mayFail: expected,
+        faultTolerance: judge(breakLinks(createStatuses(size), links)).faultTolerance,
+      }).toEqual({
+        links,
+        faultTolerance: expected,
       });
     }
   });
 
   it("does not count a voter that is still being rebuilt", () => {
-    expect(judge(clusterOf(3, {}, { Joining: true }))).toMatchObject({
-      mayFail: 0,
+    expect(judge(createStatuses(3, {}, { Joining: true }))).toMatchObject({
+      faultTolerance: 0,
       ids: ["node-joining"],
     });
   });
 
   it("does not count a voter that is far behind", () => {
-    const Peers = [{ NodeId: 1, MatchIndex: 10, Answers: true }];
-    expect(judge(clusterOf(3, { LastLogIndex: 50_000, Peers }))).toMatchObject({
-      mayFail: 0,
+    const Peers = [{ NodeId: 1, MatchIndex: 10, Reachable: true }];
+    expect(judge(createStatuses(3, { LastLogIndex: 50_000, Peers }))).toMatchObject({
+      faultTolerance: 0,
       ids: ["node-behind"],
     });
   });
 
   it("is not reduced by the broken links of a learner", () => {
-    const nodes = clusterOf(4, { Voters: [0, 1, 2], CommitIndex: 11 });
-    expect(judge(breakLinks(nodes, ["3>1"]))).toMatchObject({ mayFail: 1, ids: ["links-broken"] });
+    const nodes = createStatuses(4, { Voters: [0, 1, 2], CommitIndex: 11 });
+    expect(judge(breakLinks(nodes, ["3>1"]))).toMatchObject({
+      faultTolerance: 1,
+      ids: ["links-broken"],
+    });
   });
 });
 
 describe("a node that the caller can't reach", () => {
   it("is not reported as down while other nodes reach it", () => {
-    expect(judge(hide(clusterOf(3, {}, { LeaderHint: 1 }), [0]))).toMatchObject({
+    expect(judge(hide(createStatuses(3, {}, { LeaderHint: 1 }), [0]))).toMatchObject({
       ids: ["node-unreachable"],
       sentence:
         "The cluster is available, but node 0 can be reached only by other nodes, not from here. Fault tolerance can't be verified: it is at most 1 of 3 nodes.",
@@ -111,53 +117,55 @@ describe("a node that the caller can't reach", () => {
   });
 
   it("is described by its peers' error if that is more specific", () => {
-    const nodes = clusterOf(3, {}, {}, "their cluster keys have different ids");
+    const nodes = createStatuses(3, {}, {}, "their cluster keys have different ids");
     const [finding] = judge(hide(nodes, [2])).findings;
-    expect(finding!.doNext).toContain("same cluster key");
+    expect(finding!.remedy).toContain("same cluster key");
   });
 });
 
 describe("without a leader, the diagnosis", () => {
   it("does not claim that an unreachable majority is down", () => {
-    const [finding] = judge(clusterOf(5, follower, {}, refused, refused, refused)).findings;
+    const [finding] = judge(createStatuses(5, follower, {}, rejected, rejected, rejected)).findings;
     expect(finding!.what).toContain("No leader and no quorum can be reached from here");
     expect(finding!.why).toContain("only 2 of 5 voters can be reached, and a quorum is 3");
   });
 
   it("does not trust a leader that has lost its quorum, or followers of a dead leader", () => {
-    expect(judge(clusterOf(3, {}, refused, refused)).ids).toContain("no-leader");
-    expect(judge(clusterOf(3, refused, { LeaderHint: 1 })).ids).toContain("no-leader");
+    expect(judge(createStatuses(3, {}, rejected, rejected)).ids).toContain("no-leader");
+    expect(judge(createStatuses(3, rejected, { LeaderHint: 1 })).ids).toContain("no-leader");
   });
 
   it("blames the network only if links are broken", () => {
-    const nodes = clusterOf(3, follower);
+    const nodes = createStatuses(3, follower);
     expect(JSON.stringify(judge(nodes))).not.toContain("network");
     const { findings } = judge(breakLinks(nodes, ["0>1", "1>2", "2>0"]));
     expect(findings[0]!.why).toContain("no 2 of them are fully connected");
   });
 
   it("explains that nodes without data do not vote", () => {
-    const { findings } = judge(clusterOf(3, { ...follower, Term: 4 }, { Joining: true }, refused));
+    const { findings } = judge(
+      createStatuses(3, { ...follower, Term: 4 }, { Joining: true }, rejected),
+    );
     expect(findings[0]!.why).toContain("there is no data on node 1");
   });
 });
 
 it("suggests clock skew as a cause of certificate errors between nodes", () => {
   const problem = "TLS handshake with 10.0.0.1:1: certificate has expired";
-  const { ids, findings } = judge(breakLinks(clusterOf(3), ["2>0", "2>1"], problem));
+  const { ids, findings } = judge(breakLinks(createStatuses(3), ["2>0", "2>1"], problem));
   expect(ids).toEqual(["node-cut-off"]);
-  expect(findings[0]!.doNext).toContain("a wrong clock");
+  expect(findings[0]!.remedy).toContain("a wrong clock");
 });
 
 it("explains why a single node withholds its status", () => {
   const brief = { KnownVersion: 0, LastLogIndex: 0, Links: [] };
-  const { findings, mayFail } = judge(clusterOf(3, {}, {}, brief));
+  const { findings, faultTolerance } = judge(createStatuses(3, {}, {}, brief));
   expect(findings[0]!.what).toContain("not allowed to see the status of node 2");
-  expect(mayFail).toBe(0);
+  expect(faultTolerance).toBe(0);
 });
 
 it("never advises restarting a node that may be a C++ node", () => {
-  const { findings } = judge(clusterOf(3, { AllowsCppNodes: true }, {}, "timed out"));
-  expect(findings[0]!.doNext).toContain("a restart erases the data of a C++ node");
-  expect(findings[0]!.doNext).not.toMatch(/start it again/i);
+  const { findings } = judge(createStatuses(3, { AllowsCppNodes: true }, {}, "timed out"));
+  expect(findings[0]!.remedy).toContain("a restart erases the data of a C++ node");
+  expect(findings[0]!.remedy).not.toMatch(/start it again/i);
 });

@@ -1,28 +1,28 @@
 import { describe, expect, it, test } from "vitest";
 import { diagnose } from "../../../kvserver/admin/diagnosis.js";
-import { clusterOf } from "./status.js";
+import { createStatuses } from "./status.js";
 
 const nowMs = Date.UTC(2030, 0, 1);
 const dayMs = 24 * 3600 * 1000;
 
 /** The status of a node whose certificate expires in `days` days. */
-function endsIn(days: number) {
+function expiresIn(days: number) {
   return { CertificateExpiresAtMs: nowMs + days * dayMs, CaExpiresAtMs: nowMs + 3000 * dayMs };
 }
 
-function findingsIn(...args: Parameters<typeof clusterOf>): string[] {
-  return diagnose(clusterOf(...args), nowMs).findings.map(
+function findingsIn(...args: Parameters<typeof createStatuses>): string[] {
+  return diagnose(createStatuses(...args), nowMs).findings.map(
     ({ id, severity, node }) => `${severity} ${id}${node === undefined ? "" : ` ${node}`}`,
   );
 }
 
-function sentenceOf(...args: Parameters<typeof clusterOf>): string {
-  return diagnose(clusterOf(...args), nowMs).sentence;
+function sentenceOf(...args: Parameters<typeof createStatuses>): string {
+  return diagnose(createStatuses(...args), nowMs).sentence;
 }
 
 /** Returns the remedy for the most severe finding. */
-function doNextIn(...args: Parameters<typeof clusterOf>): string {
-  return diagnose(clusterOf(...args), nowMs).findings[0]!.doNext;
+function doNextIn(...args: Parameters<typeof createStatuses>): string {
+  return diagnose(createStatuses(...args), nowMs).findings[0]!.remedy;
 }
 
 function connection(Peer: string, CallsPerS: number, User = "") {
@@ -31,10 +31,10 @@ function connection(Peer: string, CallsPerS: number, User = "") {
 
 describe("the verdict", () => {
   it("reports the fault tolerance", () => {
-    expect(diagnose(clusterOf(5), nowMs)).toEqual({
+    expect(diagnose(createStatuses(5), nowMs)).toEqual({
       severity: "ok",
       sentence: "Healthy. Tolerates 2 node failures.",
-      mayFail: 2,
+      faultTolerance: 2,
       findings: [],
     });
     expect(sentenceOf(3)).toBe("Healthy. Tolerates 1 node failure.");
@@ -67,8 +67,8 @@ describe("common incidents", () => {
   });
 
   test("a certificate that has expired", () => {
-    expect(findingsIn(3, {}, endsIn(-1))).toEqual(["critical certificate-expired 1"]);
-    expect(findingsIn(3, endsIn(3), endsIn(20), endsIn(40))).toEqual([
+    expect(findingsIn(3, {}, expiresIn(-1))).toEqual(["critical certificate-expired 1"]);
+    expect(findingsIn(3, expiresIn(3), expiresIn(20), expiresIn(40))).toEqual([
       "warning certificate-expiring 0",
       "notice certificate-expiring 1",
     ]);
@@ -92,7 +92,7 @@ describe("common incidents", () => {
     const other = connection("10.0.0.8:5000", 100);
 
     it("is reported with its connections aggregated across all nodes", () => {
-      const cluster = clusterOf(
+      const cluster = createStatuses(
         3,
         { Load: { ...load, Clients: [connection("10.0.0.9:5000", 600), other] } },
         { Load: { ...quiet, Clients: [connection("10.0.0.9:5001", 900)] } },
@@ -102,15 +102,15 @@ describe("common incidents", () => {
       expect(flood).toMatchObject({ id: "client-flood", severity: "warning", node: 0 });
       expect(flood!.what).toBe("The client 10.0.0.9 is flooding the cluster");
       expect(flood!.why).toContain("1,500 requests and 0 B per second over 2 connections, 75 %");
-      expect(flood!.doNext).toContain('on 10.0.0.9, "ss -tnp sport = :5001"');
-      expect(flood!.doNext).not.toContain("mprpc user set");
+      expect(flood!.remedy).toContain('on 10.0.0.9, "ss -tnp sport = :5001"');
+      expect(flood!.remedy).not.toContain("mprpc user set");
     });
 
     it("is reported by user name, with the command that sets a rate limit", () => {
       const Clients = [connection("10.0.0.9:1", 450, "app"), connection("10.0.0.7:1", 450, "app")];
-      const [flood] = diagnose(clusterOf(3, { Load: { ...load, Clients } }), nowMs).findings;
+      const [flood] = diagnose(createStatuses(3, { Load: { ...load, Clients } }), nowMs).findings;
       expect(flood!.what).toBe("The user app is flooding the cluster");
-      expect(flood!.doNext).toContain('"mprpc user set app --requests N"');
+      expect(flood!.remedy).toContain('"mprpc user set app --requests N"');
     });
 
     it("is listed first, together with its likely effects", () => {
@@ -118,7 +118,7 @@ describe("common incidents", () => {
       const flooded = { ...load, Clients, Elections: 8, SyncP50Ms: 90 };
       const seen = { Load: { Elections: 8 } };
       const gone = "connect ECONNREFUSED";
-      const { findings } = diagnose(clusterOf(4, { Load: flooded }, seen, seen, gone), nowMs);
+      const { findings } = diagnose(createStatuses(4, { Load: flooded }, seen, seen, gone), nowMs);
       expect(findings.map(({ id }) => id)).toEqual(["client-flood", "node-down"]);
       expect(findings[0]!.why).toContain(
         "the disk of node 0 is slow; the cluster has held 8 elections",
@@ -177,7 +177,7 @@ it("detects exhausted limits, lagging nodes, and nodes that the leader can't rea
   expect(findingsIn(3, {}, { KnownVersion: 3 })).toEqual(["notice mixed-versions"]);
   const peers = [
     { NodeId: 1, MatchIndex: 10 },
-    { NodeId: 2, MatchIndex: 10, Answers: true },
+    { NodeId: 2, MatchIndex: 10, Reachable: true },
   ];
   expect(findingsIn(3, { LastLogIndex: 50_000, Peers: peers })).toEqual([
     "warning node-stalled 1",

@@ -1,6 +1,6 @@
 import { get } from "node:http";
 import { expect, it, onTestFinished } from "vitest";
-import { everybody } from "../../../kvserver/access/users.js";
+import { unrestrictedUser } from "../../../kvserver/access/users.js";
 import { AdminServer, type AdminServerConfig } from "../../../kvserver/admin/adminServer.js";
 
 it("sends no events to a browser that disconnected during password verification", async () => {
@@ -10,7 +10,7 @@ it("sends no events to a browser that disconnected during password verification"
     new Promise((resolve) => logins.push(() => resolve({ privileged: false })));
   const config = {
     health: { "/livez": () => "ok" },
-    access: { login, users: { areInForce: true }, userOfOrigin: () => everybody },
+    access: { login, users: { areInForce: true }, getUserForOrigin: () => unrestrictedUser },
     hostNames: () => new Set(),
     follow: () => {
       following++;
@@ -24,14 +24,14 @@ it("sends no events to a browser that disconnected during password verification"
   const server = await AdminServer.start(config as unknown as AdminServerConfig, "127.0.0.1", 0);
   onTestFinished(() => server.stop());
   const address = `http://127.0.0.1:${server.port}`;
-  const answersOthers = async (): Promise<void> => void (await fetch(`${address}/livez`));
+  const respondsToOthers = async (): Promise<void> => void (await fetch(`${address}/livez`));
 
   const browser = get(`${address}/api/events`, { auth: "ada:sesame" }).on("error", () => {});
-  while (logins.length === 0) await answersOthers();
+  while (logins.length === 0) await respondsToOthers();
   browser.destroy();
   await new Promise((resolve) => browser.once("close", resolve));
-  await answersOthers();
+  await respondsToOthers();
   logins[0]!();
-  await answersOthers();
+  await respondsToOthers();
   expect(following).toBe(0);
 });

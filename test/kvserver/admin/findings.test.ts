@@ -1,22 +1,22 @@
 import { describe, expect, it, test } from "vitest";
 import { diagnose } from "../../../kvserver/admin/diagnosis.js";
 import { eventually } from "../../support/eventually.js";
-import { clusterOf } from "./status.js";
+import { createStatuses } from "./status.js";
 import { startNodes } from "../../support/fixtures.js";
 
 const hourMs = 3_600_000;
 
-function findAll(...args: Parameters<typeof clusterOf>) {
-  return diagnose(clusterOf(...args), 0).findings;
+function findAll(...args: Parameters<typeof createStatuses>) {
+  return diagnose(createStatuses(...args), 0).findings;
 }
 
-function headline(...args: Parameters<typeof clusterOf>): string {
-  return diagnose(clusterOf(...args), 0).sentence;
+function headline(...args: Parameters<typeof createStatuses>): string {
+  return diagnose(createStatuses(...args), 0).sentence;
 }
 
 /** Each offset is exact, or a pair of bounds. */
 function findSkew(...offsets: readonly (number | readonly [number, number])[]) {
-  const nodes = clusterOf(offsets.length).map((node, id) => {
+  const nodes = createStatuses(offsets.length).map((node, id) => {
     const offset = offsets[id]!;
     const [minMs, maxMs] = typeof offset === "number" ? [offset, offset] : offset;
     return { ...node, clockOffset: { minMs, maxMs } };

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { keyView } from "../../../kvserver/admin/api/keys.js";
+import { getKeyView } from "../../../kvserver/admin/api/keys.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 
 it("does not block the event loop while listing a key's large historical values", async () => {
@@ -9,18 +9,18 @@ it("does not block the event loop while listing a key's large historical values"
     machine.data.put(key, Buffer.alloc(64 * 1024, byte));
     machine.data.commit();
   }
-  let turns = 0;
+  let ticks = 0;
   const count = (): void => {
-    turns++;
-    turn = setImmediate(count);
+    ticks++;
+    tick = setImmediate(count);
   };
-  let turn = setImmediate(count);
-  const view = await keyView({ machine, leaseLeftMs: () => null }, key);
-  clearImmediate(turn);
-  expect(turns).toBeGreaterThan(40);
+  let tick = setImmediate(count);
+  const view = await getKeyView({ machine, leaseLeftMs: () => null }, key);
+  clearImmediate(tick);
+  expect(ticks).toBeGreaterThan(40);
   const { history } = view!;
   expect(history.map(({ value }) => value!.slice(0, 4))).toEqual(
     Array.from({ length: 50 }, (_, i) => `\\x${(199 - i).toString(16)}`),
   );
-  expect(history.every(({ isCut }) => isCut)).toBe(true);
+  expect(history.every(({ isTruncated }) => isTruncated)).toBe(true);
 });

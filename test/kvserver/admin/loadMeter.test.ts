@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { everybody } from "../../../kvserver/access/users.js";
+import { unrestrictedUser } from "../../../kvserver/access/users.js";
 import { KVDescriptor } from "../../../kvserver/etcd/gen/services.js";
 import { LoadMeter } from "../../../kvserver/admin/loadMeter.js";
 import type { WatchHub } from "../../../kvserver/watch/watchHub.js";
@@ -58,7 +58,7 @@ it("counts elections only from the first term that a new node learns", () => {
     provider,
     load: () => provider.load,
     watches: { watchers: [], stalledWatchers: [], eventCount: 0 } as unknown as WatchHub,
-    access: { userOfOrigin: () => everybody },
+    access: { getUserForOrigin: () => unrestrictedUser },
     busyKeys: { readCount: 0 },
   });
   const elections = [40, 40, 42].map((term) => {

@@ -1,9 +1,9 @@
 import { expect, test } from "vitest";
-import { overviewOf } from "../../../kvserver/admin/api/overview.js";
+import { buildOverview } from "../../../kvserver/admin/api/overview.js";
 import type { ClusterView } from "../../../kvserver/admin/clusterView.js";
 import { diagnose } from "../../../kvserver/admin/diagnosis.js";
 import type { NodeStatus } from "../../../proto/status.js";
-import { clusterOf } from "./status.js";
+import { createStatuses } from "./status.js";
 
 /** Builds the overview as served by node 1. */
 function createOverview(nodes: readonly NodeStatus[]) {
@@ -13,23 +13,23 @@ function createOverview(nodes: readonly NodeStatus[]) {
     latest: { atMs: 100_000, nodes },
     verdict: () => diagnose(nodes, 0),
   };
-  return overviewOf(view as unknown as ClusterView, true);
+  return buildOverview(view as unknown as ClusterView, true);
 }
 
 test("leader-only metrics are unknown while the leader is unreachable", () => {
-  const { rates, nodes } = createOverview(clusterOf(3, "timed out"));
+  const { rates, nodes } = createOverview(createStatuses(3, "timed out"));
   expect(rates.writesPerS).toBe(-1);
-  expect(nodes.map(({ behindEntries }) => behindEntries)).toEqual([-1, -1, -1]);
+  expect(nodes.map(({ lagEntries: lagEntries }) => lagEntries)).toEqual([-1, -1, -1]);
 });
 
 test("the lag of a node that the leader has never reached is unknown, as is unmeasured disk space", () => {
-  const Peers = [{ NodeId: 1, MatchIndex: 7, Answers: true }, { NodeId: 2 }];
-  const { nodes } = createOverview(clusterOf(3, { Peers, DiskFreeBytes: 5 }, {}, "timed out"));
-  expect(nodes.map(({ behindEntries }) => behindEntries)).toEqual([0, 3, -1]);
+  const Peers = [{ NodeId: 1, MatchIndex: 7, Reachable: true }, { NodeId: 2 }];
+  const { nodes } = createOverview(createStatuses(3, { Peers, DiskFreeBytes: 5 }, {}, "timed out"));
+  expect(nodes.map(({ lagEntries: lagEntries }) => lagEntries)).toEqual([0, 3, -1]);
   expect(nodes.map(({ diskFreeBytes }) => diskFreeBytes)).toEqual([5, -1, -1]);
 });
 
 test("a node's start time does not depend on its wall clock", () => {
-  const nodes = clusterOf(2, { UptimeMs: 40_000, Load: { StartedMs: 9_000_000 } });
+  const nodes = createStatuses(2, { UptimeMs: 40_000, Load: { StartedMs: 9_000_000 } });
   expect(createOverview(nodes).nodes[0]!.startedMs).toBe(60_000);
 });

@@ -4,7 +4,7 @@ import { toStatus, type NodeStatus } from "../../../proto/status.js";
 type Status = raftKVRpcProctoc.StatusReply.$Properties;
 
 /** Creates the node statuses of a healthy cluster with node 0 as leader, applying per-node overrides. */
-export function clusterOf(
+export function createStatuses(
   size: number,
   ...differences: readonly (Status | string)[]
 ): NodeStatus[] {
@@ -24,7 +24,7 @@ export function clusterOf(
       Insecure: true,
       Voters: ids,
       Peers:
-        id === 0 ? ids.slice(1).map((NodeId) => ({ NodeId, MatchIndex: 10, Answers: true })) : [],
+        id === 0 ? ids.slice(1).map((NodeId) => ({ NodeId, MatchIndex: 10, Reachable: true })) : [],
       Links: ids
         .filter((peer) => peer !== id)
         .map((NodeId) => {

@@ -5,7 +5,7 @@ import { OpCodecError } from "../../../kvserver/op/op.js";
 import { decodeOp, encodeOp } from "../../../kvserver/op/opCodec.js";
 import { readOriginalRaftState, readOriginalSnapshot } from "../../support/cpp/originalFiles.js";
 import { fromHex, toHex, vectors } from "../../interop/vectorFiles.js";
-import { bytes, opOf } from "../commands.js";
+import { bytes, createOp } from "../commands.js";
 
 const latin1 = (from: Uint8Array): string => Buffer.from(from).toString("latin1");
 
@@ -42,7 +42,7 @@ describe("an operation in a Boost archive", () => {
   });
 
   const fields = { key: bytes("x"), value: bytes("499"), clientId: bytes("c") };
-  const put = opOf({ ...fields, requestId: 1 });
+  const put = createOp({ ...fields, requestId: 1 });
 
   test("is written in the lowest version", () => {
     expect(latin1(encodeOp(put, "boost"))).toBe(
@@ -101,18 +101,18 @@ const readerVectors = vectors<ReaderVector>("reader");
 
 describe("the archive reader", () => {
   const accepted = readerVectors.filter(({ cppResult }) => cppResult.startsWith("ok"));
-  const refused = readerVectors.filter(({ cppResult }) => !cppResult.startsWith("ok"));
+  const rejected = readerVectors.filter(({ cppResult }) => !cppResult.startsWith("ok"));
 
   test("has vectors of both kinds", () => {
     expect(accepted.length).toBeGreaterThan(20);
-    expect(refused.length).toBeGreaterThan(20);
+    expect(rejected.length).toBeGreaterThan(20);
   });
 
   test.each(accepted)("accepts $kind: $name", (vector) => {
     expect(read(vector)).toBe(vector.cppResult);
   });
 
-  test.each(refused)("rejects $kind: $name", (vector) => {
+  test.each(rejected)("rejects $kind: $name", (vector) => {
     const typed = vector.kind === "op" ? OpCodecError : ArchiveError;
     expect(() => read(vector)).toThrow(typed);
   });

@@ -1,7 +1,7 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import {
-  clientIdBytesOf,
+  getClientIdLength,
   findIncarnations,
   incarnationName,
   incarnationSuffixBytes,
@@ -13,7 +13,7 @@ import type { Op } from "../../../kvserver/op/op.js";
 import { packOutcome } from "../../../kvserver/state/packedOutcome.js";
 import { Sessions } from "../../../kvserver/state/sessions.js";
 import { replicated } from "../../../proto/limits.js";
-import { bytes, opOf } from "../commands.js";
+import { bytes, createOp } from "../commands.js";
 
 const text = (value: Uint8Array): string => Buffer.from(value).toString("latin1");
 
@@ -31,7 +31,7 @@ describe("an incarnation name", () => {
         (clientId, term, count) => {
           const name = incarnationName(clientId, term, count);
           expect(name.length).toBe(clientId.length + incarnationSuffixBytes);
-          expect(clientIdBytesOf(name)).toBe(clientId.length);
+          expect(getClientIdLength(name)).toBe(clientId.length);
           expect(name.subarray(0, clientId.length)).toEqual(clientId);
         },
       ),
@@ -45,11 +45,11 @@ describe("an incarnation name", () => {
 
   test.each(["", "clerk", "171463691516816927778469308861804289383"])(
     "is never a ClientId of a C++ clerk: '%s'",
-    (clientId) => expect(clientIdBytesOf(bytes(clientId))).toBe(-1),
+    (clientId) => expect(getClientIdLength(bytes(clientId))).toBe(-1),
   );
 });
 
-const op = opOf({ key: bytes("k"), value: bytes("v"), clientId: bytes("c"), requestId: 7 });
+const op = createOp({ key: bytes("k"), value: bytes("v"), clientId: bytes("c"), requestId: 7 });
 
 describe("a stamped RequestId", () => {
   test("is the same for a retry, and differs for other content", () => {

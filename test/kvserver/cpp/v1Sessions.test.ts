@@ -6,7 +6,7 @@ import { kvServerRpcMethods } from "../../../proto/index.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { MprpcController, type CallOrigin } from "../../../rpc/mprpcController.js";
 import { eventually } from "../../support/eventually.js";
-import { commandOf } from "../commands.js";
+import { createCommand } from "../commands.js";
 import { TestServer } from "../testServer.js";
 import { sampleOf } from "../../support/thorough.js";
 import { tempDir } from "../../support/tempDir.js";
@@ -24,7 +24,7 @@ async function start(options: Partial<KvOptions> = {}): Promise<void> {
   });
   const raftOptions = { heartbeatMs: 20, minElectionTimeoutMs: 100, maxElectionTimeoutMs: 200 };
   server = new TestServer(persister, { options: { commandCodec, ...options }, raftOptions });
-  await server.leads();
+  await server.waitForLeadership();
 }
 
 async function restart(): Promise<void> {
@@ -39,7 +39,7 @@ afterEach(() => server.stop());
 const sharedId = Buffer.from("171463691516816927778469308861804289383");
 
 function connect(): CallOrigin {
-  return { revision: 1, peer: "test" };
+  return { protocolVersion: 1, peer: "test" };
 }
 
 /** Simulates a process that runs a C++ clerk. */
@@ -89,12 +89,12 @@ class Process {
     // The server cancels in-flight calls when a connection closes.
     for (const controller of this.#running) controller.startCancel();
     this.#running.clear();
-    this.connection.onEnded?.(false);
+    this.connection.onClosed?.(false);
     this.connection = connect();
   }
 
   exit(): void {
-    this.connection.onEnded?.(true);
+    this.connection.onClosed?.(true);
   }
 }
 
@@ -269,7 +269,7 @@ async function startAfterCppLeader(requestId: number): Promise<void> {
   commandCodec = "boost";
   await start();
   const write = { key: Buffer.from("log"), value: Buffer.from("a;"), clientId: sharedId };
-  server.raft.start(commandOf({ operation: "Append", ...write, requestId }, "boost"));
+  server.raft.start(createCommand({ operation: "Append", ...write, requestId }, "boost"));
   await server.putAppend({ Key: "log", Value: "b;", ClientId: "other", RequestId: 1 });
 }
 

@@ -8,7 +8,7 @@ import { encodeAccess } from "../../../kvserver/op/entries.js";
 import { BackupReader } from "../../../kvserver/data/backupReader.js";
 import { BackupError } from "../../../kvserver/data/backupFormat.js";
 import { BackupWriter } from "../../../kvserver/data/backupWriter.js";
-import { beginningOf } from "../../../kvserver/data/newDirectory.js";
+import { computeLogStart } from "../../../kvserver/data/newDirectory.js";
 import { encodeHeader, encodeVersion } from "../../../kvserver/state/snapshotRecords.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { crc32c } from "../../../lib/crc32c.js";
@@ -18,7 +18,7 @@ import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { directory, flip, readSnapshot } from "../../raft/persister/support.js";
 import type { Ran } from "../../support/terminal.js";
-import { bytes, createSampleStore, type World, run, Store } from "./support.js";
+import { bytes, createSampleStore, type CommandOverrides, run, Store } from "./support.js";
 import { sampleOf } from "../../support/thorough.js";
 import { tempDir } from "../../support/tempDir.js";
 
@@ -106,9 +106,9 @@ describe("export", () => {
   test("replaces a file only with --force", async () => {
     const { disk } = await createSampleStore();
     disk.replace(file, bytes("precious"));
-    const refused = await run(disk, ["export", directory, file]);
-    expect(refused).toMatchObject({ code: 1, out: "" });
-    expect(refused.err).toContain(`${file} already exists`);
+    const rejected = await run(disk, ["export", directory, file]);
+    expect(rejected).toMatchObject({ code: 1, out: "" });
+    expect(rejected.err).toContain(`${file} already exists`);
     expect(disk.contents(file)).toEqual(new Uint8Array(bytes("precious")));
     expect(await run(disk, ["export", directory, file, "--force"])).toMatchObject({ code: 0 });
     expect(readAsDocumented(disk.contents(file)).pairs).toHaveLength(2);
@@ -160,8 +160,8 @@ describe("export", () => {
     const { disk } = await createSampleStore();
     const before = disk.paths();
     let wasWhole = false;
-    for (let looks = 1; !wasWhole; looks++) {
-      const outcome = await run(disk, ["export", directory, file], interruptedAt(looks));
+    for (let polls = 1; !wasWhole; polls++) {
+      const outcome = await run(disk, ["export", directory, file], interruptedAt(polls));
       wasWhole = outcome.code === 0;
       if (wasWhole) break;
       expect(outcome).toMatchObject({ code: 130, out: "", err: "mprpc: interrupted\n" });
@@ -172,10 +172,10 @@ describe("export", () => {
 });
 
 /** Simulates Ctrl-C at the nth check of the abort signal. */
-function interruptedAt(nth: number): World {
-  let looks = 0;
+function interruptedAt(nth: number): CommandOverrides {
+  let polls = 0;
   const signal = new AbortController().signal;
-  Object.defineProperty(signal, "aborted", { get: () => ++looks >= nth });
+  Object.defineProperty(signal, "aborted", { get: () => ++polls >= nth });
   return { signal };
 }
 
@@ -253,15 +253,15 @@ describe("import", () => {
   async function importBackup(
     disk: MemoryDisk,
     more: readonly string[] = [],
-    world: World = {},
+    overrides: CommandOverrides = {},
   ): Promise<Ran> {
     const backup = path.join(dir, "b");
     await writeFile(backup, disk.contents(file));
     const argv = ["import", backup, "-f", nodes, "--data-dir", path.join(dir, "data"), ...more];
-    return run(null, argv, { fs: nodeFs, ...world });
+    return run(null, argv, { fs: nodeFs, ...overrides });
   }
 
-  const made = async (): Promise<string[]> =>
+  const created = async (): Promise<string[]> =>
     (await readdir(path.join(dir, "data")).catch(() => [])).sort((a, b) => (a < b ? -1 : 1));
 
   async function openNode(id: number): Promise<WalPersister> {
@@ -274,7 +274,7 @@ describe("import", () => {
     const { code, out } = await importBackup(disk);
     expect(code).toBe(0);
     expect(out.match(/log starts after entry 1000000000000 of term \d+/g)).toHaveLength(3);
-    expect(await made()).toEqual(["node0", "node1", "node2"]);
+    expect(await created()).toEqual(["node0", "node1", "node2"]);
     const found = [];
     for (const id of [0, 1, 2]) {
       const persister = await openNode(id);
@@ -294,7 +294,7 @@ describe("import", () => {
   test("-i creates the directory of a single node", async () => {
     const disk = await backupOf([]);
     expect(await importBackup(disk, ["-i", "1"])).toMatchObject({ code: 0 });
-    expect(await made()).toEqual(["node1"]);
+    expect(await created()).toEqual(["node1"]);
     const { code, err } = await importBackup(disk, ["-i", "3"]);
     expect(code).toBe(1);
     expect(err).toContain("node 3 is not defined: valid ids are 0 to 2");
@@ -350,7 +350,7 @@ describe("import", () => {
     const { code, err } = await importBackup(disk);
     expect(code).toBe(65);
     expect(err).toContain(`format ${format} was written by a pre-release build`);
-    expect(await made()).toEqual([]);
+    expect(await created()).toEqual([]);
   });
 
   test("never modifies a non-empty directory", async () => {
@@ -360,7 +360,7 @@ describe("import", () => {
     const { code, err } = await importBackup(disk);
     expect(code).toBe(1);
     expect(err).toContain("node1 is not empty");
-    expect(await made()).toEqual(["node1"]);
+    expect(await created()).toEqual(["node1"]);
     await rm(path.join(dir, "data", "node1", "precious"));
     expect(await importBackup(disk)).toMatchObject({ code: 0 });
   });
@@ -380,7 +380,7 @@ describe("import", () => {
       expect(code).toBe(65);
       expect(err).toMatch(/another copy of the backup|not a backup file/);
       expect(err).toMatch(/\/b at byte \d+\)/);
-      expect(await made()).toEqual([]);
+      expect(await created()).toEqual([]);
     }
   });
 
@@ -393,13 +393,13 @@ describe("import", () => {
 
   test("leaves no directory when it is interrupted at any point", async () => {
     const disk = await backupOf([[bytes("a"), bytes("1")]]);
-    for (let looks = 1; ; looks++) {
-      const outcome = await importBackup(disk, [], interruptedAt(looks));
+    for (let polls = 1; ; polls++) {
+      const outcome = await importBackup(disk, [], interruptedAt(polls));
       if (outcome.code === 0) break;
       expect(outcome).toMatchObject({ code: 130, out: "" });
-      expect(await made()).toEqual([]);
+      expect(await created()).toEqual([]);
     }
-    expect(await made()).toHaveLength(3);
+    expect(await created()).toHaveLength(3);
   });
 
   test("warns about nodes that cannot load a snapshot", async () => {
@@ -421,14 +421,14 @@ test("an imported log starts after the old one, in a term derived from the file"
   const anyMeta = fc.record({ index: fc.nat(2 ** 31), term: fc.nat(2 ** 20) });
   const digest = fc.uint8Array({ minLength: 32, maxLength: 32 });
   const property = fc.property(anyMeta, digest, digest, (meta, one, other) => {
-    const beginning = beginningOf(meta, one);
+    const beginning = computeLogStart(meta, one);
     expect(beginning.index).toBeGreaterThan(meta.index);
     expect(beginning.term).toBeGreaterThan(meta.term + 1_000_000);
     expect(Number.isSafeInteger(beginning.index + beginning.term)).toBe(true);
     // Importing a backup of the imported cluster advances the index again.
-    expect(beginningOf(beginning, one).index).toBeGreaterThan(beginning.index);
+    expect(computeLogStart(beginning, one).index).toBeGreaterThan(beginning.index);
     const sameStart = Buffer.compare(one.subarray(0, 3), other.subarray(0, 3)) === 0;
-    expect(beginningOf(meta, other).term === beginning.term).toBe(sameStart);
+    expect(computeLogStart(meta, other).term === beginning.term).toBe(sameStart);
   });
   fc.assert(property);
 });

@@ -7,18 +7,26 @@ import { encodeAccess } from "../../../kvserver/op/entries.js";
 import { escapeBytes } from "../../../lib/escape.js";
 import { lockDirectory } from "../../../raft/persister/disk/dirLock.js";
 import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
-import { errnoOf } from "../../../lib/errors.js";
+import { getErrorCode } from "../../../lib/errors.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
-import { directory, flip, recordsOf, segmentPath } from "../../raft/persister/support.js";
+import { directory, flip, readRecords, segmentPath } from "../../raft/persister/support.js";
 
-import { bytes, createSampleStore, fieldsOf, linesOf, run, Store, unescape } from "./support.js";
+import {
+  bytes,
+  createSampleStore,
+  parseFields,
+  splitLines,
+  run,
+  Store,
+  unescape,
+} from "./support.js";
 import { tempDir } from "../../support/tempDir.js";
 
 const snapshotFile = `${directory}/snapshot-3-3`;
 
 /** Flips a bit of a file. */
-function damage(disk: MemoryDisk, file: string, at: number): void {
+function corrupt(disk: MemoryDisk, file: string, at: number): void {
   disk.edit(file, (contents) => flip(contents, at));
 }
 
@@ -50,7 +58,7 @@ describe("list", () => {
       segments: [{ sequence: 1, firstIndex: 1, lastIndex: 5, sealed: false, fileBytes: 4096 }],
       snapshots: [{ index: 3, term: 3, isWhole: true }],
       torn: null,
-      damages: [],
+      corruptions: [],
       startable: true,
     });
   });
@@ -67,19 +75,19 @@ describe("list", () => {
   test("reports a torn last write, and corruption", async () => {
     const { disk } = await createSampleStore({ close: false });
     disk.kill();
-    const last = recordsOf(disk, 1).at(-1)!;
-    damage(disk, segmentPath(1), last.payloadStart);
+    const last = readRecords(disk, 1).at(-1)!;
+    corrupt(disk, segmentPath(1), last.payloadStart);
     const torn = await run(disk, ["list", directory]);
     expect(torn.code).toBe(0);
     expect(torn.out).toMatch(/^log +entries 1 \(term 3\) to 4/m);
     expect(torn.out).toContain(`wal-0000000000000001.log at byte ${last.offset}, `);
-    const second = recordsOf(disk, 1)[1]!;
-    damage(disk, segmentPath(1), second.payloadStart);
-    const damaged = await run(disk, ["list", directory]);
-    expect(damaged.code).toBe(65);
-    expect(damaged.out).toContain(`${segmentPath(1)} at byte ${second.offset}: `);
-    expect(damaged.out).toContain("--rebuild");
-    expect(damaged.out).not.toMatch(/^torn/m);
+    const second = readRecords(disk, 1)[1]!;
+    corrupt(disk, segmentPath(1), second.payloadStart);
+    const corrupted = await run(disk, ["list", directory]);
+    expect(corrupted.code).toBe(65);
+    expect(corrupted.out).toContain(`${segmentPath(1)} at byte ${second.offset}: `);
+    expect(corrupted.out).toContain("--rebuild");
+    expect(corrupted.out).not.toMatch(/^torn/m);
   });
 });
 
@@ -87,7 +95,7 @@ describe("dump", () => {
   test("prints each entry on a line", async () => {
     const { code, out } = await run((await createSampleStore()).disk, ["dump", directory]);
     expect(code).toBe(0);
-    const lines = linesOf(out);
+    const lines = splitLines(out);
     expect(lines).toHaveLength(5);
     expect(lines[0]).toBe("index=1 term=3 kind=noop");
     expect(lines[1]).toBe(
@@ -99,7 +107,7 @@ describe("dump", () => {
   test("--from and --to select a range, and --keys prints lengths instead of values", async () => {
     const disk = (await createSampleStore()).disk;
     const { out } = await run(disk, ["dump", directory, "--from", "3", "--to", "4", "--keys"]);
-    expect(linesOf(out).map((line) => fieldsOf(line).get("index"))).toEqual(["3", "4"]);
+    expect(splitLines(out).map((line) => parseFields(line).get("index"))).toEqual(["3", "4"]);
     expect(out).toContain("key=b valueBytes=1");
     expect(out).not.toContain("value=");
   });
@@ -121,8 +129,8 @@ describe("dump", () => {
       for (const [key, value] of all) await store.putBytes(key, value);
       await store.close();
       const { out } = await run(store.disk, ["dump", directory, "--from", "2"]);
-      const shown = linesOf(out).map((line) => {
-        const fields = fieldsOf(line);
+      const shown = splitLines(out).map((line) => {
+        const fields = parseFields(line);
         return [unescape(fields.get("key")!), unescape(fields.get("value")!)];
       });
       expect(shown.map((pair) => pair.map((part) => Buffer.from(part).toString("hex")))).toEqual(
@@ -151,15 +159,15 @@ describe("dump", () => {
     const store = await Store.create();
     for (let i = 0; i < 6; i++) await store.put(`key${i}`, "v".repeat(1000));
     await store.close();
-    const damaged = recordsOf(store.disk, 1)[3]!;
-    damage(store.disk, segmentPath(1), damaged.payloadStart);
+    const corrupted = readRecords(store.disk, 1)[3]!;
+    corrupt(store.disk, segmentPath(1), corrupted.payloadStart);
     const { code, out, err } = await run(store.disk, ["dump", directory, "--keys"]);
     expect(code).toBe(65);
-    const indexes = linesOf(out).map((line) => Number(fieldsOf(line).get("index")));
+    const indexes = splitLines(out).map((line) => Number(parseFields(line).get("index")));
     expect(indexes[0]).toBe(1);
     expect(indexes.at(-1)).toBe(7);
     expect(indexes.length).toBeLessThan(7);
-    expect(err).toContain(`${segmentPath(1)} at byte ${damaged.offset}`);
+    expect(err).toContain(`${segmentPath(1)} at byte ${corrupted.offset}`);
   });
 
   test("never prints users and roles", async () => {
@@ -170,8 +178,8 @@ describe("dump", () => {
     await store.close();
     const log = await run(store.disk, ["dump", directory]);
     const state = await run(store.disk, ["dump", directory, "--state"]);
-    expect(linesOf(log.out)[1]).toBe("index=2 term=3 kind=access time=5 replaces=0");
-    expect(linesOf(state.out)).toEqual(["access revision=1", "key=a value=1"]);
+    expect(splitLines(log.out)[1]).toBe("index=2 term=3 kind=access time=5 replaces=0");
+    expect(splitLines(state.out)).toEqual(["access revision=1", "key=a value=1"]);
   });
 
   test("--state reports a missing snapshot", async () => {
@@ -192,10 +200,10 @@ describe("verify", () => {
 
   test("reports every corruption with its location and remedy", async () => {
     const disk = (await createSampleStore()).disk;
-    const second = recordsOf(disk, 1)[1]!;
-    damage(disk, segmentPath(1), second.payloadStart);
-    damage(disk, snapshotFile, 64);
-    damage(disk, `${directory}/identity`, 20);
+    const second = readRecords(disk, 1)[1]!;
+    corrupt(disk, segmentPath(1), second.payloadStart);
+    corrupt(disk, snapshotFile, 64);
+    corrupt(disk, `${directory}/identity`, 20);
     const { code, out } = await run(disk, ["verify", directory]);
     expect(code).toBe(65);
     expect(out).toContain(`${directory}/identity at byte 0: `);
@@ -203,15 +211,15 @@ describe("verify", () => {
     expect(out).toContain(`${snapshotFile} at byte 64: `);
     expect(out.match(/--rebuild/g)).toHaveLength(3);
     const json = await run(disk, ["verify", directory, "--json"]);
-    const report = JSON.parse(json.out) as { good: boolean; damages: unknown[] };
+    const report = JSON.parse(json.out) as { good: boolean; corruptions: unknown[] };
     expect(report.good).toBe(false);
-    expect(report.damages).toHaveLength(3);
-    expect(report.damages[1]).toMatchObject({ code: "CORRUPT", offset: second.offset });
+    expect(report.corruptions).toHaveLength(3);
+    expect(report.corruptions[1]).toMatchObject({ code: "CORRUPT", offset: second.offset });
   });
 
   test("reports whether a node can start without a corrupt snapshot", async () => {
     const disk = (await createSampleStore()).disk;
-    damage(disk, snapshotFile, 64);
+    corrupt(disk, snapshotFile, 64);
     const { code, out } = await run(disk, ["verify", directory]);
     expect(code).toBe(65);
     expect(out).toContain("the node can start without it");
@@ -220,7 +228,7 @@ describe("verify", () => {
     await store.snapshot();
     await store.compact(10);
     await store.close();
-    damage(store.disk, `${directory}/snapshot-3-10`, 64);
+    corrupt(store.disk, `${directory}/snapshot-3-10`, 64);
     expect((await run(store.disk, ["verify", directory])).out).toContain("--rebuild");
   });
 
@@ -260,7 +268,7 @@ async function onRealDisk(): Promise<string> {
   const dir = tempDir();
   const { disk } = await createSampleStore({ close: false });
   disk.kill();
-  damage(disk, segmentPath(1), recordsOf(disk, 1).at(-1)!.payloadStart);
+  corrupt(disk, segmentPath(1), readRecords(disk, 1).at(-1)!.payloadStart);
   for (const file of disk.paths()) {
     if (!path.basename(file).startsWith("lock.")) {
       await writeFile(path.join(dir, path.basename(file)), disk.contents(file));
@@ -270,7 +278,7 @@ async function onRealDisk(): Promise<string> {
   return dir;
 }
 
-async function picture(dir: string): Promise<unknown> {
+async function readDirectoryState(dir: string): Promise<unknown> {
   const names = (await readdir(dir)).sort((a, b) => (a < b ? -1 : 1));
   return Promise.all(
     names.map(async (name) => {
@@ -284,7 +292,7 @@ async function picture(dir: string): Promise<unknown> {
 describe("a data directory", () => {
   test("is never modified, not even to repair a torn write", async () => {
     const dir = await onRealDisk();
-    const before = await picture(dir);
+    const before = await readDirectoryState(dir);
     for (const argv of [
       ["list", dir],
       ["dump", dir],
@@ -293,7 +301,7 @@ describe("a data directory", () => {
       ["export", dir, `${dir}.backup`, "--through-log"],
     ]) {
       expect(await run(null, argv, { fs: nodeFs })).toMatchObject({ code: 0 });
-      expect(await picture(dir)).toEqual(before);
+      expect(await readDirectoryState(dir)).toEqual(before);
     }
     await rm(`${dir}.backup`);
   });
@@ -318,7 +326,9 @@ describe("a data directory", () => {
     const missing = await run(null, ["list", path.join(dir, "nope")], { fs: nodeFs });
     expect(missing).toMatchObject({ code: 77 });
     expect(missing.err).toContain("there is no such directory");
-    await expect(stat(path.join(dir, "nope"))).rejects.toSatisfy((e) => errnoOf(e) === "ENOENT");
+    await expect(stat(path.join(dir, "nope"))).rejects.toSatisfy(
+      (e) => getErrorCode(e) === "ENOENT",
+    );
   });
 
   test("on a failing disk is reported with the file that can't be read", async () => {

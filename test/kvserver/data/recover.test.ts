@@ -65,10 +65,10 @@ test("the new cluster has all data from the newest directory, and higher revisio
   expect(retried).toEqual(counted);
   // The lost nodes may have reached higher revisions, which must not be reused for different data.
   const lostRevision = { reads: [{ key: bytes("count") }], revision: revision + 1 };
-  expect(await cluster.read(lostRevision, left)).toMatchObject({ outcome: Outcome.revisionGone });
+  expect(await cluster.read(lostRevision, left)).toMatchObject({ outcome: Outcome.compacted });
   const resumed = { ranges: [{ key: bytes("count") }], from: revision + 2 };
   const watch = callServerStream(cluster.channel(left), watchMethod, resumed);
-  expect((await watch.next()).value).toMatchObject({ outcome: Outcome.revisionGone });
+  expect((await watch.next()).value).toMatchObject({ outcome: Outcome.compacted });
   const next = await cluster.write({ operations: [{ key: bytes("new") }] }, left);
   expect(next.revision).toBeGreaterThan(revision + 1e9);
 
@@ -81,7 +81,7 @@ test("the new cluster has all data from the newest directory, and higher revisio
 });
 
 describe("the data loss report", () => {
-  const folder = shareTempDir();
+  const directory = shareTempDir();
   beforeAll(async () => {
     const ends = [
       [0, 3, 1],
@@ -90,7 +90,7 @@ describe("the data loss report", () => {
       [3, 5, 2],
     ] as const;
     for (const [id, lastIndex, term] of ends) await write(id, lastIndex, term);
-    await truncate(path.join(folder, "node1", "identity"), 10);
+    await truncate(path.join(directory, "node1", "identity"), 10);
   });
 
   /** Writes a log that starts with a membership record: 0, 1 and 2 are voters, and 3 is a learner. */
@@ -104,7 +104,7 @@ describe("the data loss report", () => {
       command: at === 0 ? encodeMembers(record) : new Uint8Array(0),
       ...(at === 0 && { type: EntryType.members }),
     }));
-    const persister = await WalPersister.open(path.join(folder, `node${nodeId}`), {
+    const persister = await WalPersister.open(path.join(directory, `node${nodeId}`), {
       nodeId,
       newNodeVotes: true,
     });
@@ -129,8 +129,8 @@ describe("the data loss report", () => {
       "No acknowledged write is missing: these directories include a majority of the voters 0, 1, 2.",
     ],
   ])("with the directories of %j, node %i has the newest log", async (ids, newest, verdict) => {
-    const to = path.join(folder, "new");
-    const directories = ids.map((id) => path.join(folder, `node${id}`));
+    const to = path.join(directory, "new");
+    const directories = ids.map((id) => path.join(directory, `node${id}`));
     const { code, out, err } = await recover([...directories, "--to", to], ["no"]);
     expect({ code, err }).toMatchObject({
       code: 1,
@@ -138,15 +138,19 @@ describe("the data loss report", () => {
     });
     expect(out).toContain(verdict);
     expect(out).toMatch(new RegExp(`node${newest} +${newest} .* the newest log\n`));
-    expect(await readdir(folder)).toEqual(["node0", "node1", "node2", "node3"]);
+    expect(await readdir(directory)).toEqual(["node0", "node1", "node2", "node3"]);
   });
 
   test("creates nothing from corrupt directories or in a non-empty target", async () => {
-    const damaged = await recover([path.join(folder, "node1"), "--to", path.join(folder, "new")]);
-    expect(damaged).toMatchObject({ code: 1 });
-    expect(damaged.err).toContain("none of these directories is usable");
-    expect(damaged.out).toMatch(/node1 +\? +- +.*identity/);
-    const used = await recover([path.join(folder, "node0"), "--to", folder, "--yes"]);
+    const corrupted = await recover([
+      path.join(directory, "node1"),
+      "--to",
+      path.join(directory, "new"),
+    ]);
+    expect(corrupted).toMatchObject({ code: 1 });
+    expect(corrupted.err).toContain("none of these directories is usable");
+    expect(corrupted.out).toMatch(/node1 +\? +- +.*identity/);
+    const used = await recover([path.join(directory, "node0"), "--to", directory, "--yes"]);
     expect(used.err).toContain("is not empty");
   });
 });

@@ -65,6 +65,6 @@ test("a restored cluster keeps its versions, leases and sessions, and gets a new
   expect((await restored.write({ operations: [{ key: bytes("c") }] })).revision).toBeGreaterThan(
     revision + 1e9,
   );
-  expect(await restored.read({ revision })).toMatchObject({ outcome: Outcome.revisionGone });
+  expect(await restored.read({ revision })).toMatchObject({ outcome: Outcome.compacted });
   expect(await historyOf(restored)).not.toEqual(history);
 });

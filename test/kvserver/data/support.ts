@@ -77,7 +77,7 @@ export class Store {
 }
 
 /** Overrides for a command's environment. Defaults to an in-memory disk and a fixed clock. */
-export interface World extends Partial<TestTerminal> {
+export interface CommandOverrides extends Partial<TestTerminal> {
   readonly fs?: StorageFs;
   readonly now?: () => number;
 }
@@ -86,7 +86,7 @@ export interface World extends Partial<TestTerminal> {
 export function run(
   disk: MemoryDisk | null,
   argv: readonly string[],
-  { fs = disk?.mount() ?? unusable, now = () => 0, ...terminal }: World = {},
+  { fs = disk?.mount() ?? unusable, now = () => 0, ...terminal }: CommandOverrides = {},
 ): Promise<Ran> {
   return runInTerminal(dataCommand({ fs, now }), argv, terminal);
 }
@@ -103,7 +103,7 @@ export function unescape(word: string): Uint8Array {
 }
 
 /** Parses a line of `dump` output into fields. */
-export function fieldsOf(line: string): ReadonlyMap<string, string> {
+export function parseFields(line: string): ReadonlyMap<string, string> {
   return new Map(
     line.split(" ").map((field) => {
       const at = field.indexOf("=");
@@ -113,7 +113,7 @@ export function fieldsOf(line: string): ReadonlyMap<string, string> {
 }
 
 /** Splits output into lines, ignoring the trailing newline. */
-export function linesOf(text: string): string[] {
+export function splitLines(text: string): string[] {
   return text.split("\n").slice(0, -1);
 }
 

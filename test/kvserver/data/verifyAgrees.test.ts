@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { StorageError } from "../../../raft/persister/disk/storageError.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
-import { damages } from "../../raft/persister/proof/damages.js";
+import { corruptions } from "../../raft/persister/proof/corruptions.js";
 import { type Files, MemoryDisk } from "../../support/memoryDisk.js";
 import { directory } from "../../raft/persister/support.js";
 import { run, Store } from "./support.js";
@@ -37,7 +37,7 @@ async function start(files: Files): Promise<string> {
 interface Report {
   readonly good: boolean;
   readonly startable: boolean;
-  readonly damages: readonly { readonly code: string; readonly file: string | null }[];
+  readonly corruptions: readonly { readonly code: string; readonly file: string | null }[];
 }
 
 test.each([{ closed: true }, { closed: false }])(
@@ -46,7 +46,7 @@ test.each([{ closed: true }, { closed: false }])(
     const files = await scene(closed);
     const seen = new Set<string>();
     let met = 0;
-    for (const { kind, what, files: changed } of damages(files)) {
+    for (const { kind, what, files: changed } of corruptions(files)) {
       const isRare = kind === "file removed" || kind === "files swapped";
       if (met++ % stride !== 0 && !isRare) continue;
       const outcome = await start(changed);
@@ -54,9 +54,9 @@ test.each([{ closed: true }, { closed: false }])(
       const report = JSON.parse(out) as Report;
       const agrees = report.startable === (outcome === "starts") && report.good === (code === 0);
       expect({ what, outcome, report, agrees }).toMatchObject({ agrees: true });
-      const codes = new Set(["starts", ...report.damages.map((damage) => damage.code)]);
+      const codes = new Set(["starts", ...report.corruptions.map((corruption) => corruption.code)]);
       expect({ what, named: codes.has(outcome) }).toEqual({ what, named: true });
-      expect(report.damages.every(({ file }) => file !== null)).toBe(true);
+      expect(report.corruptions.every(({ file }) => file !== null)).toBe(true);
       seen.add(outcome);
     }
     expect([...seen].sort()).toEqual(["CORRUPT", "FOREIGN", "MISSING", "starts"]);

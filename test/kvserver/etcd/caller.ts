@@ -40,7 +40,7 @@ export class Caller {
       const options = { deadline: Date.now() + 60_000 };
       this.#client.makeUnaryRequest(
         path,
-        encoderOf(method),
+        createEncoder(method),
         (bytes) => method.response.decode(bytes),
         request,
         this.#metadata(),
@@ -60,7 +60,7 @@ export class Caller {
     const method = service.methods.find((each) => each.name === name)!;
     const call = this.#client.makeBidiStreamRequest(
       `/${service.fullName}/${name}`,
-      encoderOf(method),
+      createEncoder(method),
       (bytes) => method.response.decode(bytes),
       this.#metadata(),
     );
@@ -112,7 +112,7 @@ export class Stream {
   }
 }
 
-export function encoderOf(method: MethodDescriptor): (request: unknown) => Buffer {
+export function createEncoder(method: MethodDescriptor): (request: unknown) => Buffer {
   return (request) => {
     const writer = new ByteWriter();
     method.request.encode(request, writer);

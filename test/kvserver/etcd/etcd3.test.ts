@@ -41,12 +41,12 @@ test("etcd3 transactions compare, and their writes are visible to a Clerk", asyn
 
 test("etcd3 watches, leases, locks and elections work", async () => {
   const watcher = await client.watch().prefix("w/").create();
-  const heard = new Promise<string>((resolve) =>
+  const received = new Promise<string>((resolve) =>
     watcher.on("put", ({ key, value }) => resolve(`${key.toString()}=${value.toString()}`)),
   );
   const lease = client.lease(60);
   await lease.put("w/1").value("a");
-  expect(await heard).toBe("w/1=a");
+  expect(await received).toBe("w/1=a");
   await watcher.cancel();
   await lease.revoke();
   expect(await client.get("w/1")).toBeNull();
@@ -79,10 +79,10 @@ test("with auth enabled, a client logs in and has its user's permissions on ever
   const auth = { username: "ada", password: "secret" };
   const ada = new Etcd3({ hosts: [...cluster.etcdAddresses], auth });
   const watcher = await ada.watch().prefix("own/").create();
-  const heard = once(watcher, "put");
+  const received = once(watcher, "put");
   // The client balances calls across the nodes round-robin.
   for (let i = 0; i < cluster.etcdAddresses.length; i++) await ada.put(`own/${i}`).value("1");
-  await heard;
+  await received;
   await expect(ada.put("other").value("1")).rejects.toThrow("permission denied");
   await expect(ada.watch().key("other").create()).rejects.toThrow("permission denied");
   ada.close();

@@ -135,8 +135,8 @@ describe.skipIf(!hasTool("etcdctl", "version"))("etcdctl over TLS", () => {
   const trusting = (): string => `--cacert ${cluster.certs("stranger")}/ca.crt`;
 
   function asOwnerOf(user: string, command: string): Promise<string> {
-    const folder = cluster.certs(user);
-    const identity = `--cert ${folder}/tls.crt --key ${folder}/tls.key`;
+    const directory = cluster.certs(user);
+    const identity = `--cert ${directory}/tls.crt --key ${directory}/tls.key`;
     return etcdctl(endpoint, `${trusting()} ${identity} ${command}`);
   }
 

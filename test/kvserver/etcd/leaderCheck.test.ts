@@ -15,12 +15,12 @@ test("a node without a leader rejects clients that require one", async () => {
   expect(await watch.next()).toMatchObject({ created: true });
 
   await Promise.all([ports.cluster.stop(1), ports.cluster.stop(2)]);
-  const refused = { status: 14, text: "etcdserver: no leader" };
+  const rejected = { status: 14, text: "etcdserver: no leader" };
   await eventually("the node to reject a read", async () => {
     const outcome = await caller.call(KVDescriptor, "Range", read);
-    return JSON.stringify(outcome) === JSON.stringify(refused);
+    return JSON.stringify(outcome) === JSON.stringify(rejected);
   });
-  await expect(watch.next()).rejects.toThrow(refused.text);
+  await expect(watch.next()).rejects.toThrow(rejected.text);
   caller.requiresLeader = false;
   expect(await caller.call(KVDescriptor, "Range", read)).toHaveProperty("reply");
 });

@@ -60,39 +60,39 @@ describe.skipIf(!hasTool("etcd"))("etcd clients", () => {
       const watch = caller.stream(WatchDescriptor, "Watch");
       const all = { key: bytes("w/"), range_end: bytes("w0"), prev_kv: true };
       const answers: unknown[] = [];
-      const hear = async (count = 1): Promise<void> => {
+      const receive = async (count = 1): Promise<void> => {
         for (; count > 0; count--) answers.push(await watch.next());
       };
       watch.send({ create_request: all });
-      await hear();
+      await receive();
       await put(caller, "w/1", "a");
-      await hear();
+      await receive();
       await put(caller, "w/1", "b");
-      await hear();
+      await receive();
       const operations = [
         { request_put: { key: bytes("w/2"), value: bytes("c") } },
         { request_delete_range: { key: bytes("w/1") } },
       ];
       await caller.call(KVDescriptor, "Txn", { success: operations });
-      await hear();
+      await receive();
       // Replay the same events from the history, filtering out puts.
       const first = (answers[1] as { header: { revision: number } }).header.revision;
       const start_revision = BigInt(first);
       watch.send({ create_request: { ...all, start_revision, watch_id: 7n } });
-      await hear(2);
+      await receive(2);
       watch.send({ create_request: { ...all, start_revision, filters: [0] } });
-      await hear(2);
+      await receive(2);
       watch.send({ progress_request: {} });
-      await hear();
+      await receive();
       watch.send({ cancel_request: { watch_id: 7n } });
-      await hear();
+      await receive();
       // Invalid watch requests.
       watch.send({ create_request: { key: bytes("b"), range_end: bytes("a") } });
       watch.send({ create_request: { ...all, watch_id: 1n } });
-      await hear(2);
+      await receive(2);
       await caller.call(KVDescriptor, "Compact", { revision: start_revision + 2n });
       watch.send({ create_request: { ...all, start_revision, watch_id: 8n } });
-      await hear(2);
+      await receive(2);
       watch.end();
       return answers;
     });
@@ -102,10 +102,11 @@ describe.skipIf(!hasTool("etcd"))("etcd clients", () => {
   test("see the same behavior for leases, locks and elections", async () => {
     const [ofEtcd, own] = await inBoth(async (caller) => {
       const answers: unknown[] = [];
-      const ask = async (...question: Parameters<Caller["call"]>): Promise<void> => {
+      const sendRequest = async (...question: Parameters<Caller["call"]>): Promise<void> => {
         answers.push(await caller.call(...question));
       };
-      for (const ID of [21n, 22n]) await ask(LeaseDescriptor, "LeaseGrant", { ID, TTL: 100n });
+      for (const ID of [21n, 22n])
+        await sendRequest(LeaseDescriptor, "LeaseGrant", { ID, TTL: 100n });
       const renewals = caller.stream(LeaseDescriptor, "LeaseKeepAlive");
       for (const ID of [21n, 99n]) {
         renewals.send({ ID });
@@ -114,18 +115,18 @@ describe.skipIf(!hasTool("etcd"))("etcd clients", () => {
       renewals.end();
       answers.push(await renewals.next());
       const name = bytes("lock");
-      await ask(LockDescriptor, "Lock", { name, lease: 21n });
+      await sendRequest(LockDescriptor, "Lock", { name, lease: 21n });
       const second = caller.call(LockDescriptor, "Lock", { name, lease: 22n });
       await caller.untilThere("lock/16");
-      await ask(LockDescriptor, "Unlock", { key: bytes("lock/15") });
+      await sendRequest(LockDescriptor, "Unlock", { key: bytes("lock/15") });
       answers.push(await second);
       const election = { name: bytes("election"), value: bytes("me") };
-      await ask(ElectionDescriptor, "Leader", election);
-      await ask(ElectionDescriptor, "Campaign", { ...election, lease: 21n });
-      await ask(ElectionDescriptor, "Leader", election);
-      await ask(ElectionDescriptor, "Proclaim", election);
-      await ask(LeaseDescriptor, "LeaseRevoke", { ID: 21n });
-      await ask(ElectionDescriptor, "Leader", election);
+      await sendRequest(ElectionDescriptor, "Leader", election);
+      await sendRequest(ElectionDescriptor, "Campaign", { ...election, lease: 21n });
+      await sendRequest(ElectionDescriptor, "Leader", election);
+      await sendRequest(ElectionDescriptor, "Proclaim", election);
+      await sendRequest(LeaseDescriptor, "LeaseRevoke", { ID: 21n });
+      await sendRequest(ElectionDescriptor, "Leader", election);
       return answers;
     });
     expect(own).toEqual(ofEtcd);
@@ -151,7 +152,7 @@ describe.skipIf(!hasTool("etcd"))("etcd clients", () => {
 
   test("observe each value that an election leader proclaims", async () => {
     const values = Array.from({ length: 20 }, (_, i) => `value ${i}`);
-    const told = await inBoth(async (caller) => {
+    const reported = await inBoth(async (caller) => {
       const lease = 31n;
       await caller.call(LeaseDescriptor, "LeaseGrant", { ID: lease, TTL: 100n });
       const name = bytes("observed");
@@ -163,14 +164,14 @@ describe.skipIf(!hasTool("etcd"))("etcd clients", () => {
       const leader = { name, lease, key: bytes(key), rev: BigInt(rev) };
       const proclaim = (value: string): Promise<Outcome> =>
         caller.call(ElectionDescriptor, "Proclaim", { leader, value: bytes(value) });
-      const heard = [await valueFrom(observer)];
+      const received = [await valueFrom(observer)];
       await Promise.all(values.map(proclaim));
       await proclaim("last");
-      while (heard.at(-1) !== "last") heard.push(await valueFrom(observer));
-      return heard.toSorted();
+      while (received.at(-1) !== "last") received.push(await valueFrom(observer));
+      return received.toSorted();
     });
     const all = ["observed", ...values, "last"].toSorted();
-    expect(told).toEqual([all, all]);
+    expect(reported).toEqual([all, all]);
   });
 });
 

@@ -4,7 +4,7 @@ import { connect } from "node:http2";
 import { beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { KVDescriptor, KVMethods, WatchDescriptor } from "../../../kvserver/etcd/gen/services.js";
 import { eventually } from "../../support/eventually.js";
-import { encoderOf, type Outcome } from "./caller.js";
+import { createEncoder, type Outcome } from "./caller.js";
 import { shareEtcdPorts } from "./etcdPorts.js";
 
 const maxWatches = 40;
@@ -50,7 +50,7 @@ describe("a range that exceeds the reply size limit", () => {
 
   test("is subject to backpressure from a client that does not read, without blocking others", async () => {
     const part = { ...range, range_end: Buffer.from(keys[10]!) };
-    const body = encoderOf(KVMethods.Range)(part);
+    const body = createEncoder(KVMethods.Range)(part);
     const session = connect(`http://127.0.0.1:${ports.cluster.nodes[0]!.port + 2000}`);
     onTestFinished(() => session.destroy());
     const headers = {
@@ -58,14 +58,14 @@ describe("a range that exceeds the reply size limit", () => {
       ":path": "/etcdserverpb.KV/Range",
       "content-type": "application/grpc",
     };
-    let begun = 0;
+    let started = 0;
     const streams = Array.from({ length: 10 }, () => {
-      const stream = session.request(headers).on("response", () => begun++);
+      const stream = session.request(headers).on("response", () => started++);
       return stream.end(Buffer.concat([Buffer.of(0, 0, 0, 0, body.length), body]));
     });
-    await eventually("the first replies", async () => begun >= 2);
+    await eventually("the first replies", async () => started >= 2);
     for (let n = 0; n < 5; n++) expect(await call("Range", part)).toHaveProperty("reply");
-    expect(begun).toBeLessThanOrEqual(4);
+    expect(started).toBeLessThanOrEqual(4);
     const ends = await Promise.all(streams.map((stream) => once(stream.resume(), "trailers")));
     for (const [trailers] of ends) expect(trailers).toHaveProperty("grpc-status", "0");
   });

@@ -15,7 +15,7 @@ const ports = shareEtcdPorts(3, steadyLeader);
 const peerURLs = ["http://127.0.0.1:1"];
 const notFound = { status: 5, text: "etcdserver: member not found" };
 
-function ask(method: string, request: object): Promise<Outcome> {
+function sendRequest(method: string, request: object): Promise<Outcome> {
   return ports.callers[0]!.call(ClusterDescriptor, method, request);
 }
 
@@ -25,9 +25,9 @@ function moveLeader(at: number, targetID: bigint): Promise<Outcome> {
 
 test("clients are not directed to a new member that has not started", async () => {
   const added = { ID: 4, peerURLs, isLearner: true };
-  const answer = await ask("MemberAdd", { peerURLs, isLearner: true });
+  const answer = await sendRequest("MemberAdd", { peerURLs, isLearner: true });
   expect(answer).toMatchObject({ reply: { member: added } });
-  const { reply } = (await ask("MemberList", {})) as { reply: { members: object[] } };
+  const { reply } = (await sendRequest("MemberList", {})) as { reply: { members: object[] } };
   const started = [0, 1, 2].map((id) => expect.objectContaining({ name: `node${id}` }));
   expect(reply.members).toEqual([...started, added]);
 });
@@ -36,9 +36,9 @@ test("MemberPromote promotes a learner once it has caught up", async () => {
   const clerk = ports.cluster.clerk({ attemptTimeoutMs: 60_000 });
   const learner = async (): Promise<unknown> => (await clerk.members.list()).members[3];
   expect(await learner()).toMatchObject({ role: "learner", becomesVoter: false });
-  expect(await ask("MemberPromote", { ID: 4n })).toHaveProperty("reply");
+  expect(await sendRequest("MemberPromote", { ID: 4n })).toHaveProperty("reply");
   expect(await learner()).toMatchObject({ role: "learner", becomesVoter: true });
-  expect(await ask("MemberPromote", { ID: 9n })).toEqual(notFound);
+  expect(await sendRequest("MemberPromote", { ID: 9n })).toEqual(notFound);
 });
 
 test("MoveLeader is rejected on a follower and for a non-voting target", async () => {
@@ -49,8 +49,8 @@ test("MoveLeader is rejected on a follower and for a non-voting target", async (
 
 test("MemberRemove returns the remaining members", async () => {
   const members = [{ ID: 1 }, { ID: 2 }, { ID: 3 }];
-  expect(await ask("MemberRemove", { ID: 4n })).toMatchObject({ reply: { members } });
-  expect(await ask("MemberRemove", { ID: 4n })).toEqual(notFound);
+  expect(await sendRequest("MemberRemove", { ID: 4n })).toMatchObject({ reply: { members } });
+  expect(await sendRequest("MemberRemove", { ID: 4n })).toEqual(notFound);
 });
 
 test("MoveLeader to the leader itself succeeds", async () => {

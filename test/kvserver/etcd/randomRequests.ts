@@ -130,8 +130,8 @@ export class RandomRequests {
     return { ...range, target, result, ...operands[target] };
   }
 
-  #some<T>(maxCount: number, make: () => T): T[] {
-    return Array.from({ length: this.#random.int(0, maxCount) }, make);
+  #some<T>(maxCount: number, create: () => T): T[] {
+    return Array.from({ length: this.#random.int(0, maxCount) }, create);
   }
 
   #range(openEnd = "\0"): { key: Uint8Array; range_end?: Uint8Array } {

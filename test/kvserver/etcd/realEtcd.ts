@@ -9,19 +9,19 @@ import { freePorts } from "../../support/freePorts.js";
 export class RealEtcd {
   readonly address: string;
   readonly #process: ReturnType<typeof spawn>;
-  readonly #folder: string;
+  readonly #directory: string;
 
-  private constructor(address: string, process: ReturnType<typeof spawn>, folder: string) {
+  private constructor(address: string, process: ReturnType<typeof spawn>, directory: string) {
     this.address = address;
     this.#process = process;
-    this.#folder = folder;
+    this.#directory = directory;
   }
 
   static async start(): Promise<RealEtcd> {
-    const folder = await mkdtemp(path.join(tmpdir(), "etcd-test-"));
+    const directory = await mkdtemp(path.join(tmpdir(), "etcd-test-"));
     const [client, peer] = (await freePorts(2)).map((port) => `http://127.0.0.1:${port}`);
     const flags = {
-      "data-dir": folder,
+      "data-dir": directory,
       "listen-client-urls": client,
       "advertise-client-urls": client,
       "listen-peer-urls": peer,
@@ -31,13 +31,13 @@ export class RealEtcd {
     };
     const args = Object.entries(flags).map(([name, value]) => `--${name}=${value}`);
     const child = spawn("etcd", args, { stdio: "ignore" });
-    return new RealEtcd(new URL(client!).host, child, folder);
+    return new RealEtcd(new URL(client!).host, child, directory);
   }
 
   async stop(): Promise<void> {
     const ended = once(this.#process, "exit");
     this.#process.kill();
     await ended;
-    await rm(this.#folder, { recursive: true, force: true });
+    await rm(this.#directory, { recursive: true, force: true });
   }
 }

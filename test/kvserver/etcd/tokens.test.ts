@@ -6,9 +6,9 @@ import { ClusterKey } from "../../../raft/transport/clusterKey.js";
 import { tempDir } from "../../support/tempDir.js";
 
 test("a cached token becomes invalid when its key is removed", async () => {
-  const folder = tempDir();
+  const directory = tempDir();
   const keyIn = (name: string): Promise<ClusterKey> =>
-    ClusterKey.loadOrCreate(path.join(folder, name));
+    ClusterKey.loadOrCreate(path.join(directory, name));
   let key = await keyIn("old");
   const tokens = new Tokens(() => key);
   const token = tokens.make(new UserPrincipal("ada", Uint8Array.of(1)));

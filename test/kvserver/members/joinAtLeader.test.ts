@@ -26,7 +26,7 @@ beforeEach(async () => {
 function join({ services }: KvServer): Promise<Reply> {
   const request = { addresses: ["new:1"], storage_id: "a1" };
   const controller = new MprpcController();
-  controller.origin = { revision: 2, peer: "test", principal: identityOf(-1) };
+  controller.origin = { protocolVersion: 2, peer: "test", principal: identityOf(-1) };
   return services[3].AddMember(mprpc.cluster.v1.AddMemberRequest.create(request), controller);
 }
 
@@ -40,15 +40,15 @@ test("a retried request gets no response until the original is committed", async
   const { raft, persister } = leader;
   const disks = followersOf(leader).map(({ raft: { id } }) => cluster.disks[id]!);
   // Each poll of the log advances the clock by a second, and the disks recover after a minute.
-  let looks = 0;
+  let polls = 0;
   const server = new KvServer({
     raft,
     persister,
     environment: {
       ...realEnvironment,
-      now: () => looks * 1_000,
+      now: () => polls * 1_000,
       setTimer(ms, task) {
-        if (++looks === 60) for (const disk of disks) disk.resume();
+        if (++polls === 60) for (const disk of disks) disk.resume();
         return realEnvironment.setTimer(ms, task);
       },
     },

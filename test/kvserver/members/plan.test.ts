@@ -3,7 +3,7 @@ import {
   addMember,
   promoteMember,
   removeMember,
-  withNews,
+  withPeerUpdates,
   type NewMember,
 } from "../../../kvserver/members/plan.js";
 import { firstMembers, type Member, type Members } from "../../../raft/core/members.js";
@@ -157,12 +157,12 @@ describe("a removal", () => {
   });
 });
 
-function newsOf(id: number) {
+function createAddressUpdate(id: number) {
   return { addresses: id === 1 ? ["new:1"] : undefined, certificateId: `c${id}` };
 }
 
 test("details reported by members are added to the membership record", () => {
-  const next = withNews(three, newsOf);
+  const next = withPeerUpdates(three, createAddressUpdate);
   expect(next.members.map(({ addresses }) => addresses[0])).toEqual(["n0:1", "new:1", "n2:1"]);
-  expect(withNews(next, newsOf)).toBe(next);
+  expect(withPeerUpdates(next, createAddressUpdate)).toBe(next);
 });

@@ -1,12 +1,12 @@
 import { expect, test } from "vitest";
 import {
-  accessOf,
+  decodeAccess,
   encodeAccess,
   encodeExpire,
   encodeWrite,
   expiredLeases,
-  logTimeOf,
-  requestOf,
+  getLogTime,
+  decodeWrite,
 } from "../../../kvserver/op/entries.js";
 
 const hex = (command: Uint8Array): string => Buffer.from(command).toString("hex");
@@ -16,21 +16,21 @@ test("an Expire entry has the documented encoding and round-trips", () => {
   const leases = [Uint8Array.of(0x41), Uint8Array.of(0x42, 0x43)];
   const command = encodeExpire(logTimeMs, leases);
   expect(hex(command)).toBe("02bc9a785634120141024243");
-  expect([logTimeOf(command), expiredLeases(command)]).toEqual([logTimeMs, leases]);
+  expect([getLogTime(command), expiredLeases(command)]).toEqual([logTimeMs, leases]);
 });
 
 test("a Write entry has the documented encoding and round-trips", () => {
   const request = Uint8Array.of(0x0a, 1, 0x41, 0x10, 7);
   const command = encodeWrite(logTimeMs, request);
   expect(hex(command)).toBe("01bc9a785634120a01411007");
-  expect(logTimeOf(command)).toBe(logTimeMs);
-  expect(requestOf(command)).toMatchObject({ clientId: Uint8Array.of(0x41), requestId: 7 });
+  expect(getLogTime(command)).toBe(logTimeMs);
+  expect(decodeWrite(command)).toMatchObject({ clientId: Uint8Array.of(0x41), requestId: 7 });
 });
 
 test("an Access entry has the documented encoding and round-trips", () => {
   const document = Uint8Array.of(0x0a, 0);
   const command = encodeAccess(logTimeMs, 0x0102_0304_0506, document);
   expect(hex(command)).toBe("03bc9a785634120605040302010a00");
-  expect(logTimeOf(command)).toBe(logTimeMs);
-  expect(accessOf(command)).toEqual({ expected: 0x0102_0304_0506, document });
+  expect(getLogTime(command)).toBe(logTimeMs);
+  expect(decodeAccess(command)).toEqual({ expected: 0x0102_0304_0506, document });
 });

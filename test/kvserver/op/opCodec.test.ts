@@ -6,7 +6,7 @@ import { maxCommandBytes } from "../../../kvserver/cpp/boostOp.js";
 import { OpCodecError, type Op } from "../../../kvserver/op/op.js";
 import { decodeOp, encodeOp } from "../../../kvserver/op/opCodec.js";
 import { operations } from "../../../proto/operations.js";
-import { opOf } from "../commands.js";
+import { createOp } from "../commands.js";
 
 const proto = join(import.meta.dirname, "../../../proto/kvServerRPC.proto");
 const reference = (await protobuf.load(proto)).lookupType("raftKVRpcProctoc.Op");
@@ -27,7 +27,7 @@ const anyOp: fc.Arbitrary<Op> = fc.record({
   logTimeMs: safeInteger,
 });
 
-const sample = opOf({
+const sample = createOp({
   key: Uint8Array.of(1),
   value: Uint8Array.of(2, 3),
   clientId: Uint8Array.of(4),

@@ -1,17 +1,17 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { noBytes } from "../../../lib/bytes.js";
-import { requestOf } from "../../../kvserver/op/entries.js";
-import { plainPutIn } from "../../../kvserver/op/plainPut.js";
+import { decodeWrite } from "../../../kvserver/op/entries.js";
+import { decodePlainPut } from "../../../kvserver/op/plainPut.js";
 import { OperationKind } from "../../../proto/keyValue.js";
-import { bytes, writeOf } from "../commands.js";
+import { bytes, createWrite } from "../commands.js";
 
 const ids = { clientId: bytes("client"), requestId: 300, firstUnfinished: 299 };
 const pair = { key: bytes("key"), value: new Uint8Array(500).fill(7) };
 
 test("parses a put as encoded by a Clerk", () => {
-  const command = writeOf({ ...ids, operations: [{ kind: OperationKind.put, ...pair }] });
-  expect(plainPutIn(command)).toEqual({ ...ids, ...pair });
+  const command = createWrite({ ...ids, operations: [{ kind: OperationKind.put, ...pair }] });
+  expect(decodePlainPut(command)).toEqual({ ...ids, ...pair });
 });
 
 test.each([
@@ -22,14 +22,14 @@ test.each([
   { compares: [{ key: pair.key }], operations: [{ ...pair }] },
   { operations: [{ ...pair }], requestId: -1 >>> 0, clientId: noBytes },
 ])("falls back to the general decoder for %j", (request) => {
-  expect(plainPutIn(writeOf({ ...ids, ...request }))).toBeNull();
+  expect(decodePlainPut(createWrite({ ...ids, ...request }))).toBeNull();
 });
 
 /** A valid command with random bytes changed, inserted or removed. */
-const damaged = fc
+const corrupted = fc
   .array(fc.tuple(fc.nat(50), fc.nat(1), fc.array(fc.nat(255), { maxLength: 3 })), { maxLength: 3 })
   .map((changes) => {
-    const command = [...writeOf({ ...ids, operations: [{ ...pair, value: bytes("value") }] })];
+    const command = [...createWrite({ ...ids, operations: [{ ...pair, value: bytes("value") }] })];
     for (const [at, removed, added] of changes) command.splice(7 + at, removed, ...added);
     return Uint8Array.from(command);
   });
@@ -48,11 +48,11 @@ const onlyPuts = {
 
 test("the fast path always agrees with the general decoder", () => {
   fc.assert(
-    fc.property(damaged, (command) => {
-      const put = plainPutIn(command);
+    fc.property(corrupted, (command) => {
+      const put = decodePlainPut(command);
       if (put === null) return;
       const { key, value, ...session } = put;
-      const { operations, compares, otherwise, ...others } = requestOf(command);
+      const { operations, compares, otherwise, ...others } = decodeWrite(command);
       expect(others).toMatchObject(session);
       expect([compares, otherwise]).toEqual([[], []]);
       expect(operations).toEqual([{ ...onlyPuts, key, value }]);

@@ -15,7 +15,7 @@ test("a backup created while the clock was years ahead is replaced by the next o
   await writeFile(path.join(backupDir, ofFuture), "old");
   const persister = await open(new MemoryDisk());
   const server = new TestServer(persister);
-  await server.leads();
+  await server.waitForLeadership();
   const schedule = new BackupSchedule({
     options: { backupDir, maxBackups: 1 },
     raft: server.raft,

@@ -4,7 +4,7 @@ import { beforeAll, describe, expect, test } from "vitest";
 import { command as cert } from "../../../cli/cert.js";
 import { formatConfigFile, MprpcConfig } from "../../../config/index.js";
 import { NodeSecurity } from "../../../kvserver/process/nodeSecurity.js";
-import { placeIn } from "../../../kvserver/process/place.js";
+import { createBootstrap } from "../../../kvserver/process/nodeBootstrap.js";
 import { command as server } from "../../../kvserver/process/serverCommand.js";
 import { readSettings } from "../../../kvserver/settings.js";
 import { freePorts } from "../../support/freePorts.js";
@@ -12,41 +12,50 @@ import { silentLogger } from "../../../lib/logger.js";
 import { runInTerminal } from "../../support/terminal.js";
 import { shareTempDir } from "../../support/tempDir.js";
 
-const folder = shareTempDir();
+const directory = shareTempDir();
 /** The config line with the certificate id of node 0. */
 let idLine: string;
 
 beforeAll(async () => {
-  const list = path.join(folder, "nodes.conf");
+  const list = path.join(directory, "nodes.conf");
   const addresses = [1, 2].map((port) => ({ host: "127.0.0.1", port }));
   await writeFile(list, formatConfigFile(addresses));
-  for (const line of [`init ${folder}`, `node ${folder} -f ${list}`, `client ${folder} me`])
+  for (const line of [
+    `init ${directory}`,
+    `node ${directory} -f ${list}`,
+    `client ${directory} me`,
+  ])
     await runInTerminal(cert, line.split(" "));
   idLine = /^node0id=.*$/m.exec(await readFile(list, "utf8"))![0];
 });
 
-interface Made {
+interface TestSetup {
   readonly security: NodeSecurity;
   readonly warnings: string[];
 }
 
 /** Node 0 of a cluster, at `host`. */
-function make(host: string, lines: readonly string[] = [], certs?: string): Made {
+function create(host: string, lines: readonly string[] = [], certs?: string): TestSetup {
   const text = [`node0ip=${host}`, "node0port=1", ...lines].join("\n");
   const nodeList = MprpcConfig.parse(text, "nodes.conf");
   const warnings: string[] = [];
   const log = { ...silentLogger, warn: (_: object, line: string) => void warnings.push(line) };
   const settings = readSettings(nodeList);
-  const folderOfNode = certs === undefined ? undefined : path.join(folder, certs);
+  const nodeDirectory = certs === undefined ? undefined : path.join(directory, certs);
   return {
-    security: new NodeSecurity({ place: placeIn(nodeList, 0), certs: folderOfNode, settings, log }),
+    security: new NodeSecurity({
+      bootstrap: createBootstrap(nodeList, 0),
+      certs: nodeDirectory,
+      settings,
+      log,
+    }),
     warnings,
   };
 }
 
 describe("without certificates, a node", () => {
   test.each(["127.0.0.1", "::1", "localhost"])("listens on %s", async (host) => {
-    const { security, warnings } = make(host);
+    const { security, warnings } = create(host);
     expect(await security.address()).toMatch(/^(127\.0\.0\.1|::1)$/);
     expect(warnings).toEqual([]);
     expect(security.serverTls).toBeUndefined();
@@ -54,22 +63,22 @@ describe("without certificates, a node", () => {
   });
 
   test.each(["10.0.0.2", "0.0.0.0", "::"])("does not listen on %s", async (host) => {
-    await expect(make(host).security.address()).rejects.toThrow(
+    await expect(create(host).security.address()).rejects.toThrow(
       `nodes.conf:2: node 0 would listen on ${host} without encryption: anyone on that network could read and modify all data. Create certificates with "npx mprpc cert init"`,
     );
   });
 
   test("fails to start on a non-loopback address", async () => {
-    const list = path.join(folder, "open.conf");
+    const list = path.join(directory, "open.conf");
     await writeFile(list, "node0ip=0.0.0.0\nnode0port=1\n");
-    const ran = await runInTerminal(server, ["-f", list, "-i", "0", "--data-dir", folder]);
+    const ran = await runInTerminal(server, ["-f", list, "-i", "0", "--data-dir", directory]);
     expect(ran).toMatchObject({ code: 1, out: "" });
     expect(ran.err).toContain("would listen on 0.0.0.0 without encryption");
   });
 
   test("does not open the etcd port on a non-loopback address", async () => {
-    const list = path.join(folder, "etcd.conf");
-    const key = path.join(folder, "cluster.key");
+    const list = path.join(directory, "etcd.conf");
+    const key = path.join(directory, "cluster.key");
     const [port, etcdPort] = await freePorts(2);
     const ports = `node0port=${port}\netcdPort=${etcdPort}`;
     await writeFile(list, `node0ip=127.0.0.1\n${ports}\netcdHost=0.0.0.0\n`);
@@ -80,7 +89,7 @@ describe("without certificates, a node", () => {
       "-i",
       "0",
       "--data-dir",
-      folder,
+      directory,
       "--cluster-key",
       key,
       "--log-level",
@@ -92,7 +101,7 @@ describe("without certificates, a node", () => {
   });
 
   test("listens on any address with insecure=true, and warns", async () => {
-    const { security, warnings } = make("10.0.0.2", ["insecure=true"]);
+    const { security, warnings } = create("10.0.0.2", ["insecure=true"]);
     expect(await security.address()).toBe("10.0.0.2");
     expect(warnings).toEqual(["insecure=true: node 0 accepts unencrypted connections on 10.0.0.2"]);
   });
@@ -100,7 +109,7 @@ describe("without certificates, a node", () => {
 
 describe("with certificates, a node", () => {
   test("listens on any address and reports when they expire", async () => {
-    const { security, warnings } = make("10.0.0.2", [idLine], "node0");
+    const { security, warnings } = create("10.0.0.2", [idLine], "node0");
     expect(await security.address()).toBe("10.0.0.2");
     expect(warnings).toEqual([]);
     expect(security.serverTls).toMatchObject({ allowPlain: false, minVersion: "TLSv1.3" });
@@ -117,6 +126,6 @@ describe("with certificates, a node", () => {
     ["a missing directory", "ID", "missing", "no such file"],
     ["C++ nodes", "ID\ncommandCodec=boost", "node0", "commandCodec=boost requires insecure=true"],
   ])("does not start with %s", (_name, lines, certs, problem) => {
-    expect(() => make("127.0.0.1", [lines.replace("ID", idLine)], certs)).toThrow(problem);
+    expect(() => create("127.0.0.1", [lines.replace("ID", idLine)], certs)).toThrow(problem);
   });
 });

@@ -17,7 +17,7 @@ const dir = shareTempDir();
 let busy: Server;
 let connections = 0;
 let ports: { busy: number; free: number };
-let folders = 0;
+let directories = 0;
 
 beforeAll(async () => {
   const [busyPort, free] = (await freePorts(2)) as [number, number];
@@ -43,7 +43,7 @@ function expand(text: string): string {
 }
 
 function newDataDir(): string {
-  return path.join(dir, `data${folders++}`);
+  return path.join(dir, `data${directories++}`);
 }
 
 /** Runs `mprpc server`, expects it to fail, and removes the signal handlers that it registered. */

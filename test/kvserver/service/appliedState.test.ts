@@ -7,10 +7,10 @@ import { captureState } from "../../../kvserver/state/stateSnapshot.js";
 import { WaitApplyCh } from "../../../kvserver/service/waitApplyCh.js";
 import type { ApplyMsg } from "../../../raft/applyMsg.js";
 import type { SnapshotReader } from "../../../raft/persister/persister.js";
-import { bytes, commandOf } from "../commands.js";
+import { bytes, createCommand } from "../commands.js";
 
 function put(key: string): Uint8Array {
-  return commandOf({ key: bytes(key), value: bytes("1") });
+  return createCommand({ key: bytes(key), value: bytes("1") });
 }
 
 function command(index: number, key: string): ApplyMsg {
@@ -46,7 +46,7 @@ function snapshot(keys: readonly string[], onRead: () => void): ApplyMsg {
   };
 }
 
-const roomy = {
+const hasCapacity = {
   directory: "",
   freeBytes: Infinity,
   reserveBytes: 0,
@@ -60,7 +60,7 @@ function appliedState(): AppliedState {
     options: kvDefaults,
     log: silentLogger,
     waitApplyCh: new WaitApplyCh(),
-    space: () => roomy,
+    space: () => hasCapacity,
     clock: { reached() {} },
   });
 }

@@ -5,7 +5,7 @@ import { nodeFs } from "../../../raft/persister/disk/nodeFs.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
 import { eventually } from "../../support/eventually.js";
-import { errOf, v1, TestServer, textOf, type Outcome } from "../testServer.js";
+import { getErr, v1, TestServer, toText, type Outcome } from "../testServer.js";
 import { tempDir } from "../../support/tempDir.js";
 
 /** Tests a single KvServer on a real data directory with simulated free space. */
@@ -17,7 +17,7 @@ let dir: string;
 let server: TestServer;
 let persister: WalPersister;
 let free = 100 * MiB;
-let look: () => void = () => {};
+let poll: () => void = () => {};
 let warned: string[] = [];
 
 beforeEach(async () => {
@@ -30,7 +30,7 @@ beforeEach(async () => {
     diskReserveBytes: reserve,
     fs: { ...nodeFs, freeBytes: async () => free },
     every: (_ms, task) => {
-      look = task;
+      poll = task;
       return () => {};
     },
   });
@@ -41,7 +41,7 @@ beforeEach(async () => {
     trailingEntries: 5,
   };
   server = new TestServer(persister, { options, log });
-  await server.leads();
+  await server.waitForLeadership();
 });
 
 afterEach(() => server.stop());
@@ -53,7 +53,7 @@ function put(Key: string, Value: string | Uint8Array, RequestId = 0): Promise<Ou
 
 async function diskHas(bytes: number): Promise<void> {
   free = bytes;
-  look();
+  poll();
   await eventually(
     "the node to detect the free space",
     async () => persister.space.freeBytes === bytes,
@@ -61,7 +61,7 @@ async function diskHas(bytes: number): Promise<void> {
 }
 
 it("rejects writes but serves reads while the disk is nearly full, and resumes automatically", async () => {
-  expect(await errOf(put("x", "1"))).toBe("OK");
+  expect(await getErr(put("x", "1"))).toBe("OK");
   await diskHas(reserve - 1);
   const { controller } = await put("x", "2");
   expect(controller.status).toBe(RpcStatus.RESOURCE_EXHAUSTED);
@@ -73,24 +73,24 @@ it("rejects writes but serves reads while the disk is nearly full, and resumes a
   expect(await server.status()).toMatchObject({ DiskIsLow: true, DiskFreeBytes: reserve - 1 });
   expect(warned).toEqual(["the disk is nearly full: rejecting writes and avoiding leadership"]);
   await diskHas(5 * MiB);
-  expect(await errOf(put("x", "2"))).toBe("OK");
+  expect(await getErr(put("x", "2"))).toBe("OK");
   expect(await server.read("x")).toBe("2");
   expect(await server.status()).toMatchObject({ DiskIsLow: false });
 });
 
 it("still returns OK for a retry of an applied write", async () => {
   await server.openSession("client");
-  expect(await errOf(put("x", "1", 1))).toBe("OK");
+  expect(await getErr(put("x", "1", 1))).toBe("OK");
   await diskHas(0);
-  expect(await errOf(put("x", "1", 1))).toBe("OK");
+  expect(await getErr(put("x", "1", 1))).toBe("OK");
   expect((await put("x", "1", 2)).controller.status).toBe(RpcStatus.RESOURCE_EXHAUSTED);
 });
 
 it("returns ErrWrongLeader to a protocol v1 client, which supports no other error", async () => {
   await diskHas(0);
-  const refused = await server.putAppend({ Key: "x" }, v1);
-  expect(refused.controller.failed()).toBe(false);
-  expect(textOf(refused.response["Err"])).toBe("ErrWrongLeader");
+  const rejected = await server.putAppend({ Key: "x" }, v1);
+  expect(rejected.controller.failed()).toBe(false);
+  expect(toText(rejected.response["Err"])).toBe("ErrWrongLeader");
 });
 
 it("takes a snapshot only when there is enough free space", async () => {

@@ -125,12 +125,12 @@ describe.each([1, 3])("a cluster of %i", (size) => {
 
   test("rejects compaction in a transaction, which a node might undo on restart", async () => {
     const { revision } = await write({ operations: [put("a", "1")] });
-    const forget = { kind: OperationKind.forget, number: revision };
-    const both = [put("a", "2"), forget];
+    const compact = { kind: OperationKind.compact, number: revision };
+    const both = [put("a", "2"), compact];
     await expect(write({ operations: both })).rejects.toMatchObject(invalid);
     await expect(write({ operations: [], otherwise: both })).rejects.toMatchObject(invalid);
     expect(await cluster.getString("a")).toBe("1");
-    expect(await write({ operations: [forget] })).toMatchObject({ outcome: Outcome.ok });
+    expect(await write({ operations: [compact] })).toMatchObject({ outcome: Outcome.ok });
   });
 
   const lease = bytes("lease");

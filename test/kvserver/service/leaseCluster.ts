@@ -1,8 +1,8 @@
-import { expiredLeases, logTimeOf } from "../../../kvserver/op/entries.js";
+import { expiredLeases, getLogTime } from "../../../kvserver/op/entries.js";
 import { LeaseExpiry } from "../../../kvserver/service/expiry.js";
 import { KeepAlives } from "../../../kvserver/service/keepAlives.js";
 import { LogClock } from "../../../kvserver/service/logClock.js";
-import { Leases } from "../../../kvserver/state/leases.js";
+import { LeaseTable } from "../../../kvserver/state/leases.js";
 import type { KeepAliveReply } from "../../../proto/keyValue.js";
 import type { StartResult } from "../../../raft/raftConfig.js";
 import { ModelStore } from "../../support/modelStore.js";
@@ -46,8 +46,8 @@ export class LeaseCluster {
     this.#leader = id;
     this.term++;
     this.log.length = this.committed;
-    if (old !== undefined && !old.isIsolated) old.leads(false);
-    this.leader.leads(true);
+    if (old !== undefined && !old.isIsolated) old.isLeading(false);
+    this.leader.isLeading(true);
   }
 
   /** Appends an entry and returns its index. */
@@ -97,7 +97,7 @@ export class LeaseCluster {
 }
 
 export class LeaseNode {
-  readonly leases: Leases;
+  readonly leases: LeaseTable;
   readonly data: ModelStore;
   readonly logClock: LogClock;
   readonly process: VirtualEnvironment;
@@ -112,13 +112,13 @@ export class LeaseNode {
   readonly #keepAlives: KeepAlives;
   #waiting: { index: number; serve: () => void }[] = [];
   #term = 0;
-  #leads = false;
+  #isLeading = false;
 
   constructor(cluster: LeaseCluster, maxExpiredKeysPerEntry?: number) {
     this.#cluster = cluster;
-    this.leases = new Leases(maxExpiredKeysPerEntry);
+    this.leases = new LeaseTable(maxExpiredKeysPerEntry);
     this.data = new ModelStore(this.leases);
-    this.data.countRevisions();
+    this.data.enableRevisions();
     this.logClock = new LogClock(() => cluster.clock.now);
     this.process = new VirtualEnvironment(1, cluster.clock);
     const setTimer = (ms: number, task: () => void) => this.process.setTimer(ms, task);
@@ -148,11 +148,11 @@ export class LeaseNode {
     });
   }
 
-  leads(leads: boolean): void {
+  isLeading(isLeading: boolean): void {
     this.process.run(() => {
-      this.#leads = leads;
+      this.#isLeading = isLeading;
       this.#term = this.#cluster.term;
-      if (!leads) return this.#expiry.roleChanged(false);
+      if (!isLeading) return this.#expiry.roleChanged(false);
       this.logClock.lead(this.logTimeMs);
       this.#cluster.append({ term: this.#term, timeMs: 0, apply: () => {} });
       this.#expiry.roleChanged(true);
@@ -161,7 +161,7 @@ export class LeaseNode {
 
   /** Sends a KeepAlive. The reply is asynchronous and may never arrive. */
   keepAlive(id: string, done: (reply: KeepAliveReply) => void): void {
-    this.process.run(() => this.#keepAlives.call({ leases: [bytes(id)], look: false }, done));
+    this.process.run(() => this.#keepAlives.call({ leases: [bytes(id)], queryOnly: false }, done));
   }
 
   /** Like `keepAlive`, but with leadership already confirmed. Returns the remaining TTL. */
@@ -212,20 +212,20 @@ export class LeaseNode {
 
   #start(command: Uint8Array): StartResult {
     this.proposals++;
-    const refused = { index: -1, term: this.#term, isLeader: this.#leads, refusal: null };
-    if (!this.#leads || this.isFull) return refused;
+    const rejected = { index: -1, term: this.#term, isLeader: this.#isLeading, rejection: null };
+    if (!this.#isLeading || this.isFull) return rejected;
     const leases = expiredLeases(command);
     const apply: Entry["apply"] = (node, timeMs) => node.leases.expire(leases, timeMs, node.data);
     const isLost = this.#cluster.leader !== this;
     // An isolated leader appends to its own log only.
     const index = isLost
       ? this.#cluster.log.length + 1
-      : this.#cluster.append({ term: this.#term, timeMs: logTimeOf(command), apply });
-    return { ...refused, index, isLeader: true };
+      : this.#cluster.append({ term: this.#term, timeMs: getLogTime(command), apply });
+    return { ...rejected, index, isLeader: true };
   }
 
   #readIndex(done: (index: number) => void): void {
-    if (!this.#leads) return done(-1);
+    if (!this.#isLeading) return done(-1);
     this.#cluster.clock.after(this.#cluster.roundMs, () =>
       this.process.run(() => {
         if (this.#cluster.leader !== this) {

@@ -189,14 +189,14 @@ class Owner {
   #renewIn(ms: number): void {
     this.#cluster.clock.after(ms, () => {
       const sentMs = this.#cluster.clock.now;
-      let isAnswered = false;
+      let hasResponse = false;
       for (const node of this.#cluster.nodes)
         node.keepAlive(this.#id, ({ outcome, ttlMs }) => {
           if (outcome !== Outcome.ok) return;
-          isAnswered = true;
+          hasResponse = true;
           this.aliveUntilMs = Math.max(this.aliveUntilMs, sentMs + ttlMs[0]!);
         });
-      this.#cluster.clock.after(100, () => this.#renewIn(isAnswered ? this.#ttlMs / 3 - 100 : 0));
+      this.#cluster.clock.after(100, () => this.#renewIn(hasResponse ? this.#ttlMs / 3 - 100 : 0));
     });
   }
 }

@@ -3,7 +3,7 @@ import { LogClock } from "../../../kvserver/service/logClock.js";
 import { eventually } from "../../support/eventually.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { open, save } from "../../raft/persister/support.js";
-import { commandOf } from "../commands.js";
+import { createCommand } from "../commands.js";
 import { TestServer } from "../testServer.js";
 
 test("continues from the last time in the log", () => {
@@ -56,7 +56,7 @@ test("a node elected before applying its log continues from that log's time", as
   const dayMs = 86_400_000;
   const disk = new MemoryDisk();
   const before = await open(disk);
-  const entries = [{ index: 1, term: 1, command: commandOf({ logTimeMs: dayMs }) }];
+  const entries = [{ index: 1, term: 1, command: createCommand({ logTimeMs: dayMs }) }];
   await save(before, { hardState: { term: 1, votedFor: 0 }, entries });
   await before.close();
   const server = new TestServer(await open(disk));

@@ -13,9 +13,9 @@ test("a node without a leader provides only a stale backup", async () => {
   const { host, port } = cluster.nodes[alone]!;
   const file = join(cluster.dataDir, "store.backup");
   const args = [file, "-f", `${host}:${port}`, "--node", `${alone}`];
-  const refused = await runInTerminal(backup, args);
-  expect(refused).toMatchObject({ code: 1, out: "" });
-  expect(refused.err).toContain("no leader, so this node may be missing recent writes");
+  const rejected = await runInTerminal(backup, args);
+  expect(rejected).toMatchObject({ code: 1, out: "" });
+  expect(rejected.err).toContain("no leader, so this node may be missing recent writes");
   const { code, out } = await runInTerminal(backup, [...args, "--stale"]);
   expect([code, out]).toEqual([0, expect.stringContaining(" 1 keys, ")]);
 });

@@ -12,7 +12,7 @@ import { raftDefaults } from "../../../raft/options.js";
 import { WalPersister } from "../../../raft/persister/walPersister.js";
 import { Raft } from "../../../raft/raft.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
-import { bytes, commandOf } from "../commands.js";
+import { bytes, createCommand } from "../commands.js";
 
 const leader = { term: 1, from: 1 } as const;
 
@@ -58,7 +58,7 @@ afterEach(async () => {
 
 /** Each entry appends one letter to the only key, so the value's length is the number of applied entries. */
 function commandAt(): Uint8Array {
-  return commandOf({ operation: "Append", key: bytes("key"), value: bytes("x") });
+  return createCommand({ operation: "Append", key: bytes("key"), value: bytes("x") });
 }
 
 async function sendSnapshot(index: number): Promise<void> {

@@ -2,10 +2,10 @@ import { expect, test } from "vitest";
 import { SlicedReads } from "../../../kvserver/service/slicedReads.js";
 
 /** A simulated event loop, stepped one iteration at a time, with time-sliced reads. */
-class Turns {
+class SimulatedEventLoop {
   now = 0;
   readonly done: string[] = [];
-  readonly begun = new Set<string>();
+  readonly started = new Set<string>();
   readonly #tasks: (() => void)[] = [];
   readonly #reads = new SlicedReads({
     now: () => this.now,
@@ -28,7 +28,7 @@ class Turns {
   interruptibleRead(name: string, ms: number): void {
     let leftMs = ms;
     this.#reads.run((isTimeUp) => {
-      this.begun.add(name);
+      this.started.add(name);
       do {
         this.now += 1 / 64;
         leftMs -= 1 / 64;
@@ -47,66 +47,66 @@ class Turns {
 }
 
 test("short reads are served immediately", () => {
-  const turns = new Turns();
-  for (let i = 0; i < 100; i++) turns.read(`${i}`, 1, 0.01);
-  expect(turns.done.length).toBe(100);
+  const ticks = new SimulatedEventLoop();
+  for (let i = 0; i < 100; i++) ticks.read(`${i}`, 1, 0.01);
+  expect(ticks.done.length).toBe(100);
 });
 
 test("a burst of reads leaves time for other calls", () => {
-  const turns = new Turns();
-  for (let i = 0; i < 100; i++) turns.read(`${i}`, 1, 1);
-  expect(turns.now).toBeLessThan(10);
-  while (turns.done.length < 100) {
-    const tickMs = turns.next();
+  const ticks = new SimulatedEventLoop();
+  for (let i = 0; i < 100; i++) ticks.read(`${i}`, 1, 1);
+  expect(ticks.now).toBeLessThan(10);
+  while (ticks.done.length < 100) {
+    const tickMs = ticks.next();
     expect(tickMs).toBeGreaterThan(0);
     expect(tickMs).toBeLessThan(10);
   }
-  expect(turns.next()).toBe(0);
+  expect(ticks.next()).toBe(0);
 });
 
 test("a short read waits for no more than a slice of each long one", () => {
-  const turns = new Turns();
-  turns.read("long", 100, 1);
-  turns.read("longer", 200, 1);
-  turns.read("short", 1, 1);
-  while (turns.done.length < 1) turns.next();
-  expect(turns.done).toEqual(["short"]);
-  expect(turns.now).toBeLessThan(10);
-  while (turns.done.length < 3) turns.next();
-  expect(turns.done).toEqual(["short", "long", "longer"]);
+  const ticks = new SimulatedEventLoop();
+  ticks.read("long", 100, 1);
+  ticks.read("longer", 200, 1);
+  ticks.read("short", 1, 1);
+  while (ticks.done.length < 1) ticks.next();
+  expect(ticks.done).toEqual(["short"]);
+  expect(ticks.now).toBeLessThan(10);
+  while (ticks.done.length < 3) ticks.next();
+  expect(ticks.done).toEqual(["short", "long", "longer"]);
 });
 
 test("on an idle node, a long read yields several times per millisecond", () => {
-  const turns = new Turns();
-  turns.interruptibleRead("long", 50);
-  expect(turns.now).toBeLessThan(0.5);
-  while (turns.done.length < 1) expect(turns.next()).toBeLessThan(0.5);
+  const ticks = new SimulatedEventLoop();
+  ticks.interruptibleRead("long", 50);
+  expect(ticks.now).toBeLessThan(0.5);
+  while (ticks.done.length < 1) expect(ticks.next()).toBeLessThan(0.5);
 });
 
 test("on a busy node, a long read gets half of the time", () => {
-  const turns = new Turns();
-  turns.interruptibleRead("long", 50);
-  while (turns.done.length < 1) {
-    turns.now += 2;
-    turns.next();
+  const ticks = new SimulatedEventLoop();
+  ticks.interruptibleRead("long", 50);
+  while (ticks.done.length < 1) {
+    ticks.now += 2;
+    ticks.next();
   }
-  expect(turns.now).toBeLessThan(105);
+  expect(ticks.now).toBeLessThan(105);
 });
 
 test("the number of large replies being built concurrently is bounded", () => {
-  const turns = new Turns();
-  for (let i = 0; i < 100; i++) turns.interruptibleRead(`${i}`, 1);
-  while (turns.done.length < 100) {
-    turns.next();
-    expect(turns.begun.size - turns.done.length).toBeLessThanOrEqual(1);
+  const ticks = new SimulatedEventLoop();
+  for (let i = 0; i < 100; i++) ticks.interruptibleRead(`${i}`, 1);
+  while (ticks.done.length < 100) {
+    ticks.next();
+    expect(ticks.started.size - ticks.done.length).toBeLessThanOrEqual(1);
   }
 });
 
 test("a short read does not wait for an interrupted one to finish", () => {
-  const turns = new Turns();
-  turns.interruptibleRead("long", 100);
-  turns.interruptibleRead("short", 0.1);
-  while (turns.done.length < 1) turns.next();
-  expect(turns.done).toEqual(["short"]);
-  expect(turns.now).toBeLessThan(10);
+  const ticks = new SimulatedEventLoop();
+  ticks.interruptibleRead("long", 100);
+  ticks.interruptibleRead("short", 0.1);
+  while (ticks.done.length < 1) ticks.next();
+  expect(ticks.done).toEqual(["short"]);
+  expect(ticks.now).toBeLessThan(10);
 });

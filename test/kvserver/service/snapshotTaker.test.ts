@@ -12,7 +12,7 @@ import { silentLogger } from "../../../lib/logger.js";
 import { Target } from "../../../proto/keyValue.js";
 import { replicated } from "../../../proto/limits.js";
 import type { Raft } from "../../../raft/raft.js";
-import { bytes, writeOf } from "../commands.js";
+import { bytes, createWrite } from "../commands.js";
 
 const options = { ...kvDefaults, snapshotLogBytes: 1_000 };
 
@@ -114,7 +114,7 @@ class Node {
 
 function put(index: number): Uint8Array {
   const value = new Uint8Array(MiB / 64).fill(index);
-  return writeOf({ operations: [{ key: bytes(`key${index % 10}`), value }] });
+  return createWrite({ operations: [{ key: bytes(`key${index % 10}`), value }] });
 }
 
 test("a snapshot without history replaces the previous one once the log after it covers the history", async () => {
@@ -135,9 +135,9 @@ test("a pending snapshot that never qualifies is superseded by one with history"
   await node.apply(put, () => node.taken.length === 1);
   const value = new Uint8Array(MiB / 4);
   const compares = [{ key: bytes("key1"), target: Target.version, number: 0 }];
-  const refused = writeOf({ compares, operations: [{ key: bytes("key1"), value }] });
+  const rejected = createWrite({ compares, operations: [{ key: bytes("key1"), value }] });
   await node.apply(
-    () => refused,
+    () => rejected,
     () => node.taken[1]?.replaces !== undefined,
   );
   const [first, second] = node.taken as [Taken, Taken];
@@ -152,7 +152,7 @@ test("a snapshot of many small keys waits until the disk has enough free space",
   node.freeBytes = 0;
   const keys = Array.from({ length: 1_000 }, (_, i) => ({ key: bytes(`small${i}`) }));
   await node.apply(
-    () => writeOf({ operations: keys }),
+    () => createWrite({ operations: keys }),
     () => node.log.length === 1,
   );
   const { data } = node.machine;

@@ -5,7 +5,7 @@ import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { firstMembers } from "../../../raft/core/members.js";
 import type { Raft } from "../../../raft/raft.js";
-import { bytes, writeOf } from "../commands.js";
+import { bytes, createWrite } from "../commands.js";
 
 /** The leader of a two-node cluster that applies entries immediately. */
 class Leader {
@@ -14,7 +14,7 @@ class Leader {
   readonly checks: StateChecks;
   readonly #machine = new KvStateMachine();
   #index = 0;
-  #look: () => void = () => {};
+  #poll: () => void = () => {};
 
   constructor() {
     this.#machine.raiseVersion({ version: 2, id: new Uint8Array(16) });
@@ -37,7 +37,7 @@ class Leader {
         now: () => 0,
         random: () => 0,
         setTimer: (_ms, task) => {
-          this.#look = task;
+          this.#poll = task;
           return () => {};
         },
       },
@@ -55,12 +55,12 @@ class Leader {
   }
 
   put(key: string): void {
-    this.#machine.apply(writeOf({ operations: [{ key: bytes(key) }] }), ++this.#index);
+    this.#machine.apply(createWrite({ operations: [{ key: bytes(key) }] }), ++this.#index);
   }
 
   /** Advances time to the leader's next poll. */
-  look(): void {
-    this.#look();
+  poll(): void {
+    this.#poll();
   }
 
   #apply(command: Uint8Array): number {
@@ -76,15 +76,15 @@ type Done = (reply: { hash: number } | null) => void;
 test("a divergence is reported until a later check shows matching hashes", () => {
   const leader = new Leader();
   leader.put("key");
-  leader.look();
+  leader.poll();
   leader.answer = leader.hash + 1;
-  leader.look();
+  leader.poll();
   expect(leader.checks.differing).toEqual([0, 1]);
   // The peer is too busy to respond in time.
   leader.answer = null;
-  for (let looks = 0; looks < 5; looks++) leader.look();
+  for (let polls = 0; polls < 5; polls++) leader.poll();
   expect(leader.checks.differing).toEqual([0, 1]);
   leader.answer = leader.hash;
-  leader.look();
+  leader.poll();
   expect(leader.checks.differing).toEqual([]);
 });

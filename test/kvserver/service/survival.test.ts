@@ -76,7 +76,7 @@ test.each(Object.keys(faults))("earlier revisions can be read after %s", async (
   expect(found).toEqual([[["1", 1]], [["2", 2]]]);
   const newest = (await cluster.read({})).revision;
   const ahead = await cluster.read({ reads: [{ key }], revision: newest + 1 });
-  expect(ahead).toMatchObject({ outcome: Outcome.revisionAhead, revision: newest });
+  expect(ahead).toMatchObject({ outcome: Outcome.futureRevision, revision: newest });
 });
 
 /** Returns the time at which the key was first found missing. */

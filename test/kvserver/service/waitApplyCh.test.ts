@@ -4,73 +4,73 @@ import { WaitApplyCh } from "../../../kvserver/service/waitApplyCh.js";
 /** A WaitApplyCh that records the calls of its waiters. */
 function watched(): {
   readonly channel: WaitApplyCh<string>;
-  readonly told: string[];
+  readonly reported: string[];
   wait(index: number, term: number): void;
 } {
   const channel = new WaitApplyCh<string>();
-  const told: string[] = [];
+  const reported: string[] = [];
   return {
     channel,
-    told,
+    reported,
     wait: (index, term) =>
       channel.add(index, {
         term,
-        applied: (result) => told.push(`${index} ${result}`),
-        lost: () => told.push(`${index} lost`),
+        applied: (result) => reported.push(`${index} ${result}`),
+        lost: () => reported.push(`${index} lost`),
       }),
   };
 }
 
 test("a waiter gets the result of its entry once", () => {
-  const { channel, told, wait } = watched();
+  const { channel, reported, wait } = watched();
   wait(5, 2);
   wait(6, 2);
   channel.applied(5, 2, "five");
   channel.applied(6, 2, "six");
   channel.applied(6, 2, "again");
-  expect(told).toEqual(["5 five", "6 six"]);
+  expect(reported).toEqual(["5 five", "6 six"]);
 });
 
 test("a waiter fails when another leader's entry is applied at its index", () => {
-  const { channel, told, wait } = watched();
+  const { channel, reported, wait } = watched();
   wait(5, 2);
   channel.applied(5, 3, "another's");
-  expect(told).toEqual(["5 lost"]);
+  expect(reported).toEqual(["5 lost"]);
 });
 
 test("waiters fail when a snapshot skips their entries", () => {
-  const { channel, told, wait } = watched();
+  const { channel, reported, wait } = watched();
   wait(5, 2);
   wait(6, 2);
   wait(9, 2);
   channel.applied(9, 2, "nine");
-  expect(told).toEqual(["5 lost", "6 lost", "9 nine"]);
+  expect(reported).toEqual(["5 lost", "6 lost", "9 nine"]);
 });
 
 test("entries without a waiter have no effect", () => {
-  const { channel, told, wait } = watched();
+  const { channel, reported, wait } = watched();
   channel.applied(1, 1, "one");
   wait(7, 1);
   channel.applied(2, 1, "two");
   channel.applied(7, 1, "seven");
   channel.applied(8, 1, "eight");
-  expect(told).toEqual(["7 seven"]);
+  expect(reported).toEqual(["7 seven"]);
 });
 
 test("loseAll fails every waiter, and their indexes can be reused", () => {
-  const { channel, told, wait } = watched();
+  const { channel, reported, wait } = watched();
   wait(5, 2);
   wait(6, 2);
   channel.loseAll();
   wait(5, 4);
   channel.applied(5, 4, "anew");
-  expect(told).toEqual(["5 lost", "6 lost", "5 anew"]);
+  expect(reported).toEqual(["5 lost", "6 lost", "5 anew"]);
 });
 
 test("holds thousands of waiters", () => {
-  const { channel, told, wait } = watched();
+  const { channel, reported, wait } = watched();
   const waiters = 5_000;
   for (let index = 1; index <= waiters; index++) wait(index, 1);
   for (let index = 1; index <= waiters; index++) channel.applied(index, 1, "done");
-  expect(told).toEqual(Array.from({ length: waiters }, (_, at) => `${at + 1} done`));
+  expect(reported).toEqual(Array.from({ length: waiters }, (_, at) => `${at + 1} done`));
 });

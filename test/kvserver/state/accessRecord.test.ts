@@ -6,14 +6,14 @@ import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { captureState } from "../../../kvserver/state/stateSnapshot.js";
 import { replicated } from "../../../proto/limits.js";
-import { bytes, stateDigest, writeOf } from "../commands.js";
+import { bytes, stateDigest, createWrite } from "../commands.js";
 
 const headerBytes = 96;
 
 function machineWith(...documents: readonly Uint8Array[]): KvStateMachine {
   const machine = new KvStateMachine();
   machine.raiseVersion({ version: 2, id: new Uint8Array(16).fill(7) });
-  machine.apply(writeOf({ operations: [{ key: bytes("k"), value: bytes("v") }] }), 1);
+  machine.apply(createWrite({ operations: [{ key: bytes("k"), value: bytes("v") }] }), 1);
   for (const [revision, document] of documents.entries())
     machine.apply(encodeAccess(1000, revision, document), 2 + revision);
   return machine;

@@ -4,7 +4,7 @@ import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { captureState } from "../../../kvserver/state/stateSnapshot.js";
 import { OperationKind } from "../../../proto/keyValue.js";
 import { replicated } from "../../../proto/limits.js";
-import { bytes, stateDigest, writeOf } from "../commands.js";
+import { bytes, stateDigest, createWrite } from "../commands.js";
 
 const valueBytes = 2 ** 20;
 /** Enough writes to fill the history three times. */
@@ -16,7 +16,7 @@ function apply(machine: KvStateMachine, index: number): void {
   const value = new Uint8Array(valueBytes).fill(index);
   const isDelete = index % 5 === 0;
   const operation = isDelete ? { kind: OperationKind.delete, key } : { key, value };
-  machine.apply(writeOf({ operations: [operation] }), index);
+  machine.apply(createWrite({ operations: [operation] }), index);
 }
 
 /** @param restarts the indexes after which the replica restarts from its own snapshot. */

@@ -1,6 +1,6 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { Leases } from "../../../kvserver/state/leases.js";
+import { LeaseTable } from "../../../kvserver/state/leases.js";
 import type { Version } from "../../../kvserver/store/versionedStore.js";
 import { ModelStore } from "../../support/modelStore.js";
 
@@ -8,13 +8,13 @@ const bytes = (text: string) => Buffer.from(text);
 
 /** A store with its leases, as the state machine uses them. */
 class LeasedStore {
-  readonly leases: Leases;
+  readonly leases: LeaseTable;
   readonly data: ModelStore;
 
   constructor(maxExpiredKeysPerEntry?: number) {
-    this.leases = new Leases(maxExpiredKeysPerEntry);
+    this.leases = new LeaseTable(maxExpiredKeysPerEntry);
     this.data = new ModelStore(this.leases);
-    this.data.countRevisions();
+    this.data.enableRevisions();
   }
 
   put(key: string, lease = 0): void {

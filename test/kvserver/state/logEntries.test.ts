@@ -1,10 +1,10 @@
 import { expect, test } from "vitest";
 import { encodeAccess, encodeExpire, UnknownCommandError } from "../../../kvserver/op/entries.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
-import { outcomeOf } from "../../../kvserver/state/packedOutcome.js";
+import { unpackOutcome } from "../../../kvserver/state/packedOutcome.js";
 import { Outcome, type KvOperation, type WriteRequest } from "../../../proto/keyValue.js";
 import type { Init } from "../../../proto/keyValueCodecs.js";
-import { bytes, stateDigest, writeOf } from "../commands.js";
+import { bytes, stateDigest, createWrite } from "../commands.js";
 
 function machineOfVersion2(): KvStateMachine {
   const machine = new KvStateMachine();
@@ -19,7 +19,7 @@ test("a replica stops on an unknown entry, because its peers have applied it", (
   const before = stateDigest(machine);
   const newKind = Uint8Array.of(5, 0, 0, 0, 0, 0, 0);
   // Field 15 of a WriteRequest, which a later version may have.
-  const newField = Uint8Array.from([...writeOf(put({ key: bytes("a") })), 0x78, 1]);
+  const newField = Uint8Array.from([...createWrite(put({ key: bytes("a") })), 0x78, 1]);
   for (const command of [newKind, newField])
     expect(() => machine.apply(command, 1)).toThrow(UnknownCommandError);
   expect(stateDigest(machine)).toBe(before);
@@ -27,8 +27,8 @@ test("a replica stops on an unknown entry, because its peers have applied it", (
 
 test("a TTL starts at the log time even if the entry's timestamp is older", () => {
   const machine = machineOfVersion2();
-  machine.apply(writeOf(put({ key: bytes("a") }), 1000), 1);
-  machine.apply(writeOf(put({ key: bytes("b"), ttlMs: 500 }), 0), 2);
+  machine.apply(createWrite(put({ key: bytes("a") }), 1000), 1);
+  machine.apply(createWrite(put({ key: bytes("b"), ttlMs: 500 }), 0), 2);
   machine.apply(encodeExpire(1499, []), 3);
   expect(machine.keyCount).toBe(2);
   machine.apply(encodeExpire(1500, []), 4);
@@ -38,7 +38,7 @@ test("a TTL starts at the log time even if the entry's timestamp is older", () =
 test("an access change takes effect only at the expected revision", () => {
   const machine = new KvStateMachine();
   const [first, late] = [bytes("first"), bytes("late")];
-  expect(outcomeOf(machine.apply(encodeAccess(0, 0, first), 1))).toBe(Outcome.ok);
-  expect(outcomeOf(machine.apply(encodeAccess(0, 0, late), 2))).toBe(Outcome.comparedFalse);
+  expect(unpackOutcome(machine.apply(encodeAccess(0, 0, first), 1))).toBe(Outcome.ok);
+  expect(unpackOutcome(machine.apply(encodeAccess(0, 0, late), 2))).toBe(Outcome.comparedFalse);
   expect(machine.access).toEqual({ revision: 1, document: first });
 });

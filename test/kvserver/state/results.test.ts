@@ -11,9 +11,13 @@ import {
   type Result,
   type WriteRequest,
 } from "../../../proto/keyValue.js";
-import { Leases } from "../../../kvserver/state/leases.js";
-import { outcomeOf, packOutcome, revisionOf } from "../../../kvserver/state/packedOutcome.js";
-import { readRanges, readResults, type Reading } from "../../../kvserver/state/results.js";
+import { LeaseTable } from "../../../kvserver/state/leases.js";
+import {
+  unpackOutcome,
+  packOutcome,
+  unpackRevision,
+} from "../../../kvserver/state/packedOutcome.js";
+import { readRanges, readResults, type IncrementalRead } from "../../../kvserver/state/results.js";
 import { SkipList } from "../../../kvserver/skipList.js";
 import { ModelStore } from "../../support/modelStore.js";
 import { bytes, decodedResults } from "../commands.js";
@@ -37,7 +41,7 @@ function requestOf(operations: KvOperation[], otherwise: KvOperation[] = []): Wr
   return { ...ids, compares: [], operations, otherwise };
 }
 
-function whole(reading: Reading): readonly Result[] | null {
+function whole(reading: IncrementalRead): readonly Result[] | null {
   for (;;) {
     const results = reading.next();
     if (results === null) return null;
@@ -50,10 +54,10 @@ const pairs = ({ entries }: Result): string[] =>
   entries.map(({ key, value }) => `${text(key)}=${text(value)}`);
 
 /** Creates a store with one revision per string. Each character is a key, and its value is the revision. */
-function storeOf(...revisions: string[]): { data: ModelStore; leases: Leases } {
-  const leases = new Leases();
+function storeOf(...revisions: string[]): { data: ModelStore; leases: LeaseTable } {
+  const leases = new LeaseTable();
   const data = new ModelStore(leases);
-  data.countRevisions();
+  data.enableRevisions();
   for (const [i, keys] of revisions.entries()) {
     for (const key of keys) data.put(bytes(key), bytes(String(i + 2)));
     data.commit();
@@ -145,8 +149,8 @@ describe("reading ranges", () => {
   });
 
   test("searches the changes since an old revision for a single key in slices", () => {
-    const [data, leases] = [new SkipList(), new Leases()];
-    data.countRevisions();
+    const [data, leases] = [new SkipList(), new LeaseTable()];
+    data.enableRevisions();
     const write = (name: string): void => {
       data.put(bytes(name), bytes("old"));
       data.commit();
@@ -164,8 +168,8 @@ describe("reading ranges", () => {
   });
 
   test("counts many ranges in slices, and reads many old keys in slices", () => {
-    const [data, leases] = [new SkipList(), new Leases()];
-    data.countRevisions();
+    const [data, leases] = [new SkipList(), new LeaseTable()];
+    data.enableRevisions();
     for (let i = 0; i < 1000; i++) data.put(bytes(`key${i}`), noBytes);
     const revision = data.commit();
     for (let i = 0; i < 100; i++) {
@@ -186,10 +190,10 @@ describe("reading ranges", () => {
 
   test("fails when its revision is compacted", () => {
     const data = new ModelStore(null, 1);
-    data.countRevisions();
+    data.enableRevisions();
     for (let i = 0; i < 5000; i++) data.put(bytes(`key${i}`), bytes("old"));
     const revision = data.commit();
-    const reading = readRanges({ data, leases: new Leases() }, [readOf({})], revision, options);
+    const reading = readRanges({ data, leases: new LeaseTable() }, [readOf({})], revision, options);
     expect(reading.next()).toBeUndefined();
     for (let i = 0; i < 2; i++) {
       data.put(bytes("key1"), bytes("new"));
@@ -294,7 +298,7 @@ describe("the results of a write", () => {
 
   test("are unavailable after compaction", () => {
     const data = new ModelStore(null, 1);
-    data.countRevisions();
+    data.enableRevisions();
     for (const value of ["1", "2", "3"]) {
       data.put(bytes("a"), bytes(value));
       data.commit();
@@ -302,7 +306,12 @@ describe("the results of a write", () => {
     const put = requestOf([operationOf("put", { key: bytes("a"), previous: true })]);
     const at = (when: number): unknown =>
       whole(
-        readResults({ data, leases: new Leases() }, put, packOutcome(Outcome.ok, when), options),
+        readResults(
+          { data, leases: new LeaseTable() },
+          put,
+          packOutcome(Outcome.ok, when),
+          options,
+        ),
       );
     expect(at(3)).toBeNull();
     expect(at(4)).toMatchObject([{ entries: [{ value: bytes("2") }] }]);
@@ -315,7 +324,7 @@ test("an outcome and its revision fit into one number", () => {
   fc.assert(
     fc.property(outcome, revision, fc.boolean(), (which, when, changed) => {
       const packed = packOutcome(which, when, changed);
-      expect([outcomeOf(packed), revisionOf(packed)]).toEqual([which, when]);
+      expect([unpackOutcome(packed), unpackRevision(packed)]).toEqual([which, when]);
     }),
   );
 });

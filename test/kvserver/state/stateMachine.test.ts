@@ -4,13 +4,13 @@ import { Outcome } from "../../../proto/keyValue.js";
 import { mixedNoop } from "../../../kvserver/cpp/mixedCluster.js";
 import { encodeWrite } from "../../../kvserver/op/entries.js";
 import { OpCodecError } from "../../../kvserver/op/op.js";
-import { outcomeOf } from "../../../kvserver/state/packedOutcome.js";
+import { unpackOutcome } from "../../../kvserver/state/packedOutcome.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { replicated } from "../../../proto/limits.js";
-import { bytes, commandOf, stateDigest } from "../commands.js";
+import { bytes, createCommand, stateDigest } from "../commands.js";
 
-const command: typeof commandOf = (fields, codec) =>
-  commandOf({ clientId: bytes("client"), ...fields }, codec);
+const command: typeof createCommand = (fields, codec) =>
+  createCommand({ clientId: bytes("client"), ...fields }, codec);
 
 const key = bytes("k");
 const put = (requestId: number, value: string, codec?: "boost"): Uint8Array =>
@@ -27,7 +27,7 @@ function text(machine: KvStateMachine): string | undefined {
 describe("KvStateMachine", () => {
   test("Put sets a value and Append appends to it (the C++ original replaces it)", () => {
     const machine = new KvStateMachine();
-    expect(outcomeOf(machine.apply(append(1, "a"), 1))).toBe(Outcome.ok);
+    expect(unpackOutcome(machine.apply(append(1, "a"), 1))).toBe(Outcome.ok);
     machine.apply(append(2, "b"), 2);
     expect(text(machine)).toBe("ab");
     machine.apply(put(3, "c"), 3);
@@ -52,7 +52,7 @@ describe("KvStateMachine", () => {
     machine.apply(entry, 1);
     entry.fill(0xee);
     expect(text(machine)).toBe("value");
-    expect(outcomeOf(machine.apply(put(1, "other"), 2))).toBe(Outcome.ok);
+    expect(unpackOutcome(machine.apply(put(1, "other"), 2))).toBe(Outcome.ok);
     expect(text(machine)).toBe("value");
   });
 
@@ -97,14 +97,14 @@ describe("KvStateMachine", () => {
   test("an unknown operation from a C++ leader is a no-op", () => {
     const machine = new KvStateMachine();
     const noop = bytes("22 serialization::archive 18 0 0 4 Noop 0  0  1 c 5");
-    expect(outcomeOf(machine.apply(noop, 1))).toBe(Outcome.ok);
+    expect(unpackOutcome(machine.apply(noop, 1))).toBe(Outcome.ok);
     expect(stateDigest(machine)).toBe(stateDigest(new KvStateMachine()));
   });
 
   test("the empty command of a new leader is a no-op", () => {
     const machine = new KvStateMachine();
     machine.onUndecodable = () => expect.unreachable();
-    expect(outcomeOf(machine.apply(new Uint8Array(0), 1))).toBe(Outcome.ok);
+    expect(unpackOutcome(machine.apply(new Uint8Array(0), 1))).toBe(Outcome.ok);
   });
 
   test("an undecodable command is a no-op and is reported once", () => {
@@ -133,11 +133,13 @@ describe("KvStateMachine", () => {
       command({ operation: "Append", key, value: half, requestId });
     machine.apply(grow(1), 1);
     machine.apply(grow(2), 2);
-    expect(outcomeOf(machine.apply(append(3, "x"), 3))).toBe(Outcome.valueTooLarge);
+    expect(unpackOutcome(machine.apply(append(3, "x"), 3))).toBe(Outcome.valueTooLarge);
     expect(machine.get(key)?.length).toBe(replicated.maxValueBytes);
     machine.apply(put(2, "duplicate"), 4);
-    expect(outcomeOf(machine.apply(append(3, "x"), 5))).toBe(Outcome.valueTooLarge);
-    expect(outcomeOf(machine.sessions.lookup(bytes("client"), 3, 0)!)).toBe(Outcome.valueTooLarge);
+    expect(unpackOutcome(machine.apply(append(3, "x"), 5))).toBe(Outcome.valueTooLarge);
+    expect(unpackOutcome(machine.sessions.lookup(bytes("client"), 3, 0)!)).toBe(
+      Outcome.valueTooLarge,
+    );
 
     machine.apply(put(4, "small"), 6);
     const huge = command({
@@ -145,19 +147,19 @@ describe("KvStateMachine", () => {
       value: new Uint8Array(replicated.maxValueBytes + 1),
       requestId: 5,
     });
-    expect(outcomeOf(machine.apply(huge, 7))).toBe(Outcome.valueTooLarge);
+    expect(unpackOutcome(machine.apply(huge, 7))).toBe(Outcome.valueTooLarge);
     expect(text(machine)).toBe("small");
   });
 
   test("rejects requests in a session that was not opened", () => {
     const machine = new KvStateMachine();
     const request = command({ key, value: bytes("v"), requestId: 1, firstUnfinished: 1 });
-    expect(outcomeOf(machine.apply(request, 1))).toBe(Outcome.sessionExpired);
+    expect(unpackOutcome(machine.apply(request, 1))).toBe(Outcome.sessionExpired);
     expect(text(machine)).toBeUndefined();
     expect(machine.sessions.lookup(bytes("client"), 1, 1)).toBeNull();
     machine.apply(command({ operation: "OpenSession", logTimeMs: 5 }), 2);
-    expect(outcomeOf(machine.apply(request, 3))).toBe(Outcome.ok);
-    expect(outcomeOf(machine.sessions.lookup(bytes("client"), 1, 1)!)).toBe(Outcome.ok);
+    expect(unpackOutcome(machine.apply(request, 3))).toBe(Outcome.ok);
+    expect(unpackOutcome(machine.sessions.lookup(bytes("client"), 1, 1)!)).toBe(Outcome.ok);
     expect(text(machine)).toBe("v");
     expect([machine.sessionCount, machine.logTimeMs]).toEqual([1, 5]);
   });
@@ -190,12 +192,12 @@ describe("KvStateMachine", () => {
     fc.assert(
       fc.property(fc.array(anyCommand, { maxLength: 60 }), (commands) => {
         const [one, other] = [new KvStateMachine(), new KvStateMachine()];
-        const answers = commands.map((entry, i) => {
+        const responses = commands.map((entry, i) => {
           one.get(entry);
           one.sessions.lookup(bytes("a"), i, 0);
           return [one.apply(entry, i + 1), other.apply(entry, i + 1)];
         });
-        for (const [first, second] of answers) expect(first).toEqual(second);
+        for (const [first, second] of responses) expect(first).toEqual(second);
         expect(stateDigest(one)).toBe(stateDigest(other));
       }),
     );

@@ -1,4 +1,4 @@
-import { latin1Of, noBytes } from "../../../lib/bytes.js";
+import { toLatin1, noBytes } from "../../../lib/bytes.js";
 import {
   OperationKind,
   Outcome,
@@ -7,9 +7,9 @@ import {
 } from "../../../proto/keyValue.js";
 import type { Item, State } from "../../linearizability/revisions/changeLog.js";
 import {
-  carryOut,
+  applyTransaction,
   deleteLeased,
-  type Refusal,
+  type RejectionCheck,
 } from "../../linearizability/revisions/transactionModel.js";
 
 const { put, append, add, grant, revoke } = OperationKind;
@@ -47,14 +47,19 @@ export class StateModel {
 
   write(request: WriteRequest): Outcome {
     const leases = new Map(this.#leases);
-    const refusalOf: Refusal = (operation, state, operations) =>
-      refusalByLease(operation, state, operations, leases, this.timeMs);
-    const { outcome, after } = carryOut(request, this.#state, this.revision + 1, refusalOf);
+    const getRejection: RejectionCheck = (operation, state, operations) =>
+      checkLeases(operation, state, operations, leases, this.timeMs);
+    const { outcome, after } = applyTransaction(
+      request,
+      this.#state,
+      this.revision + 1,
+      getRejection,
+    );
     if (outcome !== Outcome.ok && outcome !== Outcome.comparedFalse) return outcome;
     const operations = outcome === Outcome.ok ? request.operations : request.otherwise;
     for (const { kind, key, lease, ttlMs, keepLease } of operations) {
-      if (kind === revoke) leases.delete(latin1Of(lease));
-      if (kind === put && !keepLease) this.#deadlines.set(latin1Of(key), this.timeMs + ttlMs);
+      if (kind === revoke) leases.delete(toLatin1(lease));
+      if (kind === put && !keepLease) this.#deadlines.set(toLatin1(key), this.timeMs + ttlMs);
     }
     this.#leases = leases;
     this.#become(after);
@@ -86,34 +91,34 @@ export class StateModel {
   #pairOf(name: string, item: Item): Pair {
     const hasOwnTime = item.lease !== null && item.lease.length === 0;
     return {
-      value: latin1Of(item.value),
+      value: toLatin1(item.value),
       created: item.createRevision,
       modified: item.modRevision,
       version: item.version,
-      lease: latin1Of(item.lease ?? noBytes),
+      lease: toLatin1(item.lease ?? noBytes),
       deadlineMs: hasOwnTime ? this.#deadlines.get(name)! : 0,
     };
   }
 }
 
 /** Validates the leases that the operations use, and grants new ones. */
-function refusalByLease(
+function checkLeases(
   { kind, key, lease, keepLease, ttlMs }: KvOperation,
   state: State,
   operations: readonly KvOperation[],
   leases: Map<string, number>,
   timeMs: number,
 ): Outcome | null {
-  const id = latin1Of(lease);
+  const id = toLatin1(lease);
   if (kind === grant) {
     if (leases.has(id)) return Outcome.leaseExists;
     leases.set(id, timeMs + ttlMs);
   }
   if (!writesOfKey.includes(kind)) return null;
   const isGiven = kind === put && !keepLease;
-  const next = isGiven ? id : latin1Of(state.get(latin1Of(key))?.lease ?? noBytes);
+  const next = isGiven ? id : toLatin1(state.get(toLatin1(key))?.lease ?? noBytes);
   const isEnding = operations.some(
-    (other) => other.kind === revoke && latin1Of(other.lease) === next,
+    (other) => other.kind === revoke && toLatin1(other.lease) === next,
   );
   return isEnding || (isGiven && id !== "" && !leases.has(id)) ? Outcome.leaseNotFound : null;
 }

@@ -11,12 +11,12 @@ import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
 import { captureState, chunkBytes } from "../../../kvserver/state/stateSnapshot.js";
 import { replicated } from "../../../proto/limits.js";
-import { bytes, commandOf, stateDigest } from "../commands.js";
+import { bytes, createCommand, stateDigest } from "../commands.js";
 import { sampleOf } from "../../support/thorough.js";
 
 function apply(machine: KvStateMachine, fields: Partial<Op>): void {
   const defaults = { key: bytes("k"), clientId: bytes("client") };
-  machine.apply(commandOf({ ...defaults, ...fields }), 1);
+  machine.apply(createCommand({ ...defaults, ...fields }), 1);
 }
 
 /** Creates a state with pairs of all sizes and both kinds of session, including reordered and rejected requests. */
@@ -242,10 +242,10 @@ describe("a corrupt snapshot", () => {
     ["a key beyond the limit", pairAt, [0xff, 0xff, 0xff, 0x7f], /key's length/],
     ["a value beyond the limit", pairAt + 4, [0xff, 0xff, 0xff, 0xff], /value's length/],
   ])("is rejected with %s", async (_, at, patch, message) => {
-    const damaged = Buffer.from(valid);
-    damaged.set(patch, at);
-    await expect(restoreState([damaged])).rejects.toThrow(SnapshotFormatError);
-    await expect(restoreState([damaged])).rejects.toThrow(message);
+    const corrupted = Buffer.from(valid);
+    corrupted.set(patch, at);
+    await expect(restoreState([corrupted])).rejects.toThrow(SnapshotFormatError);
+    await expect(restoreState([corrupted])).rejects.toThrow(message);
   });
 
   test("is rejected with a duplicate key or session", async () => {
@@ -268,9 +268,9 @@ describe("a corrupt snapshot", () => {
       fc.asyncProperty(
         fc.array(fc.tuple(fc.nat(valid.length - 1), fc.nat(255)), { minLength: 1, maxLength: 4 }),
         async (patches) => {
-          const damaged = Buffer.from(valid);
-          for (const [at, byte] of patches) damaged[at] = byte;
-          const outcome = await restoreState([damaged]).catch((error: unknown) => error);
+          const corrupted = Buffer.from(valid);
+          for (const [at, byte] of patches) corrupted[at] = byte;
+          const outcome = await restoreState([corrupted]).catch((error: unknown) => error);
           const fine = outcome instanceof KvStateMachine || outcome instanceof SnapshotFormatError;
           expect(fine).toBe(true);
         },

@@ -1,7 +1,7 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { encodeExpire, requestOf } from "../../../kvserver/op/entries.js";
-import { outcomeOf, revisionOf } from "../../../kvserver/state/packedOutcome.js";
+import { encodeExpire, decodeWrite } from "../../../kvserver/op/entries.js";
+import { unpackOutcome, unpackRevision } from "../../../kvserver/state/packedOutcome.js";
 import { readResults } from "../../../kvserver/state/results.js";
 import { KvStateMachine } from "../../../kvserver/state/stateMachine.js";
 import { restoreState } from "../../../kvserver/state/stateRestore.js";
@@ -19,13 +19,13 @@ import {
 } from "../../../proto/keyValue.js";
 import type { Init } from "../../../proto/keyValueCodecs.js";
 import { replicated } from "../../../proto/limits.js";
-import { bytes, decodedResults, stateDigest, writeOf } from "../commands.js";
+import { bytes, decodedResults, stateDigest, createWrite } from "../commands.js";
 import { isInRange, itemsOf } from "../../support/modelStore.js";
 import { countCompares } from "../../support/countCompares.js";
 import { StateModel } from "./stateModel.js";
 import { sampleOf } from "../../support/thorough.js";
 
-const { put, append, add, delete: remove, grant, revoke, forget, read } = OperationKind;
+const { put, append, add, delete: remove, grant, revoke, compact: forget, read } = OperationKind;
 const everything = { key: noBytes, end: endOfKeys };
 
 function machineOfVersion2(): KvStateMachine {
@@ -35,12 +35,12 @@ function machineOfVersion2(): KvStateMachine {
 }
 
 function write(machine: KvStateMachine, request: Init<WriteRequest>, timeMs = 0): Outcome {
-  return outcomeOf(machine.apply(writeOf(request, timeMs), 1));
+  return unpackOutcome(machine.apply(createWrite(request, timeMs), 1));
 }
 
 const operations = (...all: Init<KvOperation>[]): Init<WriteRequest> => ({ operations: all });
 
-const forgetBefore = (number: number): Init<WriteRequest> => operations({ kind: forget, number });
+const compactBefore = (number: number): Init<WriteRequest> => operations({ kind: forget, number });
 
 function pairsOf(machine: KvStateMachine): Record<string, string> {
   const pairs = [...machine.data.entries()].map(({ key, value }) => [key, value].map(textOf));
@@ -55,7 +55,7 @@ describe("a transaction", () => {
     write(machine, operations({ kind: put, key: bytes("text"), value: bytes("x") }));
     const before = stateDigest(machine);
     const first = { kind: put, key: bytes("a"), value: bytes("1") };
-    const refused: [Init<KvOperation>, Outcome][] = [
+    const rejected: [Init<KvOperation>, Outcome][] = [
       [{ kind: add, key: bytes("text"), number: 1 }, Outcome.notANumber],
       [{ kind: put, key: bytes("b"), lease: bytes("none") }, Outcome.leaseNotFound],
       [
@@ -63,7 +63,7 @@ describe("a transaction", () => {
         Outcome.valueTooLarge,
       ],
     ];
-    for (const [last, outcome] of refused) {
+    for (const [last, outcome] of rejected) {
       expect(
         write(machine, operations(first, { kind: grant, lease: bytes("new"), ttlMs: 5 }, last)),
       ).toBe(outcome);
@@ -86,9 +86,9 @@ describe("a transaction", () => {
   test("assigns one revision to all its changes, and none if nothing changes", () => {
     const machine = machineOfVersion2();
     const both = operations({ kind: put, key: bytes("a") }, { kind: put, key: bytes("b") });
-    expect(revisionOf(machine.apply(writeOf(both), 1))).toBe(2);
+    expect(unpackRevision(machine.apply(createWrite(both), 1))).toBe(2);
     const missing = operations({ kind: remove, key: bytes("c") });
-    expect(revisionOf(machine.apply(writeOf(missing), 2))).toBe(2);
+    expect(unpackRevision(machine.apply(createWrite(missing), 2))).toBe(2);
     expect([...machine.data.entries()].map(({ modRevision }) => modRevision)).toEqual([2, 2]);
   });
 
@@ -109,16 +109,16 @@ describe("a transaction", () => {
     const create = { compares, operations: [{ kind: append, key: bytes("a"), value: bytes("1") }] };
     const session = { clientId: bytes("client"), firstUnfinished: 1 };
     const first = [1, 2].map((requestId) =>
-      machine.apply(writeOf({ ...session, requestId, ...create }), 1),
+      machine.apply(createWrite({ ...session, requestId, ...create }), 1),
     );
-    expect(first.map((packed) => [outcomeOf(packed), revisionOf(packed)])).toEqual([
+    expect(first.map((packed) => [unpackOutcome(packed), unpackRevision(packed)])).toEqual([
       [Outcome.ok, 2],
       [Outcome.comparedFalse, 2],
     ]);
     write(machine, operations({ kind: remove, key: bytes("a") }));
     const before = stateDigest(machine);
     const again = [1, 2].map((requestId) =>
-      machine.apply(writeOf({ ...session, requestId, ...create }), 1),
+      machine.apply(createWrite({ ...session, requestId, ...create }), 1),
     );
     expect(again).toEqual(first);
     expect(stateDigest(machine)).toBe(before);
@@ -128,12 +128,12 @@ describe("a transaction", () => {
     const machine = machineOfVersion2();
     for (const text of ["1", "2", "3"])
       write(machine, operations({ kind: put, key: bytes("a"), value: bytes(text) }));
-    expect(write(machine, forgetBefore(5))).toBe(Outcome.revisionAhead);
-    expect(write(machine, forgetBefore(3))).toBe(Outcome.ok);
+    expect(write(machine, compactBefore(5))).toBe(Outcome.futureRevision);
+    expect(write(machine, compactBefore(3))).toBe(Outcome.ok);
     expect([machine.data.floor, machine.data.revision]).toEqual([3, 4]);
     const restored = await restoreState(captureState(machine));
     for (const state of [machine, restored]) {
-      expect(write(state, forgetBefore(3))).toBe(Outcome.revisionGone);
+      expect(write(state, compactBefore(3))).toBe(Outcome.compacted);
       expect(() => state.data.at(bytes("a"), 2)).toThrow(RangeError);
       expect(textOf(state.data.at(bytes("a"), 3)!.value)).toBe("2");
       // Slightly lagging watches can still continue.
@@ -212,11 +212,11 @@ test("deletes many ranges and counts the keys of each without rescanning all cha
     previous: true,
     read: firstBefore,
   }));
-  const command = writeOf(operations(...ranges, ...singles, ...reads));
+  const command = createWrite(operations(...ranges, ...singles, ...reads));
   const compares = countCompares();
   const packed = machine.apply(command, 1);
   const options = { maxBytes: 1 << 20, timeMs: 0 };
-  const reading = readResults(machine, requestOf(command), packed, options);
+  const reading = readResults(machine, decodeWrite(command), packed, options);
   let results = reading.next();
   while (results === undefined) results = reading.next();
   expect(compares()).toBeLessThan(60_000);
@@ -333,8 +333,8 @@ test("transactions, leases and restored snapshots match the reference model", as
         model.expire(entry.leases, timeMs);
       } else {
         const request = { clientId: noBytes, requestId: 0, firstUnfinished: 0, ...entry.request };
-        const packed = machine.apply(writeOf(request, model.timeMs), 1);
-        found = outcomeOf(packed);
+        const packed = machine.apply(createWrite(request, model.timeMs), 1);
+        found = unpackOutcome(packed);
         expected = model.write(request);
       }
       expect(found).toEqual(expected);
@@ -347,10 +347,14 @@ test("transactions, leases and restored snapshots match the reference model", as
 function stateOf({ data, leases }: KvStateMachine): unknown {
   const pairs = [...data.entries()].map((found) => {
     const { createRevision: created, modRevision: modified, version, lease } = found;
-    const id = textOf(leases.idOf(lease));
+    const id = textOf(leases.getId(lease));
     const deadlineMs = lease !== 0 && id === "" ? leases.deadlineMs(lease) : 0;
     const value = textOf(found.value);
     return [textOf(found.key), { value, created, modified, version, lease: id, deadlineMs }];
   });
-  return [data.revision, pairs, [...leases.allShared()].map((lease) => textOf(leases.idOf(lease)))];
+  return [
+    data.revision,
+    pairs,
+    [...leases.allShared()].map((lease) => textOf(leases.getId(lease))),
+  ];
 }

@@ -19,7 +19,7 @@ class CheckedArena {
     const owner = this.#owners++;
     const content = new Uint8Array(size).fill(owner % 251);
     const handle = this.#arena.allocate(size, owner);
-    this.#arena.memoryOf(handle).bytes.set(content, this.#arena.offsetOf(handle));
+    this.#arena.getMemory(handle).bytes.set(content, this.#arena.getOffset(handle));
     this.handles.set(owner, handle);
     this.#contents.set(owner, content);
   }
@@ -31,12 +31,12 @@ class CheckedArena {
   }
 
   /** Returns the owners whose blocks are corrupt. */
-  damaged(): number[] {
+  findCorrupt(): number[] {
     return [...this.#contents.keys()].filter((owner) => {
       const handle = this.handles.get(owner)!;
-      const offset = this.#arena.offsetOf(handle);
+      const offset = this.#arena.getOffset(handle);
       const content = this.#contents.get(owner)!;
-      const actual = this.#arena.memoryOf(handle).bytes.subarray(offset, offset + content.length);
+      const actual = this.#arena.getMemory(handle).bytes.subarray(offset, offset + content.length);
       return Buffer.compare(actual, content) !== 0;
     });
   }
@@ -48,7 +48,7 @@ class CheckedArena {
   /** The number of slabs needed without fragmentation. */
   get slabsNeeded(): number {
     const blocks = [...this.handles.values()].filter((handle) => handle >= 0);
-    const blockBytes = blocks.map((handle) => this.#arena.capacityOf(handle) + 4);
+    const blockBytes = blocks.map((handle) => this.#arena.getCapacity(handle) + 4);
     return blockBytes.reduce((sum, bytes) => sum + 1 / Math.floor(262_144 / bytes), 0);
   }
 }
@@ -74,7 +74,7 @@ test.each([1000, 5])(
               if (i % action.keepEvery !== 0) arena.remove(owner);
             }
           }
-          expect(arena.damaged()).toEqual([]);
+          expect(arena.findCorrupt()).toEqual([]);
           // Each size class may have one slab being filled and one being evacuated.
           expect(arena.slabsInUse).toBeLessThanOrEqual(2 * arena.slabsNeeded + 3 * 6);
           expect(arena.slabsInUse).toBeLessThanOrEqual(slabs);
@@ -98,7 +98,7 @@ test.each([300, 5_000])(
       if (turn % Math.ceil(perSlab / 50) === 0)
         worst = Math.max(worst, arena.slabsInUse - 2 * arena.slabsNeeded);
     }
-    expect(arena.damaged()).toEqual([]);
+    expect(arena.findCorrupt()).toEqual([]);
     expect(worst).toBeLessThan(3);
   },
 );
@@ -120,7 +120,7 @@ test("when all slabs are in use, new blocks are allocated separately", () => {
   expect(arena.slabsInUse).toBe(4);
   const alone = (): number => [...arena.handles.values()].filter((handle) => handle < 0).length;
   expect(alone()).toBeGreaterThan(0);
-  expect(arena.damaged()).toEqual([]);
+  expect(arena.findCorrupt()).toEqual([]);
   for (const owner of arena.handles.keys()) arena.remove(owner);
   expect(arena.slabsInUse).toBe(0);
   for (let i = 0; i < 100; i++) arena.add(5_000);

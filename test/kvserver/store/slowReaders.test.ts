@@ -34,7 +34,7 @@ class BusyStore {
 
   constructor(prng: Prng) {
     this.#prng = prng;
-    this.list.countRevisions();
+    this.list.enableRevisions();
   }
 
   get pairs(): Pair[] {
@@ -104,10 +104,10 @@ function captureReader({ list, pairs }: BusyStore): Reader {
   const changes = changesOf(list);
   const restored = new SkipList(null, maxHistoryBytes);
   restored.restoreHistory(capture.floor, capture.revision);
-  let turn = 0;
+  let round = 0;
   return {
     read: () =>
-      take(capture.changes, turn++ % 2, (change) => restored.restoreChange(change)) ||
+      take(capture.changes, round++ % 2, (change) => restored.restoreChange(change)) ||
       take(capture.pairs, 2, (pair) => restored.restorePair(pair)),
     check() {
       capture.close();

@@ -46,7 +46,7 @@ function apply(store: VersionedStore, action: Step): unknown {
     case "delete":
       return store.delete(action.key);
     case "forget":
-      return store.forget(store.revision - action.age);
+      return store.compact(store.revision - action.age);
     default:
       return store.commit();
   }
@@ -110,16 +110,16 @@ function stateOf(store: VersionedStore): unknown {
 /** Applies the steps and enables revisions partway through, as a cluster upgrade does. */
 function applyAll(stores: readonly VersionedStore[], steps: readonly Step[]): void {
   for (const [i, action] of steps.entries()) {
-    if (i === 5) for (const store of stores) beginToCount(store);
+    if (i === 5) for (const store of stores) startRevisions(store);
     const results = stores.map((store) => apply(store, action));
     expect(new Set(results).size).toBeLessThan(2);
   }
   for (const store of stores) store.commit();
 }
 
-function beginToCount(store: VersionedStore): void {
+function startRevisions(store: VersionedStore): void {
   store.commit();
-  store.countRevisions();
+  store.enableRevisions();
 }
 
 const maxHistoryBytes = fc.constantFrom(0, 300, 3_000, 100_000);
@@ -168,7 +168,7 @@ describe("SkipList as a versioned store", () => {
       fc.property(steps, steps, reading, (before, during, { range: wanted, reverse, age }) => {
         const { list, model } = newStores(1_000_000);
         applyAll([list, model], before);
-        for (const store of [list, model]) beginToCount(store);
+        for (const store of [list, model]) startRevisions(store);
         const revision = Math.max(list.floor, list.revision - age);
         const expected = itemsOf(model.range(wanted, revision, reverse), (found) =>
           described(found, true),
@@ -193,7 +193,7 @@ describe("SkipList as a versioned store", () => {
       fc.property(steps, steps, maxHistoryBytes, (before, during, maxBytes) => {
         const { list, model } = newStores(maxBytes);
         applyAll([list, model], before);
-        for (const store of [list, model]) beginToCount(store);
+        for (const store of [list, model]) startRevisions(store);
         const capture = list.capture();
         const restored = new SkipList(null, maxBytes);
         restored.restoreHistory(capture.floor, capture.revision);
@@ -224,7 +224,7 @@ describe("SkipList as a versioned store", () => {
 
   test("rejects revisions outside the history", () => {
     const list = new SkipList(null, 0);
-    list.countRevisions();
+    list.enableRevisions();
     for (const text of ["a", "b", "c"]) {
       list.put(bytes("key"), bytes(text));
       list.commit();
@@ -258,7 +258,7 @@ test("revisions may be larger than 32 bits", () => {
 
 test("changes are found after a revision jump, as caused by `mprpc data recover`", () => {
   const old = new SkipList();
-  old.countRevisions();
+  old.enableRevisions();
   const write = (list: SkipList, text: string): number => {
     list.put(bytes("key"), bytes(text));
     return list.commit();
@@ -285,7 +285,7 @@ test("changes are found after a revision jump, as caused by `mprpc data recover`
 
 test("a capture releases the history once its changes are read, while its pairs are still being read", () => {
   const list = new SkipList(null, 100_000);
-  list.countRevisions();
+  list.enableRevisions();
   const overwrite = (times: number): void => {
     for (let i = 0; i < times; i++) {
       list.put(bytes("key"), new Uint8Array(10_000));
@@ -302,7 +302,7 @@ test("a capture releases the history once its changes are read, while its pairs 
 
 test("a cursor that has reached the latest change finishes, even if that change was compacted", () => {
   const list = new SkipList(null, 0);
-  list.countRevisions();
+  list.enableRevisions();
   const write = (): void => {
     list.put(bytes("key"), bytes("value"));
     list.commit();
@@ -321,7 +321,7 @@ describe("the history of a SkipList with many keys", () => {
       fc.property(fc.infiniteStream(fc.nat()), (random) => {
         const draw = (max: number): number => random.next().value! % max;
         const list = new SkipList(null, 2_000_000);
-        list.countRevisions();
+        list.enableRevisions();
         const written: { key: string; value: string | null }[] = [];
         for (let revision = 2; revision < 30_000; revision++) {
           const name = `key${draw(3_000)}`;

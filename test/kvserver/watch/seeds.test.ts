@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { contains } from "../../../kvserver/watch/rangeIndex.js";
 import { Outcome, prefixRange, type Range } from "../../../proto/keyValue.js";
 import { Prng } from "../../support/prng.js";
-import { bytes, eventsOf, keyRange, WatchClient, WatchedNode } from "./watchedNode.js";
+import { bytes, formatEvents, keyRange, WatchClient, WatchedNode } from "./watchedNode.js";
 import { sampleOf } from "../../support/thorough.js";
 
 /* Randomized test: each client must see exactly the logged changes, in complete revisions. */
@@ -45,7 +45,7 @@ class Follower {
   check(log: readonly LoggedChange[]): void {
     for (const reply of this.#client.replies.splice(0)) {
       const { outcome, revision } = reply;
-      if (outcome === Outcome.revisionGone) {
+      if (outcome === Outcome.compacted) {
         ok(this.#from <= this.#node.data.floor, "a watch was reset unnecessarily");
         this.#from = this.#node.data.revision + 1;
         this.#resets++;
@@ -57,7 +57,7 @@ class Follower {
           change.revision <= revision &&
           this.#ranges.some((range) => contains(range, bytes(change.key))),
       );
-      const seen = eventsOf([reply]);
+      const seen = formatEvents([reply]);
       const wanted = expected.map(({ event, before }) => event + (this.#previous ? before : ""));
       ok(seen.join() === wanted.join(), `a watcher's events differ from the log: ${seen[0]}`);
       this.#from = revision + 1;
@@ -83,9 +83,9 @@ class Follower {
 interface LoggedChange {
   readonly revision: number;
   readonly key: string;
-  /** As in `eventsOf`, without the previous value. */
+  /** As in `formatEvents`, without the previous value. */
   readonly event: string;
-  /** The previous value, as in `eventsOf`. */
+  /** The previous value, as in `formatEvents`. */
   readonly before: string;
 }
 

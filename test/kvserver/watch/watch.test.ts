@@ -36,7 +36,7 @@ test("a read returns the history id from which a watch can resume", async () => 
     return value!.outcome;
   };
   expect(await outcomeIn(history!)).toBe(Outcome.ok);
-  expect(await outcomeIn(bytes("another"))).toBe(Outcome.revisionGone);
+  expect(await outcomeIn(bytes("another"))).toBe(Outcome.compacted);
 });
 
 test("watches have no gaps or duplicates when a node stops", async () => {

@@ -85,7 +85,7 @@ test("a watch is notified when its start revision is compacted", () => {
   for (let i = 2; i < 12; i++) node.write({ key: `${i}` });
   const client = watching(node, { ranges: everything, from: 3 });
   expect(client.replies).toMatchObject([
-    { outcome: Outcome.revisionGone, revision: node.data.floor + 1 },
+    { outcome: Outcome.compacted, revision: node.data.floor + 1 },
   ]);
   expect(client.ended).toBe(true);
 });
@@ -151,20 +151,20 @@ test("a watch from a future revision waits a bounded time for the node to catch 
   for (let i = 2; i < 5; i++) node.write({ key: `${i}` });
   node.run(5_000);
   expect(near.events).toEqual(["4 key=4"]);
-  expect(far.replies).toMatchObject([{ outcome: Outcome.revisionAhead, revision: 4 }]);
+  expect(far.replies).toMatchObject([{ outcome: Outcome.futureRevision, revision: 4 }]);
   expect([near.ended, far.ended]).toEqual([false, true]);
 });
 
 test("a watch waits a bounded time for the cluster version to be raised", () => {
   const node = new WatchedNode({ version: 1 });
-  const answers = (["leader", "follower"] as const).map((role) => {
+  const responses = (["leader", "follower"] as const).map((role) => {
     node.role = role;
     const client = watching(node, { ranges: everything });
     node.run(3_000);
     return client.controller.status;
   });
   // A follower may merely be lagging behind the version upgrade.
-  expect(answers).toEqual([RpcStatus.FAILED_PRECONDITION, RpcStatus.UNAVAILABLE]);
+  expect(responses).toEqual([RpcStatus.FAILED_PRECONDITION, RpcStatus.UNAVAILABLE]);
   const client = watching(node, { ranges: everything });
   node.raiseVersion();
   node.run();

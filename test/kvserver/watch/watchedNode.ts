@@ -1,6 +1,6 @@
 import { noAccessRecord, type AccessRecord } from "../../../kvserver/state/accessRecord.js";
 import { SkipList } from "../../../kvserver/skipList.js";
-import { Leases } from "../../../kvserver/state/leases.js";
+import { LeaseTable } from "../../../kvserver/state/leases.js";
 import { encodedWatchMethod } from "../../../kvserver/watch/events.js";
 import { WatchHub } from "../../../kvserver/watch/watchHub.js";
 import {
@@ -33,7 +33,7 @@ export class WatchedNode {
   readonly #state: {
     machine: {
       data: SkipList;
-      leases: Leases;
+      leases: LeaseTable;
       access: AccessRecord;
       clusterVersion: { version: number; id: Uint8Array };
       isNative: boolean;
@@ -49,14 +49,14 @@ export class WatchedNode {
     this.#state = {
       machine: {
         data: this.#newStore(),
-        leases: new Leases(),
+        leases: new LeaseTable(),
         access: noAccessRecord,
         clusterVersion: { version, id: historyId },
         isNative: version > 1,
       },
       lastApplied: 1,
     };
-    this.data.countRevisions();
+    this.data.enableRevisions();
     this.hub = new WatchHub({
       raft: { status: () => ({ role: this.role, leader: this.hasLeader ? 0 : -1 }) as never },
       environment: {
@@ -116,7 +116,7 @@ export class WatchedNode {
 
   watch(client: WatchClient, request: Partial<WatchRequest>): void {
     const all = { ranges: [], from: 0, previous: false, history: new Uint8Array(0) };
-    const noLimits = { hasBytesLeft: () => true, replied: () => {} };
+    const noLimits = { hasBytesLeft: () => true, chargeReply: () => {} };
     client.start(this.hub.watch({ ...all, ...request }, client.controller, noLimits));
   }
 
@@ -149,17 +149,17 @@ export class WatchClient implements StreamOutput {
   ended = false;
   #source: StreamSource | null = null;
   #open = true;
-  #asked = false;
+  #requested = false;
 
   get ready(): boolean {
-    if (!this.#open) this.#asked = true;
+    if (!this.#open) this.#requested = true;
     return this.#open && !this.ended;
   }
 
   set open(open: boolean) {
     this.#open = open;
-    if (!open || !this.#asked || this.ended) return;
-    this.#asked = false;
+    if (!open || !this.#requested || this.ended) return;
+    this.#requested = false;
     this.#source!.onReady();
   }
 
@@ -186,16 +186,16 @@ export class WatchClient implements StreamOutput {
   }
 
   get isGone(): boolean {
-    return this.replies.at(-1)?.outcome === Outcome.revisionGone;
+    return this.replies.at(-1)?.outcome === Outcome.compacted;
   }
 
   get events(): string[] {
-    return eventsOf(this.replies);
+    return formatEvents(this.replies);
   }
 }
 
 /** Formats events as "7 key=value<previous value", or "7 key" for a deletion. */
-export function eventsOf(replies: readonly WatchReply[]): string[] {
+export function formatEvents(replies: readonly WatchReply[]): string[] {
   return replies.flatMap(({ events }) =>
     events.map(({ entry, previous }) => {
       const now = entry.version === 0 ? "" : `=${text(entry.value)}`;

@@ -3,7 +3,7 @@ import { RpcStatus } from "../../../rpc/api/status.js";
 import type { FakeRequest } from "../../support/fakeNode.js";
 import { harness, whileTimePasses } from "../../clerk/harness.js";
 import { CallRecorder } from "./callRecorder.js";
-import { counted, logOf } from "./handMade.js";
+import { counted, createLog } from "./handMade.js";
 import { checkTransactions } from "./transactions.js";
 
 test("records each transaction once, with the final response that the client received", async () => {
@@ -25,6 +25,6 @@ test("records each transaction once, with the final response that the client rec
     { client: "client", answer: { revision: 2 } },
     { client: "client", answer: { revision: 3 } },
   ]);
-  checkTransactions(logOf([["a", "1"]], [["a", null]]), recorder.calls);
+  checkTransactions(createLog([["a", "1"]], [["a", null]]), recorder.calls);
   await clerk.close();
 });

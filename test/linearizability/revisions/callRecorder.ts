@@ -1,4 +1,4 @@
-import { latin1Of } from "../../../lib/bytes.js";
+import { toLatin1 } from "../../../lib/bytes.js";
 import type { AttemptDone, PutAppendRequest, ServerNode } from "../../../clerk/calls/serverNode.js";
 import {
   OperationKind,
@@ -8,9 +8,9 @@ import {
   type WriteRequest,
 } from "../../../proto/keyValue.js";
 import { readRequestCodec, writeRequestCodec, type Init } from "../../../proto/keyValueCodecs.js";
-import { writeNamed } from "../../../proto/operations.js";
+import { parseWriteOp } from "../../../proto/operations.js";
 import { machineMicros, OrderedClock } from "../recorder.js";
-import type { Answer, ReadCall, StoreCall, WriteCall } from "./storeCall.js";
+import type { StoreResponse, ReadCall, StoreCall, WriteCall } from "./storeCall.js";
 import { roundTrip } from "../../support/encoding.js";
 
 /** The definitive outcomes of a transaction. All others come from nodes that did not evaluate it. */
@@ -28,7 +28,7 @@ const final: ReadonlySet<Outcome> = new Set([
 export class CallRecorder {
   readonly #clock: OrderedClock;
   readonly #unitsPerMs: number;
-  readonly #networkRepeats: boolean;
+  readonly #networkDuplicates: boolean;
   /** Keyed by session and request number. */
   readonly #writes = new Map<string, WriteCall>();
   readonly #reads: ReadCall[] = [];
@@ -36,12 +36,12 @@ export class CallRecorder {
   /**
    * @param now as for `HistoryRecorder`.
    * @param unitsPerMs units of `now` per millisecond on the fastest node clock.
-   * @param networkRepeats whether the network may duplicate a request, which a node treats as a retry.
+   * @param networkDuplicates whether the network may duplicate a request, which a node treats as a retry.
    */
-  constructor(now: () => number = machineMicros, unitsPerMs = 1000, networkRepeats = false) {
+  constructor(now: () => number = machineMicros, unitsPerMs = 1000, networkDuplicates = false) {
     this.#clock = new OrderedClock(now);
     this.#unitsPerMs = unitsPerMs;
-    this.#networkRepeats = networkRepeats;
+    this.#networkDuplicates = networkDuplicates;
   }
 
   get calls(): StoreCall[] {
@@ -70,21 +70,21 @@ export class CallRecorder {
 
   #writing(client: string, sent: Init<WriteRequest>, done: AttemptDone<KvReply>): typeof done {
     const request = roundTrip(writeRequestCodec, sent);
-    const id = `${latin1Of(request.clientId)} ${request.requestId}`;
+    const id = `${toLatin1(request.clientId)} ${request.requestId}`;
     const isRetry = this.#writes.has(id);
     if (!isRetry) {
       const times = { callTime: this.#clock.time(), returnTime: Infinity };
-      this.#writes.set(id, { kind: "write", client, request, ...times, answer: null });
+      this.#writes.set(id, { kind: "write", client, request, ...times, response: null });
     }
     return (reply, failure) => {
       const call = this.#writes.get(id)!;
       // The revision is 0 if the client abandoned the request and moved on before this late reply.
       const isFinal = reply !== null && final.has(reply.outcome) && reply.revision > 0;
-      if (isFinal && call.answer === null) {
+      if (isFinal && call.response === null) {
         // After a retry, the revisions that the results were read from may have been compacted.
-        const mayLack = (isRetry || this.#networkRepeats) && reply.results.length === 0;
+        const mayLack = (isRetry || this.#networkDuplicates) && reply.results.length === 0;
         const answer = mayLack ? { ...reply, results: null } : reply;
-        this.#writes.set(id, { ...call, returnTime: this.#clock.time(), answer });
+        this.#writes.set(id, { ...call, returnTime: this.#clock.time(), response: answer });
       }
       done(reply, failure);
     };
@@ -97,9 +97,9 @@ export class CallRecorder {
       if (reply?.outcome === Outcome.ok) {
         // A reply may be stale by its reported age, so backdate the call accordingly.
         const callTime = beginTime - (reply.ageMs ?? 0) * this.#unitsPerMs;
-        const answer: Answer = reply;
+        const answer: StoreResponse = reply;
         const times = { callTime, returnTime: this.#clock.time() };
-        this.#reads.push({ kind: "read", client, request, ...times, answer });
+        this.#reads.push({ kind: "read", client, request, ...times, response: answer });
       }
       done(reply, failure);
     };
@@ -108,6 +108,6 @@ export class CallRecorder {
 
 function asTransaction(request: PutAppendRequest): Init<WriteRequest> {
   const { Op, Key: key, Value: value, ClientId: clientId, RequestId: requestId } = request;
-  const kind = writeNamed(Op) === "Append" ? OperationKind.append : OperationKind.put;
+  const kind = parseWriteOp(Op) === "Append" ? OperationKind.append : OperationKind.put;
   return { clientId, requestId, operations: [{ kind, key, value }] };
 }

@@ -5,8 +5,8 @@ import { bytes } from "./handMade.js";
 
 const replica = (): Replica & { readonly data: SkipList } => {
   const data = new SkipList(null, 0);
-  data.countRevisions();
-  return { data, leases: { idOf: () => bytes("") } };
+  data.enableRevisions();
+  return { data, leases: { getId: () => bytes("") } };
 };
 
 const write = ({ data }: { data: SkipList }, key: string, value: string): void => {

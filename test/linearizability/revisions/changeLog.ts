@@ -1,5 +1,5 @@
 /** The changes that the replicas applied at each revision: the ground truth for the checkers. */
-import { equalBytes, latin1Of, noBytes } from "../../../lib/bytes.js";
+import { equalBytes, toLatin1, noBytes } from "../../../lib/bytes.js";
 import type { Range } from "../../../proto/keyValue.js";
 import type { Version, VersionedStore } from "../../../kvserver/store/versionedStore.js";
 import { isInRange, itemsOf } from "../../support/modelStore.js";
@@ -31,7 +31,7 @@ export interface LoggedChange {
 /** The subset of `KvStateMachine` that the log uses. */
 export interface Replica {
   readonly data: Pick<VersionedStore, "revision" | "floor" | "changes">;
-  readonly leases: { idOf(lease: number): Uint8Array };
+  readonly leases: { getId(lease: number): Uint8Array };
 }
 
 export class ChangeLog {
@@ -75,7 +75,7 @@ export class ChangeLog {
     if (revision !== this.revision + 1)
       throw diverged(`revision ${revision} follows ${this.revision}`);
     for (const change of changes) {
-      if (!isSame(change.before, this.#newest.get(latin1Of(change.key)))) {
+      if (!isSame(change.before, this.#newest.get(toLatin1(change.key)))) {
         const key = showBytes(change.key);
         throw diverged(`revision ${revision} replaced the wrong version of ${key}`);
       }
@@ -99,13 +99,13 @@ export class ChangeLog {
 /** Mutates `state`. */
 export function applyChanges(state: Map<string, Item>, changes: readonly LoggedChange[]): void {
   for (const { key, now } of changes) {
-    if (now === undefined) state.delete(latin1Of(key));
-    else state.set(latin1Of(key), now);
+    if (now === undefined) state.delete(toLatin1(key));
+    else state.set(toLatin1(key), now);
   }
 }
 
 /** The keys of a range, in order. */
-export function itemsIn(state: State, range: Range): Item[] {
+export function findItems(state: State, range: Range): Item[] {
   const items = [...state.values()].filter(({ key }) => isInRange(key, range));
   return items.sort((a, b) => Buffer.compare(a.key, b.key));
 }
@@ -119,7 +119,7 @@ function itemOf(stored: Version, leases: Replica["leases"]): Item {
     createRevision,
     modRevision,
     version,
-    lease: lease === 0 ? null : Uint8Array.from(leases.idOf(lease)),
+    lease: lease === 0 ? null : Uint8Array.from(leases.getId(lease)),
   };
 }
 

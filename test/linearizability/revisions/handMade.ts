@@ -13,7 +13,7 @@ import {
 } from "../../../proto/keyValue.js";
 import { SkipList } from "../../../kvserver/skipList.js";
 import { ChangeLog } from "./changeLog.js";
-import type { Answer, ReadCall, WriteCall } from "./storeCall.js";
+import type { StoreResponse, ReadCall, WriteCall } from "./storeCall.js";
 import type { Steps } from "./transactionModel.js";
 
 export const bytes = (text: string): Uint8Array => Buffer.from(text, "latin1");
@@ -22,10 +22,10 @@ export const bytes = (text: string): Uint8Array => Buffer.from(text, "latin1");
 type Write = readonly [key: string, value: string | null, lease?: number];
 
 /** Builds a change log with one list of changes per revision, starting at revision 2. */
-export function logOf(...revisions: readonly (readonly Write[])[]): ChangeLog {
+export function createLog(...revisions: readonly (readonly Write[])[]): ChangeLog {
   const data = new SkipList();
   const log = new ChangeLog();
-  data.countRevisions();
+  data.enableRevisions();
   for (const writes of revisions) {
     for (const [key, value, lease] of writes) {
       if (value === null) data.delete(bytes(key));
@@ -129,12 +129,12 @@ export const found = (...entries: readonly KvEntry[]): Result => ({
 });
 export const counted = (count: number): Result => ({ entries: [], count, more: false });
 
-export const ok = (revision: number, ...results: readonly Result[]): Answer => ({
+export const ok = (revision: number, ...results: readonly Result[]): StoreResponse => ({
   outcome: Outcome.ok,
   revision,
   results,
 });
-export const comparedFalse = (revision: number, ...results: readonly Result[]): Answer => ({
+export const comparedFalse = (revision: number, ...results: readonly Result[]): StoreResponse => ({
   ...ok(revision, ...results),
   outcome: Outcome.comparedFalse,
 });
@@ -145,13 +145,17 @@ type Span = readonly [callTime: number, returnTime: number];
 export function write(
   [callTime, returnTime]: Span,
   request: Steps,
-  answer: Answer | null = null,
+  answer: StoreResponse | null = null,
 ): WriteCall {
   const end = answer === null ? Infinity : returnTime;
-  return { kind: "write", client: "client", callTime, returnTime: end, request, answer };
+  return { kind: "write", client: "client", callTime, returnTime: end, request, response: answer };
 }
 
-export function readCall([callTime, returnTime]: Span, key: string, answer: Answer): ReadCall {
+export function readCall(
+  [callTime, returnTime]: Span,
+  key: string,
+  answer: StoreResponse,
+): ReadCall {
   const request = {
     reads: [rangeRead(key)],
     revision: 0,
@@ -159,5 +163,5 @@ export function readCall([callTime, returnTime]: Span, key: string, answer: Answ
     anyNode: false,
     maxAgeMs: 0,
   };
-  return { kind: "read", client: "reader", callTime, returnTime, request, answer };
+  return { kind: "read", client: "reader", callTime, returnTime, request, response: answer };
 }

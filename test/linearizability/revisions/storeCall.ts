@@ -3,7 +3,7 @@ import type { Outcome, ReadRequest, Result } from "../../../proto/keyValue.js";
 import { showBytes } from "../explain.js";
 import type { Steps } from "./transactionModel.js";
 
-export interface Answer {
+export interface StoreResponse {
   readonly outcome: Outcome;
   readonly revision: number;
   /** Null if the client did not receive the results; they are then not checked. */
@@ -22,21 +22,21 @@ export interface WriteCall extends Timed {
   readonly kind: "write";
   readonly request: Steps;
   /** Null if the outcome is unknown: the transaction may take effect at any time after the call, or never. */
-  readonly answer: Answer | null;
+  readonly response: StoreResponse | null;
 }
 
 export interface ReadCall extends Timed {
   readonly kind: "read";
   readonly request: ReadRequest;
-  readonly answer: Answer;
+  readonly response: StoreResponse;
 }
 
 /** Omit calls that definitely failed, and reads without a response. */
 export type StoreCall = WriteCall | ReadCall;
 
 /** Formats a call as one human-readable line. */
-export function describeCall({ client, kind, request, answer }: StoreCall): string {
-  const end = answer === null ? "without a response" : `returned ${describe(answer)}`;
+export function describeCall({ client, kind, request, response }: StoreCall): string {
+  const end = response === null ? "without a response" : `returned ${describe(response)}`;
   return `${client}'s ${kind} ${describe(request)}, ${end}`;
 }
 

@@ -2,7 +2,7 @@
  * An independent reference model of the transaction semantics in keyValue.proto. It copies the state on every step and
  * does not track which leases exist.
  */
-import { latin1Of, noBytes } from "../../../lib/bytes.js";
+import { toLatin1, noBytes } from "../../../lib/bytes.js";
 import {
   OperationKind,
   Outcome,
@@ -15,7 +15,7 @@ import {
   type WriteRequest,
 } from "../../../proto/keyValue.js";
 import { replicated } from "../../../proto/limits.js";
-import { itemsIn, type Item, type State } from "./changeLog.js";
+import { findItems, type Item, type State } from "./changeLog.js";
 
 export type Steps = Pick<WriteRequest, "compares" | "operations" | "otherwise">;
 
@@ -39,7 +39,7 @@ export interface Effect {
 const noResult: ExpectedResult = { items: [], keysOnly: false, limit: 0, count: 0 };
 
 /** Returns why an operation is rejected in `state`, the result of the preceding operations, or null. */
-export type Refusal = (
+export type RejectionCheck = (
   operation: KvOperation,
   state: State,
   operations: readonly KvOperation[],
@@ -47,25 +47,26 @@ export type Refusal = (
 
 /**
  * Applies the transaction to the state `before`, at the given revision.
- * @param refusalOf rejects operations for reasons outside this model, such as a missing lease.
+ * @param findRejection rejects operations for reasons outside this model, such as a missing lease.
  */
-export function carryOut(
+export function applyTransaction(
   steps: Steps,
   before: State,
   revision: number,
-  refusalOf: Refusal = () => null,
+  findRejection: RejectionCheck = () => null,
 ): Effect {
   const holds = steps.compares.every((compare) => isTrue(compare, before));
   const operations = holds ? steps.operations : steps.otherwise;
   const after = new Map(before);
   const outcome: Outcome = holds ? Outcome.ok : Outcome.comparedFalse;
   for (const operation of operations) {
-    const refusal = refusalOf(operation, after, operations) ?? write(operation, after, revision);
-    if (refusal !== null) return { outcome: refusal, after: before, results: [] };
+    const rejection =
+      findRejection(operation, after, operations) ?? write(operation, after, revision);
+    if (rejection !== null) return { outcome: rejection, after: before, results: [] };
   }
   for (const { kind, lease } of operations)
     if (kind === OperationKind.revoke) deleteLeased(lease, after);
-  const isChanged = [...after.values()].some((item) => before.get(latin1Of(item.key)) !== item);
+  const isChanged = [...after.values()].some((item) => before.get(toLatin1(item.key)) !== item);
   return {
     outcome,
     after: isChanged || after.size !== before.size ? after : before,
@@ -76,7 +77,7 @@ export function carryOut(
 }
 
 export function resultOfRead(read: RangeRead, state: State): ExpectedResult {
-  const items = itemsIn(state, read);
+  const items = findItems(state, read);
   if (read.countOnly) return { ...noResult, count: items.length };
   if (read.reverse) items.reverse();
   return { ...noResult, items, keysOnly: read.keysOnly, limit: read.limit };
@@ -85,7 +86,7 @@ export function resultOfRead(read: RangeRead, state: State): ExpectedResult {
 // --- comparing
 
 function isTrue(compare: Compare, state: State): boolean {
-  const items = itemsIn(state, compare);
+  const items = findItems(state, compare);
   const holds = (item?: Item): boolean => holdsFor(compare, item);
   return items.length === 0 ? holds() : items.every(holds);
 }
@@ -116,7 +117,7 @@ export function holdsFor(
 /** Mutates `state`, or returns the reason why the operation is rejected. */
 function write(operation: KvOperation, state: Map<string, Item>, revision: number): Outcome | null {
   const { kind, key, value, keepValue, number } = operation;
-  const old = state.get(latin1Of(key));
+  const old = state.get(toLatin1(key));
   switch (kind) {
     case OperationKind.put:
       if (keepValue && old === undefined) return null;
@@ -136,14 +137,14 @@ function write(operation: KvOperation, state: Map<string, Item>, revision: numbe
       return null;
     }
     case OperationKind.delete:
-      for (const item of itemsIn(state, operation)) state.delete(latin1Of(item.key));
+      for (const item of findItems(state, operation)) state.delete(toLatin1(item.key));
       return null;
     default:
       return null;
   }
 
   function put(content: Uint8Array, lease: Uint8Array | null): void {
-    state.set(latin1Of(key), {
+    state.set(toLatin1(key), {
       key,
       value: content,
       createRevision: old?.createRevision ?? revision,
@@ -175,7 +176,7 @@ function resultOf(operation: KvOperation, before: State, after: State): Expected
   if (kind === OperationKind.read && read !== null)
     return resultOfRead(read, previous ? before : after);
   const range: Range = { key, end: kind === OperationKind.delete ? end : noBytes };
-  const items = hasResult(operation) ? itemsIn(before, range) : [];
+  const items = hasResult(operation) ? findItems(before, range) : [];
   const count = kind === OperationKind.delete ? items.length : 0;
   return { ...noResult, items: previous ? items : [], count };
 }

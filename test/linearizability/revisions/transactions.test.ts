@@ -8,7 +8,7 @@ import {
   counted,
   entry,
   found,
-  logOf,
+  createLog,
   ok,
   put,
   read,
@@ -36,10 +36,10 @@ const swap = {
 };
 
 const right: readonly Case[] = [
-  { name: "nothing", log: logOf(), calls: [] },
+  { name: "nothing", log: createLog(), calls: [] },
   {
     name: "a two-key transaction that a read observes atomically",
-    log: logOf([
+    log: createLog([
       ["a", "1"],
       ["b", "2"],
     ]),
@@ -50,7 +50,7 @@ const right: readonly Case[] = [
   },
   {
     name: "a second swap that observes the first",
-    log: logOf([["a", "old"]], [["a", "new"]]),
+    log: createLog([["a", "old"]], [["a", "new"]]),
     calls: [
       write([0, 1], steps(put("a", "old")), ok(2)),
       write([2, 5], swap, ok(3)),
@@ -59,7 +59,7 @@ const right: readonly Case[] = [
   },
   {
     name: "appends, additions, deletions and rejections",
-    log: logOf([["a", "x"]], [["a", "xy"]], [["n", "5"]], [["a", null]]),
+    log: createLog([["a", "x"]], [["a", "xy"]], [["n", "5"]], [["a", null]]),
     calls: [
       write([0, 1], steps(append("a", "x")), ok(2)),
       write([2, 3], steps(append("a", "y")), ok(3)),
@@ -71,22 +71,22 @@ const right: readonly Case[] = [
   },
   {
     name: "one indeterminate transaction that was applied, and one that was not",
-    log: logOf([["a", "1"]]),
+    log: createLog([["a", "1"]]),
     calls: [write([0, 1], steps(put("a", "1"))), write([0, 1], steps(put("a", "2")))],
   },
   {
     name: "an indeterminate transaction that was applied late",
-    log: logOf([["a", "1"]], [["a", "late"]]),
+    log: createLog([["a", "1"]], [["a", "late"]]),
     calls: [write([0, 1], steps(put("a", "late"))), write([2, 3], steps(put("a", "1")), ok(2))],
   },
   {
     name: "two identical transactions, each applied once",
-    log: logOf([["a", "x"]], [["a", "xx"]]),
+    log: createLog([["a", "x"]], [["a", "xx"]]),
     calls: [write([0, 1], steps(append("a", "x"))), write([0, 1], steps(append("a", "x")))],
   },
   {
     name: "keys that expire with their lease",
-    log: logOf([["a", "1", 7]], [["a", null]], [["b", "1", 7]], [["b", null]]),
+    log: createLog([["a", "1", 7]], [["a", null]], [["b", "1", 7]], [["b", null]]),
     calls: [
       write([0, 1], steps(put("a", "1", "lease7")), ok(2)),
       write([2, 3], steps(put("b", "1", "lease7")), ok(4)),
@@ -100,12 +100,12 @@ const right: readonly Case[] = [
 const wrong: readonly Case[] = [
   {
     name: "a partially applied transaction",
-    log: logOf([["a", "1"]]),
+    log: createLog([["a", "1"]]),
     calls: [write([0, 1], steps(put("a", "1"), put("b", "2")), ok(2))],
   },
   {
     name: "two conflicting swaps that both succeeded",
-    log: logOf([["a", "old"]], [["a", "new"]], [["a", "new"]]),
+    log: createLog([["a", "old"]], [["a", "new"]], [["a", "new"]]),
     calls: [
       write([0, 1], steps(put("a", "old")), ok(2)),
       write([2, 5], swap, ok(3)),
@@ -114,7 +114,7 @@ const wrong: readonly Case[] = [
   },
   {
     name: "a compare that failed although it holds",
-    log: logOf([["a", "old"]]),
+    log: createLog([["a", "old"]]),
     calls: [
       write([0, 1], steps(put("a", "old")), ok(2)),
       write([2, 3], swap, comparedFalse(2, found(entry("a", "old", 2)))),
@@ -122,27 +122,27 @@ const wrong: readonly Case[] = [
   },
   {
     name: "a lost write",
-    log: logOf(),
+    log: createLog(),
     calls: [write([0, 1], steps(put("a", "1")), ok(2))],
   },
   {
     name: "a write that no client requested",
-    log: logOf([["a", "1"]]),
+    log: createLog([["a", "1"]]),
     calls: [],
   },
   {
     name: "a retried transaction that was evaluated again",
-    log: logOf([["a", "x"]], [["a", "xx"]]),
+    log: createLog([["a", "x"]], [["a", "xx"]]),
     calls: [write([0, 1], steps(append("a", "x")), ok(3))],
   },
   {
     name: "an indeterminate transaction that was applied twice",
-    log: logOf([["a", "x"]], [["a", "xx"]]),
+    log: createLog([["a", "x"]], [["a", "xx"]]),
     calls: [write([0, 1], steps(append("a", "x")))],
   },
   {
     name: "an indeterminate transaction that was applied before its call",
-    log: logOf([["a", "1"]]),
+    log: createLog([["a", "1"]]),
     calls: [
       readCall([0, 1], "a", ok(2, found(entry("a", "1", 2)))),
       write([2, 3], steps(put("a", "1"))),
@@ -150,12 +150,12 @@ const wrong: readonly Case[] = [
   },
   {
     name: "a revision order that contradicts real time",
-    log: logOf([["a", "1"]], [["b", "1"]]),
+    log: createLog([["a", "1"]], [["b", "1"]]),
     calls: [write([0, 1], steps(put("b", "1")), ok(3)), write([2, 3], steps(put("a", "1")), ok(2))],
   },
   {
     name: "a stale read of another key",
-    log: logOf([["a", "1"]], [["b", "1"]]),
+    log: createLog([["a", "1"]], [["b", "1"]]),
     calls: [
       write([0, 1], steps(put("a", "1")), ok(2)),
       write([2, 3], steps(put("b", "1")), ok(3)),
@@ -164,7 +164,7 @@ const wrong: readonly Case[] = [
   },
   {
     name: "a read with a wrong version",
-    log: logOf([["a", "1"]], [["a", "2"]]),
+    log: createLog([["a", "1"]], [["a", "2"]]),
     calls: [
       write([0, 1], steps(put("a", "1")), ok(2)),
       write([2, 3], steps(put("a", "2")), ok(3)),
@@ -173,7 +173,7 @@ const wrong: readonly Case[] = [
   },
   {
     name: "a deletion that counts one key too many",
-    log: logOf([["a", "1"]], [["a", null]]),
+    log: createLog([["a", "1"]], [["a", null]]),
     calls: [
       write([0, 1], steps(put("a", "1")), ok(2)),
       write([2, 3], steps(remove("a", "b")), ok(3, counted(2))),
@@ -181,12 +181,12 @@ const wrong: readonly Case[] = [
   },
   {
     name: "a read in a transaction that misses its writes",
-    log: logOf([["a", "1"]]),
+    log: createLog([["a", "1"]]),
     calls: [write([0, 1], steps(put("a", "1"), read("a")), ok(2, found(), found()))],
   },
   {
     name: "a key without a lease that vanishes",
-    log: logOf([["a", "1"]], [["a", null]]),
+    log: createLog([["a", "1"]], [["a", null]]),
     calls: [write([0, 1], steps(put("a", "1")), ok(2))],
   },
 ];
@@ -205,7 +205,7 @@ describe("checkTransactions", () => {
   test("reports the offending call and the violation", () => {
     const stale = readCall([2, 3], "a", ok(2, found()));
     const calls = [write([0, 1], steps(put("a", "1")), ok(2)), stale];
-    expect(() => checkTransactions(logOf([["a", "1"]]), calls)).toThrow(
+    expect(() => checkTransactions(createLog([["a", "1"]]), calls)).toThrow(
       /expected .*value:1.* at this revision: reader's read .*key:a.*, returned .*revision:2/,
     );
   });

@@ -17,14 +17,19 @@ import {
 import {
   describe,
   describeCall,
-  type Answer,
+  type StoreResponse,
   type StoreCall,
   type WriteCall,
 } from "./storeCall.js";
-import { carryOut, resultOfRead, type Effect, type ExpectedResult } from "./transactionModel.js";
+import {
+  applyTransaction,
+  resultOfRead,
+  type Effect,
+  type ExpectedResult,
+} from "./transactionModel.js";
 
 /** A call that received a response. */
-type Answered = StoreCall & { readonly answer: Answer };
+type CompletedCall = StoreCall & { readonly response: StoreResponse };
 
 /**
  * Each revision of `log` must have exactly one cause: a completed transaction, an indeterminate one, or lease expiry.
@@ -51,7 +56,7 @@ type Role = "cause" | "observer" | "either";
 class Replay {
   readonly #log: ChangeLog;
   /** Keyed by response revision. */
-  readonly #answered = new Map<number, Answered[]>();
+  readonly #completed = new Map<number, CompletedCall[]>();
   readonly #unknown: readonly WriteCall[];
   /** For each call, the highest revision returned to any client before the call started. */
   readonly #seenBefore: ReadonlyMap<StoreCall, number>;
@@ -61,15 +66,15 @@ class Replay {
   constructor(log: ChangeLog, calls: readonly StoreCall[]) {
     this.#log = log;
     this.#unknown = calls.filter(
-      (call) => call.kind === "write" && call.answer === null,
+      (call) => call.kind === "write" && call.response === null,
     ) as WriteCall[];
     this.#seenBefore = seenBefore(calls);
-    for (const call of calls.filter(isAnswered)) {
-      const { revision } = call.answer;
+    for (const call of calls.filter(isCompleted)) {
+      const { revision } = call.response;
       if (revision > log.revision)
         fail(`no replica has reached the revision of ${describeCall(call)}`);
-      const together = this.#answered.get(revision);
-      if (together === undefined) this.#answered.set(revision, [call]);
+      const together = this.#completed.get(revision);
+      if (together === undefined) this.#completed.set(revision, [call]);
       else together.push(call);
     }
   }
@@ -81,7 +86,7 @@ class Replay {
       const after = new Map(before);
       applyChanges(after, changes);
       const step = { before, after, revision };
-      const calls = this.#answered.get(revision) ?? [];
+      const calls = this.#completed.get(revision) ?? [];
       const roles = calls.map((call) => this.#roleOf(call, step));
       const causes = calls.filter((_, at) => roles[at] === "cause");
       if (causes.length > 1)
@@ -93,21 +98,21 @@ class Replay {
     this.#assignCauses();
   }
 
-  #roleOf(call: Answered, { before, after, revision }: Step): Role {
+  #roleOf(call: CompletedCall, { before, after, revision }: Step): Role {
     const seen = this.#seenBefore.get(call)!;
     if (call.kind === "read") {
       const expected = call.request.reads.map((read) => resultOfRead(read, after));
-      if (!areResults(call.answer.results, expected))
+      if (!areResults(call.response.results, expected))
         fail(`expected ${describe(expected)} at this revision: ${describeCall(call)}`);
       const isNewest = call.request.revision === 0 && !call.request.stale;
       return isNewest && revision < seen ? failStale(call, seen) : "observer";
     }
     if (revision < seen) failStale(call, seen);
-    if (isRefusedForLease(call)) return "observer";
-    const found = carryOut(call.request, after, revision + 1);
-    const isObserver = found.after === after && isAnswer(call, found);
-    const made = carryOut(call.request, before, revision);
-    const isCause = revision > seen && isEqual(made.after, after) && isAnswer(call, made);
+    if (isRejectedForLease(call)) return "observer";
+    const found = applyTransaction(call.request, after, revision + 1);
+    const isObserver = found.after === after && matchesResponse(call, found);
+    const made = applyTransaction(call.request, before, revision);
+    const isCause = revision > seen && isEqual(made.after, after) && matchesResponse(call, made);
     if (isCause) return isObserver ? "either" : "cause";
     if (isObserver) return "observer";
     const { outcome, results } = made;
@@ -121,7 +126,7 @@ class Replay {
     const causes = this.#unknown.filter(
       (call) =>
         this.#seenBefore.get(call)! < revision &&
-        isEqual(carryOut(call.request, before, revision).after, after),
+        isEqual(applyTransaction(call.request, before, revision).after, after),
     );
     if (causes.length > 0) return causes;
     return fail(`no client requested ${describe(this.#log.changesOf(revision))}`);
@@ -158,18 +163,18 @@ function fail(detail: string): never {
   throw new HistoryError("NOT_SERIALIZABLE", detail);
 }
 
-function isAnswered(call: StoreCall): call is Answered {
-  return call.answer !== null;
+function isCompleted(call: StoreCall): call is CompletedCall {
+  return call.response !== null;
 }
 
 function seenBefore(calls: readonly StoreCall[]): Map<StoreCall, number> {
-  const returned = calls.filter(isAnswered).toSorted((a, b) => a.returnTime - b.returnTime);
+  const returned = calls.filter(isCompleted).toSorted((a, b) => a.returnTime - b.returnTime);
   const seen = new Map<StoreCall, number>();
   let newest = 1;
   let next = 0;
   for (const call of calls.toSorted((a, b) => a.callTime - b.callTime)) {
     for (; next < returned.length && returned[next]!.returnTime < call.callTime; next++)
-      newest = Math.max(newest, returned[next]!.answer.revision);
+      newest = Math.max(newest, returned[next]!.response.revision);
     seen.set(call, newest);
   }
   return seen;
@@ -196,14 +201,14 @@ function isSameLease(a: Item, b: Item): boolean {
 // --- responses
 
 /** The model does not track leases, so it accepts lease-related rejections as given. */
-function isRefusedForLease({ request, answer }: WriteCall & Answered): boolean {
-  if (answer.outcome !== Outcome.leaseNotFound && answer.outcome !== Outcome.leaseExists)
+function isRejectedForLease({ request, response }: WriteCall & CompletedCall): boolean {
+  if (response.outcome !== Outcome.leaseNotFound && response.outcome !== Outcome.leaseExists)
     return false;
   return [...request.operations, ...request.otherwise].some(({ lease }) => lease.length > 0);
 }
 
-function isAnswer({ answer }: Answered, { outcome, results }: Effect): boolean {
-  return answer.outcome === outcome && areResults(answer.results, results);
+function matchesResponse({ response }: CompletedCall, { outcome, results }: Effect): boolean {
+  return response.outcome === outcome && areResults(response.results, results);
 }
 
 function areResults(

@@ -1,10 +1,10 @@
 import { describe, expect, test } from "vitest";
 import { Outcome, prefixRange, type WatchReply } from "../../../proto/keyValue.js";
 import { HistoryError } from "../index.js";
-import { bytes, entry, logOf } from "./handMade.js";
+import { bytes, entry, createLog } from "./handMade.js";
 import { checkWatcher, checkWatchReplies, type SeenEntry, type SeenEvent } from "./watchers.js";
 
-const log = logOf(
+const log = createLog(
   [
     ["a1", "x"],
     ["b", "?"],
@@ -28,7 +28,7 @@ const put = (entryNow: SeenEntry, previous?: SeenEntry): SeenEvent => ({
   type: "put",
   previous,
 });
-const gone = (key: string, revision: number, previous?: SeenEntry): SeenEvent => ({
+const deleted = (key: string, revision: number, previous?: SeenEntry): SeenEvent => ({
   type: "delete",
   keyBytes: bytes(key),
   revision,
@@ -41,7 +41,7 @@ const reset = (revision: number, ...entries: readonly SeenEntry[]): SeenEvent =>
 });
 
 const [a1, a2, newA1] = [seen("a1", "x", 2), seen("a2", "y", 2), seen("a1", "xx", 2, 4, 2)];
-const all = [put(a1), put(a2), put(newA1), gone("a2", 5)];
+const all = [put(a1), put(a2), put(newA1), deleted("a2", 5)];
 
 describe("checkWatcher", () => {
   test.each([
@@ -50,7 +50,7 @@ describe("checkWatcher", () => {
     { name: "no events", events: [], progress: { resets: 0, missing: 4 } },
     {
       name: "a reset after missed changes",
-      events: [put(a1), reset(4, a2, newA1), gone("a2", 5)],
+      events: [put(a1), reset(4, a2, newA1), deleted("a2", 5)],
       progress: { resets: 1, missing: 0 },
     },
   ])("accepts $name", ({ events, progress }) => {
@@ -64,8 +64,8 @@ describe("checkWatcher", () => {
     { name: "an event outside of the ranges", events: [put(a1), put(seen("b", "?", 2))] },
     { name: "a wrong value", events: [put(seen("a1", "?", 2))] },
     { name: "a wrong version", events: [put(seen("a1", "x", 2, 2, 2))] },
-    { name: "an event that is not in the log", events: [...all, gone("a1", 6)] },
-    { name: "a deletion that looks like a put", events: [put(a1), put(a2), gone("a1", 4)] },
+    { name: "an event that is not in the log", events: [...all, deleted("a1", 6)] },
+    { name: "a deletion that looks like a put", events: [put(a1), put(a2), deleted("a1", 4)] },
     { name: "a previous entry that was not requested", events: [put(a1), put(a2), put(newA1, a1)] },
     { name: "a reset that omits a key", events: [reset(4, newA1)] },
     { name: "a reset with a deleted key", events: [reset(5, newA1, a2)] },
@@ -77,7 +77,7 @@ describe("checkWatcher", () => {
 
   test("a watch that requested previous entries must receive them", () => {
     const withPrevious = { ...watched, from: 4, previous: true };
-    const events = [put(newA1, a1), gone("a2", 5, a2)];
+    const events = [put(newA1, a1), deleted("a2", 5, a2)];
     expect(checkWatcher(log, withPrevious, events)).toEqual({ resets: 0, missing: 0 });
     expect(() => checkWatcher(log, withPrevious, [put(newA1)])).toThrow(HistoryError);
   });
@@ -100,7 +100,7 @@ describe("checkWatchReplies", () => {
 
   test("accepts replies with complete revisions, and empty replies", () => {
     checkWatchReplies(log, watched, [reply(2, 0, 2), reply(3, 0, 0), reply(4, 2, 3)]);
-    const end = { ...reply(5, 0, 0), outcome: Outcome.revisionGone };
+    const end = { ...reply(5, 0, 0), outcome: Outcome.compacted };
     checkWatchReplies(log, watched, [reply(4, 0, 3), end]);
   });
 

@@ -1,5 +1,5 @@
 /** Checks that watchers received exactly the changes in the log, in order. */
-import { equalBytes, latin1Of, noBytes } from "../../../lib/bytes.js";
+import { equalBytes, toLatin1, noBytes } from "../../../lib/bytes.js";
 import { Outcome, type KvEntry, type Range, type WatchReply } from "../../../proto/keyValue.js";
 import { showBytes } from "../explain.js";
 import { HistoryError } from "../operation.js";
@@ -35,7 +35,7 @@ export interface Watched {
   readonly previous: boolean;
 }
 
-export interface Progress {
+export interface WatchProgress {
   /** Number of times the watcher was sent the current state because it had missed changes. */
   readonly resets: number;
   /** Number of logged changes that have not been delivered yet. */
@@ -50,7 +50,7 @@ export function checkWatcher(
   log: ChangeLog,
   watched: Watched,
   events: readonly SeenEvent[],
-): Progress {
+): WatchProgress {
   const expected = new ExpectedChanges(log, watched);
   let resets = 0;
   for (const event of events) {
@@ -125,11 +125,11 @@ class ExpectedChanges {
   reset(revision: number, entries: readonly SeenEntry[]): void {
     const reported = this.#next[0]?.revision ?? this.#revision ?? 1;
     if (revision < reported - 1) fail(`a reset to ${revision} came after revision ${reported - 1}`);
-    const seen = new Map(entries.map((entry) => [latin1Of(entry.keyBytes), entry]));
+    const seen = new Map(entries.map((entry) => [toLatin1(entry.keyBytes), entry]));
     const state = [...this.#log.stateAt(revision).values()].filter(({ key }) => this.#isSeen(key));
     if (
       seen.size !== state.length ||
-      !state.every((item) => isItem(seen.get(latin1Of(item.key)), item))
+      !state.every((item) => isItem(seen.get(toLatin1(item.key)), item))
     )
       fail(`a reset to ${revision} contained ${describe(entries)}, expected ${describe(state)}`);
     this.#next = [];

@@ -1,6 +1,6 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { TestNode, logOf } from "./harness.js";
+import { TestNode, createLog } from "./harness.js";
 
 /** Counts the runs of equal terms. */
 function runs(terms: readonly number[]): number {
@@ -38,11 +38,11 @@ test("UpdateNextIndex finds the common prefix in one round trip per conflicting 
       const other = [...common, ...ofFollower.map((term) => shift + 2 * term + 1)];
       const newest = Math.max(own.at(-1) ?? 0, other.at(-1) ?? 0);
       const leader = new TestNode({
-        entries: logOf(own),
+        entries: createLog(own),
         hardState: { term: newest, votedFor: -1 },
         random: () => 0,
       }).elect();
-      const follower = new TestNode({ id: 1, entries: logOf(other) });
+      const follower = new TestNode({ id: 1, entries: createLog(other) });
       const trips = roundTripsToAgree(leader, follower);
       expect(follower.terms).toEqual(leader.terms);
       expect(trips).toBeLessThanOrEqual(runs(other) + 2);
@@ -52,11 +52,11 @@ test("UpdateNextIndex finds the common prefix in one round trip per conflicting 
 
 test("a thousand conflicting entries of one term take three round trips", () => {
   const leader = new TestNode({
-    entries: logOf([...Array<number>(10).fill(1), ...Array<number>(1000).fill(3)]),
+    entries: createLog([...Array<number>(10).fill(1), ...Array<number>(1000).fill(3)]),
   }).elect();
   const follower = new TestNode({
     id: 1,
-    entries: logOf([...Array<number>(10).fill(1), ...Array<number>(1200).fill(2)]),
+    entries: createLog([...Array<number>(10).fill(1), ...Array<number>(1200).fill(2)]),
   });
   expect(roundTripsToAgree(leader, follower)).toBeLessThanOrEqual(3);
   expect(follower.terms).toEqual(leader.terms);

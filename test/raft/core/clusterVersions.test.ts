@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import {
-  clusterVersionOf,
+  parseClusterVersion,
   firstVersion,
   UnknownVersionError,
   versionEntry,
@@ -11,7 +11,7 @@ import {
   appendEntries,
   maxElectionTimeoutMs,
   heartbeatMs,
-  logOf,
+  createLog,
   TestNode,
   type Setup,
 } from "./harness.js";
@@ -26,14 +26,14 @@ function leader(setup: Setup = {}): TestNode {
 
 /** A node that supports version 2, with a log from C++-compatible mode. */
 function newNode(setup: Setup = {}): TestNode {
-  return new TestNode({ knownVersion: 2, entries: setup.snapshot ? [] : logOf([1]), ...setup });
+  return new TestNode({ knownVersion: 2, entries: setup.snapshot ? [] : createLog([1]), ...setup });
 }
 
 /** The version entries in a node's log. */
-function raisings({ core: { log } }: TestNode): LogEntry[] {
+function getVersionEntries({ core: { log } }: TestNode): LogEntry[] {
   const entries: LogEntry[] = [];
   for (let index = log.firstIndex; index <= log.lastIndex; index++) entries.push(log.entry(index));
-  return entries.filter((entry) => clusterVersionOf(entry) !== undefined);
+  return entries.filter((entry) => parseClusterVersion(entry) !== undefined);
 }
 
 /** An AppendEntries from node 1 that carries `entry` as the first log entry. */
@@ -48,68 +48,68 @@ test.each([
   "the first entry of a %s cluster sets its version and id, without waiting for a member",
   (_, snapshot) => {
     const node = newNode({ knownVersion: 4, snapshot, random: () => 7 / 256 });
-    node.core.memberKnows(1, 3);
+    node.core.setSupportedVersion(1, 3);
     node.elect();
-    expect(clusterVersionOf(node.core.log.entry(snapshot.index + 1))).toEqual(third);
+    expect(parseClusterVersion(node.core.log.entry(snapshot.index + 1))).toEqual(third);
   },
 );
 
 test("a new cluster is C++-compatible if a member has reported that it is", () => {
   const node = newNode({ entries: [] });
-  node.core.memberKnows(1, 1);
-  expect(raisings(node.elect())).toEqual([]);
+  node.core.setSupportedVersion(1, 1);
+  expect(getVersionEntries(node.elect())).toEqual([]);
 });
 
 test("the leader raises the version once all members report support for it", () => {
   const node = leader();
-  node.core.memberKnows(1, 2);
+  node.core.setSupportedVersion(1, 2);
   node.elapse(heartbeatMs);
-  expect(raisings(node)).toEqual([]);
-  node.core.memberKnows(2, 2);
+  expect(getVersionEntries(node)).toEqual([]);
+  node.core.setSupportedVersion(2, 2);
   node.elapse(heartbeatMs);
   const { lastIndex } = node.core.log;
-  expect(raisings(node)).toHaveLength(1);
+  expect(getVersionEntries(node)).toHaveLength(1);
   node.elapse(heartbeatMs);
   expect(node.core.log.lastIndex).toBe(lastIndex);
 });
 
 test("a new leader retains the versions that members have reported", () => {
   const node = newNode();
-  for (const member of [1, 2]) node.core.memberKnows(member, 2);
+  for (const member of [1, 2]) node.core.setSupportedVersion(member, 2);
   node.electAndSync();
   node.elapse(heartbeatMs);
-  expect(raisings(node)).toHaveLength(1);
+  expect(getVersionEntries(node)).toHaveLength(1);
 });
 
 test("the version is not raised while a member is down, since it may restart with an older binary", () => {
   const node = leader();
-  node.core.memberKnows(2, 2);
+  node.core.setSupportedVersion(2, 2);
   node.elapse(maxElectionTimeoutMs / 2);
   node.sync([1]);
   node.elapse(maxElectionTimeoutMs / 2);
-  node.core.memberKnows(1, 2);
+  node.core.setSupportedVersion(1, 2);
   node.elapse(heartbeatMs);
-  expect(raisings(node)).toEqual([]);
+  expect(getVersionEntries(node)).toEqual([]);
   node.sync();
   node.elapse(heartbeatMs);
-  expect(raisings(node)).toHaveLength(1);
+  expect(getVersionEntries(node)).toHaveLength(1);
 });
 
 test("the version is capped by the oldest binary, using each member's latest report", () => {
   const node = leader({ knownVersion: 4 });
-  node.core.memberKnows(1, 2);
-  node.core.memberKnows(2, 3);
-  node.core.memberKnows(1, 1);
+  node.core.setSupportedVersion(1, 2);
+  node.core.setSupportedVersion(2, 3);
+  node.core.setSupportedVersion(1, 1);
   node.elapse(heartbeatMs);
-  expect(raisings(node)).toEqual([]);
-  node.core.memberKnows(1, 4);
+  expect(getVersionEntries(node)).toEqual([]);
+  node.core.setSupportedVersion(1, 4);
   node.elapse(heartbeatMs);
-  expect(raisings(node).map(clusterVersionOf)).toMatchObject([{ version: 3 }]);
+  expect(getVersionEntries(node).map(parseClusterVersion)).toMatchObject([{ version: 3 }]);
 });
 
 test("a version takes effect only when its entry is committed", () => {
   const node = leader();
-  for (const member of [1, 2]) node.core.memberKnows(member, 2);
+  for (const member of [1, 2]) node.core.setSupportedVersion(member, 2);
   node.elapse(heartbeatMs);
   const sent = node.appends();
   expect(node.core.clusterVersion).toBe(1);
@@ -130,19 +130,19 @@ test("later upgrades preserve the cluster id", () => {
   const entries = [versionEntry(1, 1, second)];
   const node = new TestNode({ knownVersion: 3, clusterSize: 1, entries, random }).elect();
   node.elapse(heartbeatMs);
-  expect(raisings(node).map(clusterVersionOf)).toEqual([second, third]);
+  expect(getVersionEntries(node).map(parseClusterVersion)).toEqual([second, third]);
 
   const fresh = newNode({ clusterSize: 1, random }).elect();
   fresh.elapse(heartbeatMs);
-  const { id } = clusterVersionOf(raisings(fresh)[0]!)!;
+  const { id } = parseClusterVersion(getVersionEntries(fresh)[0]!)!;
   expect(new Set(id).size).toBeGreaterThan(8);
 });
 
 test("with C++ nodes the version stays 1, regardless of member support or operator requests", () => {
   const node = leader({ entries: [], peerPolicy: new CppPolicy() });
-  for (const member of [1, 2]) node.core.memberKnows(member, 2);
+  for (const member of [1, 2]) node.core.setSupportedVersion(member, 2);
   node.elapse(heartbeatMs);
-  expect(raisings(node)).toEqual([]);
+  expect(getVersionEntries(node)).toEqual([]);
   expect(node.core.raiseClusterVersion()).toMatch("C++ nodes");
 });
 
@@ -150,22 +150,22 @@ test("a version upgrade is deferred during a leadership transfer", () => {
   const node = leader();
   node.propose("a");
   expect(node.core.transferLeadership(1)).toBe(true);
-  for (const member of [1, 2]) node.core.memberKnows(member, 2);
+  for (const member of [1, 2]) node.core.setSupportedVersion(member, 2);
   node.elapse(heartbeatMs);
-  expect(raisings(node)).toEqual([]);
+  expect(getVersionEntries(node)).toEqual([]);
   for (let halves = 0; halves < 2; halves++) {
     node.sync([2]);
     node.elapse(maxElectionTimeoutMs / 2);
   }
   node.sync();
   node.elapse(heartbeatMs);
-  expect(raisings(node)).toHaveLength(1);
+  expect(getVersionEntries(node)).toHaveLength(1);
 });
 
 test("an operator can force an upgrade past an unreachable member, but not an outdated one", () => {
   const node = leader();
   expect(newNode().core.raiseClusterVersion()).toMatch("is not the leader");
-  node.core.memberKnows(1, 2);
+  node.core.setSupportedVersion(1, 2);
   expect(node.core.raiseClusterVersion()).toMatch("node 2 may be running");
   for (let halves = 1; halves < 8; halves++) {
     node.elapse(maxElectionTimeoutMs / 2);
@@ -173,17 +173,17 @@ test("an operator can force an upgrade past an unreachable member, but not an ou
   }
   expect(node.core.raiseClusterVersion()).toMatch("node 2 may be running");
   node.elapse(maxElectionTimeoutMs / 2);
-  expect(raisings(node)).toEqual([]);
+  expect(getVersionEntries(node)).toEqual([]);
   expect(node.core.raiseClusterVersion()).toBeNull();
-  expect(raisings(node)).toHaveLength(1);
+  expect(getVersionEntries(node)).toHaveLength(1);
   expect(node.core.raiseClusterVersion()).toBeNull();
-  expect(raisings(node)).toHaveLength(1);
+  expect(getVersionEntries(node)).toHaveLength(1);
 });
 
 test("a follower with an outdated binary receives heartbeats but no entries", () => {
   const entries = [versionEntry(1, 1, second)];
   const node = newNode({ entries }).elect();
-  node.core.memberKnows(1, 2);
+  node.core.setSupportedVersion(1, 2);
   node.elapse(heartbeatMs);
   const lengths = (to: number): number[] =>
     node
@@ -191,7 +191,7 @@ test("a follower with an outdated binary receives heartbeats but no entries", ()
       .filter((append) => append.to === to)
       .map(({ request }) => request.entries.length);
   expect(lengths(2)).toEqual([0]);
-  node.core.memberKnows(2, 2);
+  node.core.setSupportedVersion(2, 2);
   expect(lengths(2)).toEqual([1]);
 });
 
@@ -206,7 +206,7 @@ test("an upgrade is rolled back if a later leader overwrites its entry", () => {
 });
 
 test("the version survives a restart from the log, and from a snapshot without the entry", () => {
-  const entries = [versionEntry(1, 1, second), ...logOf([1, 1], 2)];
+  const entries = [versionEntry(1, 1, second), ...createLog([1, 1], 2)];
   const fromLog = newNode({ entries });
   expect(fromLog.core.clusterVersion).toBe(1);
   fromLog.append(appendEntries({ term: 1, after: [3, 1], commit: 3 }));
@@ -220,7 +220,7 @@ test("the version survives a restart from the log, and from a snapshot without t
 });
 
 test("a snapshot includes only the upgrades up to its last index", () => {
-  const entries = [...logOf([1]), versionEntry(2, 1, second)];
+  const entries = [...createLog([1]), versionEntry(2, 1, second)];
   const { log } = newNode({ entries }).core;
   expect(log.metaAt(1)).toEqual({ index: 1, term: 1 });
   expect(log.metaAt(2)).toEqual({ index: 2, term: 1, clusterVersion: second });

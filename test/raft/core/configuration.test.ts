@@ -1,7 +1,7 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { Configuration } from "../../../raft/core/index.js";
-import { granted, logOf, TestNode, voteRequestsOf } from "./harness.js";
+import { granted, createLog, TestNode, getVoteRequests } from "./harness.js";
 
 test("the quorum value is the highest value that a majority has reached", () => {
   const values = fc.array(fc.integer({ min: 0, max: 9 }), { minLength: 1, maxLength: 9 });
@@ -34,11 +34,11 @@ test.each([
 
 test("ids need not be contiguous: nodes 7, 40 and 3 elect a leader that commits and serves reads", () => {
   const configuration = Configuration.of([7, 40, 3]);
-  const node = new TestNode({ id: 40, configuration, entries: logOf([1]) });
+  const node = new TestNode({ id: 40, configuration, entries: createLog([1]) });
   node.campaign();
-  const asked = voteRequestsOf(node.settle());
-  expect(asked.map(({ to }) => to)).toEqual([3, 7]);
-  node.core.requestVoteReplied(7, asked[1]!.request, granted(asked[1]!.request));
+  const requested = getVoteRequests(node.settle());
+  expect(requested.map(({ to }) => to)).toEqual([3, 7]);
+  node.core.requestVoteReplied(7, requested[1]!.request, granted(requested[1]!.request));
   expect(node.core.role).toBe("leader");
   const round = node.core.requestRead();
   const sent = node.appends();

@@ -2,7 +2,7 @@ import { describe, expect, test } from "vitest";
 import {
   TestNode,
   appendEntries,
-  appendsOf,
+  getAppends,
   maxElectionTimeoutMs,
   heartbeatMs,
   success,
@@ -19,13 +19,13 @@ function pass(node: TestNode, ms: number, low: readonly number[] = []): number[]
     const { requests } = node.settle();
     for (const out of requests) {
       if (out.request.type === "TimeoutNow") timeouts.push(out.to);
-      else if ("context" in out) answer(node, out, low.includes(out.to));
+      else if ("context" in out) respond(node, out, low.includes(out.to));
     }
   }
   return timeouts;
 }
 
-function answer(node: TestNode, { to, context }: OutgoingAppend, diskIsLow: boolean): void {
+function respond(node: TestNode, { to, context }: OutgoingAppend, diskIsLow: boolean): void {
   const reply = { ...success(node.core.term), avoidLeadership: diskIsLow || undefined };
   node.core.appendEntriesReplied(to, context, reply);
 }
@@ -70,13 +70,13 @@ describe("a node whose disk is nearly full", () => {
     // No follower has replied in this term yet.
     const first = node.settle();
     expect(first.requests.every(({ request }) => request.type !== "TimeoutNow")).toBe(true);
-    for (const append of appendsOf(first)) answer(node, append, true);
+    for (const append of getAppends(first)) respond(node, append, true);
     expect(pass(node, 4 * maxElectionTimeoutMs, [1, 2])).toEqual([]);
     expect(node.core.role).toBe("leader");
     expect(node.core.propose(command)).toEqual({ outcome: "diskIsLow" });
     const round = node.core.requestRead();
     const sent = node.appends();
-    for (const append of sent) answer(node, append, true);
+    for (const append of sent) respond(node, append, true);
     expect(node.settle().reads).toMatchObject([{ round }]);
   });
 
@@ -117,17 +117,17 @@ describe("a node whose disk is nearly full", () => {
 
   test("cancels the transfer and remains leader if the target's disk fills up", () => {
     const { node, sent } = handingOver();
-    for (const append of sent) answer(node, append, true);
+    for (const append of sent) respond(node, append, true);
     expect(pass(node, 4 * maxElectionTimeoutMs, [1, 2])).toEqual([]);
     expect(node.core.propose(command)).toEqual({ outcome: "diskIsLow" });
     const round = node.core.requestRead();
-    for (const append of node.appends()) answer(node, append, true);
+    for (const append of node.appends()) respond(node, append, true);
     expect(node.settle().reads).toMatchObject([{ round }]);
   });
 
   test("immediately retargets the transfer to a follower that now has free space", () => {
     const { node, sent } = handingOver();
-    for (const append of sent) answer(node, append, append.to === 1);
+    for (const append of sent) respond(node, append, append.to === 1);
     expect(pass(node, heartbeatMs, [1])).toEqual([2]);
   });
 
@@ -135,17 +135,17 @@ describe("a node whose disk is nearly full", () => {
     const { node, sent } = handingOver();
     node.core.setDiskIsLow(false);
     expect(node.core.propose(command)).toMatchObject({ outcome: "accepted" });
-    for (const append of sent) answer(node, append, false);
+    for (const append of sent) respond(node, append, false);
     expect(pass(node, 2 * maxElectionTimeoutMs)).toEqual([]);
   });
 
   test("does not cancel the transfer once TimeoutNow is sent", () => {
     const { node, sent } = handingOver();
     const [first, second] = sent;
-    answer(node, first!, false);
+    respond(node, first!, false);
     expect(node.settle().requests.map(({ request }) => request.type)).toEqual(["TimeoutNow"]);
-    answer(node, second!, true);
-    for (const append of node.appends()) answer(node, append, true);
+    respond(node, second!, true);
+    for (const append of node.appends()) respond(node, append, true);
     expect(node.core.propose(command)).toEqual({ outcome: "handingOver" });
     expect(pass(node, 4 * maxElectionTimeoutMs, [1, 2])).toEqual([]);
     expect(node.core.propose(command)).toEqual({ outcome: "diskIsLow" });

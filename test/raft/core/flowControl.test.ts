@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 import { entryOverheadBytes } from "../../../raft/core/index.js";
-import { TestNode, appendsOf, heartbeatMs, logOf, mismatch, type Setup } from "./harness.js";
+import { TestNode, getAppends, heartbeatMs, createLog, mismatch, type Setup } from "./harness.js";
 
 /** Creates the leader of two nodes. Its follower is in the replicate state with nothing in flight. */
 function leader(setup: Setup = {}): TestNode {
@@ -13,7 +13,7 @@ function indexesOf(node: TestNode): number[][] {
 
 describe("a follower of unknown state is probed", () => {
   test("one request at a time, until one matches", () => {
-    const node = new TestNode({ clusterSize: 2, entries: logOf([1, 1, 1]) }).elect();
+    const node = new TestNode({ clusterSize: 2, entries: createLog([1, 1, 1]) }).elect();
     const [probe] = node.appends();
     node.core.appendEntriesReplied(1, probe!.context, mismatch(2, 2));
     const [second] = node.appends();
@@ -25,7 +25,7 @@ describe("a follower of unknown state is probed", () => {
   });
 
   test("heartbeats continue while probing, but their replies don't advance the match index", () => {
-    const node = new TestNode({ clusterSize: 2, entries: logOf([1, 1, 1]) }).elect();
+    const node = new TestNode({ clusterSize: 2, entries: createLog([1, 1, 1]) }).elect();
     node.appends();
     node.elapse(heartbeatMs);
     const [beat] = node.appends();
@@ -71,7 +71,7 @@ describe("replication to a matching follower is pipelined", () => {
     const sent: (number | undefined)[][] = [];
     const step = (command: string): void => {
       node.propose(command);
-      const appends = appendsOf(node.ready());
+      const appends = getAppends(node.ready());
       sent.push(appends.map(({ request }) => request.entries.at(-1)?.index));
       for (const append of appends) node.acknowledge(append);
     };
@@ -81,7 +81,7 @@ describe("replication to a matching follower is pipelined", () => {
     expect(node.core.log.durableIndex).toBe(1);
     expect(node.core.log.commitIndex).toBe(4);
     node.persist();
-    expect(appendsOf(node.ready()).map(({ context }) => context.lastIndex)).toEqual([6, 6]);
+    expect(getAppends(node.ready()).map(({ context }) => context.lastIndex)).toEqual([6, 6]);
   });
 
   test("requests hold at most maxAppendEntries entries", () => {
@@ -191,7 +191,7 @@ describe("an unresponsive follower", () => {
   });
 
   test("is not probed again when a heartbeat fails", () => {
-    const node = new TestNode({ clusterSize: 2, entries: logOf([1, 1]) }).elect();
+    const node = new TestNode({ clusterSize: 2, entries: createLog([1, 1]) }).elect();
     const [probe] = node.appends();
     node.elapse(heartbeatMs);
     const [beat] = node.appends();
@@ -243,14 +243,14 @@ describe("uncommitted bytes are bounded", () => {
   test("uncommitted entries of earlier leaders don't count", () => {
     const node = new TestNode({
       clusterSize: 2,
-      entries: logOf([1, 1, 1]),
+      entries: createLog([1, 1, 1]),
       maxUncommittedBytes: bytes,
     }).elect();
     node.propose(command);
     expect(node.core.propose([new Uint8Array(1)])).toEqual({ outcome: "overloaded" });
     node.sync();
     node.propose(command);
-    expect(appendsOf(node.settle())).toHaveLength(1);
+    expect(getAppends(node.settle())).toHaveLength(1);
   });
 });
 

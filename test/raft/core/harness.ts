@@ -68,7 +68,7 @@ export class TestNode {
       id,
       { ...coreOptions, ...options },
       {
-        configuration: configuration ?? clusterOf(clusterSize),
+        configuration: configuration ?? createConfiguration(clusterSize),
         hardState: hardState ?? { term: entries?.at(-1)?.term ?? 0, votedFor: -1 },
         snapshot: snapshot ?? { index: 0, term: 0 },
         entries: entries ?? [],
@@ -108,7 +108,7 @@ export class TestNode {
 
   /** Drains the outgoing AppendEntries requests. */
   appends(): OutgoingAppend[] {
-    return appendsOf(this.settle());
+    return getAppends(this.settle());
   }
 
   /** Delivers a request, completes any save, and returns the reply. */
@@ -130,7 +130,7 @@ export class TestNode {
   /** Wins an election with the votes of the lowest-numbered nodes and persists the no-op. */
   elect(): this {
     this.campaign();
-    for (const { to, request } of voteRequestsOf(this.settle())) {
+    for (const { to, request } of getVoteRequests(this.settle())) {
       if (this.core.role === "candidate")
         this.core.requestVoteReplied(to, request, granted(request));
     }
@@ -141,7 +141,7 @@ export class TestNode {
   /** Wins the pre-vote. The RequestVote messages are held until `settle`. */
   campaign(): void {
     this.elapse(Math.max(0, this.core.nextDeadline - this.now));
-    for (const { to, request } of voteRequestsOf(this.settle())) {
+    for (const { to, request } of getVoteRequests(this.settle())) {
       if (this.core.role === "pre-candidate")
         this.core.requestVoteReplied(to, request, granted(request));
     }
@@ -219,11 +219,11 @@ function merge(a: Ready, b: Ready): Ready {
   };
 }
 
-export function appendsOf({ requests }: Pick<Ready, "requests">): OutgoingAppend[] {
+export function getAppends({ requests }: Pick<Ready, "requests">): OutgoingAppend[] {
   return requests.filter((out) => "context" in out);
 }
 
-export function voteRequestsOf({
+export function getVoteRequests({
   requests,
 }: {
   readonly requests: readonly OutgoingRequest[];
@@ -234,7 +234,7 @@ export function voteRequestsOf({
 }
 
 /** Creates a configuration with ids 0 to `size` - 1. */
-export function clusterOf(size: number): Configuration {
+export function createConfiguration(size: number): Configuration {
   return Configuration.of(Array.from({ length: size }).keys());
 }
 
@@ -267,7 +267,7 @@ export function bytes(text: string): Uint8Array {
 }
 
 /** Creates entries with the given terms, starting at index `first`. */
-export function logOf(terms: readonly number[], first = 1): LogEntry[] {
+export function createLog(terms: readonly number[], first = 1): LogEntry[] {
   return terms.map((term, at) => {
     const index = first + at;
     return { index, term, command: bytes(`${index}/${term}`) };
@@ -292,7 +292,7 @@ export function appendEntries(fields: AppendFields): AppendEntries {
     from,
     prevLogIndex: after[0],
     prevLogTerm: after[1],
-    entries: logOf(terms, after[0] + 1),
+    entries: createLog(terms, after[0] + 1),
     leaderCommit: commit,
   };
 }
@@ -319,7 +319,7 @@ export function granted(request: RequestVote): RequestVoteReply {
   return { type: "RequestVoteReply", term, voteGranted: true, voteState: 3 };
 }
 
-export function refused(term: number): RequestVoteReply {
+export function rejected(term: number): RequestVoteReply {
   return { type: "RequestVoteReply", term, voteGranted: false, voteState: 1 };
 }
 

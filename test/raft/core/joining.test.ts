@@ -9,7 +9,7 @@ import {
   mismatch,
   requestVote,
   TestNode,
-  voteRequestsOf,
+  getVoteRequests,
   type OutgoingAppend,
 } from "./harness.js";
 import { startCores } from "../../sim/core/cores.js";
@@ -30,8 +30,8 @@ function append(term: number, admits?: number, count = 0, prevLogIndex = 0): App
 const candidate = (term: number) => requestVote(term, 2, [100, term], { leadershipTransfer: true });
 
 /** Replies to the node's term queries. `terms` is keyed by peer id. */
-function tell(node: TestNode, terms: Readonly<Record<number, number>>): void {
-  for (const { to, request } of voteRequestsOf(node.settle())) {
+function reportTerms(node: TestNode, terms: Readonly<Record<number, number>>): void {
+  for (const { to, request } of getVoteRequests(node.settle())) {
     const term = terms[to];
     if (term === undefined) continue;
     node.core.requestVoteReplied(to, request, {
@@ -47,8 +47,8 @@ describe("a node with an empty data directory", () => {
   test("queries all peers for their terms, and neither votes nor campaigns", () => {
     const node = new TestNode({ hardState: blank });
     node.elapse(0);
-    const asked = voteRequestsOf(node.settle());
-    expect(asked.map(({ to, request }) => [to, request.term, request.preVote])).toEqual([
+    const requested = getVoteRequests(node.settle());
+    expect(requested.map(({ to, request }) => [to, request.term, request.preVote])).toEqual([
       [1, 0, true],
       [2, 0, true],
     ]);
@@ -62,10 +62,10 @@ describe("a node with an empty data directory", () => {
   test("votes once all peers have reported term 0", () => {
     const node = new TestNode({ hardState: blank });
     node.elapse(0);
-    tell(node, { 1: 0 });
+    reportTerms(node, { 1: 0 });
     expect(node.core.isJoining).toBe(true);
     node.elapse(1000);
-    tell(node, { 2: 0 });
+    reportTerms(node, { 2: 0 });
     expect(node.core.isJoining).toBe(false);
     expect(node.settle().hardState).toEqual({ term: 0, votedFor: -1 });
     expect(node.vote(candidate(1)).voteGranted).toBe(true);
@@ -74,15 +74,15 @@ describe("a node with an empty data directory", () => {
   test("does not bootstrap a new cluster after learning of an existing one", () => {
     const node = new TestNode({ hardState: blank });
     node.elapse(0);
-    node.core.clusterIsOld();
-    tell(node, { 1: 0, 2: 0 });
+    node.core.reportExistingCluster();
+    reportTerms(node, { 1: 0, 2: 0 });
     expect(node.core).toMatchObject({ isJoining: true, term: 1 });
   });
 
   test("is admitted by a leader of the highest term, and grants no other vote in that term", () => {
     const node = new TestNode({ hardState: blank });
     node.elapse(0);
-    tell(node, { 1: 3, 2: 5 });
+    reportTerms(node, { 1: 3, 2: 5 });
     expect(node.append(append(4)).success).toBe(false);
     const { joining: nonce } = node.append(append(5, undefined, 3));
     expect(nonce).toBeGreaterThan(0);
@@ -124,7 +124,7 @@ describe("a node with an empty data directory", () => {
     const node = new TestNode({ entries: [entry(1, 2)], hardState: { term: 2, votedFor: 2 } });
     const { joining: nonce } = node.append({ ...append(2, lostEntries, 0, 0) });
     node.elapse(0);
-    tell(node, { 1: 2, 2: 2 });
+    reportTerms(node, { 1: 2, 2: 2 });
     node.core.appendEntries(append(2, nonce, 0, 0), 99);
     expect(node.settle().hardState).toEqual({ term: 2, votedFor: 2 });
     expect(node.core.isJoining).toBe(false);
@@ -140,7 +140,7 @@ describe("a node with an empty data directory", () => {
   });
 });
 
-function leading(): TestNode {
+function createLeader(): TestNode {
   const node = new TestNode({ clusterSize: 3 }).elect();
   for (const sent of node.appends()) node.acknowledge(sent);
   return node;
@@ -204,7 +204,7 @@ describe("a leader", () => {
   });
 
   test("detects that a follower lost acknowledged entries", () => {
-    const node = leading();
+    const node = createLeader();
     node.elapse(25);
     for (const { to, context } of node.appends()) {
       node.core.appendEntriesReplied(to, context, {
@@ -222,15 +222,15 @@ describe("a leader", () => {
     const node = new TestNode({ clusterSize: 3 }).elect();
     const toFirst = (): OutgoingAppend => node.appends().find(({ to }) => to === 1)!;
     const { term } = node.core;
-    const refused = { type: "AppendEntriesReply" as const, term, success: false };
-    const success = { ...refused, success: true, updateNextIndex: 0 };
+    const rejected = { type: "AppendEntriesReply" as const, term, success: false };
+    const success = { ...rejected, success: true, updateNextIndex: 0 };
     const probe = toFirst();
     node.elapse(heartbeatMs);
     const beat = toFirst();
     expect(beat.request.entries).toEqual([]);
     // The earlier probe was rejected by a process that then crashed and lost its disk.
     node.core.appendEntriesReplied(1, beat.context, { ...success, joining: 77 });
-    node.core.appendEntriesReplied(1, probe.context, { ...refused, updateNextIndex: 1 });
+    node.core.appendEntriesReplied(1, probe.context, { ...rejected, updateNextIndex: 1 });
     for (let i = 0; i < 4; i++) {
       node.elapse(heartbeatMs);
       for (const { to, context } of node.appends())
@@ -246,10 +246,10 @@ describe("a leader", () => {
       snapshot: { index: 6, term: 2 },
       hardState: { term: 2, votedFor: -1 },
     }).elect();
-    const refused = { type: "AppendEntriesReply" as const, term: node.core.term, success: false };
+    const rejected = { type: "AppendEntriesReply" as const, term: node.core.term, success: false };
     const toFirst = (): OutgoingAppend => node.appends().find(({ to }) => to === 1)!;
     // Backtrack from the end of the log until a snapshot is needed.
-    node.core.appendEntriesReplied(1, toFirst().context, { ...refused, updateNextIndex: 1 });
+    node.core.appendEntriesReplied(1, toFirst().context, { ...rejected, updateNextIndex: 1 });
     node.elapse(heartbeatMs);
     const late = toFirst();
     expect([late.request.prevLogIndex, late.request.entries]).toEqual([7, []]);
@@ -257,7 +257,7 @@ describe("a leader", () => {
     node.core.snapshotSent(1, node.core.term, { index: 7, term: node.core.term }, true);
     expect(node.core.followers()[0]!.matchIndex).toBe(7);
     // This request was rejected before the snapshot was installed, and its reply was delayed.
-    node.core.appendEntriesReplied(1, late.context, { ...refused, updateNextIndex: 1 });
+    node.core.appendEntriesReplied(1, late.context, { ...rejected, updateNextIndex: 1 });
     expect(node.core.followers()[0]).toMatchObject({ joining: false, matchIndex: 7 });
   });
 });

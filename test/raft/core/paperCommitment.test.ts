@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { TestNode, appendEntries, heartbeatMs, logOf, mismatch } from "./harness.js";
+import { TestNode, appendEntries, heartbeatMs, createLog, mismatch } from "./harness.js";
 
 describe("commitment (Raft §5.3, §5.4)", () => {
   test.each([
@@ -45,7 +45,7 @@ describe("commitment (Raft §5.3, §5.4)", () => {
     // S1 in the figure: the leader of term 4, which appended entry 2 as the leader of term 2.
     const node = new TestNode({
       clusterSize: 5,
-      entries: logOf([1, 2]),
+      entries: createLog([1, 2]),
       hardState: { term: 3, votedFor: -1 },
       maxAppendEntries: 1,
     }).elect();

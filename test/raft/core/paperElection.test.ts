@@ -6,22 +6,22 @@ import {
   minElectionTimeoutMs,
   granted,
   heartbeatMs,
-  logOf,
+  createLog,
   mismatch,
-  refused,
+  rejected,
   requestVote,
   success,
-  voteRequestsOf,
+  getVoteRequests,
 } from "./harness.js";
 
 /** Creates a candidate in a cluster of `size` nodes that has sent its RequestVote messages. */
 function candidate(size: number): {
   node: TestNode;
-  requests: ReturnType<typeof voteRequestsOf>;
+  requests: ReturnType<typeof getVoteRequests>;
 } {
   const node = new TestNode({ clusterSize: size });
   node.campaign();
-  return { node, requests: voteRequestsOf(node.settle()) };
+  return { node, requests: getVoteRequests(node.settle()) };
 }
 
 describe("terms (Raft §5.1)", () => {
@@ -38,7 +38,7 @@ describe("terms (Raft §5.1)", () => {
   });
 
   test("a newer term in a RequestVote is adopted even if the vote is rejected", () => {
-    const node = new TestNode({ entries: logOf([1, 2]) });
+    const node = new TestNode({ entries: createLog([1, 2]) });
     const reply = node.vote(requestVote(6, 1, [1, 1]));
     expect(reply).toMatchObject({ voteGranted: false, term: 6 });
     expect(node.core.term).toBe(6);
@@ -46,7 +46,7 @@ describe("terms (Raft §5.1)", () => {
 
   test("a candidate steps down on a newer term in a reply", () => {
     const { node, requests } = candidate(3);
-    node.core.requestVoteReplied(1, requests[0]!.request, refused(9));
+    node.core.requestVoteReplied(1, requests[0]!.request, rejected(9));
     expect([node.core.role, node.core.term]).toEqual(["follower", 9]);
   });
 
@@ -59,7 +59,7 @@ describe("terms (Raft §5.1)", () => {
   });
 
   test("requests from a stale term are rejected with the current term and have no effect", () => {
-    const node = new TestNode({ hardState: { term: 4, votedFor: -1 }, entries: logOf([1, 4]) });
+    const node = new TestNode({ hardState: { term: 4, votedFor: -1 }, entries: createLog([1, 4]) });
     const deadline = node.core.nextDeadline;
     node.elapse(100);
     const append = node.append(appendEntries({ term: 3, terms: [3, 3, 3], commit: 3 }));
@@ -108,11 +108,11 @@ describe("elections (Raft §5.2)", () => {
   });
 
   test("a candidate increments its term, votes for itself and requests votes from all peers", () => {
-    const node = new TestNode({ hardState: { term: 3, votedFor: 2 }, entries: logOf([1, 3]) });
+    const node = new TestNode({ hardState: { term: 3, votedFor: 2 }, entries: createLog([1, 3]) });
     node.campaign();
     const ready = node.ready();
     expect(ready.hardState).toEqual({ term: 4, votedFor: 0 });
-    expect(voteRequestsOf({ requests: ready.requestsAfterPersist })).toEqual(
+    expect(getVoteRequests({ requests: ready.requestsAfterPersist })).toEqual(
       [1, 2].map((to) => ({ to, request: requestVote(4, 0, [2, 3]) })),
     );
   });
@@ -143,7 +143,7 @@ describe("elections (Raft §5.2)", () => {
 
   test("a candidate rejected by a majority becomes a follower in the same term", () => {
     const { node, requests } = candidate(3);
-    for (const { to, request } of requests) node.core.requestVoteReplied(to, request, refused(1));
+    for (const { to, request } of requests) node.core.requestVoteReplied(to, request, rejected(1));
     expect([node.core.role, node.core.term]).toEqual(["follower", 1]);
   });
 
@@ -172,7 +172,7 @@ describe("elections (Raft §5.2)", () => {
   test("voters get the full election timeout, however slow the candidate's disk is", () => {
     const node = new TestNode();
     node.campaign();
-    const requests = voteRequestsOf({ requests: node.ready().requestsAfterPersist });
+    const requests = getVoteRequests({ requests: node.ready().requestsAfterPersist });
     node.elapse(2 * minElectionTimeoutMs - 1);
     expect([node.core.role, node.core.term]).toEqual(["candidate", 1]);
     node.persist();
@@ -196,7 +196,7 @@ describe("votes (Raft §5.2, §5.4.1)", () => {
   test("a node grants one vote per term, to the first candidate, and replies idempotently", () => {
     const node = new TestNode();
     expect(node.vote(requestVote(1, 2))).toEqual(granted(requestVote(1, 2)));
-    expect(node.vote(requestVote(1, 1))).toEqual(refused(1));
+    expect(node.vote(requestVote(1, 1))).toEqual(rejected(1));
     expect(node.vote(requestVote(1, 2)).voteGranted).toBe(true);
     expect(node.vote(requestVote(2, 1)).voteGranted).toBe(true);
   });
@@ -235,7 +235,7 @@ describe("votes (Raft §5.2, §5.4.1)", () => {
   ] as const)(
     "voter log $own, candidate's last entry $last: granted = $vote",
     ({ own, last, vote }) => {
-      const node = new TestNode({ entries: logOf(own) });
+      const node = new TestNode({ entries: createLog(own) });
       expect(node.vote(requestVote(3, 1, last)).voteGranted).toBe(vote);
     },
   );
@@ -251,7 +251,7 @@ describe("votes (Raft §5.2, §5.4.1)", () => {
 describe("a new leader (Raft §5.3, §8)", () => {
   test("appends a no-op at the start of its term (original bug 10)", () => {
     const noop = new Uint8Array([9]);
-    const node = new TestNode({ entries: logOf([1, 1]), noop }).elect();
+    const node = new TestNode({ entries: createLog([1, 1]), noop }).elect();
     expect(node.core.log.entry(3)).toEqual({ index: 3, term: 2, command: noop });
     const sent = node.appends();
     expect(sent.map(({ request }) => [request.prevLogIndex, request.prevLogTerm])).toEqual([
@@ -261,7 +261,7 @@ describe("a new leader (Raft §5.3, §8)", () => {
   });
 
   test("commits all earlier entries by committing its no-op", () => {
-    const node = new TestNode({ entries: logOf([1, 1]) }).elect();
+    const node = new TestNode({ entries: createLog([1, 1]) }).elect();
     for (const append of node.appends().slice(0, 1))
       node.core.appendEntriesReplied(append.to, append.context, success(2));
     expect(node.core.log.commitIndex).toBe(3);

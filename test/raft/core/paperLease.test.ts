@@ -5,8 +5,8 @@ import {
   maxElectionTimeoutMs,
   minElectionTimeoutMs,
   heartbeatMs,
-  logOf,
-  refused,
+  createLog,
+  rejected,
   requestVote,
   type Setup,
 } from "./harness.js";
@@ -32,7 +32,7 @@ function reads(node: TestNode, ms = 0): boolean {
   return read !== null && node.core.leaseHolds(read, node.now + ms);
 }
 
-function asks(term: number, kind: Parameters<typeof requestVote>[3] = {}) {
+function createVoteRequest(term: number, kind: Parameters<typeof requestVote>[3] = {}) {
   return requestVote(term, 2, [9, 9], kind);
 }
 
@@ -77,7 +77,7 @@ describe("a leader under its lease (thesis §6.4.1)", () => {
   });
 
   test("a new leader has no lease until it commits an entry in its term (§6.4)", () => {
-    const node = new TestNode({ ...lease, entries: logOf([1, 1]) }).elect();
+    const node = new TestNode({ ...lease, entries: createLog([1, 1]) }).elect();
     const probes = node.appends();
     node.elapse(heartbeatMs);
     // Heartbeats confirm leadership, but not what earlier leaders committed.
@@ -169,36 +169,39 @@ describe("a follower grants no vote for an election timeout after replying to th
   test.each([{ preVote: true }, { preVote: false }])("it rejects the request: %s", (kind) => {
     const node = follower();
     node.elapse(minElectionTimeoutMs - 1);
-    expect(node.vote(asks(9, kind)).voteGranted).toBe(false);
+    expect(node.vote(createVoteRequest(9, kind)).voteGranted).toBe(false);
     node.elapse(1);
-    expect(node.vote(asks(9, kind)).voteGranted).toBe(true);
+    expect(node.vote(createVoteRequest(9, kind)).voteGranted).toBe(true);
   });
 
   test("even if it learns of a newer term", () => {
     const node = follower();
-    const asked = requestVote(5, 0, [0, 0], { preVote: true });
-    node.core.requestVoteReplied(2, asked, refused(8));
+    const requested = requestVote(5, 0, [0, 0], { preVote: true });
+    node.core.requestVoteReplied(2, requested, rejected(8));
     expect([node.core.term, node.core.currentLeader]).toEqual([8, -1]);
     node.elapse(minElectionTimeoutMs - 1);
-    expect(node.vote(asks(9)).voteGranted).toBe(false);
+    expect(node.vote(createVoteRequest(9)).voteGranted).toBe(false);
   });
 
   test("even if it restarts", () => {
     const node = new TestNode({ ...lease, hardState: { term: 4, votedFor: 1 } });
     node.elapse(minElectionTimeoutMs - 1);
-    expect(node.vote(asks(9)).voteGranted).toBe(false);
+    expect(node.vote(createVoteRequest(9)).voteGranted).toBe(false);
     node.elapse(1);
-    expect(node.vote(asks(9)).voteGranted).toBe(true);
+    expect(node.vote(createVoteRequest(9)).voteGranted).toBe(true);
   });
 
   test("even if its connection to the leader is refused", () => {
     const node = follower();
     node.core.peerDown(1);
     node.elapse(minElectionTimeoutMs - 1);
-    expect([node.core.role, node.vote(asks(9)).voteGranted]).toEqual(["follower", false]);
+    expect([node.core.role, node.vote(createVoteRequest(9)).voteGranted]).toEqual([
+      "follower",
+      false,
+    ]);
   });
 
   test("a node that has never replied to a leader votes immediately", () => {
-    expect(new TestNode(lease).vote(asks(1)).voteGranted).toBe(true);
+    expect(new TestNode(lease).vote(createVoteRequest(1)).voteGranted).toBe(true);
   });
 });

@@ -15,7 +15,7 @@ import {
   heartbeatMs,
   success,
   TestNode,
-  voteRequestsOf,
+  getVoteRequests,
   type OutgoingAppend,
 } from "./harness.js";
 
@@ -52,7 +52,7 @@ describe("a leader", () => {
 
   beforeEach(() => {
     node = startNode().elect();
-    for (let id = 1; id < 6; id++) node.core.memberKnows(id, 4);
+    for (let id = 1; id < 6; id++) node.core.setSupportedVersion(id, 4);
     // Node 5 is unreachable.
     node.sync([1, 2, 3, 4]);
   });
@@ -204,7 +204,7 @@ describe("a leader", () => {
 });
 
 function elected(node: TestNode, voters: readonly number[]): boolean {
-  for (const { to, request } of voteRequestsOf(node.settle()))
+  for (const { to, request } of getVoteRequests(node.settle()))
     if (voters.includes(to)) node.core.requestVoteReplied(to, request, granted(request));
   return node.core.role === "leader";
 }
@@ -225,8 +225,8 @@ describe("while the voters change from 0, 1, 2 to 3, 4, 5", () => {
   }
 
   test("a candidate requests votes from both old and new voters", () => {
-    const asked = voteRequestsOf(candidate(0).settle()).map(({ to }) => to);
-    expect(asked).toEqual([1, 2, 3, 4, 5]);
+    const requested = getVoteRequests(candidate(0).settle()).map(({ to }) => to);
+    expect(requested).toEqual([1, 2, 3, 4, 5]);
   });
 
   test("a leader needs both majorities", () => {
@@ -240,6 +240,6 @@ describe("while the voters change from 0, 1, 2 to 3, 4, 5", () => {
 test("a non-voter never campaigns", () => {
   const learner = startNode(3);
   learner.elapse(100_000);
-  expect(voteRequestsOf(learner.settle())).toEqual([]);
+  expect(getVoteRequests(learner.settle())).toEqual([]);
   expect(learner.core.role).toBe("follower");
 });

@@ -3,11 +3,11 @@ import {
   TestNode,
   appendEntries,
   granted,
-  logOf,
+  createLog,
   mismatch,
   requestVote,
   success,
-  voteRequestsOf,
+  getVoteRequests,
 } from "./harness.js";
 
 /** Splits the replies of a `Ready` into those sent immediately and those sent after its save is durable. */
@@ -30,7 +30,7 @@ describe("state is persisted before the reply that depends on it (Raft Figure 2)
   });
 
   test("a rejected vote waits for the save if it carries a new term", () => {
-    const node = new TestNode({ entries: logOf([1]) });
+    const node = new TestNode({ entries: createLog([1]) });
     node.core.requestVote(requestVote(5, 1), 1);
     expect(replies(node).later).toHaveLength(1);
     node.core.requestVote(requestVote(5, 2), 2);
@@ -61,7 +61,7 @@ describe("state is persisted before the reply that depends on it (Raft Figure 2)
   });
 
   test("a reply that depends on no unsaved state is sent immediately", () => {
-    const node = new TestNode({ entries: logOf([1, 1]), hardState: { term: 1, votedFor: -1 } });
+    const node = new TestNode({ entries: createLog([1, 1]), hardState: { term: 1, votedFor: -1 } });
     node.core.appendEntries(appendEntries({ term: 1, after: [2, 1], terms: [1] }), 1);
     node.ready();
     node.core.appendEntries(appendEntries({ term: 1, after: [1, 1] }), 2);
@@ -74,13 +74,13 @@ describe("state is persisted before the reply that depends on it (Raft Figure 2)
     node.campaign();
     const ready = node.ready();
     expect(ready.requests).toEqual([]);
-    expect(voteRequestsOf({ requests: ready.requestsAfterPersist })).toHaveLength(2);
+    expect(getVoteRequests({ requests: ready.requestsAfterPersist })).toHaveLength(2);
   });
 
   test("a candidate's own vote counts only once it is on disk", () => {
     const node = new TestNode();
     node.campaign();
-    const requests = voteRequestsOf({ requests: node.ready().requestsAfterPersist });
+    const requests = getVoteRequests({ requests: node.ready().requestsAfterPersist });
     const { to, request } = requests[0]!;
     node.core.requestVoteReplied(to, request, granted(request));
     expect(node.core.role).toBe("candidate");
@@ -122,7 +122,7 @@ describe("pending saves", () => {
   test("the reply to a snapshot chunk waits for its term to be persisted", () => {
     const node = new TestNode({ hardState: { term: 1, votedFor: -1 } });
     node.core.snapshotChunk(2, 1);
-    node.core.answerSnapshotChunk(true, 10, 1);
+    node.core.replyToSnapshotChunk(true, 10, 1);
     const ready = node.ready();
     expect([ready.hardState?.term, ready.replies]).toEqual([2, []]);
     const reply = { type: "InstallSnapshotReply", term: 2, accepted: true, nextOffset: 10 };

@@ -3,27 +3,27 @@ import { maxSyncMs } from "../../../raft/core/coreOptions.js";
 import {
   TestNode,
   appendEntries,
-  appendsOf,
+  getAppends,
   maxElectionTimeoutMs,
   minElectionTimeoutMs,
   granted,
   heartbeatMs,
-  logOf,
+  createLog,
   mismatch,
-  refused,
+  rejected,
   requestVote,
-  voteRequestsOf,
+  getVoteRequests,
 } from "./harness.js";
 
 const preVote = { preVote: true };
 
 function preCandidate(size = 3): {
   node: TestNode;
-  requests: ReturnType<typeof voteRequestsOf>;
+  requests: ReturnType<typeof getVoteRequests>;
 } {
   const node = new TestNode({ clusterSize: size, hardState: { term: 4, votedFor: 1 } });
   node.elapse(minElectionTimeoutMs);
-  return { node, requests: voteRequestsOf(node.settle()) };
+  return { node, requests: getVoteRequests(node.settle()) };
 }
 
 describe("PreVote (thesis §9.6, original bug 10)", () => {
@@ -57,7 +57,7 @@ describe("PreVote (thesis §9.6, original bug 10)", () => {
   });
 
   test("a pre-vote is rejected if the log is behind or the term is not newer", () => {
-    const node = new TestNode({ entries: logOf([1, 1]) });
+    const node = new TestNode({ entries: createLog([1, 1]) });
     expect(node.vote(requestVote(2, 1, [1, 1], preVote)).voteGranted).toBe(false);
     expect(node.vote(requestVote(1, 1, [2, 1], preVote)).voteGranted).toBe(false);
     expect(node.vote(requestVote(2, 1, [2, 1], preVote)).voteGranted).toBe(true);
@@ -73,13 +73,13 @@ describe("PreVote (thesis §9.6, original bug 10)", () => {
 
   test("a pre-candidate rejected by a majority becomes a follower in its old term", () => {
     const { node, requests } = preCandidate();
-    for (const { to, request } of requests) node.core.requestVoteReplied(to, request, refused(4));
+    for (const { to, request } of requests) node.core.requestVoteReplied(to, request, rejected(4));
     expect([node.core.role, node.core.term]).toEqual(["follower", 4]);
   });
 
   test("a newer term in the reply is adopted", () => {
     const { node, requests } = preCandidate();
-    node.core.requestVoteReplied(1, requests[0]!.request, refused(8));
+    node.core.requestVoteReplied(1, requests[0]!.request, rejected(8));
     expect([node.core.role, node.core.term]).toEqual(["follower", 8]);
   });
 
@@ -154,7 +154,7 @@ describe("the election timer", () => {
   });
 
   test("is not reset by a rejected vote in a newer term", () => {
-    const node = new TestNode({ entries: logOf([1, 1]) });
+    const node = new TestNode({ entries: createLog([1, 1]) });
     for (let term = 2; node.core.role === "follower" && term < 100; term++) {
       node.elapse(heartbeatMs);
       if (node.core.role === "follower") node.vote(requestVote(term, 1, [1, 1]));
@@ -164,10 +164,10 @@ describe("the election timer", () => {
 });
 
 /** Advances the leader's clock by `ms`. The followers in `answering` reply to every request. */
-function beat(node: TestNode, ms: number, answering: readonly number[]): void {
+function beat(node: TestNode, ms: number, responsive: readonly number[]): void {
   for (let waited = 0; waited < ms && node.core.role === "leader"; waited += heartbeatMs) {
     node.elapse(heartbeatMs);
-    if (node.core.role === "leader") node.sync(answering);
+    if (node.core.role === "leader") node.sync(responsive);
   }
 }
 
@@ -218,7 +218,7 @@ describe("CheckQuorum (thesis §6.2, original bug 10)", () => {
   test("a leader whose disk stalls steps down and reports the reason", () => {
     const node = new TestNode().electAndSync();
     node.propose("a");
-    for (const append of appendsOf(node.ready())) node.acknowledge(append);
+    for (const append of getAppends(node.ready())) node.acknowledge(append);
     let ready = null;
     for (let waited = 0; waited < maxElectionTimeoutMs; waited += heartbeatMs) {
       expect(node.core.role).toBe("leader");
@@ -226,7 +226,7 @@ describe("CheckQuorum (thesis §6.2, original bug 10)", () => {
       ready = node.ready();
       // The followers are healthy and reply to every heartbeat.
       if (node.core.role === "leader")
-        for (const append of appendsOf(ready)) node.acknowledge(append);
+        for (const append of getAppends(ready)) node.acknowledge(append);
     }
     expect(node.core.role).toBe("follower");
     expect(ready?.softState?.steppedDown).toBe("disk stalled");
@@ -238,7 +238,7 @@ describe("CheckQuorum (thesis §6.2, original bug 10)", () => {
     const wait = (timeouts: number): void => {
       for (const end = node.now + timeouts * maxElectionTimeoutMs; node.now < end;) {
         node.elapse(heartbeatMs);
-        for (const { to, request, context } of appendsOf(node.ready()))
+        for (const { to, request, context } of getAppends(node.ready()))
           if (request.entries.length === 0) node.acknowledge({ to, request, context });
       }
     };
@@ -262,11 +262,11 @@ describe("CheckQuorum (thesis §6.2, original bug 10)", () => {
   test("a leader with a slow disk remains leader while the disk makes progress", () => {
     const node = new TestNode().electAndSync();
     node.propose("a");
-    for (const append of appendsOf(node.ready())) node.acknowledge(append);
+    for (const append of getAppends(node.ready())) node.acknowledge(append);
     for (let waited = 0; waited < 3 * maxElectionTimeoutMs; waited += heartbeatMs) {
-      node.core.diskMoved(node.now);
+      node.core.diskProgressed(node.now);
       node.elapse(heartbeatMs);
-      for (const append of appendsOf(node.ready())) node.acknowledge(append);
+      for (const append of getAppends(node.ready())) node.acknowledge(append);
     }
     expect(node.core.role).toBe("leader");
   });

@@ -2,10 +2,10 @@ import { describe, expect, test } from "vitest";
 import {
   TestNode,
   appendEntries,
-  appendsOf,
+  getAppends,
   maxElectionTimeoutMs,
   heartbeatMs,
-  logOf,
+  createLog,
   mismatch,
   requestVote,
 } from "./harness.js";
@@ -16,7 +16,7 @@ describe("linearizable reads by ReadIndex (thesis §6.4)", () => {
     const round = node.core.requestRead();
     const ready = node.ready();
     expect(ready.reads).toEqual([]);
-    const beats = appendsOf(ready);
+    const beats = getAppends(ready);
     expect(beats.map(({ to, request }) => [to, request.entries.length])).toEqual([
       [1, 0],
       [2, 0],
@@ -72,7 +72,7 @@ describe("linearizable reads by ReadIndex (thesis §6.4)", () => {
   });
 
   test("a rejection also confirms a read, since the follower is in the same term", () => {
-    const node = new TestNode({ entries: logOf([1, 1]) }).elect();
+    const node = new TestNode({ entries: createLog([1, 1]) }).elect();
     node.sync([2]);
     node.core.requestRead();
     const [beat] = node.appends();
@@ -81,7 +81,7 @@ describe("linearizable reads by ReadIndex (thesis §6.4)", () => {
   });
 
   test("a new leader's read waits for its no-op to commit", () => {
-    const node = new TestNode({ entries: logOf([1, 1, 1]) }).elect();
+    const node = new TestNode({ entries: createLog([1, 1, 1]) }).elect();
     const [withEntry] = node.appends();
     const round = node.core.requestRead();
     for (const beat of node.appends()) node.acknowledge(beat);
@@ -100,7 +100,7 @@ describe("linearizable reads by ReadIndex (thesis §6.4)", () => {
     node.acknowledge(beats[0]!);
     const ready = node.settle();
     expect(ready.reads).toEqual([{ round: first, index: 1 }]);
-    const next = appendsOf(ready);
+    const next = getAppends(ready);
     expect(next).toHaveLength(2);
     node.acknowledge(next[1]!);
     expect(node.settle().reads).toEqual([{ round: first + 1, index: 1 }]);
@@ -145,7 +145,7 @@ describe("pending reads", () => {
 
   test("fail when a new leader is deposed before its first commit", () => {
     // The next leader's log may be shorter and never reach the index that the read is waiting for.
-    const node = new TestNode({ entries: logOf([1, 1, 1]) }).elect();
+    const node = new TestNode({ entries: createLog([1, 1, 1]) }).elect();
     node.settle();
     node.core.requestRead();
     for (const beat of node.appends()) node.acknowledge(beat);

@@ -3,7 +3,7 @@ import {
   TestNode,
   appendEntries,
   heartbeatMs,
-  logOf,
+  createLog,
   mismatch,
   requestVote,
   success,
@@ -21,7 +21,7 @@ describe("AppendEntries, receiver (Raft Figure 2, §5.3)", () => {
   ])(
     "rejects entries after $fields.after ($why) with next index hint $hint",
     ({ fields, hint }) => {
-      const node = new TestNode({ entries: logOf(own) });
+      const node = new TestNode({ entries: createLog(own) });
       expect(node.append(appendEntries({ ...fields, terms: [8] }))).toEqual(mismatch(8, hint));
       expect(node.terms).toEqual(own);
     },
@@ -35,13 +35,13 @@ describe("AppendEntries, receiver (Raft Figure 2, §5.3)", () => {
     { fields: { term: 8, after: [0, 0], terms: [2] }, log: [2] },
     { fields: { term: 8, after: [6, 5], terms: [6, 6, 8] }, log: [1, 1, 4, 4, 5, 5, 6, 6, 8] },
   ])("appending $fields.terms after $fields.after results in the log $log", ({ fields, log }) => {
-    const node = new TestNode({ entries: logOf(own) });
+    const node = new TestNode({ entries: createLog(own) });
     expect(node.append(appendEntries(fields))).toEqual(success(8));
     expect(node.terms).toEqual(log);
   });
 
   test("a conflict truncates all later entries, and terms never decrease (original bug 6)", () => {
-    const node = new TestNode({ entries: logOf([1, 2, 2, 2, 2]) });
+    const node = new TestNode({ entries: createLog([1, 2, 2, 2, 2]) });
     node.append(appendEntries({ term: 3, after: [1, 1], terms: [3] }));
     expect(node.terms).toEqual([1, 3]);
     node.append(appendEntries({ term: 3, after: [2, 3], terms: [3] }));
@@ -64,7 +64,7 @@ describe("AppendEntries, receiver (Raft Figure 2, §5.3)", () => {
   });
 
   test("a heartbeat reply acknowledges only up to the heartbeat's prevLogIndex", () => {
-    const node = new TestNode({ entries: logOf([1, 1, 1]) });
+    const node = new TestNode({ entries: createLog([1, 1, 1]) });
     node.append(appendEntries({ term: 2, after: [1, 1], commit: 3 }));
     expect(node.core.log.commitIndex).toBe(1);
   });
@@ -75,13 +75,13 @@ describe("AppendEntries, receiver (Raft Figure 2, §5.3)", () => {
     { commit: 3, to: 3 },
     { commit: 9, to: 3 },
   ])("commit is min(leaderCommit $commit, last index of this request): $to (bug 8)", (row) => {
-    const node = new TestNode({ entries: logOf([1, 1, 1, 1, 1]) });
+    const node = new TestNode({ entries: createLog([1, 1, 1, 1, 1]) });
     node.append(appendEntries({ term: 2, after: [2, 1], terms: [1], commit: row.commit }));
     expect(node.core.log.commitIndex).toBe(row.to);
   });
 
   test("the commit index never decreases", () => {
-    const node = new TestNode({ entries: logOf([1, 1, 1]) });
+    const node = new TestNode({ entries: createLog([1, 1, 1]) });
     node.append(appendEntries({ term: 1, after: [3, 1], commit: 3 }));
     node.append(appendEntries({ term: 1, after: [3, 1], commit: 1 }));
     expect(node.core.log.commitIndex).toBe(3);
@@ -89,7 +89,7 @@ describe("AppendEntries, receiver (Raft Figure 2, §5.3)", () => {
   });
 
   test("entries that conflict with committed ones are rejected", () => {
-    const node = new TestNode({ entries: logOf([2, 2]) });
+    const node = new TestNode({ entries: createLog([2, 2]) });
     node.append(appendEntries({ term: 2, after: [2, 2], commit: 2 }));
     const reply = node.append(appendEntries({ term: 3, after: [1, 1], terms: [1, 1] }));
     expect(reply.success).toBe(false);
@@ -97,7 +97,7 @@ describe("AppendEntries, receiver (Raft Figure 2, §5.3)", () => {
   });
 
   test("entries before the snapshot are skipped (original bug 7)", () => {
-    const node = new TestNode({ snapshot: { index: 5, term: 2 }, entries: logOf([2, 2], 6) });
+    const node = new TestNode({ snapshot: { index: 5, term: 2 }, entries: createLog([2, 2], 6) });
     const request = appendEntries({ term: 3, after: [3, 1], terms: [1, 2, 2, 2, 3], commit: 8 });
     expect(node.append(request)).toEqual(success(3));
     expect(node.terms).toEqual([2, 2, 3]);
@@ -154,7 +154,7 @@ describe("AppendEntries, leader (Raft §5.3)", () => {
   });
 
   test("a lagging follower is located with UpdateNextIndex and caught up", () => {
-    const node = new TestNode({ entries: logOf([1, 1, 1, 2, 2]) }).elect();
+    const node = new TestNode({ entries: createLog([1, 1, 1, 2, 2]) }).elect();
     const [probe] = node.appends();
     expect(probe!.request.prevLogIndex).toBe(5);
     node.core.appendEntriesReplied(1, probe!.context, mismatch(3, 3));
@@ -168,7 +168,7 @@ describe("AppendEntries, leader (Raft §5.3)", () => {
   test.each([0, -100, 7, 1_000_000])(
     "an invalid hint of %s falls back to stepwise backtracking",
     (hint) => {
-      const node = new TestNode({ entries: logOf([1, 1, 1]) }).elect();
+      const node = new TestNode({ entries: createLog([1, 1, 1]) }).elect();
       const probed: number[] = [];
       for (let steps = 0; steps < 4; steps++) {
         const probe = node.appends().find(({ to }) => to === 1)!;
@@ -181,7 +181,7 @@ describe("AppendEntries, leader (Raft §5.3)", () => {
 });
 
 function leaderWithTwoSent(): { node: TestNode; sent: ReturnType<TestNode["appends"]> } {
-  const node = new TestNode({ entries: logOf([1, 1, 1]) }).electAndSync();
+  const node = new TestNode({ entries: createLog([1, 1, 1]) }).electAndSync();
   const sent: ReturnType<TestNode["appends"]> = [];
   for (const command of ["a", "b"]) {
     node.propose(command);
@@ -222,7 +222,7 @@ describe("stale replies are ignored (original bug 17)", () => {
   });
 
   test("a rejection of an earlier probe", () => {
-    const node = new TestNode({ entries: logOf([1, 1, 1, 1, 1]) }).elect();
+    const node = new TestNode({ entries: createLog([1, 1, 1, 1, 1]) }).elect();
     const first = node.appends()[0]!;
     node.core.appendEntriesReplied(1, first.context, mismatch(2, 3));
     const second = node.appends()[0]!;

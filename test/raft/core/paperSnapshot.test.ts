@@ -3,7 +3,7 @@ import {
   TestNode,
   appendEntries,
   heartbeatMs,
-  logOf,
+  createLog,
   mismatch,
   requestVote,
   success,
@@ -11,7 +11,7 @@ import {
 
 /** Creates a leader that has compacted its log up to index 6, and whose follower 1 has an empty log. */
 function leaderBeyondFollower(): TestNode {
-  const node = new TestNode({ entries: logOf([1, 1, 1, 1, 1]), clusterSize: 3 }).elect();
+  const node = new TestNode({ entries: createLog([1, 1, 1, 1, 1]), clusterSize: 3 }).elect();
   const sent = node.appends();
   node.acknowledge(sent.find(({ to }) => to === 2)!);
   node.settle();
@@ -22,7 +22,7 @@ function leaderBeyondFollower(): TestNode {
 
 describe("snapshots, receiver (Raft §7, Figure 13)", () => {
   test("a snapshot beyond the end of the log replaces the log", () => {
-    const node = new TestNode({ entries: logOf([1, 1]) });
+    const node = new TestNode({ entries: createLog([1, 1]) });
     expect(node.core.snapshotReceived(3, 1, { index: 9, term: 2 })).toBe(true);
     const ready = node.ready();
     expect(ready.saveId).not.toBe(0);
@@ -38,20 +38,20 @@ describe("snapshots, receiver (Raft §7, Figure 13)", () => {
   });
 
   test("entries after a matching snapshot are kept (original bug 12)", () => {
-    const node = new TestNode({ entries: logOf([1, 1, 2, 2]) });
+    const node = new TestNode({ entries: createLog([1, 1, 2, 2]) });
     expect(node.core.snapshotReceived(3, 1, { index: 2, term: 1 })).toBe(false);
     expect(node.ready().snapshot).toBeNull();
     expect([node.terms, node.core.log.commitIndex]).toEqual([[1, 1, 2, 2], 2]);
   });
 
   test("entries after a conflicting snapshot are removed (original bug 12)", () => {
-    const node = new TestNode({ entries: logOf([1, 1, 1, 1]) });
+    const node = new TestNode({ entries: createLog([1, 1, 1, 1]) });
     expect(node.core.snapshotReceived(3, 1, { index: 2, term: 2 })).toBe(true);
     expect([node.terms, node.core.log.lastIndex]).toEqual([[], 2]);
   });
 
   test("a stale snapshot never rolls a node back", () => {
-    const node = new TestNode({ entries: logOf([1, 1, 1, 1]) });
+    const node = new TestNode({ entries: createLog([1, 1, 1, 1]) });
     node.append(appendEntries({ term: 1, after: [4, 1], commit: 4 }));
     for (const meta of [
       { index: 3, term: 1 },
@@ -205,7 +205,10 @@ describe("snapshots, leader", () => {
 
 describe("restart from a snapshot", () => {
   test("the commit index starts at the snapshot index", () => {
-    const { core } = new TestNode({ snapshot: { index: 4, term: 2 }, entries: logOf([2, 3], 5) });
+    const { core } = new TestNode({
+      snapshot: { index: 4, term: 2 },
+      entries: createLog([2, 3], 5),
+    });
     expect([core.log.commitIndex, core.log.lastIndex, core.log.lastTerm]).toEqual([4, 6, 3]);
     expect(core.log.term(4)).toBe(2);
   });
@@ -213,7 +216,7 @@ describe("restart from a snapshot", () => {
   test("entries retained before the snapshot serve slightly lagging followers", () => {
     const node = new TestNode({
       snapshot: { index: 4, term: 1 },
-      entries: logOf([1, 1, 1, 1], 2),
+      entries: createLog([1, 1, 1, 1], 2),
     }).elect();
     const [probe] = node.appends();
     node.core.appendEntriesReplied(1, probe!.context, mismatch(2, 3));
@@ -222,7 +225,7 @@ describe("restart from a snapshot", () => {
   });
 
   test("a gap between log and snapshot violates an invariant", () => {
-    const broken = { snapshot: { index: 9, term: 1 }, entries: logOf([1, 1]) };
+    const broken = { snapshot: { index: 9, term: 1 }, entries: createLog([1, 1]) };
     expect(() => new TestNode(broken)).toThrow("gap");
   });
 });

@@ -6,10 +6,10 @@ import {
   minElectionTimeoutMs,
   granted,
   heartbeatMs,
-  logOf,
-  refused,
+  createLog,
+  rejected,
   requestVote,
-  voteRequestsOf,
+  getVoteRequests,
 } from "./harness.js";
 
 /** A follower of node 1, the leader of term 4. */
@@ -21,8 +21,8 @@ function follower(): TestNode {
 }
 
 /** Creates a pre-candidate whose leader, node 1, is down. */
-function orphan(id: number, terms: readonly number[] = []): TestNode {
-  const node = new TestNode({ id, hardState: { term: 4, votedFor: 1 }, entries: logOf(terms) });
+function createPreCandidate(id: number, terms: readonly number[] = []): TestNode {
+  const node = new TestNode({ id, hardState: { term: 4, votedFor: 1 }, entries: createLog(terms) });
   const after = [terms.length, terms.at(-1) ?? 0] as const;
   node.core.appendEntries(appendEntries({ term: 4, from: 1, after }), 1);
   node.settle();
@@ -32,7 +32,7 @@ function orphan(id: number, terms: readonly number[] = []): TestNode {
 }
 
 function voteRequestTo(peer: number, node: TestNode): RequestVote {
-  return voteRequestsOf(node.settle()).find(({ to }) => to === peer)!.request;
+  return getVoteRequests(node.settle()).find(({ to }) => to === peer)!.request;
 }
 
 describe("when the leader's process has exited", () => {
@@ -41,7 +41,7 @@ describe("when the leader's process has exited", () => {
     node.core.peerDown(1);
     node.elapse(heartbeatMs);
     expect(node.core.role).toBe("pre-candidate");
-    const { request } = voteRequestsOf(node.settle()).find(({ to }) => to === 2)!;
+    const { request } = getVoteRequests(node.settle()).find(({ to }) => to === 2)!;
     node.core.requestVoteReplied(2, request, granted(request));
     expect([node.core.role, node.core.term]).toEqual(["candidate", 5]);
   });
@@ -50,10 +50,10 @@ describe("when the leader's process has exited", () => {
     const node = follower();
     node.core.peerDown(1);
     node.elapse(heartbeatMs);
-    const first = voteRequestsOf(node.settle()).find(({ to }) => to === 2)!;
-    node.core.requestVoteReplied(2, first.request, refused(4));
+    const first = getVoteRequests(node.settle()).find(({ to }) => to === 2)!;
+    node.core.requestVoteReplied(2, first.request, rejected(4));
     node.elapse(2 * heartbeatMs);
-    const again = voteRequestsOf(node.settle()).find(({ to }) => to === 2);
+    const again = getVoteRequests(node.settle()).find(({ to }) => to === 2);
     expect(again?.request).toMatchObject({ preVote: true, term: 5 });
     expect(2 * heartbeatMs).toBeLessThan(minElectionTimeoutMs);
   });
@@ -67,7 +67,7 @@ describe("when the leader's process has exited", () => {
   });
 
   test("two simultaneous pre-candidates don't split the vote", () => {
-    const [low, high] = [orphan(0), orphan(2)];
+    const [low, high] = [createPreCandidate(0), createPreCandidate(2)];
     const fromLow = voteRequestTo(2, low);
     const fromHigh = voteRequestTo(0, high);
     const byHigh = high.vote(fromLow);
@@ -81,8 +81,8 @@ describe("when the leader's process has exited", () => {
   });
 
   test("of two simultaneous pre-candidates, the one with the longer log wins", () => {
-    const low = orphan(0, [4, 4]);
-    const high = orphan(2, [4]);
+    const low = createPreCandidate(0, [4, 4]);
+    const high = createPreCandidate(2, [4]);
     const fromLow = voteRequestTo(2, low);
     const fromHigh = voteRequestTo(0, high);
     expect(low.vote(fromHigh).voteGranted).toBe(false);
@@ -91,7 +91,7 @@ describe("when the leader's process has exited", () => {
   });
 
   test("a node that yielded retries quickly if the other candidate fails", () => {
-    const low = orphan(0);
+    const low = createPreCandidate(0);
     voteRequestTo(2, low);
     low.vote(requestVote(5, 2, [0, 0], { preVote: true }));
     expect(low.core.role).toBe("follower");
@@ -102,12 +102,12 @@ describe("when the leader's process has exited", () => {
   test("the number of fast retries is bounded", () => {
     const node = follower();
     node.core.peerDown(1);
-    let asked = 0;
+    let requested = 0;
     for (let i = 0; i < 100; i++) {
       node.elapse(2 * heartbeatMs);
-      asked += voteRequestsOf(node.settle()).length / 2;
+      requested += getVoteRequests(node.settle()).length / 2;
     }
-    expect(asked).toBeLessThan(40);
+    expect(requested).toBeLessThan(40);
   });
 
   test("the exit of a non-leader has no effect", () => {

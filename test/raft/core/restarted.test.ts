@@ -6,8 +6,8 @@ import {
   minElectionTimeoutMs,
   granted,
   heartbeatMs,
-  refused,
-  voteRequestsOf,
+  rejected,
+  getVoteRequests,
 } from "./harness.js";
 
 const hardState = { term: 4, votedFor: 1 };
@@ -22,7 +22,7 @@ describe("a node whose process has just started", () => {
   test("requests pre-votes immediately, since the whole cluster may have been down", () => {
     const node = restarted();
     node.elapse(heartbeatMs);
-    const { request } = voteRequestsOf(node.settle()).find(({ to }) => to === 2)!;
+    const { request } = getVoteRequests(node.settle()).find(({ to }) => to === 2)!;
     expect(request).toMatchObject({ preVote: true, term: 5 });
     node.core.requestVoteReplied(2, request, granted(request));
     expect([node.core.role, node.core.term]).toEqual(["candidate", 5]);
@@ -31,17 +31,17 @@ describe("a node whose process has just started", () => {
   test("retries quickly, since its peers may still be starting", () => {
     const node = restarted();
     node.elapse(heartbeatMs);
-    expect(voteRequestsOf(node.settle())).toHaveLength(2);
+    expect(getVoteRequests(node.settle())).toHaveLength(2);
     node.elapse(2 * heartbeatMs);
-    expect(voteRequestsOf(node.settle())).toHaveLength(2);
+    expect(getVoteRequests(node.settle())).toHaveLength(2);
     expect(3 * heartbeatMs).toBeLessThan(minElectionTimeoutMs);
   });
 
   test("does not disrupt a leader, and uses the normal election timeout after discovering one", () => {
     const node = restarted();
     node.elapse(heartbeatMs);
-    const { request } = voteRequestsOf(node.settle())[0]!;
-    node.core.requestVoteReplied(2, request, refused(4));
+    const { request } = getVoteRequests(node.settle())[0]!;
+    node.core.requestVoteReplied(2, request, rejected(4));
     expect(node.core.term).toBe(4);
     node.core.appendEntries(appendEntries({ term: 4, from: 1 }), 1);
     node.settle();
@@ -57,7 +57,7 @@ describe("a node whose process has just started", () => {
   ])("does not campaign early %s", (_which, options) => {
     const node = restarted(options);
     node.elapse(minElectionTimeoutMs - 1);
-    const elections = voteRequestsOf(node.settle()).filter(({ request }) => request.term > 0);
+    const elections = getVoteRequests(node.settle()).filter(({ request }) => request.term > 0);
     expect(elections).toEqual([]);
   });
 });

@@ -3,12 +3,12 @@ import { maxSyncMs } from "../../../raft/core/coreOptions.js";
 import {
   TestNode,
   appendEntries,
-  appendsOf,
+  getAppends,
   minElectionTimeoutMs,
   granted,
   heartbeatMs,
   requestVote,
-  voteRequestsOf,
+  getVoteRequests,
 } from "./harness.js";
 
 /** Grants a vote in `term`, saves it in `saveMs`, and returns the extra time until the node campaigns. */
@@ -24,7 +24,7 @@ function measureBackoff(node: TestNode, term: number, saveMs: number): number {
 test("a vote that arrives after the election timeout still counts", () => {
   const node = new TestNode();
   node.campaign();
-  const { to, request } = voteRequestsOf(node.settle())[0]!;
+  const { to, request } = getVoteRequests(node.settle())[0]!;
   node.elapse(maxSyncMs);
   expect(node.core.role).toBe("pre-candidate");
   node.core.requestVoteReplied(to, request, granted(request));
@@ -34,7 +34,7 @@ test("a vote that arrives after the election timeout still counts", () => {
 test.each([0, 1])("a late vote is ignored once a leader %i terms ahead is known", (ahead) => {
   const node = new TestNode();
   node.campaign();
-  const { to, request } = voteRequestsOf(node.settle())[0]!;
+  const { to, request } = getVoteRequests(node.settle())[0]!;
   node.append(appendEntries({ term: request.term + ahead, from: 2 }));
   node.core.requestVoteReplied(to, request, granted(request));
   expect(node.core.role).toBe("follower");
@@ -65,11 +65,11 @@ test("a leader with the slowest disk does not step down if its followers' disks 
   const wait = (ms: number): void => {
     for (const end = node.now + ms; node.now < end;) {
       node.elapse(heartbeatMs);
-      for (const heartbeat of appendsOf(node.ready())) node.acknowledge(heartbeat);
+      for (const heartbeat of getAppends(node.ready())) node.acknowledge(heartbeat);
     }
   };
   node.propose("a");
-  const appends = appendsOf(node.ready());
+  const appends = getAppends(node.ready());
   wait(1_000);
   for (const append of appends) node.acknowledge(append);
   expect(node.core.log.commitIndex).toBeGreaterThan(node.core.log.durableIndex);

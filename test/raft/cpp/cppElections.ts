@@ -1,5 +1,5 @@
 import {
-  askForTerm,
+  createTermQuery,
   type AppendEntries,
   type AppendEntriesReply,
   type RequestVote,
@@ -12,7 +12,7 @@ import {
   maxElectionTimeoutMs,
   minElectionTimeoutMs,
   heartbeatMs,
-  logOf,
+  createLog,
   TestNode,
   type OutgoingAppend,
 } from "../core/harness.js";
@@ -27,7 +27,7 @@ export class CppNode extends CppFollower {
   readonly #random: () => number;
 
   constructor(id: number, terms: readonly number[], random: () => number) {
-    super(logOf(terms), terms.length);
+    super(createLog(terms), terms.length);
     this.id = id;
     this.#random = random;
     this.term = terms.at(-1) ?? 0;
@@ -47,7 +47,7 @@ export class CppNode extends CppFollower {
     this.#votedFor = this.id;
     this.#resetTimer(now);
     return {
-      ...askForTerm(this.id),
+      ...createTermQuery(this.id),
       term: this.term,
       lastLogIndex: this.lastIndex,
       lastLogTerm: this.lastTerm,
@@ -61,7 +61,7 @@ export class CppNode extends CppFollower {
     this.role = "follower";
   }
 
-  heard(term: number, now: number): void {
+  received(term: number, now: number): void {
     if (term < this.term) return;
     this.meet(term);
     this.#resetTimer(now);
@@ -109,35 +109,35 @@ export class ElectionCluster {
   /** Broken links: "1>0" drops calls from node 1 to node 0. */
   readonly cut = new Set<string>();
   /** Paused nodes. */
-  readonly still = new Set<number>();
+  readonly paused = new Set<number>();
 
   /** @param terms the entry terms of each node's log. */
   constructor(terms: readonly (readonly number[])[], random: () => number) {
     const [own, ...others] = terms;
-    this.node = new TestNode({ peerPolicy: this.#policy, entries: logOf(own!), random });
+    this.node = new TestNode({ peerPolicy: this.#policy, entries: createLog(own!), random });
     this.cppNodes = others.map((log, i) => new CppNode(i + 1, log, random));
-    for (const cppNode of this.cppNodes) cppNode.heard(cppNode.term, this.node.now);
+    for (const cppNode of this.cppNodes) cppNode.received(cppNode.term, this.node.now);
   }
 
   /** Ids of the nodes that consider themselves leader. */
   get leaders(): number[] {
     const all = this.cppNodes.filter(({ role }) => role === "leader").map(({ id }) => id);
     if (this.node.core.role === "leader") all.unshift(0);
-    return all.filter((id) => !this.still.has(id));
+    return all.filter((id) => !this.paused.has(id));
   }
 
   run(ms: number, until: () => boolean = () => false): boolean {
     for (const end = this.node.now + ms; this.node.now < end;) {
       if (until()) return true;
       this.node.elapse(stepMs);
-      for (const cppNode of this.cppNodes) if (!this.still.has(cppNode.id)) this.#act(cppNode);
+      for (const cppNode of this.cppNodes) if (!this.paused.has(cppNode.id)) this.#act(cppNode);
       this.#deliver();
     }
     return until();
   }
 
   #reaches(from: number, to: number): boolean {
-    return !this.cut.has(`${from}>${to}`) && !this.still.has(to) && !this.still.has(from);
+    return !this.cut.has(`${from}>${to}`) && !this.paused.has(to) && !this.paused.has(from);
   }
 
   #act(cppNode: CppNode): void {
@@ -145,7 +145,8 @@ export class ElectionCluster {
     if (cppNode.isDue(now)) this.#campaign(cppNode);
     if (cppNode.role !== "leader" || now % heartbeatMs !== 0) return;
     for (const other of this.cppNodes)
-      if (other !== cppNode && this.#reaches(cppNode.id, other.id)) other.heard(cppNode.term, now);
+      if (other !== cppNode && this.#reaches(cppNode.id, other.id))
+        other.received(cppNode.term, now);
     if (this.#reaches(cppNode.id, 0)) this.#replicate(cppNode, cppNode.lastIndex);
   }
 
@@ -179,7 +180,7 @@ export class ElectionCluster {
     for (let { requests } = this.node.settle(); requests.length > 0;) {
       for (const out of requests) {
         if ("context" in out) this.#append(out);
-        else if (out.request.type === "RequestVote") this.#ask(out.to, out.request);
+        else if (out.request.type === "RequestVote") this.#sendRequest(out.to, out.request);
       }
       ({ requests } = this.node.settle());
     }
@@ -188,16 +189,16 @@ export class ElectionCluster {
   #append({ to, request, context }: OutgoingAppend): void {
     if (!this.#reaches(0, to)) return this.node.core.appendEntriesFailed(to, context);
     const cppNode = this.cppNodes[to - 1]!;
-    cppNode.heard(request.term, this.node.now);
+    cppNode.received(request.term, this.node.now);
     this.node.core.appendEntriesReplied(to, context, cppNode.append(request));
   }
 
   /** Like `MaybeCppPeer`, replaces a pre-vote with a term query. */
-  #ask(to: number, request: RequestVote): void {
+  #sendRequest(to: number, request: RequestVote): void {
     if (!this.#reaches(0, to)) return;
-    const asked = request.preVote ? askForTerm(0) : request;
-    const reply = { ...this.cppNodes[to - 1]!.vote(asked, this.node.now) };
-    if (request.preVote) reply.voteGranted = this.#policy.isWilling(reply.term, request);
+    const requested = request.preVote ? createTermQuery(0) : request;
+    const reply = { ...this.cppNodes[to - 1]!.vote(requested, this.node.now) };
+    if (request.preVote) reply.voteGranted = this.#policy.wouldGrantPreVote(reply.term, request);
     this.node.core.requestVoteReplied(to, request, reply);
   }
 }

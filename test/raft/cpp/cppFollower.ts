@@ -1,10 +1,10 @@
 import type { AppendEntries, AppendEntriesReply, LogEntry } from "../../../raft/core/index.js";
-import { withProvenCommit } from "../../../raft/cpp/maybeCppPeer.js";
+import { clampCommitIndex } from "../../../raft/cpp/maybeCppPeer.js";
 
 /** Models a C++ follower, which crashes on requests that the original does not handle. */
 export class CppFollower {
   /** The crash reason, or "" while running. */
-  ended = "";
+  crashReason = "";
   commitIndex: number;
   /** The last index covered by the snapshot. */
   snapshotIndex = 0;
@@ -34,12 +34,12 @@ export class CppFollower {
   }
 
   append(request: AppendEntries): AppendEntriesReply {
-    const { term, prevLogIndex, prevLogTerm, entries, leaderCommit } = withProvenCommit(request);
+    const { term, prevLogIndex, prevLogTerm, entries, leaderCommit } = clampCommitIndex(request);
     if (term < this.term) return this.#reply(false, -100);
     this.term = term;
     if (prevLogIndex > this.lastIndex) return this.#reply(false, this.lastIndex + 1);
     if (prevLogIndex < this.snapshotIndex) {
-      this.ended = `entry ${prevLogIndex} is in the snapshot at ${this.snapshotIndex}`;
+      this.crashReason = `entry ${prevLogIndex} is in the snapshot at ${this.snapshotIndex}`;
     }
     if (this.#termAt(prevLogIndex) !== prevLogTerm)
       return this.#reply(false, this.#firstOfConflict(prevLogIndex));
@@ -61,10 +61,10 @@ export class CppFollower {
 
   #take(entry: LogEntry): void {
     const present = this.entries[entry.index - 1];
-    if (entry.index > this.lastIndex + 1) this.ended = "a gap";
+    if (entry.index > this.lastIndex + 1) this.crashReason = "a gap";
     const sameTerm = present?.term === entry.term;
     if (sameTerm && Buffer.compare(present.command, entry.command) !== 0)
-      this.ended = "other bytes";
+      this.crashReason = "other bytes";
     // Later entries are not truncated, regardless of their terms.
     this.entries[entry.index - 1] = entry;
   }

@@ -2,17 +2,17 @@ import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { entryOverheadBytes } from "../../../raft/core/index.js";
 import { CppPolicy, appendBytesSafe } from "../../../raft/cpp/cppPolicy.js";
-import { withProvenCommit } from "../../../raft/cpp/maybeCppPeer.js";
+import { clampCommitIndex } from "../../../raft/cpp/maybeCppPeer.js";
 import {
   appendEntries,
   heartbeatMs,
-  logOf,
+  createLog,
   mismatch,
-  refused,
+  rejected,
   requestVote,
   success,
   TestNode,
-  voteRequestsOf,
+  getVoteRequests,
   type OutgoingAppend,
 } from "../core/harness.js";
 import { Prng } from "../../support/prng.js";
@@ -22,7 +22,7 @@ import { sampleOf } from "../../support/thorough.js";
 
 /** A leader whose followers may be C++ nodes. */
 function leader(terms: readonly number[] = [], setup = {}): TestNode {
-  return new TestNode({ peerPolicy: new CppPolicy(), entries: logOf(terms), ...setup }).elect();
+  return new TestNode({ peerPolicy: new CppPolicy(), entries: createLog(terms), ...setup }).elect();
 }
 
 const to = (sent: readonly OutgoingAppend[], id: number): OutgoingAppend[] =>
@@ -31,7 +31,7 @@ const to = (sent: readonly OutgoingAppend[], id: number): OutgoingAppend[] =>
 /** Summarizes each request to node 1: prevLogIndex, entry count and commit index. */
 function sentTo1(node: TestNode): string[] {
   return to(node.appends(), 1).map(({ request }) => {
-    const { prevLogIndex, entries, leaderCommit } = withProvenCommit(request);
+    const { prevLogIndex, entries, leaderCommit } = clampCommitIndex(request);
     return `${prevLogIndex}+${entries.length} c${leaderCommit}`;
   });
 }
@@ -178,7 +178,7 @@ test("a restarted follower is resent the whole log while proposals continue", ()
     }
     node.elapse(heartbeatMs);
   }
-  expect(restarted.ended).toBe("");
+  expect(restarted.crashReason).toBe("");
   expect(restarted.lastIndex).toBeGreaterThan(20);
   expect(node.core.followers()[0]!.matchIndex).toBe(restarted.lastIndex);
 });
@@ -200,10 +200,10 @@ function joining(): TestNode {
   return node;
 }
 
-function hear(node: TestNode, terms: readonly number[]): void {
-  const asked = voteRequestsOf(node.settle());
-  for (const { to: peer, request } of asked)
-    node.core.requestVoteReplied(peer, request, refused(terms[peer - 1]!));
+function receive(node: TestNode, terms: readonly number[]): void {
+  const requested = getVoteRequests(node.settle());
+  for (const { to: peer, request } of requested)
+    node.core.requestVoteReplied(peer, request, rejected(terms[peer - 1]!));
 }
 
 const entries = (after: readonly [number, number], terms: readonly number[]) =>
@@ -219,9 +219,9 @@ describe("under a C++ leader a joining node votes", () => {
 
   test("once it has received the whole log", () => {
     const node = joining();
-    hear(node, [3, 2]);
-    const refusal = replyToCppLeader(node, entries([2, 3], [3]));
-    expect(refusal).toEqual(mismatch(3, 1));
+    receive(node, [3, 2]);
+    const rejection = replyToCppLeader(node, entries([2, 3], [3]));
+    expect(rejection).toEqual(mismatch(3, 1));
     expect(node.core.isJoining).toBe(true);
     expect(replyToCppLeader(node, entries([0, 0], [3, 3, 3]))).toEqual(success(3));
     expect(node.core.isJoining).toBe(false);
@@ -230,7 +230,7 @@ describe("under a C++ leader a joining node votes", () => {
 
   test("not if a later leader has replaced this one", () => {
     const node = joining();
-    hear(node, [3, 4]);
+    receive(node, [3, 4]);
     expect(replyToCppLeader(node, entries([0, 0], [3]))).toMatchObject({ success: false, term: 4 });
     expect(node.core.isJoining).toBe(true);
   });
@@ -244,7 +244,7 @@ interface Voter {
 
 function voter(): Voter {
   const policy = new CppPolicy();
-  return { policy, node: new TestNode({ peerPolicy: policy, entries: logOf([4]) }) };
+  return { policy, node: new TestNode({ peerPolicy: policy, entries: createLog([4]) }) };
 }
 
 /** Creates a follower of node 1, a C++ node that is the leader of term 4. */
@@ -257,10 +257,10 @@ function followerInTerm4(): Voter {
 /** Runs a pre-vote in which the C++ nodes report `terms`, and returns the node's resulting role. */
 function preVote({ node, policy }: Voter, terms: Readonly<Record<number, number>>): string {
   node.elapse(node.core.nextDeadline - node.now);
-  for (const { to: peer, request } of voteRequestsOf(node.settle())) {
+  for (const { to: peer, request } of getVoteRequests(node.settle())) {
     const term = terms[peer];
     if (!request.preVote || term === undefined) continue;
-    const reply = { ...refused(term), voteGranted: policy.isWilling(term, request) };
+    const reply = { ...rejected(term), voteGranted: policy.wouldGrantPreVote(term, request) };
     node.core.requestVoteReplied(peer, request, reply);
   }
   // A candidate saves its own vote.
@@ -334,14 +334,14 @@ function electionCluster(seed: number, ...terms: readonly (readonly number[])[])
 }
 
 /** A new cluster of a TypeScript node and two C++ nodes, led by a C++ node. */
-function ledByCppNode(seed: number): { cluster: ElectionCluster; chief: number } {
+function ledByCppNode(seed: number): { cluster: ElectionCluster; leaderId: number } {
   const cluster = electionCluster(seed, [1], [1], [1]);
-  cluster.still.add(0);
+  cluster.paused.add(0);
   expect(cluster.run(3_000, () => cluster.leaders.length === 1)).toBe(true);
-  const [chief] = cluster.leaders as [number];
-  cluster.still.delete(0);
-  expect(cluster.run(100, () => cluster.node.core.currentLeader === chief)).toBe(true);
-  return { cluster, chief };
+  const [leaderId] = cluster.leaders as [number];
+  cluster.paused.delete(0);
+  expect(cluster.run(100, () => cluster.node.core.currentLeader === leaderId)).toBe(true);
+  return { cluster, leaderId };
 }
 
 const maxElectMs = 6_000;
@@ -373,30 +373,30 @@ describe("a TypeScript node and two C++ nodes", () => {
     "elect a leader after the C++ leader fails (failure detected by the TypeScript node: %s)",
     (known) => {
       for (const seed of seeds) {
-        const { cluster, chief } = ledByCppNode(seed);
-        cluster.still.add(chief);
-        if (known) cluster.node.core.peerDown(chief);
+        const { cluster, leaderId } = ledByCppNode(seed);
+        cluster.paused.add(leaderId);
+        if (known) cluster.node.core.peerDown(leaderId);
         expect(cluster.run(maxElectMs, () => cluster.leaders.length > 0)).toBe(true);
       }
     },
   );
 
   test.each([
-    ["is unreachable from the leader", (chief: number) => [`${chief}>0`]],
-    ["is partitioned from the leader", (chief: number) => [`${chief}>0`, `0>${chief}`]],
+    ["is unreachable from the leader", (leaderId: number) => [`${leaderId}>0`]],
+    ["is partitioned from the leader", (leaderId: number) => [`${leaderId}>0`, `0>${leaderId}`]],
     ["is unreachable from all peers", () => ["1>0", "2>0"]],
     ["is isolated", () => ["1>0", "2>0", "0>1", "0>2"]],
   ])(
     "keep a C++ leader while the TypeScript node %s, and after the partition heals",
     (_name, cuts) => {
       for (const seed of seeds.slice(0, 10)) {
-        const { cluster, chief } = ledByCppNode(seed);
+        const { cluster, leaderId } = ledByCppNode(seed);
         const { term } = cluster.node.core;
-        for (const cut of cuts(chief)) cluster.cut.add(cut);
+        for (const cut of cuts(leaderId)) cluster.cut.add(cut);
         cluster.run(minuteMs);
         cluster.cut.clear();
-        expect(cluster.run(1_000, () => cluster.node.core.currentLeader === chief)).toBe(true);
-        expect([cluster.leaders, cluster.node.core.term]).toEqual([[chief], term]);
+        expect(cluster.run(1_000, () => cluster.node.core.currentLeader === leaderId)).toBe(true);
+        expect([cluster.leaders, cluster.node.core.term]).toEqual([[leaderId], term]);
       }
     },
   );
@@ -471,27 +471,27 @@ test("under arbitrary message loss, no C++ node crashes and all logs converge", 
         const terms = Array.from({ length: common }, (_, i) => (i < 3 ? 1 : 2));
         const node = new TestNode({
           peerPolicy: new CppPolicy(),
-          entries: logOf(terms),
+          entries: createLog(terms),
           hardState: { term: 4, votedFor: -1 },
         }).elect();
         const followers = kept.map((length, i) => {
           const committed = Math.min(length, common);
           const tail = Array.from({ length: tails[i]! }, () => 3);
           return new CppFollower(
-            logOf([...terms.slice(0, committed), ...(committed === common ? tail : [])]),
+            createLog([...terms.slice(0, committed), ...(committed === common ? tail : [])]),
             committed,
           );
         });
         const cluster = new LossyCluster(node, followers);
         for (const [what, at] of steps) {
           cluster.step(what, at);
-          expect(followers.map(({ ended }) => ended)).toEqual(["", ""]);
+          expect(followers.map(({ crashReason: ended }) => ended)).toEqual(["", ""]);
         }
         for (let i = 0; i < 200; i++) cluster.step(i % 4 < 2 ? "deliver" : "wait", i % 2);
         const { log } = node.core;
         expect(log.commitIndex).toBe(log.lastIndex);
         for (const follower of followers) {
-          expect(follower.ended).toBe("");
+          expect(follower.crashReason).toBe("");
           expect(follower.commitIndex).toBe(log.lastIndex);
           for (let index = 1; index <= log.lastIndex; index++)
             expect(follower.entries[index - 1]).toEqual(log.entry(index));

@@ -6,7 +6,7 @@ import type {
   RequestVoteReply,
 } from "../../../raft/core/types.js";
 import { CppPolicy } from "../../../raft/cpp/cppPolicy.js";
-import { MaybeCppPeer, type LosablePeer } from "../../../raft/cpp/maybeCppPeer.js";
+import { MaybeCppPeer, type MonitoredPeer } from "../../../raft/cpp/maybeCppPeer.js";
 import { PeerKind } from "../../../raft/cpp/peerKind.js";
 import type { CallOptions } from "../../../rpc/mprpcController.js";
 import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
@@ -19,20 +19,20 @@ afterEach(() => {
 });
 
 /** Records the requests sent to the peer and never replies. */
-class SilentPeer implements LosablePeer {
+class SilentPeer implements MonitoredPeer {
   onDown = (): void => {};
   onLost = (): void => {};
   readonly sent: string[] = [];
   readonly votes: RequestVote[] = [];
-  answerVote: ((reply: RequestVoteReply | null) => void) | null = null;
-  answerEntries: ((reply: AppendEntriesReply | null) => void) | null = null;
+  replyToVote: ((reply: RequestVoteReply | null) => void) | null = null;
+  replyToAppend: ((reply: AppendEntriesReply | null) => void) | null = null;
   AppendEntries(_: AppendEntries, done: (reply: AppendEntriesReply | null) => void): void {
-    this.answerEntries = done;
+    this.replyToAppend = done;
     this.sent.push("AppendEntries");
   }
   RequestVote(request: RequestVote, done: (reply: RequestVoteReply | null) => void): void {
     this.votes.push(request);
-    this.answerVote = done;
+    this.replyToVote = done;
     const asksForTerm = request.preVote && request.term === 0;
     this.sent.push(asksForTerm ? "Term" : request.preVote ? "PreVote" : "RequestVote");
   }
@@ -129,7 +129,7 @@ function newPeer() {
   const peer = new MaybeCppPeer(inner, kind, {
     id: 1,
     policy,
-    cppNodeApplies: (command) => command[0] === 0x32,
+    canCppNodeApply: (command) => command[0] === 0x32,
     log: {
       error: (_fields: unknown, text: string) => lines.push(text),
       info: (_fields: unknown, text: string) => found.push(text),
@@ -172,7 +172,7 @@ describe("a node that may be a C++ node", () => {
   test("is identified as a ready C++ node when it sends a protocol v1 request", () => {
     const { inner, handshake, connect, peer } = newPeer();
     connect();
-    peer.heardCppRequest();
+    peer.onCppRequest();
     expect(handshake.isAborted).toBe(true);
     sendAll(peer, []);
     expect(inner.sent).toEqual(["AppendEntries", "Term", "RequestVote"]);
@@ -206,7 +206,7 @@ describe("a node that may be a C++ node", () => {
     const { inner, handshake, connect, peer } = newPeer();
     connect();
     await handshake.end();
-    peer.heardCppRequest();
+    peer.onCppRequest();
     peer.TimeoutNow(timeoutNow, () => {});
     expect(inner.sent).toEqual(["TimeoutNow"]);
   });
@@ -226,10 +226,10 @@ describe("a C++ node", () => {
     expect(inner.votes).toMatchObject([{ term: 0, from: 0, lastLogIndex: 0, lastLogTerm: 0 }]);
     const reply = { type: "RequestVoteReply", term: 4, voteState: 2 } as const;
     // A C++ node that has never voted grants a vote even in term 0.
-    inner.answerVote?.({ ...reply, voteGranted: true });
+    inner.replyToVote?.({ ...reply, voteGranted: true });
     policy.leaderSeen(2, 4);
-    inner.answerVote?.({ ...reply, voteGranted: true });
-    inner.answerVote?.(null);
+    inner.replyToVote?.({ ...reply, voteGranted: true });
+    inner.replyToVote?.(null);
     expect(replies).toEqual([
       { ...reply, voteGranted: true },
       { ...reply, voteGranted: false },
@@ -247,8 +247,8 @@ describe("a C++ node", () => {
       success: true,
       updateNextIndex: 2,
     } as const;
-    inner.answerEntries?.(reply);
-    inner.answerEntries?.(null);
+    inner.replyToAppend?.(reply);
+    inner.replyToAppend?.(null);
     expect(replies).toEqual([{ ...reply, avoidLeadership: true }, null]);
   });
 

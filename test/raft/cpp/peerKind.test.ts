@@ -7,7 +7,7 @@ import { CppRpcUtil } from "../../../raft/cpp/cppRpcUtil.js";
 import { MaybeCppPeer } from "../../../raft/cpp/maybeCppPeer.js";
 import { NodeHandshake } from "../../../raft/transport/nodeHandshake.js";
 import { PeerKind } from "../../../raft/cpp/peerKind.js";
-import { refuse } from "../../../rpc/server/refuse.js";
+import { rejectCall } from "../../../rpc/server/rejectCall.js";
 import { RpcProvider } from "../../../rpc/rpcProvider.js";
 import { RpcStatus } from "../../../rpc/api/status.js";
 import { eventually } from "../../support/eventually.js";
@@ -17,10 +17,10 @@ import { encode } from "../../support/encoding.js";
 
 /** Tests the detection of C++ and TypeScript peers over real sockets. */
 
-const ends: (() => void)[] = [];
+const cleanups: (() => void)[] = [];
 
 afterEach(() => {
-  for (const end of ends.splice(0)) end();
+  for (const end of cleanups.splice(0)) end();
 });
 
 const key = await newClusterKey();
@@ -38,9 +38,9 @@ function peerAt(port: number, startMs: number): MaybeCppPeer {
   const peer = new MaybeCppPeer(new CppRpcUtil(options), kind, {
     id: 1,
     policy: new CppPolicy(),
-    cppNodeApplies: () => true,
+    canCppNodeApply: () => true,
   });
-  ends.push(() => peer.close());
+  cleanups.push(() => peer.close());
   return peer;
 }
 
@@ -65,7 +65,7 @@ class CppNode {
     const server = createServer((socket) => this.#serve(socket));
     this.#server = server;
     await new Promise<void>((resolve) => server.listen(port, "127.0.0.1", resolve));
-    ends.push(() => this.die());
+    cleanups.push(() => this.die());
     return (server.address() as AddressInfo).port;
   }
 
@@ -106,30 +106,30 @@ test("a new process at the same address is identified again and gets no requests
   const cppNode = new CppNode();
   const port = await cppNode.listen();
   const peer = peerAt(port, 60_000);
-  peer.heardCppRequest();
+  peer.onCppRequest();
   await eventually("a heartbeat reply", () => beat(peer));
   cppNode.die();
   await eventually("the disconnect to be detected", async () => !(await beat(peer)));
   const next = new CppNode();
   await next.listen(port);
-  const answers = Array.from({ length: 20 }, () => beat(peer));
+  const isResponding = Array.from({ length: 20 }, () => beat(peer));
   await eventually("the handshake request", async () => next.requests.length > 0);
-  expect(await Promise.all(answers)).not.toContain(true);
+  expect(await Promise.all(isResponding)).not.toContain(true);
   expect(next.requests).toEqual(["Hello"]);
 });
 
 test("pending requests fail when the peer's process exits", async () => {
   const cppNode = new CppNode();
   const peer = peerAt(await cppNode.listen(), 60_000);
-  peer.heardCppRequest();
+  peer.onCppRequest();
   await eventually("a heartbeat reply", () => beat(peer));
   cppNode.isMute = true;
   const log = { lastLogIndex: 0, lastLogTerm: 0, leadershipTransfer: false };
   const vote = { type: "RequestVote", term: 8, from: 0, preVote: false, ...log } as const;
-  const answers = [beat(peer), new Promise((resolve) => peer.RequestVote(vote, resolve))];
+  const isResponding = [beat(peer), new Promise((resolve) => peer.RequestVote(vote, resolve))];
   await eventually("the heartbeat", async () => cppNode.requests.length === 2);
   cppNode.cut();
-  expect(await Promise.all(answers)).toEqual([false, null]);
+  expect(await Promise.all(isResponding)).toEqual([false, null]);
   await eventually("the handshake request", async () => cppNode.requests.length === 3);
   expect(cppNode.requests.at(-1)).toBe("Hello");
 });
@@ -137,7 +137,7 @@ test("pending requests fail when the peer's process exits", async () => {
 test("a request that a C++ node drops fails long before the node would campaign", async () => {
   const cppNode = new CppNode();
   const peer = peerAt(await cppNode.listen(), 60_000);
-  peer.heardCppRequest();
+  peer.onCppRequest();
   await eventually("a heartbeat reply", () => beat(peer));
   cppNode.isMute = true;
   // The regular peer call timeout is 60 s in this test.
@@ -152,10 +152,10 @@ async function startTypeScriptNode(): Promise<number> {
     descriptor: raftService,
     callMethod: (_method, controller, _request, done) => {
       if (controller.origin.principal !== undefined) done({ type: "AppendEntriesReply", term: 7 });
-      else refuse(controller, done, RpcStatus.UNAUTHENTICATED, "not authenticated");
+      else rejectCall(controller, done, RpcStatus.UNAUTHENTICATED, "not authenticated");
     },
   });
-  ends.push(() => void provider.close(0));
+  cleanups.push(() => void provider.close(0));
   return (await provider.run("127.0.0.1", 0)).port;
 }
 
@@ -167,6 +167,6 @@ test("a TypeScript node authenticates immediately and gets Raft requests", async
 test("a TypeScript node that was mistaken for a C++ node authenticates when it replies", async () => {
   const peer = peerAt(await startTypeScriptNode(), 60_000);
   // The request was forged, or an earlier process sent it.
-  peer.heardCppRequest();
+  peer.onCppRequest();
   expect(await eventually("a heartbeat reply", () => beat(peer))).toBe(true);
 });

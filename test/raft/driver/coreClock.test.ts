@@ -2,7 +2,7 @@ import { describe, expect, test } from "vitest";
 import { CoreClock } from "../../../raft/driver/coreClock.js";
 import type { RaftEnvironment } from "../../../lib/environment.js";
 import {
-  appendsOf,
+  getAppends,
   maxElectionTimeoutMs,
   minElectionTimeoutMs,
   heartbeatMs,
@@ -43,7 +43,7 @@ describe("after a process pause", () => {
     const driven = new Driven(new TestNode().electAndSync());
     const { node } = driven;
     driven.wakeAfter(heartbeatMs);
-    const appends = appendsOf(node.ready());
+    const appends = getAppends(node.ready());
     driven.wakeAfter(longSleep);
     expect(node.core.role).toBe("leader");
     for (const append of appends) node.acknowledge(append);
@@ -84,7 +84,7 @@ describe("after a process pause", () => {
     const driven = new Driven(new TestNode().electAndSync());
     const { node } = driven;
     node.propose("a");
-    const appends = appendsOf(node.ready());
+    const appends = getAppends(node.ready());
     driven.wakeAfter(longSleep);
     for (const append of appends) node.acknowledge(append);
     driven.stepDisk();

@@ -48,7 +48,7 @@ function stored(nextOffset: number, complete = false): object {
   return { stored: true, nextOffset, complete };
 }
 
-function refused(nextOffset: number): object {
+function rejected(nextOffset: number): object {
   return { stored: false, nextOffset, complete: false };
 }
 
@@ -65,10 +65,10 @@ test("assembles in-order chunks into a snapshot", async () => {
 
 test("rejects duplicate and out-of-order chunks", async () => {
   await receiver.receive(chunk(0));
-  expect(await receiver.receive(chunk(0))).toEqual(refused(2));
-  expect(await receiver.receive(chunk(4))).toEqual(refused(2));
+  expect(await receiver.receive(chunk(0))).toEqual(rejected(2));
+  expect(await receiver.receive(chunk(4))).toEqual(rejected(2));
   await receiver.receive(chunk(2));
-  expect(await receiver.receive(chunk(2))).toEqual(refused(4));
+  expect(await receiver.receive(chunk(2))).toEqual(rejected(4));
   expect(await receiver.receive(chunk(4))).toEqual(stored(6, true));
   expect(await snapshot()).toBe("abcdef");
 });
@@ -81,12 +81,12 @@ test("stores concurrently received chunks in order", async () => {
 
 test("rejects a chunk beyond the announced size", async () => {
   await receiver.receive(chunk(0));
-  expect(await receiver.receive(chunk(2, { data: Buffer.alloc(5) }))).toEqual(refused(2));
+  expect(await receiver.receive(chunk(2, { data: Buffer.alloc(5) }))).toEqual(rejected(2));
 });
 
 test("a premature last chunk aborts the transfer", async () => {
   await receiver.receive(chunk(0));
-  expect(await receiver.receive(chunk(2, { done: true }))).toEqual(refused(0));
+  expect(await receiver.receive(chunk(2, { done: true }))).toEqual(rejected(0));
   expect(await snapshot()).toBe("");
   expect(await receiver.receive(chunk(0))).toEqual(stored(2));
 });
@@ -97,9 +97,9 @@ test.each([
   ["of another size", { totalSize: 7 }],
 ])("a chunk %s aborts the transfer", async (_, other) => {
   await receiver.receive(chunk(0));
-  expect(await receiver.receive(chunk(2, other))).toEqual(refused(0));
+  expect(await receiver.receive(chunk(2, other))).toEqual(rejected(0));
   expect(await receiver.receive(chunk(0, other))).toEqual(stored(2));
-  expect(await receiver.receive(chunk(2))).toEqual(refused(0));
+  expect(await receiver.receive(chunk(2))).toEqual(rejected(0));
 });
 
 test("a duplicate last chunk reports the snapshot as complete", async () => {
@@ -138,5 +138,5 @@ test("an incomplete transfer is aborted after the timeout, not before", async ()
   expect(await receiver.receive(chunk(2))).toEqual(stored(4));
   now += timeoutMs;
   receiver.expire();
-  expect(await receiver.receive(chunk(4))).toEqual(refused(0));
+  expect(await receiver.receive(chunk(4))).toEqual(rejected(0));
 });

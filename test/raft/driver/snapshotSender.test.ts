@@ -28,7 +28,7 @@ beforeEach(async () => {
   } as RaftPeer;
   const options = { snapshotChunkBytes: 10, snapshotWindowBytes: 40, heartbeatMs: 1 };
   const sender = new SnapshotSender(peer, persister, options, realEnvironment);
-  const events = { isCurrent: () => true, progressed: () => {}, began: () => {} };
+  const events = { isCurrent: () => true, progressed: () => {}, started: () => {} };
   sending = sender.send(1, 0, events);
 });
 
@@ -42,7 +42,7 @@ function offsets(chunks: readonly Sent[]): number[] {
   return chunks.map(({ request }) => request.offset);
 }
 
-function answer({ request, reply }: Sent, accepted = true, nextOffset?: number): void {
+function respond({ request, reply }: Sent, accepted = true, nextOffset?: number): void {
   const end = request.offset + request.data.length;
   reply({ type: "InstallSnapshotReply", term: 1, accepted, nextOffset: nextOffset ?? end });
 }
@@ -50,40 +50,40 @@ function answer({ request, reply }: Sent, accepted = true, nextOffset?: number):
 test("keeps one window of chunks in flight, and sends another for each reply", async () => {
   const [question] = await next(1);
   expect(question!.request.data).toHaveLength(0);
-  answer(question!);
+  respond(question!);
   const window = await next(4);
   expect(offsets(window)).toEqual([0, 10, 20, 30]);
-  answer(window[0]!);
+  respond(window[0]!);
   const [fifth, ...more] = await next(1);
   expect([fifth!.request.offset, more]).toEqual([40, []]);
 });
 
 test("after a rejection the transfer resumes at the follower's offset", async () => {
-  answer((await next(1))[0]!, false, 50);
+  respond((await next(1))[0]!, false, 50);
   const window = await next(4);
   expect(offsets(window)).toEqual([50, 60, 70, 80]);
-  answer(window[0]!);
+  respond(window[0]!);
   const [last] = await next(1);
   expect(last!.request).toMatchObject({ offset: 90, done: true });
   window[1]!.reply(null);
   // Later chunks are still in flight, and must not interleave with those of the next attempt.
   await setImmediate();
   expect(sent).toEqual([]);
-  for (const chunk of [...window.slice(2), last!]) answer(chunk, false, 60);
-  answer((await next(1))[0]!, false, 60);
+  for (const chunk of [...window.slice(2), last!]) respond(chunk, false, 60);
+  respond((await next(1))[0]!, false, 60);
   const rest = await next(4);
   expect(offsets(rest)).toEqual([60, 70, 80, 90]);
-  for (const chunk of rest) answer(chunk);
+  for (const chunk of rest) respond(chunk);
   expect(await sending).toMatchObject({ installed: true });
 });
 
 test("a snapshot whose last chunk is rejected does not count as installed", async () => {
-  answer((await next(1))[0]!, true, 90);
-  answer((await next(1))[0]!, false, 90);
+  respond((await next(1))[0]!, true, 90);
+  respond((await next(1))[0]!, false, 90);
   await setImmediate();
   const [question] = sent.splice(0);
   expect(question?.request).toMatchObject({ offset: 0, done: false });
-  answer(question!, true, 90);
-  answer((await next(1))[0]!);
+  respond(question!, true, 90);
+  respond((await next(1))[0]!);
   expect(await sending).toMatchObject({ installed: true });
 });

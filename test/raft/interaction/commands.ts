@@ -1,7 +1,7 @@
 import type { Member, Members } from "../../../raft/core/index.js";
 import { bytes } from "../core/harness.js";
 import { ScriptCluster } from "./scriptCluster.js";
-import { entriesText, place } from "./wording.js";
+import { entriesText, formatPosition } from "./format.js";
 
 type Command = (args: readonly string[]) => readonly string[];
 
@@ -38,8 +38,8 @@ export class Interpreter {
     },
     leaseread: ([who = "", later = "0"]) => this.#leaseRead(integer(who), integer(later)),
     transfer: ([who = "", to = ""]) => {
-      const begun = this.#node(integer(who)).core.transferLeadership(integer(to));
-      return [begun ? "started" : "rejected"];
+      const started = this.#node(integer(who)).core.transferLeadership(integer(to));
+      return [started ? "started" : "rejected"];
     },
     members: ([who = "", ...members]) => {
       const { core } = this.#node(integer(who));
@@ -123,7 +123,7 @@ export class Interpreter {
 
   #log(id: number): string[] {
     const { log } = this.#node(id).core;
-    const start = place({ index: log.firstIndex - 1, term: log.term(log.firstIndex - 1) });
+    const start = formatPosition({ index: log.firstIndex - 1, term: log.term(log.firstIndex - 1) });
     const entries = log.slice(log.firstIndex, Infinity, Infinity);
     return [entries.length === 0 ? `after ${start}` : `after ${start}: ${entriesText(entries)}`];
   }

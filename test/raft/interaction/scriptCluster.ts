@@ -6,21 +6,21 @@ import type {
   SnapshotMeta,
 } from "../../../raft/core/index.js";
 import {
-  clusterOf,
+  createConfiguration,
   coreOptions,
   deliverReply,
   deliverRequest,
   minElectionTimeoutMs,
 } from "../core/harness.js";
 import { ScriptNode, type Outlet, type StartingLog } from "./scriptNode.js";
-import { replyText, requestText, snapshotText } from "./wording.js";
+import { replyText, requestText, snapshotText } from "./format.js";
 
 interface Message {
   readonly from: number;
   readonly to: number;
   readonly text: string;
   /** For a reply, the receiver's restart count at the time of the request. The reply is dropped if it has changed. */
-  readonly life: number | null;
+  readonly incarnation: number | null;
   arrive(): void;
   /** Called when the message is dropped, to report the failed call to the sender. */
   fail(): void;
@@ -30,7 +30,7 @@ interface Transfer {
   readonly from: number;
   readonly to: number;
   readonly term: number;
-  readonly life: number;
+  readonly incarnation: number;
   readonly meta: SnapshotMeta;
 }
 
@@ -42,21 +42,26 @@ export class ScriptCluster implements Outlet {
   /** Requests awaiting a reply, by token. */
   readonly #origins = new Map<
     number,
-    { readonly asker: number; readonly life: number; take(reply: Reply): void; fail(): void }
+    {
+      readonly requester: number;
+      readonly incarnation: number;
+      take(reply: Reply): void;
+      fail(): void;
+    }
   >();
 
   /** @param size the number of initial members. */
   constructor(options: Partial<CoreOptions>, starts: readonly StartingLog[], size: number) {
-    const configuration = clusterOf(size);
+    const configuration = createConfiguration(size);
     this.nodes = starts.map((start, id) => {
       const own = nodeOptions(id, size, options);
-      const members = id < size ? configuration : clusterOf(0);
+      const members = id < size ? configuration : createConfiguration(0);
       return new ScriptNode(id, members, own, start, this);
     });
     const { knownVersion } = options;
     if (knownVersion === undefined) return;
     for (const { core } of this.nodes)
-      for (const { id } of this.nodes) core.memberKnows(id, knownVersion);
+      for (const { id } of this.nodes) core.setSupportedVersion(id, knownVersion);
   }
 
   node(id: number): ScriptNode {
@@ -68,32 +73,32 @@ export class ScriptCluster implements Outlet {
   request(from: number, out: OutgoingRequest): string {
     const text = `${from}->${out.to} ${requestText(out)}`;
     const sender = this.node(from);
-    const { life } = sender;
+    const { incarnation } = sender;
     this.#push({
       from,
       to: out.to,
       text,
-      life: null,
-      arrive: () => this.#deliverRequest(from, life, out),
-      fail: () => this.#callFailed(from, life, out),
+      incarnation: null,
+      arrive: () => this.#deliverRequest(from, incarnation, out),
+      fail: () => this.#callFailed(from, incarnation, out),
     });
     return text;
   }
 
-  #callFailed(asker: number, life: number, out: OutgoingRequest): void {
-    const { core, life: now } = this.node(asker);
-    if (now === life) deliverReply(core, out, null);
+  #callFailed(requester: number, incarnation: number, out: OutgoingRequest): void {
+    const { core, incarnation: now } = this.node(requester);
+    if (now === incarnation) deliverReply(core, out, null);
   }
 
-  #deliverRequest(asker: number, life: number, out: OutgoingRequest): void {
+  #deliverRequest(requester: number, incarnation: number, out: OutgoingRequest): void {
     const token = ++this.#replyTokens;
     const { core } = this.node(out.to);
-    const sender = this.node(asker);
+    const sender = this.node(requester);
     this.#origins.set(token, {
-      asker,
-      life,
+      requester,
+      incarnation,
       take: (reply) => deliverReply(sender.core, out, reply),
-      fail: () => this.#callFailed(asker, life, out),
+      fail: () => this.#callFailed(requester, incarnation, out),
     });
     deliverRequest(core, out.request, token);
   }
@@ -102,32 +107,32 @@ export class ScriptCluster implements Outlet {
     const origin = this.#origins.get(replyTo);
     if (origin === undefined) throw new Error(`reply without a request: ${replyText(reply)}`);
     this.#origins.delete(replyTo);
-    const text = `${from}->${origin.asker} ${replyText(reply)}`;
-    const { asker: to, life, fail } = origin;
-    this.#push({ from, to, text, life, arrive: () => origin.take(reply), fail });
+    const text = `${from}->${origin.requester} ${replyText(reply)}`;
+    const { requester: to, incarnation, fail } = origin;
+    this.#push({ from, to, text, incarnation, arrive: () => origin.take(reply), fail });
     return text;
   }
 
   snapshot(from: number, to: number, term: number, meta: SnapshotMeta): string {
     const text = `${from}->${to} ${snapshotText(term, meta)}`;
     const sender = this.node(from);
-    const { life } = sender;
-    const transfer = { from, to, term, life, meta };
+    const { incarnation } = sender;
+    const transfer = { from, to, term, incarnation, meta };
     this.#push({
       from,
       to,
       text,
-      life: null,
+      incarnation: null,
       arrive: () =>
         this.node(to).receive(from, term, meta, (taken) => this.#snapshotReply(transfer, taken)),
       fail: () => {
-        if (sender.life === life) sender.core.snapshotSent(to, term, meta, false);
+        if (sender.incarnation === incarnation) sender.core.snapshotSent(to, term, meta, false);
       },
     });
     return text;
   }
 
-  #snapshotReply({ from, to, term, life, meta }: Transfer, taken: boolean): string {
+  #snapshotReply({ from, to, term, incarnation, meta }: Transfer, taken: boolean): string {
     const { core } = this.node(from);
     const replyTerm = this.node(to).core.term;
     const text = `${to}->${from} InstallSnapshotReply term ${replyTerm} ${taken ? "accepted" : "rejected"}`;
@@ -135,7 +140,7 @@ export class ScriptCluster implements Outlet {
       from: to,
       to: from,
       text,
-      life,
+      incarnation,
       arrive: () => {
         core.snapshotProgressed(to, term, replyTerm);
         core.snapshotSent(to, term, meta, taken);
@@ -167,7 +172,7 @@ export class ScriptCluster implements Outlet {
 
   deliver(message: Message): string {
     const receiver = this.node(message.to);
-    if (message.life !== null && message.life !== receiver.life)
+    if (message.incarnation !== null && message.incarnation !== receiver.incarnation)
       return `${message.text} (for an earlier process)`;
     message.arrive();
     return message.text;
@@ -199,18 +204,18 @@ export class ScriptCluster implements Outlet {
    */
   elect(id: number, voters: readonly number[]): void {
     const candidate = this.node(id);
-    if (leads(candidate)) throw new Error(`${id} is already the leader`);
+    if (isLeading(candidate)) throw new Error(`${id} is already the leader`);
     for (const voter of voters) this.node(voter).elapse(minElectionTimeoutMs);
-    for (let attempts = 0; attempts < 10 && !leads(candidate); attempts++) {
+    for (let attempts = 0; attempts < 10 && !isLeading(candidate); attempts++) {
       candidate.elapse(Math.max(0, candidate.core.nextDeadline - candidate.now));
       this.#canvass(candidate, voters);
     }
-    if (!leads(candidate)) throw new Error(`${id} is not elected`);
+    if (!isLeading(candidate)) throw new Error(`${id} is not elected`);
   }
 
   #canvass(candidate: ScriptNode, voters: readonly number[]): void {
     const { id } = candidate;
-    for (let rounds = 0; rounds < 2 && !leads(candidate); rounds++) {
+    for (let rounds = 0; rounds < 2 && !isLeading(candidate); rounds++) {
       this.#settle(candidate);
       for (const voter of voters) {
         for (const message of this.#queue.filter(
@@ -221,7 +226,7 @@ export class ScriptCluster implements Outlet {
         for (const message of this.#queue.filter(
           (one) => isVote(one) && one.from === voter && one.to === id,
         ))
-          if (!leads(candidate)) this.#deliverQueued(message);
+          if (!isLeading(candidate)) this.#deliverQueued(message);
       }
     }
     // Drop the vote requests to the remaining nodes.
@@ -244,7 +249,7 @@ function isVote({ text }: Message): boolean {
   return /PreVote|RequestVote/.test(text);
 }
 
-function leads({ core }: ScriptNode): boolean {
+function isLeading({ core }: ScriptNode): boolean {
   return core.role === "leader";
 }
 

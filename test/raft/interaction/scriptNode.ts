@@ -8,7 +8,7 @@ import {
   type SnapshotMeta,
 } from "../../../raft/core/index.js";
 import { DurableState, type DiskObserver, type LogWrite } from "../../sim/durableState.js";
-import { place, readyText } from "./wording.js";
+import { formatPosition, readyText } from "./format.js";
 
 /** Receives a node's outgoing messages. */
 export interface Outlet {
@@ -43,7 +43,7 @@ export class ScriptNode {
   readonly id: number;
   core: RaftCore;
   /** Counts restarts, so that replies to an earlier process are dropped. */
-  life = 0;
+  incarnation = 0;
   now = 0;
   readonly #configuration: Configuration;
   readonly #options: CoreOptions;
@@ -86,13 +86,13 @@ export class ScriptNode {
 
   /** Restarts the node, discarding unsynced writes. */
   restart(): string[] {
-    this.life++;
+    this.incarnation++;
     this.#saves = [];
     this.#others = [];
     this.core = this.#start();
     const { term, log } = this.core;
     return [
-      `${this.id} starts with term ${term}, log to ${place({ index: log.lastIndex, term: log.lastTerm })}`,
+      `${this.id} starts with term ${term}, log to ${formatPosition({ index: log.lastIndex, term: log.lastTerm })}`,
     ];
   }
 
@@ -115,7 +115,7 @@ export class ScriptNode {
   /** Processes the next `Ready` and starts its save. */
   ready(): string[] {
     const ready = this.core.ready();
-    if (ready === null) return this.#answerOthers();
+    if (ready === null) return this.#sendDeferredReplies();
     const lines = readyText(this.id, ready, this.#applied);
     this.#applied = Math.max(this.#applied, ready.commitIndex);
     for (const out of ready.requests) lines.push(this.#outlet.request(this.id, out));
@@ -125,7 +125,7 @@ export class ScriptNode {
     return lines;
   }
 
-  #answerOthers(): string[] {
+  #sendDeferredReplies(): string[] {
     const others = this.#others;
     this.#others = [];
     const last = this.#saves.at(-1);

@@ -2,7 +2,16 @@
 import { expect, test } from "vitest";
 import type { DiskOpName } from "../../support/memoryDisk.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
-import { entries, entry, open, outline, recordsOf, refusal, save, segmentPath } from "./support.js";
+import {
+  entries,
+  entry,
+  open,
+  outline,
+  readRecords,
+  getOpenError,
+  save,
+  segmentPath,
+} from "./support.js";
 
 const path = segmentPath(1);
 const hardState = { term: 4, votedFor: 1 };
@@ -12,7 +21,7 @@ async function tornWithWholeRecord(): Promise<MemoryDisk> {
   const disk = new MemoryDisk();
   const persister = await open(disk);
   await save(persister, { hardState: { term: 1, votedFor: 0 }, entries: entries(1, 3) });
-  const { end } = recordsOf(disk, 1).at(-1)!;
+  const { end } = readRecords(disk, 1).at(-1)!;
   await save(persister, { hardState: { term: 3, votedFor: 2 }, entries: [entry(4, 3)] });
   disk.kill();
   disk.edit(path, (bytes) => bytes.fill(0, end, end + 8));
@@ -35,7 +44,7 @@ test.each([
   async (at, isMeant) => {
     const disk = await tornWithWholeRecord();
     fail(disk, at, isMeant);
-    expect(await refusal(disk)).toMatchObject({ code: "IO" });
+    expect(await getOpenError(disk)).toMatchObject({ code: "IO" });
     disk.fault = () => null;
     disk.kill();
     const persister = await open(disk);

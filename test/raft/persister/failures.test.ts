@@ -32,7 +32,7 @@ async function expectStopped(persister: WalPersister, error: Error): Promise<voi
 }
 
 describe.each([true, false])("with blocking fsync: %s", (waits) => {
-  const syncPolicy = { waits: () => waits, observe: () => {} };
+  const syncPolicy = { shouldSyncInline: () => waits, observe: () => {} };
 
   test.each([
     ["write", "ENOSPC", "DISK_FULL"],
@@ -103,7 +103,9 @@ test("a failure to create the next segment is fatal, and close still unlocks the
 });
 
 test("an fsync that completes after another failure is not acknowledged", async () => {
-  const persister = await open(disk, { syncPolicy: { waits: () => false, observe: () => {} } });
+  const persister = await open(disk, {
+    syncPolicy: { shouldSyncInline: () => false, observe: () => {} },
+  });
   const onFailure = vi.fn<(error: Error) => void>();
   const onDurable = vi.fn<() => void>();
   persister.onFailure = onFailure;

@@ -17,7 +17,7 @@ export const nothing: LogState = {
 };
 
 /** Returns the intermediate states of a save. A crash may leave any of them. */
-export function statesOf(
+export function getIntermediateStates(
   from: LogState,
   hardState: HardState | null,
   entries: readonly LogEntry[],

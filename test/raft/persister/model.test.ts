@@ -7,7 +7,7 @@ import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import type { SnapshotMeta } from "../../../raft/core/types.js";
 import type { WalPersister } from "../../../raft/persister/walPersister.js";
-import { describeLog, type LogState, matches, nothing, statesOf } from "./logModel.js";
+import { describeLog, type LogState, matches, nothing, getIntermediateStates } from "./logModel.js";
 import { MemoryDisk } from "../../support/memoryDisk.js";
 import { open, readSnapshot, writeSnapshot } from "./support.js";
 import { sampleOf } from "../../support/thorough.js";
@@ -91,7 +91,7 @@ class Run {
       case "reset":
         return this.#reset(one.ahead);
       case "turn":
-        return turn();
+        return nextTick();
       case "close":
         await Promise.allSettled(this.#work);
         await this.#persister.close();
@@ -125,7 +125,7 @@ class Run {
       command: new Uint8Array(bytes).fill(++this.#filler),
       ...(this.#filler % 4 === 0 ? { type: 1 } : {}),
     }));
-    this.#states.push(...statesOf(this.#now, hardState, entries));
+    this.#states.push(...getIntermediateStates(this.#now, hardState, entries));
     const state = this.#now;
     this.#persister.save({ hardState, entries }, () => this.#acknowledge(state));
   }
@@ -198,7 +198,7 @@ class Run {
     const waits = this.#waits;
     this.#persister = await open(this.#disk, {
       now: () => 0,
-      syncPolicy: { waits: () => waits, observe: () => {} },
+      syncPolicy: { shouldSyncInline: () => waits, observe: () => {} },
     });
     const { hardState, snapshot, entries } = this.#persister.recovered;
     const candidates = this.#snapshots.map((meta) => meta?.index);
@@ -214,7 +214,7 @@ class Run {
   }
 }
 
-function turn(): Promise<void> {
+function nextTick(): Promise<void> {
   return new Promise((resolve) => {
     setImmediate(resolve);
   });

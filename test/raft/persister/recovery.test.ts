@@ -18,8 +18,8 @@ import {
   flip,
   open,
   outline,
-  recordsOf,
-  refusal,
+  readRecords,
+  getOpenError,
   sameBytes,
   save,
   segmentBytes,
@@ -36,20 +36,20 @@ async function threeBatches(): Promise<{ disk: MemoryDisk; lastAt: number; end: 
   const persister = await open(disk);
   await save(persister, { hardState: { term: 1, votedFor: 0 }, entries: entries(1, 3) });
   await save(persister, { entries: entries(4, 5) });
-  const lastAt = recordsOf(disk, 1).at(-1)!.end;
+  const lastAt = readRecords(disk, 1).at(-1)!.end;
   await save(persister, {
     hardState: { term: 3, votedFor: 2 },
     entries: [entry(6, 2), ...entries(7, 8, 3)],
   });
   disk.kill();
-  return { disk, lastAt, end: recordsOf(disk, 1).at(-1)!.end };
+  return { disk, lastAt, end: readRecords(disk, 1).at(-1)!.end };
 }
 
 const path = segmentPath(1);
 
 /** Opens the directory twice, with a save in between; describes the recovered and expected log. */
 async function recoverAndGoOn(disk: MemoryDisk): Promise<{ found: string; expected: string }> {
-  const whole = recordsOf(disk, 1).length;
+  const whole = readRecords(disk, 1).length;
   const persister = await open(disk);
   const { hardState, entries: found } = persister.recovered;
   await save(persister, { entries: [entry(found.length + 1, 9)] });
@@ -72,7 +72,7 @@ describe("a torn last write", () => {
     const whole = disk.contents(path);
     for (const length of [whole.length - 1, end, end - 1, 200, 100, 10]) {
       disk.replace(path, whole.subarray(0, length));
-      expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", file: path });
+      expect(await getOpenError(disk)).toMatchObject({ code: "CORRUPT", file: path });
     }
   });
 
@@ -126,7 +126,7 @@ describe("a torn last write", () => {
 
   test("is ignored when it is a stale record from elsewhere in the segment", async () => {
     const { disk, end } = await threeBatches();
-    const older = recordsOf(disk, 1).at(1)!;
+    const older = readRecords(disk, 1).at(1)!;
     disk.edit(path, (bytes) => bytes.copyWithin(end, older.offset, older.end));
     const { recovered } = await open(disk);
     expect(recovered.hardState).toEqual({ term: 3, votedFor: 2 });
@@ -140,7 +140,7 @@ describe("a torn last write", () => {
     disk.replace(path, torn);
     const log = vi.fn<StorageLog>();
     await (await open(disk, { log })).close();
-    const cutAt = recordsOf(disk, 1).at(5)!.end;
+    const cutAt = readRecords(disk, 1).at(5)!.end;
     expect(cutAt).toBeGreaterThan(lastAt);
     const { length } = disk.contents(`${path}.broken`);
     expect(disk.contents(`${path}.broken`)).toEqual(torn.subarray(cutAt, cutAt + length));
@@ -159,7 +159,7 @@ describe("a torn last write", () => {
     const kept: string[] = [];
     const log: StorageLog = (_message, fields) => kept.push(String(fields["keptIn"]));
     for (let time = 1; time <= 10; time++) {
-      const { end } = recordsOf(disk, 1).at(-1)!;
+      const { end } = readRecords(disk, 1).at(-1)!;
       disk.edit(path, (bytes) => bytes.fill(time, end, end + time));
       await (await open(disk, { log })).close();
     }
@@ -185,7 +185,7 @@ describe("a torn last write", () => {
     await save(persister, { entries: [big(1), big(2), big(3)] });
     await save(persister, { entries: [big(4)] });
     disk.kill();
-    expect(recordsOf(disk, 2)).toHaveLength(2);
+    expect(readRecords(disk, 2)).toHaveLength(2);
     disk.edit(segmentPath(2), (bytes) => bytes.fill(0, segmentHeaderBytes, 512));
     const again = await open(disk);
     expect(outline(again.recovered.entries)).toBe("1@1 2@1 3@1");
@@ -199,12 +199,12 @@ describe("corruption", () => {
   test("of any bit before the last batch is rejected, with the file and the record offset", async () => {
     const { disk, lastAt } = await threeBatches();
     const whole = disk.contents(path);
-    const records = recordsOf(disk, 1);
+    const records = readRecords(disk, 1);
     for (let at = segmentHeaderBytes; at < lastAt; at++) {
       const bad = whole.slice();
       flip(bad, at, 1 << (at % 8));
       disk.replace(path, bad);
-      const error = await refusal(disk);
+      const error = await getOpenError(disk);
       expect(error).toMatchObject({ code: "CORRUPT", file: path });
       expect(error.offset).toBe(records.find(({ end }) => at < end)!.offset);
       expect(error.message).toContain(`${path} at byte ${error.offset}`);
@@ -218,9 +218,9 @@ describe("corruption", () => {
     const persister = await open(disk);
     await save(persister, { entries: entries(1, 3) });
     await persister.close();
-    const at = recordsOf(disk, 1).at(1)!.payloadStart;
+    const at = readRecords(disk, 1).at(1)!.payloadStart;
     disk.edit(path, (bytes) => flip(bytes, at));
-    expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", file: path });
+    expect(await getOpenError(disk)).toMatchObject({ code: "CORRUPT", file: path });
   });
 
   test("of the last batch is rejected when the segment's mark is past it", async () => {
@@ -231,9 +231,9 @@ describe("corruption", () => {
     now += 1000;
     await save(persister, { entries: entries(4, 5) });
     disk.kill();
-    const { offset } = recordsOf(disk, 1).at(-1)!;
+    const { offset } = readRecords(disk, 1).at(-1)!;
     disk.edit(path, (bytes) => bytes.fill(0, offset));
-    expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", file: path, offset });
+    expect(await getOpenError(disk)).toMatchObject({ code: "CORRUPT", file: path, offset });
     // A torn mark is ignored.
     disk.edit(path, (bytes) => flip(bytes, segmentMarkAt));
     expect(outline((await open(disk)).recovered.entries)).toBe("1@1 2@1 3@1");
@@ -244,10 +244,10 @@ describe("corruption", () => {
     const persister = await open(disk);
     for (let i = 1; i <= 8; i++) await save(persister, { entries: [big(i)] });
     disk.kill();
-    const first = recordsOf(disk, 1);
+    const first = readRecords(disk, 1);
     for (const { payloadStart, offset } of first.slice(-2)) {
       disk.edit(path, (bytes) => flip(bytes, payloadStart - 1));
-      expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", file: path, offset });
+      expect(await getOpenError(disk)).toMatchObject({ code: "CORRUPT", file: path, offset });
       disk.edit(path, (bytes) => flip(bytes, payloadStart - 1));
     }
     expect((await open(disk)).recovered.entries).toHaveLength(8);
@@ -257,7 +257,7 @@ describe("corruption", () => {
     const { disk } = await threeBatches();
     for (let at = 0; at < 64; at++) {
       disk.edit(path, (bytes) => flip(bytes, at, 1 << (at % 8)));
-      expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", file: path, offset: 0 });
+      expect(await getOpenError(disk)).toMatchObject({ code: "CORRUPT", file: path, offset: 0 });
       disk.edit(path, (bytes) => flip(bytes, at, 1 << (at % 8)));
     }
   });
@@ -267,11 +267,11 @@ describe("corruption", () => {
     const file = `${directory}/identity`;
     for (const at of [0, 8, 12, 20, 32, 63]) {
       disk.edit(file, (bytes) => flip(bytes, at));
-      expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", file });
+      expect(await getOpenError(disk)).toMatchObject({ code: "CORRUPT", file });
       disk.edit(file, (bytes) => flip(bytes, at));
     }
     disk.remove(file);
-    expect(await refusal(disk)).toMatchObject({ code: "MISSING", file });
+    expect(await getOpenError(disk)).toMatchObject({ code: "MISSING", file });
   });
 });
 
@@ -291,31 +291,31 @@ describe("missing and wrong files", () => {
     for (let sequence = 1; sequence <= used; sequence++) {
       const disk = await manySegments();
       disk.remove(segmentPath(sequence));
-      expect(await refusal(disk), `without segment ${sequence}`).toMatchObject({
+      expect(await getOpenError(disk), `without segment ${sequence}`).toMatchObject({
         code: "MISSING",
       });
     }
     const disk = await manySegments();
     for (const name of segmentPaths(disk)) disk.remove(name);
-    expect(await refusal(disk)).toMatchObject({ code: "MISSING", file: segmentPath(1) });
+    expect(await getOpenError(disk)).toMatchObject({ code: "MISSING", file: segmentPath(1) });
   });
 
   test("rejects a segment from another directory, and a renamed segment", async () => {
     const disk = await manySegments();
     const other = await manySegments();
     disk.replace(segmentPath(2), other.contents(segmentPath(2)));
-    expect(await refusal(disk)).toMatchObject({ code: "FOREIGN", file: segmentPath(2) });
+    expect(await getOpenError(disk)).toMatchObject({ code: "FOREIGN", file: segmentPath(2) });
     disk.replace(segmentPath(2), disk.contents(segmentPath(3)));
-    expect(await refusal(disk)).toMatchObject({ code: "FOREIGN", file: segmentPath(2) });
+    expect(await getOpenError(disk)).toMatchObject({ code: "FOREIGN", file: segmentPath(2) });
   });
 
   test("a misdirected block from another segment is reported as corruption", async () => {
     const disk = await manySegments();
     const bad = disk.contents(segmentPath(2));
-    const { offset, end } = recordsOf(disk, 3).at(1)!;
+    const { offset, end } = readRecords(disk, 3).at(1)!;
     bad.set(disk.contents(segmentPath(3)).subarray(offset, end), offset);
     disk.replace(segmentPath(2), bad);
-    expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", offset });
+    expect(await getOpenError(disk)).toMatchObject({ code: "CORRUPT", offset });
   });
 
   test.each([
@@ -333,7 +333,7 @@ describe("missing and wrong files", () => {
       putU32(newer, 8, format);
       putU32(newer, 60, crc32c(newer, 0, 60));
       disk.replace(file, newer);
-      const error = await refusal(disk);
+      const error = await getOpenError(disk);
       expect(error).toMatchObject({ code: "UNSUPPORTED_FORMAT", file });
       expect(error.message).toContain(`format ${format} was written by ${writer}`);
       disk.replace(file, whole);
@@ -343,14 +343,14 @@ describe("missing and wrong files", () => {
   test("an unknown record type with a valid checksum is reported as a newer format", async () => {
     const disk = await manySegments();
     const newer = disk.contents(segmentPath(2));
-    const { offset, end } = recordsOf(disk, 2).at(1)!;
+    const { offset, end } = readRecords(disk, 2).at(1)!;
     newer[offset + 20] = 8;
     disk.replace(segmentPath(2), newer);
-    expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", offset });
+    expect(await getOpenError(disk)).toMatchObject({ code: "CORRUPT", offset });
     const { seed } = segmentIdentity(newer.subarray(16, 32), 2);
     putU32(newer, offset + 4, crc32c(newer, offset + 8, end, seed));
     disk.replace(segmentPath(2), newer);
-    const error = await refusal(disk);
+    const error = await getOpenError(disk);
     expect(error).toMatchObject({ code: "UNSUPPORTED_FORMAT", file: segmentPath(2), offset });
     expect(error.message).toContain("record type 8");
   });
@@ -409,7 +409,7 @@ describe("snapshot and log", () => {
     disk.kill();
     const file = `${directory}/snapshot-3-9`;
     disk.edit(file, (bytes) => flip(bytes, bytes.length - 1));
-    expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", file });
+    expect(await getOpenError(disk)).toMatchObject({ code: "CORRUPT", file });
   });
 
   test("entries in neither the snapshot nor the log are reported as missing", async () => {
@@ -420,7 +420,7 @@ describe("snapshot and log", () => {
     await persister.compact({ index: 18, term: 1 }, 18);
     await persister.close();
     disk.remove(`${directory}/snapshot-1-18`);
-    const error = await refusal(disk);
+    const error = await getOpenError(disk);
     expect(error.code).toBe("MISSING");
     expect(error.message).toMatch(/entries 1 to \d+ are in neither a snapshot nor the log/);
   });
@@ -432,7 +432,7 @@ describe("snapshot and log", () => {
     await persister.resetLog({ index: 18, term: 1 });
     await persister.close();
     disk.remove(`${directory}/snapshot-1-18`);
-    expect(await refusal(disk)).toMatchObject({ code: "MISSING" });
+    expect(await getOpenError(disk)).toMatchObject({ code: "MISSING" });
   });
 });
 

@@ -29,7 +29,7 @@ export function open(
 }
 
 /** Returns the error with which opening fails. */
-export async function refusal(
+export async function getOpenError(
   disk: MemoryDisk,
   options: Partial<WalPersisterOptions> = {},
 ): Promise<StorageError> {
@@ -95,7 +95,7 @@ export function segmentPaths(disk: MemoryDisk): string[] {
 }
 
 /** The records of a segment, in order. */
-export function recordsOf(disk: MemoryDisk, sequence: number): RecordView[] {
+export function readRecords(disk: MemoryDisk, sequence: number): RecordView[] {
   const bytes = disk.contents(segmentPath(sequence));
   const identity = segmentIdentity(bytes.subarray(16, 32), sequence);
   const records: RecordView[] = [];

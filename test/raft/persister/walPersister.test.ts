@@ -9,8 +9,8 @@ import {
   entry,
   open,
   outline,
-  recordsOf,
-  refusal,
+  readRecords,
+  getOpenError,
   save,
   segmentBytes,
   segmentPaths,
@@ -122,7 +122,7 @@ describe("group commit", () => {
   test("callbacks run in order, after the fsync, and never synchronously", async () => {
     for (const waits of [true, false]) {
       const persister = await open(disk, {
-        syncPolicy: { waits: () => waits, observe: () => {} },
+        syncPolicy: { shouldSyncInline: () => waits, observe: () => {} },
       });
       const order: number[] = [];
       const from = persister.recovered.entries.length + 1;
@@ -143,7 +143,7 @@ describe("group commit", () => {
 
   test("batches that arrive during a sync share the next one", async () => {
     // The clock is frozen, so no segment mark is due.
-    const syncPolicy = { waits: () => false, observe: () => {} };
+    const syncPolicy = { shouldSyncInline: () => false, observe: () => {} };
     const persister = await open(disk, { syncPolicy, now: () => 0 });
     const held: (() => void)[] = [];
     disk.defer = (task) => held.push(task);
@@ -161,7 +161,9 @@ describe("group commit", () => {
   });
 
   test("diskSteps stops advancing during a hung fsync, even if the next segment is preallocated meanwhile", async () => {
-    const persister = await open(disk, { syncPolicy: { waits: () => false, observe: () => {} } });
+    const persister = await open(disk, {
+      syncPolicy: { shouldSyncInline: () => false, observe: () => {} },
+    });
     const hanging: (() => void)[] = [];
     disk.defer = (task, path) => {
       if (path.endsWith(".tmp")) setImmediate(task);
@@ -452,7 +454,7 @@ describe("API misuse", () => {
   test("a second open fails on the directory lock", async () => {
     const fs = disk.mount();
     const persister = await open(disk, { fs });
-    expect(await refusal(disk, { fs })).toMatchObject({ code: "LOCKED" });
+    expect(await getOpenError(disk, { fs })).toMatchObject({ code: "LOCKED" });
     await persister.close();
     await (await open(disk, { fs })).close();
   });
@@ -460,14 +462,14 @@ describe("API misuse", () => {
   test("open by another node is rejected without side effects", async () => {
     const fs = disk.mount();
     await (await open(disk, { fs })).close();
-    const error = await refusal(disk, { fs, nodeId: 2 });
+    const error = await getOpenError(disk, { fs, nodeId: 2 });
     expect(error.code).toBe("WRONG_NODE");
     expect(error.message).toContain(`${directory} belongs to node 1, but this is node 2`);
     await (await open(disk, { fs })).close();
   });
 
   test("open rejects a tiny segment size", async () => {
-    expect(await refusal(disk, { segmentBytes: 100 })).toMatchObject({
+    expect(await getOpenError(disk, { segmentBytes: 100 })).toMatchObject({
       code: "MISUSE",
     });
   });
@@ -480,6 +482,6 @@ describe("API misuse", () => {
     await save(second, { entries: Array.from({ length: 12 }, (_, i) => big(i + 3)) });
     await second.close();
     expect((await open(disk)).recovered.entries).toHaveLength(14);
-    expect(recordsOf(disk, 1).length).toBeGreaterThan(1);
+    expect(readRecords(disk, 1).length).toBeGreaterThan(1);
   });
 });

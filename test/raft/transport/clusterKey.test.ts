@@ -79,19 +79,19 @@ test("proofs are signed with the first key and verified against all keys", async
   expect([between.has(before.keyId), between.has(after.keyId)]).toEqual([true, true]);
   expect([before.has(after.keyId), after.has(before.keyId)]).toEqual([false, false]);
   const proof = before.prove("client", before.keyId, hellos);
-  expect(between.isProof(proof, "client", before.keyId, hellos)).toBe(true);
-  expect(between.isProof(proof, "client", after.keyId, hellos)).toBe(false);
+  expect(between.verifyProof(proof, "client", before.keyId, hellos)).toBe(true);
+  expect(between.verifyProof(proof, "client", after.keyId, hellos)).toBe(false);
 });
 
 test("a proof is valid for one direction and one pair of hellos", async () => {
   const key = await loaded(`clusterId=${id}\nkey=${first}\n`);
   const proof = key.prove("client", key.keyId, hellos);
-  expect(key.isProof(proof, "client", key.keyId, hellos)).toBe(true);
-  expect(key.isProof(proof, "server", key.keyId, hellos)).toBe(false);
-  expect(key.isProof(proof.subarray(1), "client", key.keyId, hellos)).toBe(false);
+  expect(key.verifyProof(proof, "client", key.keyId, hellos)).toBe(true);
+  expect(key.verifyProof(proof, "server", key.keyId, hellos)).toBe(false);
+  expect(key.verifyProof(proof.subarray(1), "client", key.keyId, hellos)).toBe(false);
   // The same bytes, split at a different position.
   const other = [Uint8Array.of(1, 2), Uint8Array.of(3)] as const;
-  expect(key.isProof(proof, "client", key.keyId, other)).toBe(false);
+  expect(key.verifyProof(proof, "client", key.keyId, other)).toBe(false);
 });
 
 test("printing the object does not reveal the key", async () => {

@@ -55,7 +55,7 @@ function sendToAll(send: (stub: raftRpc_Stub, id: number) => Promise<unknown>): 
   );
 }
 
-const refusedByAll = ["UNAUTHENTICATED", "UNAUTHENTICATED", "UNAUTHENTICATED"];
+const rejectedByAll = ["UNAUTHENTICATED", "UNAUTHENTICATED", "UNAUTHENTICATED"];
 const other = (id: number): number => (id + 1) % 3;
 
 describe("an unauthenticated Raft message is rejected and has no effect:", () => {
@@ -74,7 +74,7 @@ describe("an unauthenticated Raft message is rejected and has no effect:", () =>
         Chunked: true,
       }),
     );
-    expect(answers).toEqual(refusedByAll);
+    expect(answers).toEqual(rejectedByAll);
     expect(await observe()).toEqual({ term, leader });
     expect(await clerk.getString("x")).toBe("1");
   });
@@ -88,7 +88,7 @@ describe("an unauthenticated Raft message is rejected and has no effect:", () =>
         LeadershipTransfer: true,
       }),
     );
-    expect(answers).toEqual(refusedByAll);
+    expect(answers).toEqual(rejectedByAll);
     expect(await observe()).toEqual(before);
     await clerk.put("x", "2");
   });
@@ -98,7 +98,7 @@ describe("an unauthenticated Raft message is rejected and has no effect:", () =>
     const answers = await sendToAll((stub, id) =>
       stub.AppendEntries({ LeaderId: other(id), Term: before.term + 1 }),
     );
-    expect(answers).toEqual(refusedByAll);
+    expect(answers).toEqual(rejectedByAll);
     expect(await observe()).toEqual(before);
   });
 
@@ -107,7 +107,7 @@ describe("an unauthenticated Raft message is rejected and has no effect:", () =>
     const answers = await sendToAll((stub) =>
       stub.TimeoutNow({ LeaderId: before.leader, Term: before.term }),
     );
-    expect(answers).toEqual(refusedByAll);
+    expect(answers).toEqual(rejectedByAll);
     expect(await observe()).toEqual(before);
   });
 });

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { Authority, type Issued } from "../../../cli/cert/authority.js";
+import { CertificateAuthority, type Issued } from "../../../cli/cert/certificateAuthority.js";
 import { silentLogger } from "../../../lib/logger.js";
 import { raftRpc_Stub } from "../../../proto/index.js";
 import {
@@ -14,19 +14,19 @@ import { RaftService } from "../../../raft/raftService.js";
 import type { ClusterKey } from "../../../raft/transport/clusterKey.js";
 import { PeerDirectory } from "../../../raft/transport/peerDirectory.js";
 import { NodeHandshake } from "../../../raft/transport/nodeHandshake.js";
-import { MprpcChannel, nodeNameOf, type RpcError, RpcProvider } from "../../../rpc/index.js";
+import { MprpcChannel, getNodeDnsName, type RpcError, RpcProvider } from "../../../rpc/index.js";
 import { eventually } from "../../support/eventually.js";
 import { newClusterKey } from "../../support/testKey.js";
 
 /** Over TLS, the cluster key alone is not sufficient to authenticate as a node. */
 
-const authority = await Authority.create();
+const testCa = await CertificateAuthority.create();
 const firstKey = await newClusterKey();
 const secondKey = await newClusterKey(firstKey);
 const idOfNode = (node: number): string => `${node}`.repeat(32);
-const certificates = await Promise.all([0, 1, 2].map((id) => authority.issueNode(idOfNode(id))));
+const certificates = await Promise.all([0, 1, 2].map((id) => testCa.issueNode(idOfNode(id))));
 
-let book: PeerDirectory;
+let peerDirectory: PeerDirectory;
 let key: ClusterKey;
 let port: number;
 let provider: RpcProvider;
@@ -35,11 +35,11 @@ const channels: MprpcChannel[] = [];
 /** Starts node 1. */
 beforeEach(async () => {
   const members = [0, 1, 2].map((id) => ({ id, addresses: [], certificateId: idOfNode(id) }));
-  book = new PeerDirectory(1, firstMembers(members), []);
+  peerDirectory = new PeerDirectory(1, firstMembers(members), []);
   key = firstKey;
   provider = new RpcProvider({
     tls: {
-      credentials: { ...certificates[1]!, ca: authority.ca },
+      credentials: { ...certificates[1]!, ca: testCa.ca },
       requestCert: true,
       rejectUnauthorized: false,
     },
@@ -50,7 +50,9 @@ beforeEach(async () => {
   };
   provider.notifyService(new RaftService(raft as unknown as Raft));
   const nodeId = Buffer.alloc(16, 1);
-  provider.notifyService(new NodeHandshake({ key: () => key, book, me: 1, nodeId }));
+  provider.notifyService(
+    new NodeHandshake({ key: () => key, directory: peerDirectory, me: 1, nodeId }),
+  );
   ({ port } = await provider.run("127.0.0.1", 0));
 });
 
@@ -61,20 +63,20 @@ afterEach(async () => {
 
 /** Applies a membership change on node 1. */
 function change(changed: (before: Members) => readonly Member[]): void {
-  const before = decodeMembers(book.introduction.Members);
+  const before = decodeMembers(peerDirectory.introduction.Members);
   const next = { ...before, index: before.index + 1, members: changed(before) };
-  book.logHas(next, next);
+  peerDirectory.updateFromLog(next, next);
 }
 
 /** Connects with the cluster key, claiming to be node 0. The returned function sends a Raft request. */
 function connect(certificate?: Issued, own?: PeerDirectory): () => Promise<string> {
   const tls = {
-    credentials: { ...certificate, ca: authority.ca },
-    servername: nodeNameOf(idOfNode(1)),
+    credentials: { ...certificate, ca: testCa.ca },
+    servername: getNodeDnsName(idOfNode(1)),
   };
   const handshake = new NodeHandshake({
     key: firstKey,
-    book: own,
+    directory: own,
     me: 0,
     nodeId: Buffer.alloc(16),
   });
@@ -89,15 +91,15 @@ function connect(certificate?: Issued, own?: PeerDirectory): () => Promise<strin
 }
 
 test("a node is accepted only with its own certificate", async () => {
-  const foreign = await Authority.create();
-  const refusal = /^UNAUTHENTICATED.*the client's certificate does not belong to node 0/;
+  const foreign = await CertificateAuthority.create();
+  const rejection = /^UNAUTHENTICATED.*the client's certificate does not belong to node 0/;
   expect(await connect(certificates[0])()).toBe("answered");
-  expect(await connect(certificates[2])()).toMatch(refusal);
-  expect(await connect(await authority.issueClient("node 0"))()).toMatch(refusal);
+  expect(await connect(certificates[2])()).toMatch(rejection);
+  expect(await connect(await testCa.issueClient("node 0"))()).toMatch(rejection);
   expect(await connect(await foreign.issueNode(idOfNode(0)))()).toMatch(
     /^UNAUTHENTICATED.*the client's certificate is not trusted/,
   );
-  expect(await connect()()).toMatch(refusal);
+  expect(await connect()()).toMatch(rejection);
 });
 
 test("a replaced node is denied access, even on an open connection", async () => {
@@ -113,14 +115,14 @@ test("a replaced node is denied access, even on an open connection", async () =>
 test("a removed node is denied access and notified of its removal", async () => {
   const send = connect(certificates[0]);
   expect(await send()).toBe("answered");
-  const before = book.introduction;
+  const before = peerDirectory.introduction;
   change(({ members }) => members.slice(1));
   expect(await send()).toMatch(/^UNAUTHENTICATED: node 0 is no longer authorized/);
   const own = new PeerDirectory(0, decodeMembers(before.Members), []);
-  let isTold = false;
-  own.onRemoved = () => (isTold = true);
+  let isNotified = false;
+  own.onRemoved = () => (isNotified = true);
   expect(await connect(certificates[0], own)()).toMatch(/^UNAUTHENTICATED.*was removed/);
-  expect(isTold).toBe(true);
+  expect(isNotified).toBe(true);
 });
 
 test("an open connection is closed when its cluster key is revoked", async () => {
@@ -134,7 +136,7 @@ test("an open connection is closed when its cluster key is revoked", async () =>
 test("a node logs why it rejects a peer's certificate", async () => {
   const lines: string[] = [];
   const log = { ...silentLogger, warn: (_: object, line: string) => void lines.push(line) };
-  const tls = { credentials: { ca: authority.ca }, servername: nodeNameOf(idOfNode(2)) };
+  const tls = { credentials: { ca: testCa.ca }, servername: getNodeDnsName(idOfNode(2)) };
   const peer = new RaftRpcUtil({ host: "127.0.0.1", port, tls, log });
   await eventually("a log line", async () => lines.length > 0);
   peer.close();

@@ -30,7 +30,7 @@ afterEach(async () => {
 function handshakeOf(
   me: number,
   its: ClusterKey = key,
-  more: Pick<NodeHandshakeOptions, "raft" | "log" | "book"> = {},
+  more: Pick<NodeHandshakeOptions, "raft" | "log" | "directory"> = {},
 ): NodeHandshake {
   const nodeId = Buffer.alloc(16, me);
   return new NodeHandshake({ key: its, me, nodeId, version: "1.2.3", ...more });
@@ -152,7 +152,7 @@ function nodeWith(me: number, clusterVersion: number, knownVersion: number) {
   const raft = {
     clusterVersion,
     knownVersion,
-    memberKnows: (member: number, version: number) => void shown.push([member, version]),
+    setSupportedVersion: (member: number, version: number) => void shown.push([member, version]),
     nodeConnected: () => {},
   };
   const log = { ...silentLogger, warn: (_: unknown, text: string) => void warnings.push(text) };
@@ -210,31 +210,35 @@ test("a connecting node advertises its current addresses", async () => {
   const members = firstMembers([0, 1].map((id) => ({ id, addresses: [`n${id}:1`] })));
   const [client, server] = [0, 1].map((id) => new PeerDirectory(id, members, [`moved${id}:1`]));
   const moved: number[] = [];
-  for (const book of [client!, server!]) book.onMoved = (member) => moved.push(member);
+  for (const peerDirectory of [client!, server!])
+    peerDirectory.onMoved = (member) => moved.push(member);
   const connected = connectNodes(
-    handshakeOf(0, key, { book: client }),
-    handshakeOf(1, key, { book: server }),
+    handshakeOf(0, key, { directory: client }),
+    handshakeOf(1, key, { directory: server }),
   );
   expect(await connected).toBe("authenticated");
   // The client has just reached the server, so it needs no address update.
   expect(moved).toEqual([0]);
-  expect([server!.toldBy(0), client!.toldBy(1)]).toEqual([["moved0:1"], ["moved1:1"]]);
+  expect([server!.getAdvertisedAddresses(0), client!.getAdvertisedAddresses(1)]).toEqual([
+    ["moved0:1"],
+    ["moved1:1"],
+  ]);
 });
 
 /** Connects a node configured with `client` members to one configured with `server` members. */
 function connectWith(client: number, server: number): Promise<string> {
   const [first, second] = [client, server].map((count, me) => {
     const members = Array.from({ length: count }, (_, id) => ({ id, addresses: [`n${id}:1`] }));
-    return handshakeOf(me, key, { book: new PeerDirectory(me, firstMembers(members), []) });
+    return handshakeOf(me, key, { directory: new PeerDirectory(me, firstMembers(members), []) });
   });
   return connectNodes(first!, second!);
 }
 
 test("nodes of a new cluster must have the same member list, to prevent split brain", async () => {
   expect(await connectWith(3, 3)).toBe("authenticated");
-  const refusal =
+  const rejection =
     "the config files differ: the client lists nodes 0, 1, 2, the server lists 0, 1, 2, 3, 4";
-  expect(await connectWith(3, 5)).toContain(refusal);
+  expect(await connectWith(3, 5)).toContain(rejection);
   expect(await connectWith(5, 3)).toContain("the client lists nodes 0, 1, 2, 3, 4");
 });
 

@@ -24,91 +24,97 @@ function withNode3(index: number, storageId: string): Members {
 }
 
 /** Creates the peer directory of node `me`, whose log ends with `record`. */
-function bookOf(me: number, record = three, own = [`n${me}:1`]): PeerDirectory {
-  const book = new PeerDirectory(me, three, own);
-  book.logHas(record, record);
-  return book;
+function createDirectory(me: number, record = three, own = [`n${me}:1`]): PeerDirectory {
+  const directory = new PeerDirectory(me, three, own);
+  directory.updateFromLog(record, record);
+  return directory;
 }
 
-function addressesOf(book: PeerDirectory, member: number): string[] {
-  return book.addressesOf(member).map(({ host, port }) => `${host}:${port}`);
+function addressesOf(directory: PeerDirectory, member: number): string[] {
+  return directory.getAddresses(member).map(({ host, port }) => `${host}:${port}`);
 }
 
 describe("two nodes that connect", () => {
   test("exchange the latest member list and addresses", () => {
-    const [old, recent] = [bookOf(0), bookOf(3, later(9, [2], 3))];
-    recent.met(1, bookOf(1, three, ["moved:1"]).introduction);
+    const [old, recent] = [createDirectory(0), createDirectory(3, later(9, [2], 3))];
+    recent.handleIntroduction(1, createDirectory(1, three, ["moved:1"]).introduction);
     expect(old.find(3)).toBeUndefined();
-    old.met(3, recent.introduction);
+    old.handleIntroduction(3, recent.introduction);
     expect(old.find(3)?.role).toBe("voter");
     expect(old.wasRemoved(2)).toBe(true);
     expect(addressesOf(old, 1)).toEqual(["moved:1", "n1:1"]);
     // An older record is ignored.
-    old.met(1, bookOf(1).introduction);
+    old.handleIntroduction(1, createDirectory(1).introduction);
     expect(old.wasRemoved(2)).toBe(true);
   });
 
   test("detect a member's address change exactly once", () => {
-    const book = bookOf(0);
-    expect(book.met(1, bookOf(1).introduction)).toBe(false);
-    const moved = bookOf(1, three, ["moved:1"]).introduction;
-    expect(book.met(1, moved)).toBe(true);
-    expect(book.met(1, moved)).toBe(false);
-    expect(addressesOf(book, 1)[0]).toBe("moved:1");
-    expect(book.toldBy(1)).toEqual(["moved:1"]);
+    const directory = createDirectory(0);
+    expect(directory.handleIntroduction(1, createDirectory(1).introduction)).toBe(false);
+    const moved = createDirectory(1, three, ["moved:1"]).introduction;
+    expect(directory.handleIntroduction(1, moved)).toBe(true);
+    expect(directory.handleIntroduction(1, moved)).toBe(false);
+    expect(addressesOf(directory, 1)[0]).toBe("moved:1");
+    expect(directory.getAdvertisedAddresses(1)).toEqual(["moved:1"]);
   });
 });
 
 test("a removed node detects its removal exactly once", () => {
-  const book = bookOf(2);
-  let told = 0;
-  book.onRemoved = () => told++;
-  book.met(0, bookOf(0, later(9, [2])).introduction);
-  book.met(1, bookOf(1, later(10, [2], 3)).introduction);
-  expect(told).toBe(1);
+  const directory = createDirectory(2);
+  let notified = 0;
+  directory.onRemoved = () => notified++;
+  directory.handleIntroduction(0, createDirectory(0, later(9, [2])).introduction);
+  directory.handleIntroduction(1, createDirectory(1, later(10, [2], 3)).introduction);
+  expect(notified).toBe(1);
 });
 
 describe("a cluster that was restored from a backup", () => {
   test("ignores records older than its log", () => {
-    const book = new PeerDirectory(0, three, ["n0:1"]);
-    let told = 0;
-    book.onRemoved = () => told++;
-    const old = bookOf(1, later(9, [0], 3)).introduction;
-    book.logHas(three, three, 1e12);
-    book.met(1, old);
-    expect(told).toBe(0);
-    expect(book.find(0)?.id).toBe(0);
+    const directory = new PeerDirectory(0, three, ["n0:1"]);
+    let notified = 0;
+    directory.onRemoved = () => notified++;
+    const old = createDirectory(1, later(9, [0], 3)).introduction;
+    directory.updateFromLog(three, three, 1e12);
+    directory.handleIntroduction(1, old);
+    expect(notified).toBe(0);
+    expect(directory.find(0)?.id).toBe(0);
   });
 
   test("treats a node of the old cluster as removed if its id was reassigned", () => {
     const old = new PeerDirectory(3, withNode3(9, "old"), ["n3:1"]);
-    let told = 0;
-    old.onRemoved = () => told++;
-    old.met(1, bookOf(1, withNode3(20, "old")).introduction);
-    expect([told, old.isRemoved]).toEqual([0, false]);
-    old.met(1, bookOf(1, withNode3(1e12 + 5, "new")).introduction);
-    expect([told, old.isRemoved]).toEqual([1, true]);
+    let notified = 0;
+    old.onRemoved = () => notified++;
+    old.handleIntroduction(1, createDirectory(1, withNode3(20, "old")).introduction);
+    expect([notified, old.isRemoved]).toEqual([0, false]);
+    old.handleIntroduction(1, createDirectory(1, withNode3(1e12 + 5, "new")).introduction);
+    expect([notified, old.isRemoved]).toEqual([1, true]);
   });
 });
 
 test("a record that may still be rolled back removes no node", () => {
-  const book = bookOf(0);
-  book.logHas(later(9, [2], 3), three);
-  expect(book.wasRemoved(2)).toBe(false);
-  expect(book.find(3)?.id).toBe(3);
-  book.logHas(three, three);
-  expect(book.find(3)).toBeUndefined();
+  const directory = createDirectory(0);
+  directory.updateFromLog(later(9, [2], 3), three);
+  expect(directory.wasRemoved(2)).toBe(false);
+  expect(directory.find(3)?.id).toBe(3);
+  directory.updateFromLog(three, three);
+  expect(directory.find(3)).toBeUndefined();
 });
 
 test("a member's certificate comes from the log, or else from the config file", () => {
-  const book = bookOf(0, later(9, [], 3));
-  expect([1, 3, 4].map((id) => book.certificateIdOf(id))).toEqual(["c1", undefined, undefined]);
+  const directory = createDirectory(0, later(9, [], 3));
+  expect([1, 3, 4].map((id) => directory.getCertificateId(id))).toEqual([
+    "c1",
+    undefined,
+    undefined,
+  ]);
 });
 
 test.each(["rubbish", "null", "{}", '{"index":1,"nextId":1,"oldVoters":[],"members":[null]}'])(
   "rejects a malformed introduction: %s",
   (text) => {
     const introduction = { Addresses: [], Members: Buffer.from(text) };
-    expect(() => bookOf(0).met(1, introduction)).toThrow(/malformed member list|not valid JSON/);
+    expect(() => createDirectory(0).handleIntroduction(1, introduction)).toThrow(
+      /malformed member list|not valid JSON/,
+    );
   },
 );

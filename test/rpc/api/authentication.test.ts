@@ -13,7 +13,7 @@ import {
 } from "../../../rpc/index.js";
 import { callUnary } from "../../../rpc/api/stub.js";
 import { maxSurplusConnections } from "../../../rpc/server/listener.js";
-import { refuse } from "../../../rpc/server/refuse.js";
+import { rejectCall } from "../../../rpc/server/rejectCall.js";
 import { HealthMethods, HealthService } from "../../../rpc/services/index.js";
 import { kvServerRpc_Stub, kvServerRpcMethods } from "../../../proto/index.js";
 import {
@@ -47,7 +47,7 @@ const showPass: MethodDescriptor = {
 };
 
 /** Accepts every name except "nobody". */
-class Door implements RpcService {
+class AuthService implements RpcService {
   readonly descriptor = { name: "door", fullName: "door", methods: [showPass] };
   readonly authenticates = true;
   passes = 0;
@@ -61,7 +61,7 @@ class Door implements RpcService {
     this.passes++;
     const name = text((request as { Key: Uint8Array }).Key);
     if (name === "nobody")
-      return refuse(controller, done, RpcStatus.PERMISSION_DENIED, "nobody is not on the list");
+      return rejectCall(controller, done, RpcStatus.PERMISSION_DENIED, "nobody is not on the list");
     controller.origin.authenticate?.(new Name(name));
     done({});
   }
@@ -76,14 +76,14 @@ function pass(name: string): ChannelCredentials {
 }
 
 interface Guarded extends Running {
-  readonly door: Door;
+  readonly door: AuthService;
   readonly stub: (name: string | null, options?: Partial<MprpcChannelOptions>) => kvServerRpc_Stub;
 }
 
 async function startGuarded(options: RpcProviderOptions = {}): Promise<Guarded> {
   const running = await startProvider(options);
   const { provider, service, port } = running;
-  const door = new Door();
+  const door = new AuthService();
   provider.notifyService(door);
   provider.notifyService(new HealthService());
   // Replies with the client's name.
@@ -109,7 +109,7 @@ function failureOf(call: Promise<unknown>): Promise<RpcError> {
 }
 
 /** An encoded request to the authentication service. */
-const knock = frame(
+const authRequest = frame(
   { service_name: bytes("door"), method_name: bytes("ShowPass"), call_id: 1 },
   Buffer.from("\x0a\x04node"),
 );
@@ -207,12 +207,12 @@ describe("a privileged client", () => {
   test("may send larger requests than others", async () => {
     const { stub } = await startGuarded({ maxRequestBytes: 1_000, maxPeerRequestBytes: 5_000 });
     const Value = Buffer.alloc(4_000);
-    const refused = { code: "RESOURCE_EXHAUSTED" };
+    const rejected = { code: "RESOURCE_EXHAUSTED" };
     await stub("node").PutAppend({ Value });
-    expect(await failureOf(stub("alice").PutAppend({ Value }))).toMatchObject(refused);
-    expect(await failureOf(stub(null).PutAppend({ Value }))).toMatchObject(refused);
+    expect(await failureOf(stub("alice").PutAppend({ Value }))).toMatchObject(rejected);
+    expect(await failureOf(stub(null).PutAppend({ Value }))).toMatchObject(rejected);
     const tooLarge = stub("node").PutAppend({ Value: Buffer.alloc(6_000) });
-    expect(await failureOf(tooLarge)).toMatchObject(refused);
+    expect(await failureOf(tooLarge)).toMatchObject(rejected);
   });
 
   test("is served when others have reached maxTotalCallsInFlight, even on a new connection", async () => {
@@ -259,7 +259,7 @@ async function startFull(): Promise<Guarded> {
 
 async function enter(port: number): Promise<RawSocket> {
   const node = await rawClient(port);
-  node.send(knock);
+  node.send(authRequest);
   await node.receive(1);
   return node;
 }

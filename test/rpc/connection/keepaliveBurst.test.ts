@@ -13,29 +13,29 @@ afterEach(() => {
 });
 
 /** Counts event-loop iterations until it is stopped. */
-function countTurns(): { now: number; stop: () => void } {
-  const turns = { now: 0, stop: () => {} };
+function countTicks(): { now: number; stop: () => void } {
+  const ticks = { now: 0, stop: () => {} };
   const next = (): void => {
-    turns.now++;
+    ticks.now++;
     const immediate = setImmediate(next);
-    turns.stop = () => clearImmediate(immediate);
+    ticks.stop = () => clearImmediate(immediate);
   };
   next();
-  return turns;
+  return ticks;
 }
 
 test("when many connections go idle together, only a few are pinged per tick", async () => {
   const count = 10 * pacedTasksPerTick;
   const pingsOf = new Map<number, number>();
   const pinged = new Set<KeepaliveOwner>();
-  const turns = countTurns();
+  const ticks = countTicks();
   for (let i = 0; i < count; i++) {
     const owner: KeepaliveOwner = {
       canPing: true,
-      canJudge: true,
+      canDetectTimeout: true,
       ping: () => {
         pinged.add(owner);
-        pingsOf.set(turns.now, (pingsOf.get(turns.now) ?? 0) + 1);
+        pingsOf.set(ticks.now, (pingsOf.get(ticks.now) ?? 0) + 1);
       },
       onDead: () => {},
     };
@@ -44,6 +44,6 @@ test("when many connections go idle together, only a few are pinged per tick", a
     keepalive.start();
   }
   await until(() => pinged.size === count, "every connection is pinged");
-  turns.stop();
+  ticks.stop();
   expect(Math.max(...pingsOf.values())).toBeLessThanOrEqual(2 * pacedTasksPerTick);
 });

@@ -32,14 +32,14 @@ export async function attack(
   limits: Limits,
   prng: Prng,
 ): Promise<AttackResult> {
-  const bytes = Buffer.concat(input.pieces);
+  const bytes = Buffer.concat(input.chunks);
   const first = predict(bytes, limits);
   const pinged = first.end === "whole" && !first.ends && first.v1 === 0;
-  const pieces = pinged ? [...input.pieces, lastPing] : input.pieces;
-  const expected = pinged ? predict(Buffer.concat(pieces), limits) : first;
+  const chunks = pinged ? [...input.chunks, lastPing] : input.chunks;
+  const expected = pinged ? predict(Buffer.concat(chunks), limits) : first;
   const leaves = !pinged && !expected.ends && prng.chance(0.5);
   const connection = new Attacker(port, expected);
-  const satisfied = await connection.run(pieces, leaves);
+  const satisfied = await connection.run(chunks, leaves);
   connection.leave(prng.chance(0.1));
   const fault = findFault(expected, connection.received);
   return {
@@ -78,10 +78,10 @@ class Attacker {
   }
 
   /** Sends all chunks, and returns whether all expected replies arrived. */
-  async run(pieces: readonly Buffer[], leaves: boolean): Promise<boolean> {
-    for (const piece of pieces) {
+  async run(chunks: readonly Buffer[], leaves: boolean): Promise<boolean> {
+    for (const piece of chunks) {
       this.#socket.write(piece);
-      if (pieces.length > 1) await new Promise((resolve) => setImmediate(resolve));
+      if (chunks.length > 1) await new Promise((resolve) => setImmediate(resolve));
     }
     return leaves || (await this.#wait());
   }

@@ -11,7 +11,7 @@ import { kvServerRpcMethods, type GetReply } from "../../../proto/index.js";
 import { MprpcChannel, MprpcController, type CallOptions } from "../../../rpc/index.js";
 import { callServerStream } from "../../../rpc/client/messageStream.js";
 import { callUnary } from "../../../rpc/api/stub.js";
-import { requestsOf } from "../../../rpc/client/requestSource.js";
+import { toRequestSource } from "../../../rpc/client/requestSource.js";
 import { kvFrame } from "../wireFrames.js";
 import { collectMethod, mirrorMethod, watchMethod } from "./fuzzService.js";
 import { LocalTarget } from "./target.js";
@@ -87,7 +87,7 @@ async function tap(port: number) {
   return { port: (server.address() as AddressInfo).port, chunks, close };
 }
 
-type Talk = (channel: MprpcChannel) => Promise<unknown>;
+type Scenario = (channel: MprpcChannel) => Promise<unknown>;
 
 const get = (channel: MprpcChannel, key: Uint8Array | string, options?: CallOptions) =>
   callUnary(channel, kvServerRpcMethods.Get, { Key: Buffer.from(key), RequestId: 300 }, options);
@@ -108,7 +108,7 @@ const notify = (channel: MprpcChannel): void =>
 
 /** Streams requests with these keys. */
 const requests = (...texts: string[]) =>
-  requestsOf(texts.map((key) => ({ Key: Buffer.from(key) })));
+  toRequestSource(texts.map((key) => ({ Key: Buffer.from(key) })));
 
 const collect = (channel: MprpcChannel, ...texts: string[]) =>
   callUnary<unknown, GetReply>(channel, collectMethod, requests(...texts));
@@ -117,7 +117,7 @@ const mirror = (channel: MprpcChannel, ...texts: string[]) =>
   callServerStream<unknown, GetReply>(channel, mirrorMethod, requests(...texts));
 
 /** Scenarios that cover all client behavior, each on its own connection. */
-const talks: readonly Talk[] = [
+const scenarios: readonly Scenario[] = [
   (channel) => get(channel, "key"),
   (channel) => get(channel, ""),
   (channel) => get(channel, "late"),
@@ -203,7 +203,7 @@ const channelOptions = { streamWindowBytes: 2_000, keepaliveMs: 20 };
 export async function record(): Promise<void> {
   const target = await LocalTarget.start({});
   const streams = { requests: [] as string[][], replies: [] as string[][] };
-  for (const talk of talks) {
+  for (const talk of scenarios) {
     const { port, chunks, close } = await tap(target.port);
     const channel = new MprpcChannel({ host: "127.0.0.1", port, ...channelOptions });
     await talk(channel);

@@ -9,7 +9,7 @@ import {
 import { RpcStatus, type Codec, type MethodDescriptor } from "../../../rpc/index.js";
 import { ByteWriter } from "../../../rpc/protobuf/byteWriter.js";
 import { readReplies, type ReplyFrame } from "../wireFrames.js";
-import { answerOf, messagesOf, methods, mirrored, serviceName } from "./fuzzService.js";
+import { getBehavior, getWatchMessages, methods, mirrored, serviceName } from "./fuzzService.js";
 import { readStream, type Limits, type ModelFrame, type StreamEnd } from "./wireModel.js";
 
 // Bits of RpcHeader.flags and RpcReplyHeader.flags, as defined in proto/rpcheader.proto.
@@ -193,11 +193,11 @@ class Predictor {
 
   #oneWay({ method }: ModelFrame, request: object | null): void {
     if (request === null || method === "Watch" || opensStream(method)) return;
-    if (answerOf(method, request).when === "hang") this.oneWayHangs++;
+    if (getBehavior(method, request).when === "hang") this.oneWayHangs++;
   }
 
   #unary(frame: ModelFrame, request: object): void {
-    const { when, status, reply } = answerOf(frame.method, request);
+    const { when, status, reply } = getBehavior(frame.method, request);
     const body = reply === null ? "" : encode(frame.method, reply).toString("latin1");
     this.#final(frame.callId, when === "hang" ? 0 : 1, status, body);
     this.#deadline(frame);
@@ -224,7 +224,7 @@ class Predictor {
       this.#final(callId, 1, RpcStatus.INVALID_ARGUMENT);
       return;
     }
-    const messages = messagesOf(request).map((message) => encode("Watch", message));
+    const messages = getWatchMessages(request).map((message) => encode("Watch", message));
     const cost = messages.reduce((sum, { length }) => sum + length + messageOverhead, 0);
     const fits = cost <= (frame.credit === 0 ? windowDefault : frame.credit);
     this.#final(callId, fits ? 1 : 0, RpcStatus.OK);
@@ -259,7 +259,7 @@ class Predictor {
     const answer =
       request === null || frame.method === "Watch" || opensStream(frame.method)
         ? null
-        : answerOf(frame.method, request);
+        : getBehavior(frame.method, request);
     if (answer === null) this.stopped = true;
     if (this.ends || this.v1Blocked) return;
     if (answer?.when === "hang") this.v1Blocked = true;

@@ -48,14 +48,14 @@ export const methods: readonly MethodDescriptor[] = [
 const ok = Buffer.from("OK");
 
 /** The behavior of a unary call: "hang" waits for cancellation, "late" replies after a few ticks. */
-export interface Answer {
+export interface UnaryBehavior {
   readonly when: "now" | "late" | "hang";
   readonly status: RpcStatus;
   readonly reply: unknown;
 }
 
 /** The first byte of the key selects the behavior: h(ang), l(ate), e(rror), or an echo. */
-export function answerOf(method: string, request: unknown): Answer {
+export function getBehavior(method: string, request: unknown): UnaryBehavior {
   if (method === "PutAppend") return { when: "now", status: RpcStatus.OK, reply: { Err: ok } };
   const { Key } = request as GetArgs;
   const reply = { Err: ok, Value: Key };
@@ -66,7 +66,7 @@ export function answerOf(method: string, request: unknown): Answer {
 }
 
 /** Returns the messages of Watch. The first byte of the key gives their count, the second their size. */
-export function messagesOf(request: unknown): readonly GetReply.$Properties[] {
+export function getWatchMessages(request: unknown): readonly GetReply.$Properties[] {
   const { Key } = request as GetArgs;
   const count = (Key[0] ?? 0) % 16;
   const Value = new Uint8Array(((Key[1] ?? 0) % 64) * 32).fill(0x61);
@@ -105,7 +105,7 @@ export class FuzzService implements RpcService {
       void this.#collect(request as AsyncIterable<unknown>, controller, done);
       return;
     }
-    const answer = answerOf(method.name, request);
+    const answer = getBehavior(method.name, request);
     const end = (): void => {
       this.#hanging.delete(end);
       this.ended++;
@@ -143,7 +143,7 @@ export class FuzzService implements RpcService {
   ): AsyncGenerator {
     this.begun++;
     try {
-      if (name === "Watch") yield* messagesOf(request);
+      if (name === "Watch") yield* getWatchMessages(request);
       else for await (const one of request as AsyncIterable<GetArgs>) yield mirrored(one);
     } finally {
       this.ended++;

@@ -63,7 +63,7 @@ async function send(
 ): Promise<void> {
   const prng = inputPrng(seed, index);
   const client = await rawClient(port);
-  for (const piece of mutate(corpus, prng).pieces) {
+  for (const piece of mutate(corpus, prng).chunks) {
     client.send(piece);
     // Sometimes wait for the provider's response, so that the next chunk arrives after the ClientHello.
     if (prng.chance(0.5)) await settled();

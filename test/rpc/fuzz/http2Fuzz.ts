@@ -67,7 +67,7 @@ export async function fuzzHttp2(seed: number, inputs: number): Promise<void> {
 }
 
 async function fuzzOne(server: TestServer, seed: number, index: number): Promise<void> {
-  const { pieces, kinds } = mutate(corpus, inputPrng(seed, index));
+  const { chunks: pieces, kinds } = mutate(corpus, inputPrng(seed, index));
   const bytes = Buffer.concat(pieces);
   const atOnce = await effect(server, [Buffer.concat([preface, bytes])]);
   const inPieces = await effect(server, [preface, ...pieces]);

@@ -51,10 +51,10 @@ function mib(bytes: number): string {
 
 async function fuzz(seed: number, first: number, end: number): Promise<void> {
   const target = await ForkedTarget.start();
-  let toldAt = performance.now();
+  let reportedAt = performance.now();
   const onBatch = (report: FuzzReport): void => {
-    if (performance.now() - toldAt < progressMs) return;
-    toldAt = performance.now();
+    if (performance.now() - reportedAt < progressMs) return;
+    reportedAt = performance.now();
     console.log(line(report));
   };
   try {
@@ -80,7 +80,7 @@ if (values.record) {
   await closeAll();
 } else if (values.input !== undefined) {
   const index = count("input", values.input);
-  const { kinds, pieces } = mutate(readCorpus().requests, inputPrng(seed, index));
+  const { kinds, chunks: pieces } = mutate(readCorpus().requests, inputPrng(seed, index));
   console.log(`seed ${seed}, input ${index}: ${kinds.join(", ")}`);
   for (const piece of pieces) console.log(piece.toString("hex"));
   await fuzz(seed, index, index + 1);

@@ -3,7 +3,7 @@ import type { Prng } from "../../support/prng.js";
 
 /** Each chunk is sent in its own write. */
 export interface Input {
-  readonly pieces: readonly Buffer[];
+  readonly chunks: readonly Buffer[];
   readonly kinds: readonly Mutation[];
 }
 
@@ -52,7 +52,7 @@ const onFrames: Readonly<
   join: (frames, prng, corpus) => [...frames, ...prng.pick(corpus)].slice(0, maxFrames),
   reorder: (frames, prng) => {
     const moved = [...frames];
-    const [one] = moved.splice(place(prng, moved.length), 1);
+    const [one] = moved.splice(pickOffset(prng, moved.length), 1);
     moved.splice(prng.int(0, moved.length), 0, one!);
     return moved;
   },
@@ -61,7 +61,7 @@ const onFrames: Readonly<
     return frames.toSpliced(prng.int(0, frames.length), 0, one).slice(0, maxFrames);
   },
   drop: (frames, prng) =>
-    frames.length === 1 ? frames : frames.toSpliced(place(prng, frames.length), 1),
+    frames.length === 1 ? frames : frames.toSpliced(pickOffset(prng, frames.length), 1),
 };
 
 const onBytes: Readonly<
@@ -73,13 +73,13 @@ const onBytes: Readonly<
   flip: (bytes, prng) => {
     const changed = Buffer.from(bytes);
     for (let count = prng.int(1, 3); count > 0; count--) {
-      changed[place(prng, changed.length)]! ^= 1 << prng.int(0, 7);
+      changed[pickOffset(prng, changed.length)]! ^= 1 << prng.int(0, 7);
     }
     return changed;
   },
   overwrite: (bytes, prng) => {
     const changed = Buffer.from(bytes);
-    changed[place(prng, changed.length)] = prng.pick(awkwardBytes);
+    changed[pickOffset(prng, changed.length)] = prng.pick(awkwardBytes);
     return changed;
   },
   insert: (bytes, prng) => {
@@ -88,7 +88,7 @@ const onBytes: Readonly<
     return Buffer.concat([bytes.subarray(0, at), more, bytes.subarray(at)]);
   },
   remove: (bytes, prng) => {
-    const at = place(prng, bytes.length);
+    const at = pickOffset(prng, bytes.length);
     return Buffer.concat([bytes.subarray(0, at), bytes.subarray(at + prng.int(1, 8))]);
   },
   // Changes the length of a header.
@@ -123,9 +123,9 @@ export function mutate(corpus: readonly Frames[], prng: Prng): Input {
     bytes = onBytes[kind](bytes, prng, starts);
     kinds.push(kind);
   }
-  const pieces = prng.chance(0.5) ? split(bytes, prng) : [bytes];
-  if (pieces.length > 1) kinds.push("split");
-  return { pieces, kinds: kinds.length === 0 ? ["none"] : kinds };
+  const chunks = prng.chance(0.5) ? split(bytes, prng) : [bytes];
+  if (chunks.length > 1) kinds.push("split");
+  return { chunks, kinds: kinds.length === 0 ? ["none"] : kinds };
 }
 
 function startsOf(frames: Frames): readonly number[] {
@@ -136,11 +136,11 @@ function startsOf(frames: Frames): readonly number[] {
 function split(bytes: Buffer, prng: Prng): readonly Buffer[] {
   const cuts = Array.from({ length: prng.int(1, 5) }, () => prng.int(0, bytes.length));
   const ends = [...cuts.sort((a, b) => a - b), bytes.length];
-  const pieces = ends.map((end, index) => bytes.subarray(ends[index - 1] ?? 0, end));
-  return pieces.filter(({ length }) => length > 0);
+  const chunks = ends.map((end, index) => bytes.subarray(ends[index - 1] ?? 0, end));
+  return chunks.filter(({ length }) => length > 0);
 }
 
-function place(prng: Prng, length: number): number {
+function pickOffset(prng: Prng, length: number): number {
   return prng.int(0, length - 1);
 }
 

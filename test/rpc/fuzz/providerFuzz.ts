@@ -96,7 +96,7 @@ class ProviderFuzz {
         calling.over = true;
       }
       await calls;
-      await this.#look();
+      await this.#checkProvider();
       this.#options.onBatch?.(this.#report);
     }
     return this.#report;
@@ -140,7 +140,7 @@ class ProviderFuzz {
   }
 
   /** Checks that the provider has released all attackers' resources and that its heap has not grown. */
-  async #look(): Promise<void> {
+  async #checkProvider(): Promise<void> {
     const gone = "all attackers to be disconnected, and their handlers to finish";
     await eventually(gone, () => this.#isQuiet(), settleMs).catch((error: unknown) => {
       throw this.#failure(this.#next, String(error));

@@ -88,7 +88,7 @@ export class LocalTarget implements Target {
   }
 }
 
-export type Order = "state" | "release";
+export type TargetCommand = "state" | "release";
 
 /** Runs the provider in a child process. The fuzzer fails if that process exits. */
 export class ForkedTarget implements Target {
@@ -119,7 +119,7 @@ export class ForkedTarget implements Target {
     if (this.#child.exitCode === null) await once(this.#child, "exit");
   }
 
-  #ask<T>(order: Order): Promise<T> {
+  #ask<T>(order: TargetCommand): Promise<T> {
     if (this.#child.exitCode !== null || this.#child.signalCode !== null) {
       throw new Error("the provider process has exited");
     }

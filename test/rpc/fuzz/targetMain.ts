@@ -1,9 +1,9 @@
 /** Entry point of the `ForkedTarget` child process. */
-import { LocalTarget, type Order } from "./target.js";
+import { LocalTarget, type TargetCommand } from "./target.js";
 
 const target = await LocalTarget.start();
 process.on("disconnect", () => process.exit());
-process.on("message", (order: Order) => {
+process.on("message", (order: TargetCommand) => {
   const answer = order === "state" ? target.state() : target.release();
   void answer.then((state) => process.send!(state ?? null));
 });

@@ -39,7 +39,7 @@ async function generated(version: string, ...args: string[]): Promise<Generated>
 
 beforeAll(() => protos.write({ "v1.proto": protoOf("v1"), "v2.proto": protoOf("v2") }));
 afterEach(() => Promise.all(providers.splice(0).map((provider) => provider.close(0))));
-afterAll(() => rmSync(protos.folder, { recursive: true, force: true }));
+afterAll(() => rmSync(protos.directory, { recursive: true, force: true }));
 
 test("one server serves two versions of a service", async () => {
   const versions = { v1: await generated("v1"), v2: await generated("v2", "--full-names") };

@@ -4,7 +4,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import protobuf from "protobufjs";
 import descriptor from "protobufjs/ext/descriptor.js";
 import type { ServiceDescriptor } from "../../../rpc/index.js";
-import { codecOf, Protos } from "./support.js";
+import { getCodec, Protos } from "./support.js";
 import { encode } from "../../support/encoding.js";
 
 const protos = new Protos("gen-imports");
@@ -33,7 +33,7 @@ beforeAll(() => {
   });
 });
 
-afterAll(() => rmSync(protos.folder, { recursive: true, force: true }));
+afterAll(() => rmSync(protos.directory, { recursive: true, force: true }));
 
 describe("imports", () => {
   test("resolves relative, --proto-path, diamond and well-known imports", async () => {
@@ -48,7 +48,7 @@ describe("imports", () => {
       detail: { type_url: "x/base.Base", value: Buffer.from([10, 1, 97]) },
       far: { x: -1 },
     };
-    const codec = codecOf(services, "Top");
+    const codec = getCodec(services, "Top");
     expect(codec.decode(encode(codec, message))).toMatchObject(message);
     expect(Object.keys(services)).toEqual(expect.arrayContaining(["First", "Second", "Third"]));
     expect(await protos.import("out", "messages")).toHaveProperty("Timestamp");
@@ -69,7 +69,7 @@ describe("imports", () => {
         message Holder { google.protobuf.SourceContext context = 1; }`,
     });
     expect((await protos.generate("meta", protos.path("meta.proto"))).err).toBe("");
-    const codec = codecOf(await protos.import("meta"), "Holder");
+    const codec = getCodec(await protos.import("meta"), "Holder");
     const message = { context: { file_name: "a" } };
     expect(codec.decode(encode(codec, message))).toMatchObject(message);
   });
@@ -193,10 +193,10 @@ describe("names", () => {
     });
     expect((await protos.generate("words", protos.path("words.proto"))).err).toBe("");
     const services = await protos.import("words");
-    const codec = codecOf(services, "Codec_");
+    const codec = getCodec(services, "Codec_");
     const message = { in: { delete: "x", new: 3, length: [1, 2 ** 40] }, o: { default: 4 } };
     expect(codec.decode(encode(codec, message))).toMatchObject(message);
-    const promise = codecOf(services, "Promise_");
+    const promise = getCodec(services, "Promise_");
     expect(promise.decode(encode(promise, { is: 1 }))).toMatchObject({ is: 1 });
     expect(services["RpcService_Descriptor"]).toMatchObject({
       name: "RpcService",

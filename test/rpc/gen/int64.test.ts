@@ -3,7 +3,7 @@ import fc from "fast-check";
 import protobuf from "protobufjs";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { RpcError } from "../../../rpc/index.js";
-import { codecOf, Protos } from "./support.js";
+import { getCodec, Protos } from "./support.js";
 import { encode } from "../../support/encoding.js";
 
 /** Generates code for one .proto file with both values of --int64, and loads both in one process. */
@@ -35,7 +35,7 @@ beforeAll(async () => {
   bigints = await protos.import("bigint");
 });
 
-afterAll(() => rmSync(protos.folder, { recursive: true, force: true }));
+afterAll(() => rmSync(protos.directory, { recursive: true, force: true }));
 
 const rangeOf = (type: string): readonly [bigint, bigint] =>
   signed.has(type) ? [-(2n ** 63n), 2n ** 63n - 1n] : [0n, 2n ** 64n - 1n];
@@ -53,7 +53,7 @@ function filled(type: string, values: readonly unknown[]): Record<string, unknow
 
 describe.each(fields)("%s", (type) => {
   test("as bigint: every value, in every kind of field", () => {
-    const codec = codecOf(bigints, "Wide");
+    const codec = getCodec(bigints, "Wide");
     const [min, max] = rangeOf(type);
     const edges = [min, max, 0n, 1n, 2n ** 53n, 2n ** 32n, 2n ** 31n];
     const value = fc.oneof(fc.constantFrom(...edges), fc.bigInt({ min, max }));
@@ -66,8 +66,8 @@ describe.each(fields)("%s", (type) => {
   });
 
   test("as number: every safe value, and the same bytes", () => {
-    const asNumber = codecOf(numbers, "Wide");
-    const asBigint = codecOf(bigints, "Wide");
+    const asNumber = getCodec(numbers, "Wide");
+    const asBigint = getCodec(bigints, "Wide");
     const min = signed.has(type) ? Number.MIN_SAFE_INTEGER : 0;
     const max = Number.MAX_SAFE_INTEGER;
     const value = fc.oneof(fc.constantFrom(min, max, 0), fc.integer({ min, max }));
@@ -92,7 +92,7 @@ describe.each(fields)("%s", (type) => {
       [bigints, 1],
     ] as const;
     for (const [services, bad] of cases) {
-      const codec = codecOf(services, "Wide");
+      const codec = getCodec(services, "Wide");
       const good = services === numbers ? 1 : 1n;
       for (const [message, path] of [
         [{ [`a_${type}`]: bad }, `a_${type}`],
@@ -106,13 +106,13 @@ describe.each(fields)("%s", (type) => {
   });
 
   test("as number: an integer beyond 2^53 from a peer is an error", () => {
-    const bytes = encode(codecOf(bigints, "Wide"), { [`a_${type}`]: 2n ** 53n });
-    expect(() => codecOf(numbers, "Wide").decode(bytes)).toThrow("exceeds 2^53");
+    const bytes = encode(getCodec(bigints, "Wide"), { [`a_${type}`]: 2n ** 53n });
+    expect(() => getCodec(numbers, "Wide").decode(bytes)).toThrow("exceeds 2^53");
   });
 });
 
 test("an omitted field is 0n, and 0n is not encoded", () => {
-  const codec = codecOf(bigints, "Wide");
+  const codec = getCodec(bigints, "Wide");
   const empty = codec.decode(new Uint8Array(0));
   for (const type of fields) expect(empty[`a_${type}`]).toBe(0n);
   expect(encode(codec, Object.fromEntries(fields.map((type) => [`a_${type}`, 0n])))).toHaveLength(
@@ -147,13 +147,13 @@ test("a second copy of the same code, as in another package, does not affect the
   const { Wide } = await protos.import("number", "messages");
   await protos.generate("copy", protos.path("wide.proto"));
   await protos.import("copy");
-  expect(codecOf(numbers, "Wide").decode(Buffer.alloc(0))).toBeInstanceOf(Wide);
+  expect(getCodec(numbers, "Wide").decode(Buffer.alloc(0))).toBeInstanceOf(Wide);
 });
 
 describe("maps", () => {
   test("support every key type", () => {
     for (const services of [numbers, bigints]) {
-      const codec = codecOf(services, "Wide");
+      const codec = getCodec(services, "Wide");
       const message = {
         by_bool: { true: 1, false: -2 },
         by_int: { "-5": { by_bool: {} }, 7: {} },
@@ -175,8 +175,8 @@ describe("maps", () => {
     [{ by_bool: { yes: 1 } }, "yes is not a boolean"],
   ])("reject an invalid key or value: %o", (message, path) => {
     for (const services of [numbers, bigints]) {
-      expect(() => encode(codecOf(services, "Wide"), message)).toThrow(RpcError);
-      expect(() => encode(codecOf(services, "Wide"), message)).toThrow(path);
+      expect(() => encode(getCodec(services, "Wide"), message)).toThrow(RpcError);
+      expect(() => encode(getCodec(services, "Wide"), message)).toThrow(path);
     }
   });
 });

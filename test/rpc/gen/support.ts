@@ -6,23 +6,23 @@ import { runInTerminal, type Ran } from "../../support/terminal.js";
 
 /** A directory of .proto files inside the project, so that the generated code can resolve its imports. */
 export class Protos {
-  readonly folder: string;
+  readonly directory: string;
 
   constructor(name: string) {
-    this.folder = resolve("build", `${name}-${process.pid}`);
-    mkdirSync(this.folder, { recursive: true });
+    this.directory = resolve("build", `${name}-${process.pid}`);
+    mkdirSync(this.directory, { recursive: true });
   }
 
   write(files: Readonly<Record<string, string>>): void {
     for (const [name, text] of Object.entries(files)) {
-      const path = join(this.folder, name);
+      const path = join(this.directory, name);
       mkdirSync(dirname(path), { recursive: true });
       writeFileSync(path, text);
     }
   }
 
   path(name: string): string {
-    return join(this.folder, name);
+    return join(this.directory, name);
   }
 
   /** Runs `mprpc gen` with `--out` inside this directory. */
@@ -38,6 +38,6 @@ export class Protos {
 
 export type AnyMessage = Record<string, unknown>;
 
-export function codecOf(services: Record<string, unknown>, name: string): Codec<AnyMessage> {
+export function getCodec(services: Record<string, unknown>, name: string): Codec<AnyMessage> {
   return services[`${name}Codec`] as Codec<AnyMessage>;
 }

@@ -249,13 +249,13 @@ test.each([
   const client = connect(`http://127.0.0.1:${port}`);
   closeLater(() => client.destroy());
   const request = framed(encoded(Get.request)({ Key: Buffer.alloc(4_000_000) }));
-  let refused = 0;
+  let rejected = 0;
   let answered = 0;
   const streams: ClientHttp2Stream[] = [];
   for (let i = 0; i < 20; i++) {
     const stream = client.request(postTo(`/${service}/Get`));
     stream.on("response", (headers) => {
-      if (headers["grpc-status"] === String(status.RESOURCE_EXHAUSTED)) refused++;
+      if (headers["grpc-status"] === String(status.RESOURCE_EXHAUSTED)) rejected++;
     });
     stream.on("trailers", (trailers) => {
       if (trailers["grpc-status"] === String(status.OK)) answered++;
@@ -266,11 +266,11 @@ test.each([
     const part = request.subarray(0, request.length - missing);
     await new Promise((resolve) => stream.write(part, resolve));
   }
-  await until(() => refused > 0, "a refusal");
+  await until(() => rejected > 0, "a refusal");
   for (const stream of streams)
     if (stream.writable) stream.end(request.subarray(request.length - missing));
   await until(() => answered >= 10, "the other replies");
-  expect(refused).toBeLessThan(10);
+  expect(rejected).toBeLessThan(10);
 });
 
 test("a compressed request is rejected, with the list of supported encodings", async () => {

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { Http2Error } from "../../../rpc/grpc/transport.js";
 import { Setting } from "../../../rpc/http2/frames.js";
 import { rawClient, until } from "../support.js";
-import { largestTurn, work } from "../ticks.js";
+import { trackMaxPerTick, busyWait } from "../ticks.js";
 import {
   echo,
   flag,
@@ -64,7 +64,7 @@ test("a client that sends an endless header list is disconnected", async () => {
   const client = await FrameClient.connect(server.port);
   const more = frame(type.continuation, 0, 1, Buffer.alloc(1000));
   client.send(frame(type.headers, 0, 1, post), ...Array.from({ length: 5 }, () => more));
-  expect(await client.goneWith()).toBe(Http2Error.ENHANCE_YOUR_CALM);
+  expect(await client.goawayCode()).toBe(Http2Error.ENHANCE_YOUR_CALM);
 });
 
 test("a client has at most maxStreams streams", async () => {
@@ -99,9 +99,9 @@ async function manyClients({ port }: TestServer): Promise<FrameClient[]> {
 }
 
 test("many concurrent clients don't block the event loop, and all their requests are executed", async () => {
-  const server = await TestServer.start({}, work);
+  const server = await TestServer.start({}, busyWait);
   const clients = await manyClients(server);
-  const largest = largestTurn(() => server.requests.length);
+  const largest = trackMaxPerTick(() => server.requests.length);
   for (const client of clients) client.send(...burst);
   const total = burst.length * clients.length;
   await until(() => server.requests.length === total, "all requests were executed");
@@ -113,14 +113,14 @@ test("when many clients disconnect together, their streams are reset over severa
   const server = await TestServer.start({}, (ended) => {
     ended.onReset = () => {
       resets++;
-      work();
+      busyWait();
     };
   });
   const clients = await manyClients(server);
   for (const client of clients) client.send(...burst);
   const total = burst.length * clients.length;
   await until(() => server.requests.length === total, "all requests have arrived");
-  const largest = largestTurn(() => resets);
+  const largest = trackMaxPerTick(() => resets);
   for (const client of clients) client.raw.socket.destroy();
   await until(() => server.endings.length === clients.length, "all connections are closed");
   expect(resets).toBe(total);
@@ -135,7 +135,7 @@ test("output counts as full while much of it is blocked by flow control", async 
   const [connection] = server.connections;
   expect(connection!.outputFull).toBe(true);
   client.send(frame(type.window, 0, 1, uint32(600)));
-  await until(() => server.timesRoom === 1, "room");
+  await until(() => server.timesDrained === 1, "room");
   expect(connection!.outputFull).toBe(false);
 });
 

@@ -117,15 +117,15 @@ test("the client's window is replenished as the server consumes the data", async
   await client.settled();
   const { stream, body } = server.requests[0]!;
   expect(body.length).toBe(64_000);
-  stream.taken(20_000);
+  stream.consume(20_000);
   await client.settled();
   expect(client.of(1)).toEqual([]);
-  stream.taken(20_000);
+  stream.consume(20_000);
   expect((await client.next(type.window, 1)).content).toEqual(uint32(40_000));
   for (let i = 0; i < 2; i++) client.send(frame(type.data, 0, 1, part));
   await client.settled();
   client.send(frame(type.data, 0, 1, part));
-  expect(await client.goneWith()).toBe(ErrorCode.FLOW_CONTROL_ERROR);
+  expect(await client.goawayCode()).toBe(ErrorCode.FLOW_CONTROL_ERROR);
   expect(server.requests[0]!.wasReset).toBe(true);
 });
 
@@ -275,7 +275,7 @@ test.each(violations)("%s is a connection error", async (_, code, first, second 
   const server = await TestServer.start({}, () => {});
   const client = await FrameClient.connect(server.port);
   client.send(first, second);
-  expect(await client.goneWith()).toBe(code);
+  expect(await client.goawayCode()).toBe(code);
   await until(() => server.endings.length === 1, "the connection is closed");
   expect(server.endings[0]).toMatchObject({ message: /^HTTP\/2 protocol violation by client: / });
   expect(server.requests.every(({ wasReset }) => wasReset)).toBe(true);

@@ -60,7 +60,7 @@ export const written = (bytes: Uint8Array): ByteWriter => new ByteWriter().raw(b
 
 /** Echoes the request body. */
 export function echo({ stream, body }: TestRequest): void {
-  stream.taken(body.length);
+  stream.consume(body.length);
   stream.reply(replyHeaders, written(body), trailers);
 }
 
@@ -69,7 +69,7 @@ export class TestServer {
   readonly connections: Http2Connection[] = [];
   /** The close reason of each closed connection. */
   readonly endings: (Error | null)[] = [];
-  timesRoom = 0;
+  timesDrained = 0;
   port = 0;
 
   /** Serves HTTP/2, and calls `onEnded` for each complete request. */
@@ -87,7 +87,7 @@ export class TestServer {
           test.requests.push(request);
           return request;
         },
-        onDrain: () => test.timesRoom++,
+        onDrain: () => test.timesDrained++,
         onClosed: (error: Error | null) => test.endings.push(error),
       };
       test.connections.push(acceptHttp2(socket, owner, all, budget));
@@ -221,9 +221,9 @@ export class FrameClient {
   async settled(): Promise<void> {
     const content = uint32(this.frames.length);
     this.send(frame(type.ping, 0, 0, Buffer.concat([content, content])));
-    const isAnswer = (each: Frame): boolean =>
+    const isAck = (each: Frame): boolean =>
       each.type === type.ping && each.flags === 1 && each.content.subarray(0, 4).equals(content);
-    await until(() => this.frames.some(isAnswer), "the ping acknowledgement");
+    await until(() => this.frames.some(isAck), "the ping acknowledgement");
   }
 
   /** Waits until the response on a stream is complete. */
@@ -235,7 +235,7 @@ export class FrameClient {
   }
 
   /** The error code in the GOAWAY frame of the server. */
-  async goneWith(): Promise<number> {
+  async goawayCode(): Promise<number> {
     const { content } = await this.next(type.goAway);
     await this.raw.ended();
     return content.readUInt32BE(4);

@@ -127,7 +127,13 @@ describe("ByteWriter in zero-copy mode", () => {
     const guessed = 3;
     writer.skip(guessed).bytes(head);
     for (const value of values) {
-      writer.lend(value).fork(head.length).bytes(head).fork(value.length).lend(value).lend(value);
+      writer
+        .borrow(value)
+        .fork(head.length)
+        .bytes(head)
+        .fork(value.length)
+        .borrow(value)
+        .borrow(value);
       writer.ldelim().bool(true).ldelim();
     }
     if (fails) {
@@ -176,8 +182,8 @@ describe("ByteWriter in zero-copy mode", () => {
     const writer = new ByteWriter(1, true);
     const value = new Uint8Array(rpcLimits.minZeroCopyBytes);
     const small = new Uint8Array(rpcLimits.minZeroCopyBytes - 1);
-    writer.lend(value).lend(small);
-    expect(writer.hasLent).toBe(true);
+    writer.borrow(value).borrow(small);
+    expect(writer.hasBorrowed).toBe(true);
     expect(writer.parts()[1]).toBe(value);
     expect(writer.parts()).toHaveLength(3);
   });

@@ -1,18 +1,18 @@
 import { describe, expect, test } from "vitest";
 import { kvServerRpc_Stub } from "../../../proto/index.js";
 import { MprpcController, RpcStatus } from "../../../rpc/index.js";
-import { goAwayFlag, refusedFlag } from "../../../rpc/frames/framing.js";
+import { goAwayFlag, rejectedFlag } from "../../../rpc/frames/framing.js";
 import { hold, bytes, openChannel, settled, startProvider, text, until } from "../support.js";
 import { replyFrame, scriptedServer } from "../wireFrames.js";
 
 const goAway = replyFrame({ flags: goAwayFlag });
 
-function refusal(callId: number): Buffer {
+function rejection(callId: number): Buffer {
   return replyFrame({
     call_id: callId,
     status: RpcStatus.UNAVAILABLE,
     error_text: "the server is shutting down",
-    flags: refusedFlag,
+    flags: rejectedFlag,
   });
 }
 
@@ -45,7 +45,7 @@ describe("a channel that receives a goaway", () => {
   test("retries a rejected call on the next connection", async () => {
     const server = await scriptedServer((connection, { call_id }, n) => {
       if (n === 1 && server.connections.length === 1) {
-        connection.send(Buffer.concat([goAway, refusal(call_id)]));
+        connection.send(Buffer.concat([goAway, rejection(call_id)]));
       } else connection.send(replyFrame({ call_id }));
     });
     const stub = new kvServerRpc_Stub(openChannel(server.port));
@@ -57,7 +57,7 @@ describe("a channel that receives a goaway", () => {
   test("retries a rejected call only once, then fails it with notSent", async () => {
     const server = await scriptedServer((connection, { call_id }, n) => {
       if (n === 0 && server.connections.length === 1) connection.send(replyFrame({ call_id }));
-      else connection.send(Buffer.concat([goAway, refusal(call_id)]));
+      else connection.send(Buffer.concat([goAway, rejection(call_id)]));
     });
     const stub = new kvServerRpc_Stub(openChannel(server.port));
     await stub.Get({});

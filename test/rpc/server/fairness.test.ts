@@ -11,7 +11,7 @@ import {
   text,
   until,
 } from "../support.js";
-import { largestTurn, work } from "../ticks.js";
+import { trackMaxPerTick, busyWait } from "../ticks.js";
 import { getFrame } from "../wireFrames.js";
 
 const get = (callId: number, key: string): Buffer => getFrame(callId, { Key: bytes(key) });
@@ -26,7 +26,7 @@ test("a burst of requests from one client is spread over several ticks, and all 
   const client = await rawClient(port);
   const total = 20 * maxRequestsPerTick;
   const requests = Buffer.concat(Array.from({ length: total }, (_, i) => get(i + 1, `k${i}`)));
-  const largest = largestTurn(() => keys.length);
+  const largest = trackMaxPerTick(() => keys.length);
   client.send(requests);
   await until(() => keys.length === total, "all requests were executed");
   expect(keys).toEqual(Array.from({ length: total }, (_, i) => `k${i}`));
@@ -100,11 +100,11 @@ test("many concurrent clients don't block the event loop, and all their requests
   let run = 0;
   service.get = () => {
     run++;
-    work();
+    busyWait();
     return { Err: bytes("OK") };
   };
   const clients = await manyClients(port, provider);
-  const largest = largestTurn(() => run);
+  const largest = trackMaxPerTick(() => run);
   for (const client of clients) client.send(burst);
   await until(() => run === burstRequests * clients.length, "all requests were executed");
   expect(largest()).toBeLessThanOrEqual(run / 5);
@@ -118,14 +118,14 @@ test("when many clients disconnect together, their calls are canceled over sever
       run++;
       controller.notifyOnCancel(() => {
         cancelled++;
-        work();
+        busyWait();
         resolve({});
       });
     });
   const clients = await manyClients(port, provider);
   for (const client of clients) client.send(burst);
   await until(() => run === burstRequests * clients.length, "all requests are running");
-  const largest = largestTurn(() => cancelled);
+  const largest = trackMaxPerTick(() => cancelled);
   for (const client of clients) client.socket.destroy();
   await until(() => cancelled === run, "all calls were cancelled");
   expect(largest()).toBeLessThanOrEqual(run / 5);

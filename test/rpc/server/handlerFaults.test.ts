@@ -10,11 +10,11 @@ import { collect, startFeed, watch } from "../streamSupport.js";
  */
 
 /** Casts a value to bypass the type checker. */
-function wrongly(value: unknown): never {
+function unsafeCast(value: unknown): never {
   return value as never;
 }
 
-const noBytes: Metadata = wrongly([{ key: "k", value: "no bytes" }]);
+const noBytes: Metadata = unsafeCast([{ key: "k", value: "no bytes" }]);
 const unencodable = { code: "INTERNAL", message: "the reply can't be encoded" };
 
 const faults: [string, (controller: MprpcController) => unknown, object][] = [
@@ -37,7 +37,7 @@ const faults: [string, (controller: MprpcController) => unknown, object][] = [
   [
     "metadata that is not an array",
     (controller) => {
-      controller.replyMetadata = wrongly(7);
+      controller.replyMetadata = unsafeCast(7);
       return {};
     },
     unencodable,
@@ -45,7 +45,7 @@ const faults: [string, (controller: MprpcController) => unknown, object][] = [
   [
     "an error detail whose value is a string",
     () => {
-      const details = wrongly([{ type: "a.B", value: "no bytes" }]);
+      const details = unsafeCast([{ type: "a.B", value: "no bytes" }]);
       throw new RpcError(RpcStatus.NOT_FOUND, "none", { details });
     },
     unencodable,
@@ -53,7 +53,7 @@ const faults: [string, (controller: MprpcController) => unknown, object][] = [
   [
     "undefined as the error text",
     (controller) => {
-      controller.setFailed(wrongly(undefined), RpcStatus.NOT_FOUND);
+      controller.setFailed(unsafeCast(undefined), RpcStatus.NOT_FOUND);
       return null;
     },
     { code: "NOT_FOUND", message: "NOT_FOUND" },
@@ -61,7 +61,7 @@ const faults: [string, (controller: MprpcController) => unknown, object][] = [
   [
     "the name of a status instead of its number",
     (controller) => {
-      controller.setFailed("none", wrongly("NOT_FOUND"));
+      controller.setFailed("none", unsafeCast("NOT_FOUND"));
       return null;
     },
     { code: "UNKNOWN", message: "none" },
@@ -69,7 +69,7 @@ const faults: [string, (controller: MprpcController) => unknown, object][] = [
   [
     "an unknown status, thrown",
     () => {
-      throw new RpcError(wrongly(-1.5), "none");
+      throw new RpcError(unsafeCast(-1.5), "none");
     },
     { code: "UNKNOWN", message: "none" },
   ],

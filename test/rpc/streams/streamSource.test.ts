@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import type { StreamOutput, StreamSource } from "../../../rpc/api/service.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
-import { messagesReturned } from "../../../rpc/streams/streamSource.js";
+import { toAsyncIterable } from "../../../rpc/streams/streamSource.js";
 import { collectGarbage } from "../../support/memory.js";
 
 class OneMessage implements StreamSource {
@@ -16,7 +16,7 @@ class OneMessage implements StreamSource {
 
 async function readOne(controller: MprpcController): Promise<WeakRef<StreamSource>> {
   const source = new OneMessage();
-  for await (const message of await messagesReturned(source, controller)) {
+  for await (const message of await toAsyncIterable(source, controller)) {
     expect(message).toBe("message");
     break;
   }

@@ -94,15 +94,15 @@ describe.runIf(hasOpenssl)("when many clients start a handshake concurrently", (
   test("only a few handshakes are started per tick", async () => {
     const { clients, handshakes } = await manyClients(200);
     for (const client of clients) client.send(clientHelloBegin);
-    const perTurn: number[] = [];
+    const perTick: number[] = [];
     await until(() => handshakes.begun > 0, "the first handshake");
     for (let before = 0; before < clients.length;) {
-      perTurn.push(handshakes.begun - before);
+      perTick.push(handshakes.begun - before);
       before = handshakes.begun;
       await new Promise((resolve) => setImmediate(resolve));
     }
     // The event loop may start another tick between two samples.
-    expect(Math.max(...perTurn)).toBeLessThanOrEqual(2 * tlsHandshakesPerTick);
+    expect(Math.max(...perTick)).toBeLessThanOrEqual(2 * tlsHandshakesPerTick);
   });
 
   test("the newest handshake is started first, because older clients are about to time out", async () => {

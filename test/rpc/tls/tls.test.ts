@@ -28,7 +28,7 @@ beforeAll(() => {
 });
 afterAll(() => pki?.remove());
 
-async function expectRefused(tls: ServerTlsOptions, reason: RegExp): Promise<void> {
+async function expectRejected(tls: ServerTlsOptions, reason: RegExp): Promise<void> {
   await expect(startProvider({ tls })).rejects.toThrow(reason);
 }
 
@@ -49,7 +49,7 @@ describe.runIf(hasOpenssl)("TLS", () => {
     const keys = Array.from({ length: 500 }, (_, index) => `${index}`);
     const replies = await Promise.all(keys.map((key) => stub.Get({ Key: bytes(key) })));
     expect(replies.map(({ Value }) => text(Value))).toEqual(keys);
-    expect(channel.revision).toBe(2);
+    expect(channel.protocolVersion).toBe(2);
     expect(origin?.identity).toBeUndefined();
   });
 
@@ -101,15 +101,15 @@ describe.runIf(hasOpenssl)("TLS", () => {
       calls++;
       return {};
     };
-    const strangers = new TestCa("strangers");
+    const untrusted = new TestCa("strangers");
     try {
-      const mallory = strangers.issue("alice", "URI:spiffe://example/alice");
+      const mallory = untrusted.issue("alice", "URI:spiffe://example/alice");
       for (const identity of [undefined, mallory]) {
         const stub = openStub(port, pki.clientTls(identity));
         await expect(stub.Get({})).rejects.toMatchObject({ code: "UNAVAILABLE" });
       }
     } finally {
-      strangers.remove();
+      untrusted.remove();
     }
     expect(calls).toBe(0);
     await until(() => provider.connections === 0, "the connection is closed");
@@ -132,18 +132,24 @@ describe.runIf(hasOpenssl)("TLS", () => {
 
   test("the provider's constructor rejects invalid credentials", async () => {
     const { cert, key } = pki.server;
-    await expectRefused({ credentials: {} }, /need cert and key/);
-    await expectRefused(
+    await expectRejected({ credentials: {} }, /need cert and key/);
+    await expectRejected(
       { credentials: { cert } },
       /credentials.cert also requires credentials.key/,
     );
-    await expectRefused({ credentials: { key } }, /credentials.key also requires credentials.cert/);
-    await expectRefused(
+    await expectRejected(
+      { credentials: { key } },
+      /credentials.key also requires credentials.cert/,
+    );
+    await expectRejected(
       { credentials: { cert, key: pki.alice.key } },
       /credentials.key is not the key of credentials.cert/,
     );
-    await expectRefused({ credentials: { cert, key }, requestCert: true }, /credentials.ca/);
-    await expectRefused({ credentials: new TlsFiles({ cert: "/nonexistent", key: "" }) }, /ENOENT/);
+    await expectRejected({ credentials: { cert, key }, requestCert: true }, /credentials.ca/);
+    await expectRejected(
+      { credentials: new TlsFiles({ cert: "/nonexistent", key: "" }) },
+      /ENOENT/,
+    );
   });
 
   test("calls of a channel with invalid credentials fail with the reason", async () => {

@@ -54,8 +54,8 @@ describe.runIf(hasOpenssl)("credentials", () => {
     const { certPath: cert, keyPath: key } = pki.server;
     const ca = pki.authority.root.certPath;
     const other = pki.alice.keyPath;
-    const folder = join(pki.authority.directory, "folder");
-    mkdirSync(folder);
+    const directory = join(pki.authority.directory, "folder");
+    mkdirSync(directory);
     const broken = join(pki.authority.directory, "broken.pem");
     writeFileSync(broken, "-----BEGIN CERTIFICATE-----\nbm90aGluZw==\n-----END CERTIFICATE-----\n");
     const files = (paths: object) => start(new TlsFiles({ cert, key, ca, ...paths }));
@@ -64,7 +64,7 @@ describe.runIf(hasOpenssl)("credentials", () => {
     expect(files({ ca: broken })).toThrow(`${broken}: `);
     expect(files({ key: cert })).toThrow(`${cert}: `);
     expect(files({ key: other })).toThrow(`${other} is not the key of ${cert}`);
-    expect(files({ ca: folder })).toThrow(`${folder} is a directory`);
+    expect(files({ ca: directory })).toThrow(`${directory} is a directory`);
     expect(files({ ca: "/dev/null" })).toThrow("/dev/null is not a regular file");
     expect(files({ key: undefined })).toThrow(`${cert} also requires credentials.key`);
   });
@@ -96,10 +96,10 @@ describe.runIf(hasOpenssl)("credentials", () => {
   });
 
   test("a channel that still uses old credentials mentions that when a handshake fails", async () => {
-    const strangers = new TestCa("strangers");
+    const untrusted = new TestCa("strangers");
     try {
       const { port } = await startProvider({ tls: pki.serverTls() });
-      const source = changing({ ca: strangers.root.cert });
+      const source = changing({ ca: untrusted.root.cert });
       const channel = openChannel(port, { tls: { credentials: source } });
       const stub = new kvServerRpc_Stub(channel);
       await expect(stub.Get({})).rejects.toThrow(/^(?!.*new credentials)/);
@@ -112,7 +112,7 @@ describe.runIf(hasOpenssl)("credentials", () => {
       channel.connectNow();
       await stub.Get({});
     } finally {
-      strangers.remove();
+      untrusted.remove();
     }
   });
 });
@@ -121,21 +121,21 @@ describe.runIf(hasOpenssl)("rejected clients", () => {
   test.each(["TLSv1.2", "TLSv1.3"] as const)(
     "the provider reports the address and why it rejected the certificate: %s",
     async (version) => {
-      const told: string[] = [];
+      const reported: string[] = [];
       const { port } = await startProvider({
         tls: { ...pki.mutualTls(), minVersion: version },
-        onError: (error, { peer }) => told.push(`${peer} ${error.message}`),
+        onError: (error, { peer }) => reported.push(`${peer} ${error.message}`),
       });
-      const strangers = new TestCa("strangers");
+      const untrusted = new TestCa("strangers");
       try {
-        const tls = pki.clientTls(strangers.issue("alice", "DNS:alice.example"));
+        const tls = pki.clientTls(untrusted.issue("alice", "DNS:alice.example"));
         const stub = new kvServerRpc_Stub(openChannel(port, { tls }));
         await expect(stub.Get({})).rejects.toThrow(/require another certificate/);
       } finally {
-        strangers.remove();
+        untrusted.remove();
       }
-      await until(() => told.length > 0, "the provider has reported the error");
-      expect(told[0]).toMatch(
+      await until(() => reported.length > 0, "the provider has reported the error");
+      expect(reported[0]).toMatch(
         /^127\.0\.0\.1:\d+ the TLS handshake failed: the client's certificate was rejected: [A-Z_]+$/,
       );
     },

@@ -46,9 +46,9 @@ describe("a channel to a protocol v1 server", () => {
     });
     const channel = openChannel(server.port);
     const stub = new kvServerRpc_Stub(channel);
-    expect(channel.revision).toBeUndefined();
+    expect(channel.protocolVersion).toBeUndefined();
     await stub.Get({ Key: bytes("k") });
-    expect(channel.revision).toBe(1);
+    expect(channel.protocolVersion).toBe(1);
     await stub.Get({ Key: bytes("k") });
     expect(headers.map((header) => header.call_id > 0)).toEqual([true, false]);
     expect(headers[1]).toMatchObject({ timeout_ms: 0, args_size: 3 });

@@ -88,7 +88,7 @@ describe("a provider with a protocol v1 client", () => {
     const seen: PutAppendArgs[] = [];
     service.put = (request, controller) => {
       seen.push(request);
-      expect(controller.revision).toBe(1);
+      expect(controller.protocolVersion).toBe(1);
       return { Err: bytes("OK") };
     };
     const client = await rawClient(port);
@@ -284,7 +284,7 @@ describe("a provider with a protocol v1 client", () => {
     const { port, service } = await startProvider();
     const ended: boolean[] = [];
     service.get = ({ Key }, { origin }) => {
-      origin.onEnded = (value) => ended.push(value);
+      origin.onClosed = (value) => ended.push(value);
       return { Err: bytes("OK"), Value: Key };
     };
     const { release } = hold(service, "get", finished ? "" : "k");

@@ -158,7 +158,7 @@ export class CoreNode implements SimNode {
     this.durable.hardState = newDirectory;
     this.disk = new SimDisk(this.durable, clock, this.#prng.fork(), tuning.disk);
     // A node without known peers would bootstrap its own cluster.
-    if (this.configuration.decidingWithout(this.id).length === 0)
+    if (this.configuration.votersWithout(this.id).length === 0)
       this.configuration = new Configuration({ ...invariants.members.committed, index: 0 });
   }
 
@@ -404,7 +404,7 @@ export class CoreNode implements SimNode {
       done: (reply) => {
         if (this.core !== core) return;
         // Real nodes exchange their versions in the connection handshake.
-        if (reply !== null) core!.memberKnows(to, knownVersion);
+        if (reply !== null) core!.setSupportedVersion(to, knownVersion);
         this.input(reply?.type ?? "failed", () => deliverReply(core!, out, reply));
       },
       refused: this.inThisLife(() => this.input("down", (now) => now.peerDown(to))),

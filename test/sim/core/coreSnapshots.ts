@@ -141,7 +141,7 @@ export class CoreSnapshots {
     return this.#node.input("chunk", (core) => {
       const isCurrent = core.snapshotChunk(term, from, request.clusterVersion);
       const token = this.#node.awaitReply(request, respond);
-      if (whole === null || !isCurrent) core.answerSnapshotChunk(false, 0, token);
+      if (whole === null || !isCurrent) core.replyToSnapshotChunk(false, 0, token);
       else this.#whenWritten(whole, (later) => this.#install(later, request, whole, token));
     });
   }
@@ -155,7 +155,7 @@ export class CoreSnapshots {
     const isCurrent = core.term <= term;
     // An older snapshot may arrive again before the node has installed a newer one.
     if (core.snapshotReceived(term, from, image.meta)) this.#received = image;
-    core.answerSnapshotChunk(isCurrent, 0, token);
+    core.replyToSnapshotChunk(isCurrent, 0, token);
   }
 
   #whenWritten(image: SnapshotImage, task: (core: RaftCore) => void): void {

@@ -75,8 +75,8 @@ export class AccessWork {
     const user = users.find(watchedUser);
     const range = { key: Buffer.from(watchedKey), end: new Uint8Array(0) };
     this.#rights[access.revision] = {
-      read: !users.areInForce || user?.read.includes(range) === true,
-      write: !users.areInForce || user?.write.includes(range) === true,
+      read: !users.isAuthEnabled || user?.read.includes(range) === true,
+      write: !users.isAuthEnabled || user?.write.includes(range) === true,
     };
     const prefix = document.roles.find(({ name }) => name === watchedRole)?.grants.at(-1)?.prefix;
     const change = Number(Buffer.from(prefix ?? []).toString());

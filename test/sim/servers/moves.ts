@@ -1,4 +1,4 @@
-import { withNews } from "../../../kvserver/members/plan.js";
+import { withPeerUpdates } from "../../../kvserver/members/plan.js";
 import type { Members } from "../../../raft/core/index.js";
 import { stayingIn } from "../memberChanges.js";
 import type { SimCluster } from "../simCluster.js";
@@ -42,7 +42,7 @@ export function startMoves(cluster: SimCluster<SimServer>): void {
 
 /** Returns `members` itself if no address has changed. */
 export function withCurrentAddresses({ kind }: SimCluster<SimServer>, members: Members): Members {
-  return withNews(members, (id) => ({
+  return withPeerUpdates(members, (id) => ({
     addresses: kind.getAddresses(id),
     certificateId: undefined,
   }));

@@ -159,7 +159,7 @@ export class ServerProcess implements SimProcess {
       now: environment.now,
       every: (ms, task) => this.#repeat(ms, task),
       randomBytes: (count) => Uint8Array.from({ length: count }, () => prng.int(0, 255)),
-      syncPolicy: { waits: () => server.diskFaults.isQuick(), observe: () => {} },
+      syncPolicy: { shouldSyncInline: () => server.diskFaults.isQuick(), observe: () => {} },
     });
     if (this.#hasEnded) return;
     const persister = this.#config.recovered(inner);
@@ -294,7 +294,7 @@ export class ServerProcess implements SimProcess {
           const other = server(to);
           if (other === undefined) return false;
           // With real sockets, nodes exchange versions and addresses in the connection handshake.
-          this.#raft?.memberKnows(other.id, other.knownVersion);
+          this.#raft?.setSupportedVersion(other.id, other.knownVersion);
           return other.serve(method, request, respond, identity);
         },
         inClient: (task) => this.run(task),
@@ -317,7 +317,7 @@ function call(
   principal: Principal | undefined,
 ): void {
   const controller = new MprpcController();
-  controller.origin = { revision: 2, peer: "", principal };
+  controller.origin = { protocolVersion: 2, peer: "", principal };
   const service = services.find(({ descriptor }) => descriptor.name === method.serviceName);
   if (service === undefined) {
     respond(null, RpcStatus.UNIMPLEMENTED, `there is no service ${method.serviceName}`);

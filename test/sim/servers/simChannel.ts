@@ -69,7 +69,7 @@ export class SimChannel implements PeerChannel, ServerChannel {
   }
 
   /** The connection is lost when the server process exits. */
-  get revision(): 2 | undefined {
+  get protocolVersion(): 2 | undefined {
     return this.#life === this.#options.lifeOfServer?.() ? 2 : undefined;
   }
 

@@ -362,7 +362,7 @@ export class SimServer implements ProcessHost {
 
   #failed(error: Error): void {
     this.event("failed");
-    if (error.name === "StateDiffersError" && this.#isDamaged) return this.wipe();
+    if (error.name === "StateDivergedError" && this.#isDamaged) return this.wipe();
     if (error.name === "StorageError" && this.#diskFailed) this.crash();
     else this.#world.failed(error);
   }

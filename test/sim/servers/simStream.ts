@@ -8,7 +8,7 @@ import type {
 } from "../../../rpc/api/service.js";
 import { RpcError, RpcStatus } from "../../../rpc/api/status.js";
 import { MprpcController } from "../../../rpc/mprpcController.js";
-import { sourceOf } from "../../../rpc/streams/streamSource.js";
+import { toStreamSource } from "../../../rpc/streams/streamSource.js";
 import type { VirtualClock } from "../../support/virtualClock.js";
 import type { SimNetwork } from "../network.js";
 import { encoded, type StreamCall } from "./simChannel.js";
@@ -58,7 +58,7 @@ export class SimStream implements StreamFlow, StreamOutput {
   constructor(options: SimStreamOptions, call: StreamCall) {
     this.#options = options;
     this.#call = call;
-    this.#controller.origin = { revision: 2, peer: "", principal: options.principal };
+    this.#controller.origin = { protocolVersion: 2, peer: "", principal: options.principal };
     this.#request = encoded(call.method.request, call.request);
     call.controller.setRunning({ cancel: () => this.#cancel() });
     this.#carry(options.to, () => {
@@ -110,7 +110,7 @@ export class SimStream implements StreamFlow, StreamOutput {
     const request = this.#method.request.decode(this.#request);
     try {
       const returned = service.callStream(this.#method, this.#controller, request);
-      this.#source = sourceOf(returned, this.#controller);
+      this.#source = toStreamSource(returned, this.#controller);
       this.#source.start(this);
     } catch (error) {
       if (!(error instanceof RpcError)) throw error;

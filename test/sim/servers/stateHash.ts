@@ -47,7 +47,7 @@ class Fnv {
   }
 
   lease(leases: KvStateMachine["leases"], lease: number): void {
-    this.bytes(leases.idOf(lease));
+    this.bytes(leases.getId(lease));
     this.word(leases.deadlineMs(lease));
   }
 

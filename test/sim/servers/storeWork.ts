@@ -78,7 +78,7 @@ export class StoreWork {
     const lease = this.#lease;
     this.#lease = null;
     this.#ownsKey = false;
-    await lease?.end();
+    await lease?.revoke();
   }
 
   /** Returns a violation message if these changes expire a lease that this client holds. */

@@ -45,7 +45,7 @@ test.each(["linux", "darwin", "win32"] as const)(
   async (name) => {
     const system = new Platform(name);
     const child = await otherProcess();
-    const start = await system.startOfProcess(child.pid!);
+    const start = await system.getProcessStartTime(child.pid!);
     await lockOf({ pid: child.pid!, start: start! }, system);
     await expect(lockDirectory(path, system)).rejects.toThrow(
       `the data directory is in use: process ${child.pid} has ${path} open`,

@@ -145,7 +145,7 @@ function hasRecords(name: string): boolean {
     .some((byte) => byte !== 0);
 }
 
-async function damage(name: string, change: (bytes: Buffer) => void): Promise<void> {
+async function corrupt(name: string, change: (bytes: Buffer) => void): Promise<void> {
   const file = path.join(dir, name);
   const bytes = await readFile(file);
   change(bytes);
@@ -153,7 +153,10 @@ async function damage(name: string, change: (bytes: Buffer) => void): Promise<vo
 }
 
 /** Returns the problem that the Python reader must report for this error. */
-function placeOf({ code, message }: StorageError, { problem }: Reading): Reading["problem"] {
+function getExpectedProblem(
+  { code, message }: StorageError,
+  { problem }: Reading,
+): Reading["problem"] {
   const { file = "no file", offset = null } = problem ?? {};
   const isNamed = message.includes(file) && (!offset || message.includes(`${offset}`));
   return { code, file: isNamed ? file : message, offset };
@@ -213,7 +216,7 @@ describe.runIf(hasPython)("a reader written from the documentation", () => {
     const whole = await readByPage();
     const name = (await segments()).findLast((file) => hasRecords(file))!;
     let end = 0;
-    await damage(name, (bytes) => {
+    await corrupt(name, (bytes) => {
       end = (bytes.findLastIndex((byte) => byte !== 0) + 8) & ~7;
       bytes.write("a piece of a batch", end + 16);
     });
@@ -227,7 +230,7 @@ describe.runIf(hasPython)("a reader written from the documentation", () => {
     await live(persister);
     await leave(persister);
     const name = (await segments()).findLast((file) => hasRecords(file))!;
-    await damage(name, (bytes) => {
+    await corrupt(name, (bytes) => {
       // Clear the segment's mark, which is not written after every batch.
       bytes.fill(0, 64, 128);
       bytes[bytes.findLastIndex((byte) => byte !== 0)]! ^= 0x40;
@@ -246,22 +249,24 @@ describe.runIf(hasPython)("a reader written from the documentation", () => {
     const prng = new Prng(20261124);
     const whole = `${dir}-whole`;
     await cp(dir, whole, { recursive: true });
-    let refusals = 0;
+    let rejections = 0;
     for (let round = 0; round < sampleOf(16); round++) {
       const name = files[prng.int(0, files.length - 1)]!;
-      await damage(name, (bytes) => {
+      await corrupt(name, (bytes) => {
         const used = bytes.findLastIndex((byte) => byte !== 0);
         bytes[prng.int(0, used)]! ^= 1 << prng.int(0, 7);
       });
       const reading = await readByPage();
       const outcome = await recovered().catch((thrown: unknown) => thrown);
-      const refused = outcome instanceof StorageError;
-      const same = refused ? { problem: placeOf(outcome, reading) } : (outcome as object);
+      const rejected = outcome instanceof StorageError;
+      const same = rejected
+        ? { problem: getExpectedProblem(outcome, reading) }
+        : (outcome as object);
       expect(brief(reading)).toEqual(expect.objectContaining(same));
-      if (refused) refusals++;
+      if (rejected) rejections++;
       await cp(path.join(whole, name), path.join(dir, name));
     }
     await rm(whole, { recursive: true });
-    expect(refusals).toBeGreaterThan(sampleOf(5) - 1);
+    expect(rejections).toBeGreaterThan(sampleOf(5) - 1);
   });
 });

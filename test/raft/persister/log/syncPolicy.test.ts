@@ -8,7 +8,7 @@ const { syncRetryBatches } = storageDefaults;
 function feed(policy: AdaptiveSync, batches: number, entries: number, ms: number): number {
   let waited = 0;
   for (let i = 0; i < batches; i++) {
-    if (policy.waits(entries, entries * 300, false)) waited++;
+    if (policy.shouldSyncInline(entries, entries * 300, false)) waited++;
     policy.observe(entries, ms);
   }
   return waited;
@@ -27,16 +27,16 @@ test("stops blocking for large batches, and resumes when they become small", () 
 test("does not block for one large batch among small ones", () => {
   const policy = new AdaptiveSync(storageDefaults);
   feed(policy, 100, 1, 0.2);
-  expect(policy.waits(1, 1 << 20, false)).toBe(false);
-  expect(policy.waits(1000, 3000, false)).toBe(false);
-  expect(policy.waits(1, 300, false)).toBe(true);
+  expect(policy.shouldSyncInline(1, 1 << 20, false)).toBe(false);
+  expect(policy.shouldSyncInline(1000, 3000, false)).toBe(false);
+  expect(policy.shouldSyncInline(1, 300, false)).toBe(true);
 });
 
 test("stops blocking while the disk is busy, and resumes afterwards", () => {
   const policy = new AdaptiveSync(storageDefaults);
   feed(policy, 100, 1, 0.2);
   for (let i = 0; i < 100; i++) {
-    expect(policy.waits(1, 300, true)).toBe(false);
+    expect(policy.shouldSyncInline(1, 300, true)).toBe(false);
     policy.observe(1, 50);
   }
   expect(feed(policy, 100, 1, 0.2)).toBe(100);

@@ -6,10 +6,10 @@ import { WalPersister } from "../../../../raft/persister/walPersister.js";
 import { describeLog, matches, nothing } from "../logModel.js";
 import { type Files, MemoryDisk } from "../../../support/memoryDisk.js";
 import { directory, readSnapshot, save } from "../support.js";
-import { openOptions, type Promised, stateAt } from "./workload.js";
+import { openOptions, type Guarantees, stateAt } from "./workload.js";
 
 /** Opens a directory, saves an entry, and opens the directory again. */
-export async function checkState(files: Files, promised: Promised): Promise<void> {
+export async function checkState(files: Files, promised: Guarantees): Promise<void> {
   const disk = new MemoryDisk(files);
   const persister = await openAndCheck(disk.mount(), promised);
   const { hardState, snapshot, entries } = persister.recovered;
@@ -28,7 +28,7 @@ export async function checkState(files: Files, promised: Promised): Promise<void
 }
 
 /** After recovery, the node relies on exactly the state that it read. */
-export function exactly({ hardState, snapshot, entries }: RecoveredState): Promised {
+export function exactly({ hardState, snapshot, entries }: RecoveredState): Guarantees {
   const state = { hardState, log: entries, base: snapshot ?? nothing.base };
   return { states: [state], snapshots: [snapshot] };
 }
@@ -36,7 +36,7 @@ export function exactly({ hardState, snapshot, entries }: RecoveredState): Promi
 /** @throws AssertionError if acknowledged data is missing, or data appears that was never saved. */
 export async function openAndCheck(
   fs: StorageFs,
-  promised: Promised,
+  promised: Guarantees,
   at = directory,
 ): Promise<WalPersister> {
   const persister = await WalPersister.open(at, { ...openOptions(true), fs });

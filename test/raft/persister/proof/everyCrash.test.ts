@@ -9,12 +9,12 @@ import { type CrashKind, DiskImage } from "./crashStates.js";
 import { checkState, openAndCheck } from "./checkState.js";
 import type { Files } from "../../../support/memoryDisk.js";
 import { type Recorded, RecordingDisk } from "../../../support/recordingDisk.js";
-import { live, liveAtRandom, type Promised, record } from "./workload.js";
+import { runWorkload, runRandomWorkload, type Guarantees, record } from "./workload.js";
 import { isThorough, sampleOf } from "../../../support/thorough.js";
 
 const isFull = process.env["STORAGE_PROOF"] === "full";
 /** Number of random workloads, in addition to the scripted one. */
-const lives = isFull ? 30 : 2;
+const randomWorkloads = isFull ? 30 : 2;
 /** Sampling interval for crash states. */
 const stride = isFull ? 1 : isThorough ? 7 : 41;
 /** Sampling interval for states that are crashed again during recovery. */
@@ -49,14 +49,14 @@ class Trial {
   readonly #random: Prng;
   readonly #seen = new Set<string>();
   /** The guarantees against which the states in `#seen` were checked. */
-  #judged: Promised | null = null;
+  #judged: Guarantees | null = null;
   #met = 0;
 
   constructor(seed: number) {
     this.#random = new Prng(seed);
   }
 
-  async run(trace: readonly Recorded<Promised>[]): Promise<void> {
+  async run(trace: readonly Recorded<Guarantees>[]): Promise<void> {
     const image = new DiskImage();
     for (const [at, { operation }] of trace.entries()) {
       this.counts.operations++;
@@ -72,7 +72,7 @@ class Trial {
 
   async #tryOne(
     { kind, files }: { readonly kind: Kind; readonly files: Files },
-    promised: Promised,
+    promised: Guarantees,
     where: string,
   ): Promise<void> {
     const key = digest(files);
@@ -94,7 +94,7 @@ class Trial {
   }
 
   /** Simulates a second power failure during recovery. */
-  async #crashRecovery(files: Files, promised: Promised): Promise<void> {
+  async #crashRecovery(files: Files, promised: Guarantees): Promise<void> {
     const disk = new RecordingDisk<null>(() => null, files);
     await openAndCheck(disk.mount(), promised);
     const image = new DiskImage(files);
@@ -113,9 +113,11 @@ test.each([true, false])(
   "no crash loses acknowledged data; blocking fsync: %s",
   async (waits) => {
     const trial = new Trial(1);
-    await trial.run(await record(waits, live));
-    for (let seed = 1; seed <= lives; seed++) {
-      await trial.run(await record(waits, (life) => liveAtRandom(life, new Prng(seed))));
+    await trial.run(await record(waits, runWorkload));
+    for (let seed = 1; seed <= randomWorkloads; seed++) {
+      await trial.run(
+        await record(waits, (workload) => runRandomWorkload(workload, new Prng(seed))),
+      );
     }
     console.log(JSON.stringify(trial.counts));
     const { states } = trial.counts;

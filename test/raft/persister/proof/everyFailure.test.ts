@@ -10,9 +10,9 @@ import { Prng } from "../../../support/prng.js";
 import { MemoryDisk } from "../../../support/memoryDisk.js";
 import { directory } from "../support.js";
 import { exactly, openAndCheck } from "./checkState.js";
-import { aftermaths, failures, refusalCode, shortWrites, trying } from "./failures.js";
+import { aftermaths, failures, getErrorCode, shortWrites, trying } from "./failures.js";
 import { type Fault, FaultyDisk } from "../../../support/faultyDisk.js";
-import { Life, live } from "./workload.js";
+import { StorageWorkload, runWorkload } from "./workload.js";
 import { isThorough, sampleOf } from "../../../support/thorough.js";
 
 const isFull = process.env["STORAGE_PROOF"] === "full";
@@ -23,11 +23,11 @@ const writeStride = isFull ? 1 : 13;
 interface Run {
   readonly disk: MemoryDisk;
   readonly faulty: FaultyDisk;
-  readonly life: Life;
+  readonly workload: StorageWorkload;
   /** The error that aborted the workload, or null. */
   readonly error: unknown;
   /** The workload's phase when the fault was injected. */
-  readonly phase: Life["phase"] | null;
+  readonly phase: StorageWorkload["phase"] | null;
   /** Log writes and fsyncs issued after `onFailure` was called. */
   readonly later: readonly string[];
 }
@@ -35,30 +35,30 @@ interface Run {
 async function run(waits: boolean, fault: Fault | null, at: number): Promise<Run> {
   const disk = new MemoryDisk();
   const faulty = new FaultyDisk(disk, fault, at);
-  const life = new Life(waits, { directory, mount: () => faulty.mount() });
-  let phase: Life["phase"] | null = null;
+  const workload = new StorageWorkload(waits, { directory, mount: () => faulty.mount() });
+  let phase: StorageWorkload["phase"] | null = null;
   const later: string[] = [];
   faulty.onCall = (call) => {
-    if (life.failures.length > 0 && /^(write|sync) .*\.log$/.test(call)) later.push(call);
-    if (faulty.calls.length === at) phase = life.phase;
+    if (workload.failures.length > 0 && /^(write|sync) .*\.log$/.test(call)) later.push(call);
+    if (faulty.calls.length === at) phase = workload.phase;
   };
-  const error = await live(life).then(
+  const error = await runWorkload(workload).then(
     () => null,
     (thrown: unknown) => thrown,
   );
   // A failed close does not affect the next process.
-  await life.close().catch(() => {});
-  return { disk, faulty, life, error, phase, later };
+  await workload.close().catch(() => {});
+  return { disk, faulty, workload, error, phase, later };
 }
 
-function mustHaveEnded({ life, error, phase, later }: Run, code: string): void {
+function mustHaveEnded({ workload, error, phase, later }: Run, code: string): void {
   assert.ok(error instanceof StorageError, `not a StorageError: ${error as Error}`);
   assert.equal(error.code, code);
-  const told = life.failures.length;
-  if (phase === "running") assert.equal(told, 1, "onFailure calls while running");
-  if (phase === "opening") assert.equal(told, 0, "onFailure calls while opening");
-  if (phase === "closing") assert.ok(told <= 1, "onFailure calls while closing");
-  assert.equal(life.lateAcknowledgements, 0, "acknowledged after the failure");
+  const failureCalls = workload.failures.length;
+  if (phase === "running") assert.equal(failureCalls, 1, "onFailure calls while running");
+  if (phase === "opening") assert.equal(failureCalls, 0, "onFailure calls while opening");
+  if (phase === "closing") assert.ok(failureCalls <= 1, "onFailure calls while closing");
+  assert.equal(workload.lateAcknowledgements, 0, "acknowledged after the failure");
   assert.deepEqual(later, [], "retried after the failure");
 }
 
@@ -71,10 +71,10 @@ async function tryFailure(
 ): Promise<boolean> {
   const tried = await run(waits, fault, at);
   if (tried.faulty.struck === null) return false;
-  mustHaveEnded(tried, refusalCode(fault));
-  const { disk, life } = tried;
+  mustHaveEnded(tried, getErrorCode(fault));
+  const { disk, workload } = tried;
   aftermath(disk, new Prng(at));
-  const { recovered } = await openAndCheck(disk.mount(), life.promised);
+  const { recovered } = await openAndCheck(disk.mount(), workload.promised);
   disk.crash(() => false);
   const again = await openAndCheck(disk.mount(), exactly(recovered));
   await again.close();
@@ -82,12 +82,12 @@ async function tryFailure(
 }
 
 async function tryShortWrite(waits: boolean, fault: Fault, at: number): Promise<boolean> {
-  const { disk, faulty, life, error } = await run(waits, fault, at);
+  const { disk, faulty, workload, error } = await run(waits, fault, at);
   if (faulty.struck === null) return false;
   assert.equal(error, null);
-  assert.deepEqual(life.failures, []);
+  assert.deepEqual(workload.failures, []);
   disk.crash(() => false);
-  await openAndCheck(disk.mount(), life.promised);
+  await openAndCheck(disk.mount(), workload.promised);
   return true;
 }
 

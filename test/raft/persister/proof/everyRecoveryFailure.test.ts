@@ -13,9 +13,9 @@ import type { MemoryDisk } from "../../../support/memoryDisk.js";
 import { directory, save } from "../support.js";
 import { type RecoveryCase, recoveryCases } from "./recoveryCases.js";
 import { exactly, openAndCheck } from "./checkState.js";
-import { aftermaths, failures, refusalCode, shortWrites, trying } from "./failures.js";
+import { aftermaths, failures, getErrorCode, shortWrites, trying } from "./failures.js";
 import { type Fault, FaultyDisk } from "../../../support/faultyDisk.js";
-import { openOptions, type Promised } from "./workload.js";
+import { openOptions, type Guarantees } from "./workload.js";
 import { isThorough } from "../../../support/thorough.js";
 
 const isFull = process.env["STORAGE_PROOF"] === "full";
@@ -39,7 +39,7 @@ async function openOn(faulty: FaultyDisk): Promise<unknown> {
 }
 
 /** Opens the directory, and saves a vote and then an entry, with a power failure after each. */
-async function goOn(disk: MemoryDisk, promised: Promised): Promise<void> {
+async function goOn(disk: MemoryDisk, promised: Guarantees): Promise<void> {
   const { recovered } = await openAndCheck(disk.mount(), promised);
   const untouched = disk.copy();
   untouched.crash(() => false);
@@ -73,7 +73,7 @@ async function tryFailure(
   const error = await openOn(faulty);
   if (faulty.struck === null) return false;
   assert.ok(error instanceof StorageError, `expected a StorageError: ${String(error)}`);
-  assert.equal(error.code, refusalCode(fault));
+  assert.equal(error.code, getErrorCode(fault));
   aftermath(disk, random);
   await goOn(disk, promised);
   return true;

@@ -37,7 +37,7 @@ export const aftermaths: Record<string, (disk: MemoryDisk, random: Prng) => void
 const codes: Record<string, string> = { EIO: "IO", ENOSPC: "DISK_FULL" };
 
 /** Returns the error code that the fault must cause. */
-export function refusalCode(fault: Fault): string {
+export function getErrorCode(fault: Fault): string {
   return fault.kind === "error" ? codes[fault.errno]! : "IO";
 }
 

@@ -9,7 +9,7 @@ import { nodeFs } from "../../../../raft/persister/disk/nodeFs.js";
 import { StorageError } from "../../../../raft/persister/disk/storageError.js";
 import { Tmpfs } from "../../../support/tmpfs.js";
 import { openAndCheck } from "./checkState.js";
-import { Life, live } from "./workload.js";
+import { StorageWorkload, runWorkload } from "./workload.js";
 import { tempDir } from "../../../support/tempDir.js";
 
 const pageKibibytes = 4;
@@ -17,27 +17,27 @@ const enoughKibibytes = 4096;
 /** More pages than the workload needs. */
 const maxPages = 200;
 
-let folder: string;
+let mountPoint: string;
 
-beforeEach(() => void (folder = tempDir()));
+beforeEach(() => void (mountPoint = tempDir()));
 
 /** @returns whether the disk had enough space. */
 async function tryOn(disk: Tmpfs, waits: boolean): Promise<boolean> {
   const directory = join(disk.path, "data");
-  const life = new Life(waits, { directory, mount: () => nodeFs });
-  const error = await live(life).then(
+  const workload = new StorageWorkload(waits, { directory, mount: () => nodeFs });
+  const error = await runWorkload(workload).then(
     () => null,
     (thrown: unknown) => thrown,
   );
-  await life.close();
+  await workload.close();
   if (error !== null) {
     assert.ok(error instanceof StorageError, `not a StorageError: ${error as Error}`);
     assert.equal(error.code, "DISK_FULL");
-    assert.ok(life.failures.length <= 1, "onFailure calls");
-    assert.equal(life.lateAcknowledgements, 0);
+    assert.ok(workload.failures.length <= 1, "onFailure calls");
+    assert.equal(workload.lateAcknowledgements, 0);
   }
   await disk.resize(enoughKibibytes);
-  const again = await openAndCheck(nodeFs, life.promised, directory);
+  const again = await openAndCheck(nodeFs, workload.promised, directory);
   await again.close();
   return error === null;
 }
@@ -47,7 +47,7 @@ test.each([true, false])(
   async (waits) => {
     let full = 0;
     for (let pages = 1; pages < maxPages; pages++) {
-      const disk = await Tmpfs.mount(folder, pages * pageKibibytes);
+      const disk = await Tmpfs.mount(mountPoint, pages * pageKibibytes);
       if (typeof disk === "string") return;
       try {
         if (await tryOn(disk, waits)) break;

@@ -1,18 +1,18 @@
 /** Directories left by crashes, I/O errors and corruption: one for each recovery path. */
 import { Prng } from "../../../support/prng.js";
 import { MemoryDisk } from "../../../support/memoryDisk.js";
-import { directory, flip, recordsOf, segmentPath } from "../support.js";
+import { directory, flip, readRecords, segmentPath } from "../support.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
 import { DiskImage } from "./crashStates.js";
 import { aftermaths, failures } from "./failures.js";
 import { type Fault, FaultyDisk } from "../../../support/faultyDisk.js";
-import { Life, live, openOptions, type Promised, record } from "./workload.js";
+import { StorageWorkload, runWorkload, openOptions, type Guarantees, record } from "./workload.js";
 
 export interface RecoveryCase {
   readonly name: string;
   /** Each trial starts from a copy of this disk. */
   readonly disk: MemoryDisk;
-  readonly promised: Promised;
+  readonly promised: Guarantees;
   /** The disk calls of its recovery, in order. */
   readonly calls: readonly string[];
 }
@@ -30,7 +30,7 @@ export async function recoveryCases(stride: number): Promise<RecoveryCase[]> {
     const way = calls.join("\n");
     if (!ways.has(way)) ways.set(way, { ...found, calls });
   };
-  await look(damagedSnapshot);
+  await look(corruptSnapshot);
   await look(tornWithWholeRecord);
   let met = 0;
   for await (const source of lives()) {
@@ -54,7 +54,7 @@ async function recoveryOf(disk: MemoryDisk): Promise<readonly string[]> {
 
 /** Yields the states that a power failure can leave at any point of a workload. */
 async function* crashed(waits: boolean): AsyncGenerator<Source> {
-  const trace = await record(waits, live);
+  const trace = await record(waits, runWorkload);
   const image = new DiskImage();
   const random = new Prng(1);
   for (const [at, { operation }] of trace.entries()) {
@@ -91,38 +91,38 @@ async function dieAt(
 ): Promise<Omit<Found, "name"> & { calls: number }> {
   const disk = new MemoryDisk();
   const faulty = new FaultyDisk(disk, fault, at);
-  const life = new Life(waits, { directory, mount: () => faulty.mount() });
-  await live(life).catch(() => {});
-  await life.close().catch(() => {});
-  return { disk, promised: life.promised, calls: faulty.calls.length };
+  const workload = new StorageWorkload(waits, { directory, mount: () => faulty.mount() });
+  await runWorkload(workload).catch(() => {});
+  await workload.close().catch(() => {});
+  return { disk, promised: workload.promised, calls: faulty.calls.length };
 }
 
 /** The newest snapshot is corrupt, but the log still covers all of its entries. */
-async function damagedSnapshot(): Promise<Found> {
-  const { disk, life } = await newLife();
-  await life.save({ term: 1, votedFor: 1 }, life.entries(1, 1, [5, 5, 5]));
-  await life.snapshot({ index: 2, term: 1 }, "local");
+async function corruptSnapshot(): Promise<Found> {
+  const { disk, workload } = await createWorkload();
+  await workload.save({ term: 1, votedFor: 1 }, workload.entries(1, 1, [5, 5, 5]));
+  await workload.snapshot({ index: 2, term: 1 }, "local");
   disk.kill();
   disk.edit(`${directory}/snapshot-1-2`, (bytes) => flip(bytes, 100));
-  const promised = { ...life.promised, snapshots: [null] };
+  const promised = { ...workload.promised, snapshots: [null] };
   return { name: "a corrupt snapshot", disk, promised };
 }
 
 /** The disk kept the later records of the last batch, and lost the first. */
 async function tornWithWholeRecord(): Promise<Found> {
-  const { disk, life } = await newLife();
-  await life.save({ term: 1, votedFor: 1 }, life.entries(1, 1, [5, 5, 5]));
-  const { promised } = life;
-  const { end } = recordsOf(disk, 1).at(-1)!;
-  await life.save({ term: 2, votedFor: 0 }, life.entries(4, 2, [5, 5]));
+  const { disk, workload } = await createWorkload();
+  await workload.save({ term: 1, votedFor: 1 }, workload.entries(1, 1, [5, 5, 5]));
+  const { promised } = workload;
+  const { end } = readRecords(disk, 1).at(-1)!;
+  await workload.save({ term: 2, votedFor: 0 }, workload.entries(4, 2, [5, 5]));
   disk.kill();
   disk.edit(segmentPath(1), (bytes) => bytes.fill(0, end, end + 8));
   return { name: "the later part of a batch", disk, promised };
 }
 
-async function newLife(): Promise<{ disk: MemoryDisk; life: Life }> {
+async function createWorkload(): Promise<{ disk: MemoryDisk; workload: StorageWorkload }> {
   const disk = new MemoryDisk();
-  const life = new Life(true, { directory, mount: () => disk.mount() });
-  await life.open();
-  return { disk, life };
+  const workload = new StorageWorkload(true, { directory, mount: () => disk.mount() });
+  await workload.open();
+  return { disk, workload };
 }

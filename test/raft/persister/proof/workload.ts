@@ -3,19 +3,19 @@ import type { LogEntry, HardState, SnapshotMeta } from "../../../../raft/core/ty
 import type { StorageFs } from "../../../../raft/persister/disk/storageFs.js";
 import { WalPersister } from "../../../../raft/persister/walPersister.js";
 import type { Prng } from "../../../support/prng.js";
-import { type LogState, nothing, statesOf } from "../logModel.js";
+import { type LogState, nothing, getIntermediateStates } from "../logModel.js";
 import { directory, segmentBytes, writeSnapshot } from "../support.js";
 import { type Recorded, RecordingDisk } from "../../../support/recordingDisk.js";
 
 /** The states that a recovery may return. */
-export interface Promised {
+export interface Guarantees {
   /** The last acknowledged state, and those saved since. */
   readonly states: readonly LogState[];
   /** Each of these snapshots may be the newest one. */
   readonly snapshots: readonly (SnapshotMeta | null)[];
 }
 
-export const nothingPromised: Promised = { states: [nothing], snapshots: [null] };
+export const nothingPromised: Guarantees = { states: [nothing], snapshots: [null] };
 
 /** Deterministic, so that a failure can be reproduced. */
 export function openOptions(waits: boolean) {
@@ -26,7 +26,7 @@ export function openOptions(waits: boolean) {
     // No timers: tens of thousands of simulated processes are killed, and would leak them.
     every: () => () => {},
     randomBytes: (count: number) => new Uint8Array(count).fill(7),
-    syncPolicy: { waits: () => waits, observe: () => {} },
+    syncPolicy: { shouldSyncInline: () => waits, observe: () => {} },
   };
 }
 
@@ -36,8 +36,8 @@ export interface Host {
   mount(): StorageFs;
 }
 
-export class Life {
-  promised: Promised = nothingPromised;
+export class StorageWorkload {
+  promised: Guarantees = nothingPromised;
   phase: "opening" | "running" | "closing" | "closed" = "closed";
   /** The errors passed to `onFailure`. */
   readonly failures: Error[] = [];
@@ -82,7 +82,7 @@ export class Life {
   /** Resolves when the batch is acknowledged. Callers need not await it. */
   save(hardState: HardState | null, entries: readonly LogEntry[] = []): Promise<void> {
     const { states, snapshots } = this.promised;
-    const all = [...states, ...statesOf(states.at(-1)!, hardState, entries)];
+    const all = [...states, ...getIntermediateStates(states.at(-1)!, hardState, entries)];
     this.promised = { states: all, snapshots };
     const saved = all.at(-1)!;
     const durable = new Promise<void>((resolve) => {
@@ -169,11 +169,11 @@ export function stateAt({ index }: SnapshotMeta): Uint8Array {
 /** Records all disk changes of a workload. */
 export async function record(
   waits: boolean,
-  script: (life: Life) => Promise<void>,
-): Promise<Recorded<Promised>[]> {
-  const disk = new RecordingDisk<Promised>(() => life.promised);
-  const life = new Life(waits, { directory, mount: () => disk.mount() });
-  await script(life);
+  script: (workload: StorageWorkload) => Promise<void>,
+): Promise<Recorded<Guarantees>[]> {
+  const disk = new RecordingDisk<Guarantees>(() => workload.promised);
+  const workload = new StorageWorkload(waits, { directory, mount: () => disk.mount() });
+  await script(workload);
   return disk.trace;
 }
 
@@ -181,47 +181,47 @@ export async function record(
  * Elections, single and grouped appends, an entry larger than a segment, conflicts, local and
  * received snapshots, compaction, and a restart.
  */
-export async function live(life: Life): Promise<void> {
-  await life.open();
-  await life.save({ term: 1, votedFor: 1 });
-  await life.save(null, life.entries(1, 1, [0, 10, 700]));
-  const first = life.save(null, life.entries(4, 1, [30]));
-  void life.save(null, life.entries(5, 1, [900, 900]));
+export async function runWorkload(workload: StorageWorkload): Promise<void> {
+  await workload.open();
+  await workload.save({ term: 1, votedFor: 1 });
+  await workload.save(null, workload.entries(1, 1, [0, 10, 700]));
+  const first = workload.save(null, workload.entries(4, 1, [30]));
+  void workload.save(null, workload.entries(5, 1, [900, 900]));
   await first;
-  await life.save({ term: 2, votedFor: -1 }, life.entries(7, 2, [20, 20, 20]));
+  await workload.save({ term: 2, votedFor: -1 }, workload.entries(7, 2, [20, 20, 20]));
   // A conflict: the leader of term 3 has different entries at indexes 8 and 9.
-  await life.save({ term: 3, votedFor: 0 }, life.entries(8, 3, [600, 600, 1200]));
-  await life.save(null, life.entries(11, 3, [6000, 5]));
-  const taken = life.snapshot({ index: 9, term: 3 }, "local");
-  await life.save(null, life.entries(13, 3, [400, 400]));
+  await workload.save({ term: 3, votedFor: 0 }, workload.entries(8, 3, [600, 600, 1200]));
+  await workload.save(null, workload.entries(11, 3, [6000, 5]));
+  const taken = workload.snapshot({ index: 9, term: 3 }, "local");
+  await workload.save(null, workload.entries(13, 3, [400, 400]));
   await taken;
-  const compacted = life.compact({ index: 9, term: 3 }, 7);
-  await life.save({ term: 4, votedFor: 2 }, life.entries(15, 4, [1500, 1500]));
+  const compacted = workload.compact({ index: 9, term: 3 }, 7);
+  await workload.save({ term: 4, votedFor: 2 }, workload.entries(15, 4, [1500, 1500]));
   await compacted;
-  await life.close();
-  await life.open();
-  await life.save(null, life.entries(16, 4, [50, 50]));
+  await workload.close();
+  await workload.open();
+  await workload.save(null, workload.entries(16, 4, [50, 50]));
   // A snapshot from a leader that is far ahead.
   const clusterVersion = { version: 2, id: new Uint8Array(16).fill(3) };
   const ahead = { index: 40, term: 5, clusterVersion };
-  await life.save({ term: 5, votedFor: -1 });
-  await life.snapshot(ahead, "received");
-  await life.reset(ahead);
+  await workload.save({ term: 5, votedFor: -1 });
+  await workload.snapshot(ahead, "received");
+  await workload.reset(ahead);
   const late = [
-    life.save(null, life.entries(41, 5, [10, 10])),
-    life.save({ term: 6, votedFor: 1 }),
+    workload.save(null, workload.entries(41, 5, [10, 10])),
+    workload.save({ term: 6, votedFor: 1 }),
   ];
   await Promise.all(late);
-  await life.save(null, life.entries(42, 6, [2000, 300]));
-  await life.snapshot({ index: 42, term: 6, clusterVersion }, "local");
-  await life.compact({ index: 42, term: 6 }, 42);
-  await life.save(null, life.entries(44, 6, [1]));
-  await life.close();
+  await workload.save(null, workload.entries(42, 6, [2000, 300]));
+  await workload.snapshot({ index: 42, term: 6, clusterVersion }, "local");
+  await workload.compact({ index: 42, term: 6 }, 42);
+  await workload.save(null, workload.entries(44, 6, [1]));
+  await workload.close();
 }
 
 /** Like `live`, but with random steps. */
-export async function liveAtRandom(life: Life, random: Prng): Promise<void> {
-  await life.open();
+export async function runRandomWorkload(workload: StorageWorkload, random: Prng): Promise<void> {
+  await workload.open();
   let pending: Promise<unknown>[] = [];
   const settle = async (): Promise<void> => {
     await Promise.all(pending);
@@ -229,42 +229,42 @@ export async function liveAtRandom(life: Life, random: Prng): Promise<void> {
   };
   for (let step = 0; step < 14; step++) {
     const kind = random.pick(["save", "save", "save", "save", "snapshot", "reset", "reopen"]);
-    if (kind === "save") pending.push(saveAtRandom(life, random));
+    if (kind === "save") pending.push(saveAtRandom(workload, random));
     else await settle();
     if (random.chance(0.6)) await settle();
-    if (kind === "snapshot") pending.push(snapshotAtRandom(life, random));
+    if (kind === "snapshot") pending.push(snapshotAtRandom(workload, random));
     if (kind === "reset") {
-      const term = life.now.hardState.term + 1;
-      const meta = { index: life.end.index + random.int(1, 9), term };
-      await life.save({ term, votedFor: -1 });
-      await life.snapshot(meta, "received");
-      pending.push(life.reset(meta));
+      const term = workload.now.hardState.term + 1;
+      const meta = { index: workload.end.index + random.int(1, 9), term };
+      await workload.save({ term, votedFor: -1 });
+      await workload.snapshot(meta, "received");
+      pending.push(workload.reset(meta));
     }
     if (kind === "reopen") {
-      await life.close();
-      await life.open();
+      await workload.close();
+      await workload.open();
     }
   }
   await settle();
 }
 
-function saveAtRandom(life: Life, random: Prng): Promise<void> {
-  const term = life.now.hardState.term + random.int(0, 1);
+function saveAtRandom(workload: StorageWorkload, random: Prng): Promise<void> {
+  const term = workload.now.hardState.term + random.int(0, 1);
   const back = random.chance(0.25) ? random.int(1, 4) : 0;
-  const from = Math.max(life.end.index + 1 - back, life.committed + 1);
+  const from = Math.max(workload.end.index + 1 - back, workload.committed + 1);
   // Replaced entries have an older term, because a leader never replaces its own entries.
   const hardState = { term: term + 1, votedFor: random.int(-1, 2) };
   const sizes = Array.from({ length: random.int(0, 4) }, () =>
     random.pick([0, 9, 60, 500, 1100, 1500]),
   );
-  return life.save(hardState, life.entries(from, hardState.term, sizes));
+  return workload.save(hardState, workload.entries(from, hardState.term, sizes));
 }
 
-async function snapshotAtRandom(life: Life, random: Prng): Promise<void> {
-  const { log } = life.now;
+async function snapshotAtRandom(workload: StorageWorkload, random: Prng): Promise<void> {
+  const { log } = workload.now;
   const entry = log.at(-random.int(1, 3));
-  if (entry === undefined || entry.index <= life.committed) return;
+  if (entry === undefined || entry.index <= workload.committed) return;
   const meta = { index: entry.index, term: entry.term };
-  await life.snapshot(meta, "local");
-  await life.compact(meta, Math.max(0, meta.index - random.int(0, 3)));
+  await workload.snapshot(meta, "local");
+  await workload.compact(meta, Math.max(0, meta.index - random.int(0, 3)));
 }

@@ -7,7 +7,7 @@ import {
   flip,
   open,
   readSnapshot,
-  refusal,
+  getOpenError,
   sameBytes,
   save,
   segmentPaths,
@@ -295,7 +295,7 @@ describe("corruption", () => {
     await persister.compact({ index: 150, term: 1 }, 150);
     await persister.close();
     disk.edit(pathOf(1, 150), (bytes) => flip(bytes, 70));
-    expect(await refusal(disk)).toMatchObject({ code: "CORRUPT", file: pathOf(1, 150) });
+    expect(await getOpenError(disk)).toMatchObject({ code: "CORRUPT", file: pathOf(1, 150) });
 
     const other = new MemoryDisk();
     const second = await open(other);
@@ -303,7 +303,7 @@ describe("corruption", () => {
     await writeSnapshot(second, { index: 20, term: 1 }, undefined, "received");
     other.kill();
     other.edit(pathOf(1, 20), (bytes) => flip(bytes, 70));
-    expect(await refusal(other)).toMatchObject({ code: "CORRUPT", file: pathOf(1, 20) });
+    expect(await getOpenError(other)).toMatchObject({ code: "CORRUPT", file: pathOf(1, 20) });
   });
 
   test("causes a fallback to an older snapshot, if the log continues from there", async () => {
@@ -326,11 +326,11 @@ describe("corruption", () => {
     const other = await withSnapshot(new MemoryDisk());
     const whole = disk.contents(pathOf(1, 4));
     disk.replace(pathOf(1, 4), other.contents(pathOf(1, 4)));
-    expect(await refusal(disk)).toMatchObject({ code: "FOREIGN", file: pathOf(1, 4) });
+    expect(await getOpenError(disk)).toMatchObject({ code: "FOREIGN", file: pathOf(1, 4) });
     disk.replace(pathOf(1, 4), whole);
     disk.replace(pathOf(1, 5), whole);
     disk.kill();
-    expect(await refusal(disk)).toMatchObject({ code: "FOREIGN", file: pathOf(1, 5) });
+    expect(await getOpenError(disk)).toMatchObject({ code: "FOREIGN", file: pathOf(1, 5) });
     expect(segmentPaths(disk)).toHaveLength(1);
   });
 });

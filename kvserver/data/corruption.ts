@@ -1,0 +1,40 @@
+import {
+  corruptionAdvice,
+  type StorageError,
+  type StorageErrorCode,
+} from "../../raft/persister/disk/storageError.js";
+
+/** A corruption, as reported by the `mprpc data` commands. */
+export interface Corruption {
+  readonly code: StorageErrorCode;
+  readonly what: string;
+  readonly file: string | null;
+  readonly offset: number | null;
+  /** Suggested remedy for the operator. */
+  readonly advice: string;
+}
+
+const adviceByCode: { readonly [Code in StorageErrorCode]?: string } = {
+  FOREIGN: "files from two data directories are mixed: move each back to its own directory",
+  UNSUPPORTED_FORMAT: "use the binary that wrote this directory",
+  IO: "the disk failed to read the file: copy the readable files to another disk and verify the copy",
+  UNUSABLE: "check the file's owner and permissions",
+};
+
+/** @param isHarmless true if the node can start despite the corruption. */
+export function describeCorruption(error: StorageError, isHarmless: boolean): Corruption {
+  const { code, file, offset } = error;
+  const what = error.explanation.replace(`; ${corruptionAdvice}`, "");
+  const advice = isHarmless
+    ? "the node can start without it: the log or a newer snapshot has the same data"
+    : (adviceByCode[code] ?? corruptionAdvice);
+  return { code, what, file, offset, advice };
+}
+
+export function formatCorruption(corruption: Corruption): string {
+  return `corrupt ${formatLocation(corruption)}: ${corruption.what}\n        ${corruption.advice}\n`;
+}
+
+export function formatLocation({ file, offset }: Corruption): string {
+  return `${file ?? ""}${offset === null ? "" : ` at byte ${offset}`}`;
+}

@@ -1,0 +1,47 @@
+import type { MprpcConfig, NodeAddress } from "../../config/mprpcConfig.js";
+import { wildcardHosts, formatAddress } from "../../lib/address.js";
+import { firstMembers, type Members } from "../../raft/core/members.js";
+import type { ServerAddress } from "../../rpc/client/dial.js";
+
+/** A node's identity, and its initial view of the cluster before it has read its log. */
+export interface NodeBootstrap {
+  readonly id: number;
+  /** The listen address. */
+  readonly host: string;
+  readonly port: number;
+  /** Addresses advertised to peers. If empty, they use the address they already have or the one in the config file. */
+  readonly addresses: readonly string[];
+  /** The initial members of a new cluster, or the members received when joining. */
+  readonly members: Members;
+  /** Addresses used for peer discovery while there is no leader. */
+  readonly seeds: readonly ServerAddress[];
+  /** Origin of `host`, for error messages: a config file line or a command-line flag. */
+  readonly source: { readonly name: string; readonly line: number };
+  /** The nodes in the config file; empty if the node joined without one. */
+  readonly nodes: readonly NodeAddress[];
+}
+
+function getAdvertisedAddresses({ host, port }: NodeAddress): string[] {
+  return wildcardHosts.includes(host) ? [] : [formatAddress(host, port)];
+}
+
+/** Creates the bootstrap information for node `id` of a config file. */
+export function createBootstrap(configFile: MprpcConfig, id: number): NodeBootstrap {
+  const { fileName, nodes } = configFile;
+  const { host, port, line } = nodes[id]!;
+  const members = nodes.map((node) => ({
+    id: node.id,
+    addresses: getAdvertisedAddresses(node),
+    ...(node.nodeId !== undefined && { certificateId: node.nodeId }),
+  }));
+  return {
+    id,
+    host,
+    port,
+    addresses: getAdvertisedAddresses(nodes[id]!),
+    members: firstMembers(members),
+    seeds: nodes.filter((node) => node.id !== id),
+    source: { name: fileName, line },
+    nodes,
+  };
+}

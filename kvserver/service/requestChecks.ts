@@ -1,0 +1,48 @@
+/** Stateless request validation. Each check returns an error message, or null if the request is valid. */
+import type { PutAppendArgs } from "../../proto/kvCodecs.js";
+import { replicated } from "../../proto/limits.js";
+import { parseWriteOp, writes } from "../../proto/operations.js";
+import type { DiskSpace } from "../../raft/persister/persister.js";
+
+export function checkKey(key: Uint8Array, maxKeyBytes: number): string | null {
+  if (key.length <= maxKeyBytes) return null;
+  return `the key is ${key.length} bytes; maxKeyBytes is ${maxKeyBytes}`;
+}
+
+export function checkClientId(clientId: Uint8Array): string | null {
+  if (clientId.length <= replicated.maxClientIdBytes) return null;
+  return `the ClientId is ${clientId.length} bytes; the limit is ${replicated.maxClientIdBytes}`;
+}
+
+export function checkValue(value: Uint8Array): string | null {
+  if (value.length <= replicated.maxValueBytes) return null;
+  return `the value is ${value.length} bytes; the limit is ${replicated.maxValueBytes}`;
+}
+
+export function checkRequestId(id: number, firstUnfinished: number): string | null {
+  const { maxSessionWindow } = replicated;
+  if (id < 0 || firstUnfinished < 0) return "RequestId or FirstUnfinished is negative";
+  if (firstUnfinished === 0 || id < firstUnfinished + maxSessionWindow) return null;
+  return `RequestId ${id} is ${maxSessionWindow} or more past FirstUnfinished ${firstUnfinished}`;
+}
+
+export function checkPutAppend(args: PutAppendArgs, maxKeyBytes: number): string | null {
+  if (parseWriteOp(args.Op) === null) return `Op must be one of ${Object.keys(writes).join(", ")}`;
+  return (
+    checkValue(args.Value) ??
+    checkRequestId(args.RequestId, args.FirstUnfinished) ??
+    checkKey(args.Key, maxKeyBytes) ??
+    checkClientId(args.ClientId)
+  );
+}
+
+const MiB = 1024 * 1024;
+
+export function noSpaceText(node: number, space: DiskSpace): string {
+  const { directory, freeBytes, resumeBytes } = space;
+  const [free, wanted] = [freeBytes, resumeBytes].map((bytes) => Math.ceil(bytes / MiB));
+  return (
+    `the disk of node ${node} is nearly full: ${directory} has ${free} MiB free; writes resume ` +
+    `at ${wanted} MiB (diskReserveBytes)`
+  );
+}

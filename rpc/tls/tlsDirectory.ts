@@ -1,0 +1,62 @@
+import { join } from "node:path";
+import type { PeerIdentity } from "../api/peerIdentity.js";
+import { parseCertificates } from "./tlsCheck.js";
+import { TlsFiles, type TlsSource } from "./tlsFiles.js";
+import type { ClientTlsOptions } from "./tlsOptions.js";
+
+/** DNS name present in every node's certificate, so a client can verify that its peer is a cluster node. */
+export const anyNodeName = "node.mprpc.internal";
+
+/** Returns the node-specific DNS name in a node's certificate. `id` is 32 hex digits, as in the config file. */
+export function getNodeDnsName(id: string): string {
+  return `${id}.${anyNodeName}`;
+}
+
+const nodeName = /^DNS:([0-9a-f]{32})\.node\.mprpc\.internal$/;
+
+/** Returns the node ids that a certificate was issued for; empty for a client or untrusted certificate. */
+export function getCertificateNodeIds(identity: PeerIdentity | undefined): readonly string[] {
+  if (identity?.authorized !== true) return [];
+  return identity.subjectAltNames.flatMap((name) => nodeName.exec(name)?.[1] ?? []);
+}
+
+/**
+ * Loads credentials from a directory created by `mprpc cert`. File names follow Kubernetes TLS secrets. A client that
+ * logs in with a password needs only `ca.crt`.
+ */
+export function tlsDirectory(directory: string): TlsFiles {
+  return new TlsFiles(
+    {
+      ca: join(directory, "ca.crt"),
+      cert: join(directory, "tls.crt"),
+      key: join(directory, "tls.key"),
+    },
+    false,
+  );
+}
+
+/** Returns TLS options for a client that may connect to any node of the cluster. */
+export function createClientTlsOptions(directory: string): ClientTlsOptions {
+  return { credentials: tlsDirectory(directory), minVersion: "TLSv1.3", servername: anyNodeName };
+}
+
+/**
+ * Returns the expiry of the local certificate and of the earliest-expiring CA, in ms since the epoch; 0 if missing or
+ * unreadable.
+ */
+export function getCertificateExpiry(source: TlsSource): {
+  readonly ownMs: number;
+  readonly caMs: number;
+} {
+  try {
+    const { cert, ca } = source.load();
+    return { ownMs: getEarliestExpiry(cert), caMs: getEarliestExpiry(ca) };
+  } catch {
+    return { ownMs: 0, caMs: 0 };
+  }
+}
+
+function getEarliestExpiry(pem: string | Buffer | undefined): number {
+  if (pem === undefined) return 0;
+  return Math.min(...parseCertificates(pem, "").map(({ validTo }) => Date.parse(validTo)));
+}

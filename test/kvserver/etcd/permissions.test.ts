@@ -1,0 +1,171 @@
+import { Readable } from "node:stream";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { command as user } from "../../../cli/user.js";
+import {
+  AuthDescriptor,
+  ClusterDescriptor,
+  KVDescriptor,
+  LeaseDescriptor,
+  MaintenanceDescriptor,
+  WatchDescriptor,
+} from "../../../kvserver/etcd/gen/services.js";
+import type { Logger } from "../../../lib/logger.js";
+import type { ServiceDescriptor } from "../../../rpc/api/service.js";
+import { eventually } from "../../support/eventually.js";
+import { runInTerminal } from "../../support/terminal.js";
+import { Caller, type Outcome } from "./caller.js";
+import { closeAfterTest, startNodes } from "../../support/fixtures.js";
+import { InProcessCluster } from "../../support/inProcessCluster.js";
+
+const anonymous = { status: 3, text: "etcdserver: user name is empty" };
+const denied = { status: 7, text: "etcdserver: permission denied" };
+const [inbox, inboxEnd, letter] = ["inbox/", "inbox0", "inbox/letter"].map((text) =>
+  Buffer.from(text),
+);
+
+const logged: object[] = [];
+const write = (fields: object): void => void logged.push(fields);
+const log: Logger = { debug: write, info: write, warn: write, error: write };
+let cluster: InProcessCluster;
+/** The administrator, connected to the leader. */
+let root: Caller;
+/** A user with write-only permission on alphabetic keys. */
+let ada: Caller;
+let lagging: number;
+
+/**
+ * Outcomes of requests to a node that was partitioned from its peers, but not from clients, while the first users were
+ * created.
+ */
+let early: Outcome[];
+
+beforeAll(async () => {
+  cluster = await InProcessCluster.start(3, {}, { etcd: true, log });
+  const addresses = cluster.etcdAddresses;
+  const leader = await cluster.leader();
+  lagging = (leader + 1) % addresses.length;
+  root = new Caller(addresses[leader]!);
+  const client = new Caller(addresses[lagging]!);
+  await client.call(MaintenanceDescriptor, "Status", {});
+  cluster.cutOff(lagging);
+  await must(AuthDescriptor, "UserAdd", { name: "root", password: "secret" });
+  await must(AuthDescriptor, "UserGrantRole", { user: "root", role: "root" });
+  await must(AuthDescriptor, "AuthEnable", {});
+  await root.login("root", "secret");
+  const requests = [
+    client.call(KVDescriptor, "Put", { key: letter, value: letter }),
+    client.call(LeaseDescriptor, "LeaseGrant", { ID: 1n, TTL: 60n }),
+    client.call(ClusterDescriptor, "MemberAdd", { peerURLs: ["http://10.0.0.1:1"] }),
+    client.call(ClusterDescriptor, "MemberRemove", { ID: 1n }),
+  ];
+  // Barrier: once this call returns, the node has received the earlier requests.
+  await client.call(MaintenanceDescriptor, "Status", {});
+  cluster.reconnect();
+  early = await Promise.all(requests);
+  client.close();
+  await must(AuthDescriptor, "RoleAdd", { name: "sender" });
+  const perm = { permType: 1, key: inbox, range_end: inboxEnd };
+  await must(AuthDescriptor, "RoleGrantPermission", { name: "sender", perm });
+  await must(AuthDescriptor, "UserAdd", { name: "ada", password: "secret" });
+  await must(AuthDescriptor, "UserGrantRole", { user: "ada", role: "sender" });
+  ada = new Caller(addresses[lagging]!);
+  await ada.login("ada", "secret");
+});
+
+afterAll(async () => {
+  root.close();
+  ada.close();
+  await cluster.close();
+});
+
+async function must(service: ServiceDescriptor, method: string, request: object): Promise<void> {
+  expect(await root.call(service, method, request)).toHaveProperty("reply");
+}
+
+test("a node that has not yet replicated the users rejects unauthenticated writes", () => {
+  expect(early).toEqual([anonymous, anonymous, anonymous, anonymous]);
+});
+
+test("a deposed leader forwards no write that the current permissions deny", async () => {
+  const own = await startNodes(3, {}, { etcd: true });
+  const callers = own.etcdAddresses.map((address) => closeAfterTest(new Caller(address)));
+  const old = await own.leader();
+  const [client, admin] = [callers[old]!, callers[(old + 1) % callers.length]!];
+  expect(await client.call(KVDescriptor, "Put", { key: inbox })).toHaveProperty("reply");
+  own.cutOff(old);
+  const put = client.call(KVDescriptor, "Put", { key: letter, value: letter });
+  await eventually("a new leader", async () => (await own.leader()) !== old);
+  await admin.call(AuthDescriptor, "UserAdd", { name: "root", password: "secret" });
+  await admin.call(AuthDescriptor, "UserGrantRole", { user: "root", role: "root" });
+  expect(await admin.call(AuthDescriptor, "AuthEnable", {})).toHaveProperty("reply");
+  own.reconnect();
+  expect(await put).not.toHaveProperty("reply");
+  await admin.login("root", "secret");
+  const found = await admin.call(KVDescriptor, "Range", { key: inbox, range_end: inboxEnd });
+  expect(found).toMatchObject({ reply: { count: 1 } });
+});
+
+test("a write-only user cannot list the keys of a lease", async () => {
+  await must(LeaseDescriptor, "LeaseGrant", { ID: 7n, TTL: 60n });
+  await must(KVDescriptor, "Put", { key: letter, lease: 7n });
+  const [lease, keys] = await Promise.all(
+    [false, true].map((each) =>
+      ada.call(LeaseDescriptor, "LeaseTimeToLive", { ID: 7n, keys: each }),
+    ),
+  );
+  expect(lease).toMatchObject({ reply: { grantedTTL: 60 } });
+  expect(keys).toEqual(denied);
+});
+
+async function whyNoWatch(): Promise<unknown> {
+  const watch = ada.stream(WatchDescriptor, "Watch");
+  watch.send({ create_request: { key: letter } });
+  const { cancel_reason } = (await watch.next()) as { cancel_reason?: string };
+  watch.end();
+  return cancel_reason;
+}
+
+test("a client with an invalid token is prompted to log in again", async () => {
+  expect(await whyNoWatch()).toBe(`rpc error: code = PermissionDenied desc = ${denied.text}`);
+  await must(AuthDescriptor, "UserDelete", { name: "ada" });
+  const text = "etcdserver: invalid auth token";
+  expect(await ada.call(KVDescriptor, "Put", { key: letter })).toEqual({ status: 16, text });
+  // etcd's Go client only re-authenticates on an exact match of this message.
+  expect(await whyNoWatch()).toBe(`rpc error: code = Unauthenticated desc = ${text}`);
+});
+
+test("the database size is visible only with read permission on all keys", async () => {
+  const anybody = new Caller(cluster.etcdAddresses[lagging]!);
+  const { reply } = (await anybody.call(MaintenanceDescriptor, "Status", {})) as { reply: object };
+  expect(reply).toHaveProperty("version");
+  expect(reply).not.toHaveProperty("dbSize");
+  expect(reply).not.toHaveProperty("dbSizeInUse");
+  await must(KVDescriptor, "Put", { key: letter, value: letter });
+  const whole = await root.call(MaintenanceDescriptor, "Status", {});
+  expect(whole).toHaveProperty("reply.dbSizeInUse");
+  anybody.close();
+});
+
+test("data returned by a write counts toward the user's byte limit", async () => {
+  const args = ["set", "eve", "--admin", "--password", "--bytes", "1000", "-f", cluster.nodesFile];
+  const env = { KV_USER: "root", KV_PASSWORD: "secret" };
+  const stdin = Readable.from([Buffer.from("long and secret")]);
+  expect(await runInTerminal(user, args, { stdin, env })).toMatchObject({ code: 0, err: "" });
+  await must(KVDescriptor, "Put", { key: letter, value: Buffer.alloc(400_000) });
+  const eve = new Caller(cluster.etcdAddresses[lagging]!);
+  onTestFinished(() => eve.close());
+  await eve.login("eve", "long and secret");
+  const put = (): Promise<Outcome> => eve.call(KVDescriptor, "Put", { key: letter, prev_kv: true });
+  expect(await put()).toHaveProperty("reply.prev_kv");
+  expect(await put()).toHaveProperty("status", 8);
+});
+
+test("the audit log records failed logins and the author of each change", async () => {
+  const login = { name: "root", password: "wrong" };
+  const outcome = await root.call(AuthDescriptor, "Authenticate", login);
+  expect(outcome).toHaveProperty("status", 3);
+  expect(logged).toContainEqual(expect.objectContaining({ audit: "login", user: "root" }));
+  await must(AuthDescriptor, "RoleAdd", { name: "reader" });
+  const change = { audit: "change", user: "root", setRole: "reader" };
+  expect(logged).toContainEqual(expect.objectContaining(change));
+});

@@ -1,0 +1,54 @@
+import { expect, test } from "vitest";
+import { applyAccessChange, type ChangeRequest } from "../../../kvserver/access/accessChange.js";
+import { decodeDocument } from "../../../kvserver/access/accessDocument.js";
+import { unrestrictedUser } from "../../../kvserver/access/users.js";
+import { AuthService } from "../../../kvserver/etcd/authService.js";
+import type { etcdserverpb } from "../../../kvserver/etcd/gen/messages.js";
+import type { Store } from "../../../kvserver/etcd/store.js";
+import type { Tokens } from "../../../kvserver/etcd/tokens.js";
+import { noBytes } from "../../../lib/bytes.js";
+import type { MethodDescriptor } from "../../../rpc/api/service.js";
+import { MprpcController } from "../../../rpc/mprpcController.js";
+import { encode } from "../../support/encoding.js";
+
+/** Simulates leaders that fail right after applying a change, so that it is retried on the next leader. */
+class FailingLeaders {
+  readonly kvServer = {
+    machine: { access: { revision: 1, document: noBytes } },
+    access: { userOf: () => unrestrictedUser, changed: () => {} },
+  };
+
+  header(): object {
+    return {};
+  }
+
+  mustBeAdmin(): void {}
+
+  async upToDate(): Promise<void> {}
+
+  async callLeader({ request: codec }: MethodDescriptor, sent: unknown): Promise<object> {
+    const request = codec.decode(encode(codec, sent)) as ChangeRequest;
+    const { machine } = this.kvServer;
+    const { revision, document } = machine.access;
+    if (request.if_revision !== revision) throw new Error("unexpected stale change");
+    const { add_secret: added } = request;
+    const secret = added && { id: added.id, salt: noBytes, hash: noBytes, cost: 1 };
+    const changed = applyAccessChange(decodeDocument(document), request, secret);
+    machine.access = { revision: revision + 1, document: changed };
+    return { is_outdated: true };
+  }
+}
+
+test("a user change succeeds although the leader fails before responding", async () => {
+  const store = new FailingLeaders();
+  const service = new AuthService(store as unknown as Store, {} as Tokens);
+  const controller = new MprpcController();
+  const name = "ada";
+  const request = { name, password: "secret" } as etcdserverpb.AuthUserAddRequest;
+  const done = { header: {} };
+  expect(await service.UserAdd(request, controller)).toEqual(done);
+  expect(await service.RoleAdd({ name: "reader" }, controller)).toEqual(done);
+  expect(await service.UserGrantRole({ user: name, role: "reader" }, controller)).toEqual(done);
+  expect(await service.UserRevokeRole({ name, role: "reader" }, controller)).toEqual(done);
+  expect(await service.UserDelete({ name }, controller)).toEqual(done);
+});

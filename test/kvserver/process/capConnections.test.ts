@@ -1,0 +1,13 @@
+import { expect, test } from "vitest";
+import { capConnections } from "../../../kvserver/process/node.js";
+
+test("a node accepts the configured number of connections, but reserves file descriptors for itself", () => {
+  expect(capConnections(1_000, Infinity)).toBe(1_000);
+  expect(capConnections(1_000, 1_256)).toBe(1_000);
+  expect(capConnections(1_000, 1_255)).toBe(999);
+});
+
+test("with a low file descriptor limit, half is used for connections", () => {
+  expect(capConnections(1_000, 256)).toBe(128);
+  expect(capConnections(1_000, 1)).toBe(1);
+});
