@@ -3,23 +3,23 @@ import { defineConfig } from "vitest/config";
 const all = "test/**/*.test.ts";
 const files: Readonly<Record<string, string>> = {
   test: all,
-  /** For `npm test`: without those of `npm run test:clusters`. */
+  /** `npm test`: excludes the files of `npm run test:clusters`. */
   quick: all,
-  /** C++ nodes beside this project's: needs a C++ compiler, see `npm run test:interop`. */
+  /** Interop with C++ nodes. Requires a C++ compiler; see `npm run test:interop`. */
   interop: "test/interop/**/*.interop.ts",
-  /** Nodes in network namespaces: needs `unshare --net`, see `npm run soak -- network`. */
+  /** Nodes in network namespaces. Requires `unshare --net`; see `npm run soak -- network`. */
   netns: "test/process/network/*.netns.ts",
 };
 
-/** The simulation of servers replaces the timers of its process. */
+/** The server simulation replaces its process's global timers. */
 const withoutTimers = ["test/sim/{servers,labs/kv}/*.test.ts"];
-/** What a mode leaves out of its files: clusters of whole nodes under faults and attacks. */
+/** Quick mode excludes the full-cluster fault and security tests. */
 const excludedIn = (mode: string): string[] =>
   mode === "quick" ? ["test/{process,security}/**", ...withoutTimers] : [];
 
 export default defineConfig(({ mode }) => ({
   test: {
-    // Only a test that hangs takes so long: a busy machine can be fifty times slower than an idle one.
+    // Meant to catch only hangs: a busy machine can be fifty times slower than an idle one.
     testTimeout: 300_000,
     hookTimeout: 300_000,
     // Many tests mostly wait, so four workers keep two cores busy.

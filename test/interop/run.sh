@@ -1,5 +1,5 @@
 #!/bin/sh
-# Builds the C++ peer and runs the interop tests. If a prerequisite is missing, the tests are skipped, or fail with
+# Builds the C++ stand-in and runs the interop tests. If a prerequisite is missing, the tests are skipped, or fail with
 # CI=true. Arguments are passed to vitest.
 set -eu
 cd "$(dirname "$0")/../.."

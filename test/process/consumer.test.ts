@@ -62,7 +62,7 @@ class EchoService extends Echo {
     for (let left: ${integer} = count; left > 0; left--) yield { text, count: left };
   }
 }
-// The compiler must refuse wrong types:
+// The compiler must reject wrong types:
 // @ts-expect-error
 export const misuse = (stub: Echo_Stub) => stub.Say({ text: 5 });
 // @ts-expect-error

@@ -85,7 +85,7 @@ function expectedLine({ call, errno, file }: Case): RegExp {
   );
 }
 
-describe("a disk that fails", () => {
+describe("a failing disk", () => {
   let disks: FailingDisk[] = [];
 
   beforeAll(async () => {

@@ -14,7 +14,7 @@ let dataDir: string;
 
 beforeEach(() => void (dataDir = tempDir()));
 
-/** Returns what the node logs. */
+/** Starts a node and returns its log lines. */
 async function start(nodeList: MprpcConfig, id: number, clusterKey: ClusterKey): Promise<string[]> {
   const logged: string[] = [];
   const settings = readSettings(nodeList);

@@ -101,7 +101,7 @@ describe("Raft messages are rejected", () => {
     await stub.RequestVote({ CandidateId: follower });
     await replaceCertificate(follower, "f".repeat(32));
     onTestFinished(() => replaceCertificate(follower, cluster.config.nodes[follower]!.nodeId!));
-    const refused = await eventually("a refusal", async () => {
+    const refused = await eventually("a rejection", async () => {
       const answer = await stub.RequestVote({ CandidateId: follower }).catch(codeOf);
       return typeof answer === "string" ? answer : undefined;
     });

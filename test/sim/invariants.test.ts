@@ -162,13 +162,13 @@ describe("Election Safety", () => {
     a.leads(1);
     step(a);
     b.leads(1);
-    expect(violation(() => step(b))).toMatch(/Election Safety: 0 and 1 lead term 1/);
+    expect(violation(() => step(b))).toMatch(/Election Safety: 0 and 1 are both leader in term 1/);
   });
 
   test("a leader whose own vote is not persisted", () => {
     a.term = 1;
     a.role = "leader";
-    expect(violation(() => step(a))).toMatch(/by a vote of its own that is not on its disk/);
+    expect(violation(() => step(a))).toMatch(/without having persisted its own vote/);
   });
 
   test("a leader of the same term twice, across a restart", () => {
@@ -177,7 +177,7 @@ describe("Election Safety", () => {
     a.core = null;
     step(a);
     a.core = a;
-    expect(violation(() => step(a))).toMatch(/leads term 1 a second time/);
+    expect(violation(() => step(a))).toMatch(/became leader twice in term 1/);
   });
 });
 
@@ -187,7 +187,7 @@ describe("Leader Append-Only", () => {
     a.append(entry(1, 1), entry(2, 1));
     step(a);
     a.log.entries.pop();
-    expect(violation(() => step(a))).toMatch(/Leader Append-Only: leader 0 of term 1 cut/);
+    expect(violation(() => step(a))).toMatch(/Leader Append-Only: leader 0 of term 1 truncated/);
   });
 
   test("a leader rewrites an entry", () => {
@@ -313,7 +313,7 @@ describe("terms and votes never regress", () => {
 
   test("a stale-term request that changes state", () => {
     expect(violation(() => invariants.staleRequestServed(a, "x", "y"))).toMatch(
-      /a request of an older term/,
+      /a stale-term request changed/,
     );
   });
 });
@@ -355,7 +355,7 @@ describe("state is persisted before it is sent", () => {
   test("a reply's term", () => {
     expect(
       violation(() => invariants.replyLeaves(b, request, { ...granted, voteGranted: false })),
-    ).toMatch(/node 1 reveals term 2 with 0 on disk/);
+    ).toMatch(/node 1 replies with term 2 with 0 on disk/);
   });
 
   test("an acknowledgement of an entry", () => {
@@ -364,7 +364,7 @@ describe("state is persisted before it is sent", () => {
     const reply = { type: "AppendEntriesReply", term: 1, success: true } as const;
     expect(
       violation(() => invariants.replyLeaves(b, append, { ...reply, updateNextIndex: 2 })),
-    ).toMatch(/node 1 acknowledges 1 of term 1, which its disk never had/);
+    ).toMatch(/node 1 acknowledges 1 of term 1, which it never persisted/);
   });
 });
 
@@ -377,7 +377,7 @@ describe("a leader's lease (thesis §6.4.1)", () => {
   test("a node votes for a candidate within an election timeout of acknowledging the leader", () => {
     invariants.leaseIsUpheld(b, beat, heard, 1_000, 300);
     expect(violation(() => invariants.leaseIsUpheld(b, candidate, granted, 1_299, 300))).toMatch(
-      /node 1 votes for 0 in term 2 299.000 ms after it answered a leader/,
+      /node 1 votes for 0 in term 2 299.000 ms after acknowledging a leader/,
     );
     invariants.leaseIsUpheld(b, candidate, granted, 1_300, 300);
     invariants.leaseIsUpheld(b, { ...candidate, leadershipTransfer: true }, granted, 1_001, 300);
@@ -396,7 +396,7 @@ describe("a leader's lease (thesis §6.4.1)", () => {
     b.leads(2);
     invariants.afterStep(b);
     expect(violation(() => invariants.leaseIsHeld(a, 1))).toMatch(
-      /node 0 reads under its lease of term 1, but 1 leads term 2/,
+      /node 0 reads under its lease of term 1, but 1 is leader in term 2/,
     );
   });
 });
@@ -503,7 +503,7 @@ describe("a node that lost its disk", () => {
   test("votes while joining", () => {
     b.write({ term: 1, votedFor: 0, joining: true });
     expect(violation(() => invariants.replyLeaves(b, request, granted))).toMatch(
-      /node 1 votes for 0 in term 1, though it joins/,
+      /node 1 votes for 0 in term 1 while joining/,
     );
   });
 
@@ -542,7 +542,7 @@ describe("the cluster version", () => {
 
   test("is raised beyond what a node supports", () => {
     a.knownVersion = b.knownVersion = 2;
-    expect(violation(raise)).toMatch(/the version was raised to 2, but node 2 knows 1/);
+    expect(violation(raise)).toMatch(/the version was raised to 2, but node 2 supports only 1/);
     invariants.versions.isForced = true;
     expect(violation(raise)).toBe("");
   });
@@ -597,12 +597,16 @@ describe("membership", () => {
   test("a change while the previous one is uncommitted", () => {
     begin();
     expect(logs(membersOf([0, 1], [0, 1, 2]))).toBe("");
-    expect(logs(membersOf([0, 1]))).toMatch(/changes the members at 3, before 2 is committed/);
+    expect(logs(membersOf([0, 1]))).toMatch(
+      /changes the configuration at 3, before 2 is committed/,
+    );
   });
 
   test("a change without overlapping majorities", () => {
     begin();
-    expect(logs(membersOf([0, 1]))).toMatch(/the members at 1 and at 2 have no majority in common/);
+    expect(logs(membersOf([0, 1]))).toMatch(
+      /the configurations at 1 and at 2 have no overlapping majorities/,
+    );
   });
 
   test("a reused member id", () => {
@@ -616,7 +620,7 @@ describe("membership", () => {
       ...removed,
       members: [...removed.members, { id: 4, role: "learner", addresses: [] }],
     };
-    expect(logs(again)).toMatch(/the id 4 is used again at 3/);
+    expect(logs(again)).toMatch(/the id 4 is reused at 3/);
   });
 
   test("a new member id that does not advance the next id", () => {
@@ -629,7 +633,9 @@ describe("membership", () => {
     expect(logs({ ...first, nextId: 7 })).toBe("");
     b.append(a.log.entry(2));
     b.log.configurations.truncate(2);
-    expect(violation(() => step(b))).toMatch(/node 1 uses the members at 1, not those at 2/);
+    expect(violation(() => step(b))).toMatch(
+      /node 1 uses the configuration at 1, not the one at 2/,
+    );
   });
 
   test("a leader that is not a voter", () => {
@@ -638,7 +644,7 @@ describe("membership", () => {
     for (const node of [b, c]) node.append(a.log.entry(2));
     a.log.commitIndex = 2;
     expect(violation(() => step(a))).toBe("");
-    expect(logs(membersOf([1, 2]))).toMatch(/node 0 leads, but has no vote/);
+    expect(logs(membersOf([1, 2]))).toMatch(/node 0 is leader but not a voter/);
   });
 
   test("a joint commit with only a majority of the new voters", () => {
@@ -646,7 +652,7 @@ describe("membership", () => {
     expect(logs(membersOf([0], [0, 1, 2]))).toBe("");
     a.log.commitIndex = 2;
     expect(violation(() => step(a))).toMatch(
-      /node 0 commits what no majority of the old or of the/,
+      /node 0 commits without a majority of both the old and the new/,
     );
   });
 
@@ -665,7 +671,9 @@ describe("membership", () => {
     const meta = { index: 1, term: 1 };
     const write = (snapshot: SnapshotMeta): string =>
       violation(() => a.durable.writeSnapshot({ meta: snapshot, hash: -1 }));
-    expect(write(meta)).toMatch(/a snapshot of 1 has the members at undefined, not those at 1/);
+    expect(write(meta)).toMatch(
+      /a snapshot of 1 has the configuration at undefined, not the one at 1/,
+    );
     a.durable.snapshot = null;
     expect(write({ ...meta, members: { ...first, index: 1 } })).toBe("");
   });

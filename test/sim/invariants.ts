@@ -129,7 +129,7 @@ export class Invariants implements DiskObserver {
     const stillLeads = role === "leader" && shadow.leadsTerm === term;
     const last = log.lastIndex;
     check(!stillLeads || last >= shadow.log.length - 1, () => [
-      `Leader Append-Only: leader ${node.id} of term ${term} cut its log to ${last}`,
+      `Leader Append-Only: leader ${node.id} of term ${term} truncated its log to ${last}`,
     ]);
     let index = last;
     for (; index >= Math.max(log.firstIndex, shadow.commitIndex + 1); index--) {
@@ -162,7 +162,7 @@ export class Invariants implements DiskObserver {
       return;
     }
     check(isSameEntry(same.entry, entry) && (prevTerm === -1 || same.prevTerm === prevTerm), () => [
-      `Log Matching: node ${node.id} has another entry ${entry.index} of term ${entry.term},`,
+      `Log Matching: node ${node.id} has a conflicting entry ${entry.index} of term ${entry.term},`,
       `after one of term ${prevTerm} and not ${same.prevTerm}`,
     ]);
   }
@@ -182,12 +182,14 @@ export class Invariants implements DiskObserver {
     const { term } = node.core!;
     if (shadow.leadsTerm === term) return;
     const other = this.#leaders.get(term) ?? node.id;
-    check(other === node.id, () => [`Election Safety: ${other} and ${node.id} lead term ${term}`]);
-    check(!this.#leaders.has(term), () => [`node ${node.id} leads term ${term} a second time`]);
+    check(other === node.id, () => [
+      `Election Safety: ${other} and ${node.id} are both leader in term ${term}`,
+    ]);
+    check(!this.#leaders.has(term), () => [`node ${node.id} became leader twice in term ${term}`]);
     this.#leaders.set(term, node.id);
     const { hardState } = node.durable;
     check(hardState.term === term && hardState.votedFor === node.id, () => [
-      `node ${node.id} leads term ${term} by a vote of its own that is not on its disk`,
+      `node ${node.id} is leader in term ${term} without having persisted its own vote`,
     ]);
     for (let index = this.commitIndex; index > 0; index--) {
       if (this.#committed[index]!.inTerm < term) this.#leaderHas(node, index);
@@ -344,7 +346,7 @@ export class Invariants implements DiskObserver {
   /** A stale-term request must not change the log, the role or any timer. */
   staleRequestServed(node: NodeView, before: string, after: string): void {
     check(before === after, () => [
-      `a request of an older term took node ${node.id} from ${before} to ${after}`,
+      `a stale-term request changed node ${node.id} from ${before} to ${after}`,
     ]);
   }
 
@@ -365,7 +367,7 @@ export class Invariants implements DiskObserver {
   replyLeaves(node: NodeView, request: Request, reply: Reply): void {
     const { hardState } = node.durable;
     check(hardState.term >= reply.term, () => [
-      `node ${node.id} reveals term ${reply.term} with ${hardState.term} on disk`,
+      `node ${node.id} replies with term ${reply.term} with ${hardState.term} on disk`,
     ]);
     if (reply.type === "RequestVoteReply" && request.type === "RequestVote") {
       if (reply.voteGranted && !request.preVote) this.#voteLeaves(node, request.term, request.from);
@@ -394,14 +396,14 @@ export class Invariants implements DiskObserver {
     const sinceMs = servedAt - shadow.leaderHeardAt;
     check(sinceMs < 0 || sinceMs >= electionTimeoutMs, () => [
       `node ${node.id} votes for ${request.from} in term ${request.term}`,
-      `${sinceMs.toFixed(3)} ms after it answered a leader, which may hold a lease`,
+      `${sinceMs.toFixed(3)} ms after acknowledging a leader, which may hold a lease`,
     ]);
   }
 
   #voteLeaves(node: NodeView, term: number, candidate: number): void {
     const { hardState } = node.durable;
     check(hardState.joining !== true, () => [
-      `node ${node.id} votes for ${candidate} in term ${term}, though it joins`,
+      `node ${node.id} votes for ${candidate} in term ${term} while joining`,
     ]);
     const isDurable = hardState.term === term && hardState.votedFor === candidate;
     check(isDurable || hardState.term > term, () => [
@@ -425,7 +427,7 @@ export class Invariants implements DiskObserver {
     const wasOvertaken =
       node.durable.hardState.term > request.term && node.core?.log.term(index) !== term;
     check(index === 0 || wasDurable || wasOvertaken || node.durable.holds(index, term), () => [
-      `node ${node.id} acknowledges ${index} of term ${term}, which its disk never had`,
+      `node ${node.id} acknowledges ${index} of term ${term}, which it never persisted`,
     ]);
   }
 
@@ -488,7 +490,7 @@ export class Invariants implements DiskObserver {
   /** Thesis §6.4: a read observes everything committed before it was requested. */
   readConfirmed(node: number, index: number, commitWhenAsked: number): void {
     check(index >= commitWhenAsked, () => [
-      `node ${node} confirms a read at ${index}: ${commitWhenAsked} was committed when it came`,
+      `node ${node} confirms a read at ${index}: ${commitWhenAsked} was committed when it arrived`,
     ]);
   }
 
@@ -496,7 +498,7 @@ export class Invariants implements DiskObserver {
   leaseIsHeld({ id }: NodeView, term: number): void {
     const newest = Math.max(...this.#leaders.keys());
     check(newest <= term, () => [
-      `node ${id} reads under its lease of term ${term}, but ${this.#leaders.get(newest)} leads term`,
+      `node ${id} reads under its lease of term ${term}, but ${this.#leaders.get(newest)} is leader in term`,
       `${newest}`,
     ]);
   }

@@ -82,9 +82,9 @@ export class MemberRules {
     const place = this.#logged.findIndex((other) => other.index > index);
     this.#logged.splice(place === -1 ? this.#logged.length : place, 0, { index, term, record });
     if (before.index > log.commitIndex)
-      return `node ${node.id} changes the members at ${index}, before ${before.index} is committed`;
+      return `node ${node.id} changes the configuration at ${index}, before ${before.index} is committed`;
     if (!majoritiesOf(before).some((majority) => majoritiesOf(record).includes(majority)))
-      return `the members at ${before.index} and at ${index} have no majority in common`;
+      return `the configurations at ${before.index} and at ${index} have no overlapping majorities`;
     return idUsedAgain(before, record);
   }
 
@@ -98,7 +98,7 @@ export class MemberRules {
     const newest = core!.log.configurations.newest.value.record;
     if (haveDecided(used, holders)) return null;
     if (used.index < index && haveDecided(newest, holders)) return null;
-    return `node ${id} commits what no majority of the old or of the new voters has`;
+    return `node ${id} commits without a majority of both the old and the new voters`;
   }
 
   /** Records that `entry` is committed. */
@@ -122,10 +122,10 @@ export class MemberRules {
     const { index } = this.#newestIn(log, log.lastIndex);
     this.#used.set(node.id, record);
     if (record.index !== index)
-      return `node ${node.id} uses the members at ${record.index}, not those at ${index}`;
+      return `node ${node.id} uses the configuration at ${record.index}, not the one at ${index}`;
     if (role !== "leader" || [...votersOf(record), ...record.oldVoters].includes(node.id))
       return null;
-    return `node ${node.id} leads, but has no vote`;
+    return `node ${node.id} is leader but not a voter`;
   }
 
   /** Counts leader crashes during joint consensus. */
@@ -138,7 +138,7 @@ export class MemberRules {
   snapshotDiffers({ index, members }: SnapshotMeta): string | null {
     const known = this.#committed.findLast((record) => record.index <= index)?.record;
     if (JSON.stringify(known) === JSON.stringify(members)) return null;
-    return `a snapshot of ${index} has the members at ${members?.index}, not those at ${known?.index}`;
+    return `a snapshot of ${index} has the configuration at ${members?.index}, not the one at ${known?.index}`;
   }
 
   /** Returns the latest record in `log` up to `last`. Compacted entries are known to be committed. */
@@ -176,7 +176,7 @@ function majoritiesOf(record: Members): string[] {
 function idUsedAgain(before: Members, next: Members): string | null {
   const isNew = (id: number): boolean => !before.members.some((member) => member.id === id);
   const again = next.members.find(({ id }) => isNew(id) && id < before.nextId);
-  if (again !== undefined) return `the id ${again.id} is used again at ${next.index}`;
+  if (again !== undefined) return `the id ${again.id} is reused at ${next.index}`;
   const isCounted =
     next.nextId >= before.nextId && next.members.every(({ id }) => id < next.nextId);
   return isCounted ? null : `the next id at ${next.index} is ${next.nextId}, which is in use`;

@@ -26,7 +26,7 @@ export class VersionRules {
     if (raised === undefined || this.isForced || entry.index === 1) return null;
     const old = nodes.find(({ knownVersion }) => knownVersion < raised.version);
     if (old === undefined) return null;
-    return `the version was raised to ${raised.version}, but node ${old.id} knows ${old.knownVersion}`;
+    return `the version was raised to ${raised.version}, but node ${old.id} supports only ${old.knownVersion}`;
   }
 
   committed(entry: LogEntry): void {

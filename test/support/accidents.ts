@@ -1,4 +1,4 @@
-/** Real clusters in trouble: what somebody may find who is woken at night. */
+/** Incident scenarios on real clusters, as an on-call operator would encounter them. */
 import { spawn } from "node:child_process";
 import { statfs, writeFile } from "node:fs/promises";
 import path from "node:path";
@@ -14,20 +14,22 @@ import { mountSmallDisks } from "./tmpfs.js";
 const MiB = 1024 * 1024;
 const settings = [`segmentBytes=${8 * MiB}`, `diskReserveBytes=${64 * MiB}`];
 const smallDiskKiB = 256 * 1024;
-/** Less than the reserve. */
+/** Free space to leave; below the disk reserve. */
 const leftBytes = 20 * MiB;
 const slowSyncMs = 150;
 
-/** A cluster that serves a light load, and is healthy until `strike`. */
+/** A cluster under light load that is healthy until `strike` is called. */
 export interface Scenario {
   readonly cluster: ProcessCluster;
-  /** Causes the accident. Resolves to the ID of the leader, which keeps working. */
+  /** Injects the fault. Resolves to the ID of the leader, which keeps working. */
   readonly strike: () => Promise<number>;
 }
 
 type Strike = (leader: number, follower: number) => Promise<unknown>;
 
-/** Each runs before the nodes start, and returns the fault, or the reason why it is not possible here. */
+/**
+ * Each setup runs before the nodes start, and returns the fault or the reason why it is unavailable on this machine.
+ */
 const accidents = {
   none: async () => async () => {},
   async fullDisk(cluster) {
@@ -75,7 +77,7 @@ export async function reissueCertificate(
   );
 }
 
-/** Starts a cluster with admin UIs, or resolves to the reason why this accident is not possible here. */
+/** Starts a cluster with admin UIs, or resolves to the reason why the scenario is unavailable on this machine. */
 export async function startScenario(name: AccidentName): Promise<Scenario | string> {
   const options = { admin: true, tls: name === "expiredCertificate" };
   const cluster = await ProcessCluster.create(name === "nodesGone" ? 5 : 3, settings, options);

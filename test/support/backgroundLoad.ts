@@ -15,7 +15,7 @@ export class BackgroundLoad {
     this.#running.catch(() => {});
   }
 
-  /** What a key holds after each completed step has appended `${index};` to it. */
+  /** Returns the expected value of a key to which each completed step has appended `${index};`. */
   marks(count = this.count): string {
     return Array.from({ length: count }, (_, index) => `${index};`).join("");
   }

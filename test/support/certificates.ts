@@ -52,7 +52,7 @@ export class TestCa {
   }
 }
 
-/** An authority with certificates for a server and a client, and the TLS options for them. */
+/** A CA with server and client certificates, and the matching TLS options. */
 export class TestPki {
   readonly authority = new TestCa();
   readonly server = this.authority.issue("server", "DNS:localhost,IP:127.0.0.1,DNS:kv.example");
@@ -63,7 +63,7 @@ export class TestPki {
     return { credentials: { cert, key }, ...options };
   }
 
-  /** Clients must have a certificate of this authority. */
+  /** Server options that require a client certificate from this CA. */
   mutualTls(): ServerTlsOptions {
     const { cert, key } = this.server;
     return { credentials: { cert, key, ca: this.authority.root.cert }, requestCert: true };

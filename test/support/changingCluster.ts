@@ -8,7 +8,7 @@ import { FakeNode, type FakeRequest } from "./fakeNode.js";
 
 type MemberList = mprpc.cluster.v1.MemberList.$Properties;
 
-/** A cluster whose members change. The address of a node is `node:PORT`. */
+/** A fake cluster with changing membership. Node addresses have the form `node:PORT`. */
 export class ChangingCluster {
   readonly clock = new VirtualEnvironment();
   readonly nodes = new Map<number, FakeNode>();
@@ -18,15 +18,15 @@ export class ChangingCluster {
   #index = 1;
   #asked = 0;
   readonly #down = new Set<number>();
-  /** The changes that the leader was asked to make, as JSON. */
+  /** Membership changes requested from the leader, as JSON. */
   readonly changes: string[] = [];
-  /** What the leader says of members beside their addresses. */
+  /** Member fields that the leader reports in addition to the address. */
   details: Readonly<Record<number, mprpc.cluster.v1.Member.$Properties>> = {};
   /** Pairs of members: the first reports that it can't reach the second. */
   brokenLinks: readonly (readonly [number, number])[] = [];
-  /** The id that a node gets when it is added. */
+  /** The id assigned to the next added node. */
   nextId = 9;
-  /** Why the leader refuses changes. */
+  /** If set, the leader rejects changes with this error. */
   refusal: AttemptFailure | null = null;
 
   constructor(ports: Readonly<Record<number, number>>, leader: number) {
@@ -34,7 +34,7 @@ export class ChangingCluster {
     this.#leader = leader;
   }
 
-  /** How often nodes were asked for the members since the last look. */
+  /** Returns the number of member list requests since the last call. */
   takeAsked(): number {
     const asked = this.#asked;
     this.#asked = 0;
@@ -47,12 +47,12 @@ export class ChangingCluster {
     this.#index++;
   }
 
-  /** The node at this port answers nothing any more, but remains a member. */
+  /** Makes the node at this port unresponsive. It remains a member. */
   cutOff(port: number): void {
     this.#down.add(port);
   }
 
-  /** A Clerk that was given the nodes at these ports. */
+  /** Creates a Clerk seeded with the nodes at these ports. */
   clerk(ports: readonly number[], settings: ClerkSettings = {}): Clerk {
     return new Clerk(
       ports.map((port) => ({ host: "node", port })),
@@ -100,7 +100,7 @@ export class ChangingCluster {
     else request.reply("OK", 0, `from ${id}`);
   }
 
-  /** Answers a method of the service `Cluster`. */
+  /** Handles a call to the `Cluster` service. */
   #serve(port: number, method: string, request: unknown): AttemptFailure | object {
     const id = this.#idAt(port);
     if (id === undefined) return unavailable("connection refused", false);

@@ -4,7 +4,7 @@ import { patienceMs } from "./eventually.js";
 import { root } from "./processCluster.js";
 import type { Ran } from "./terminal.js";
 
-/** Runs `node dist/clerk/main.js`. The code is -1 if the program had to be killed. */
+/** Runs `node dist/clerk/main.js`. The exit code is -1 if the process had to be killed. */
 export function runClerkProgram(...args: string[]): Promise<Ran> {
   const command = [path.join(root, "dist/clerk/main.js"), ...args];
   const options = { timeout: patienceMs, maxBuffer: Infinity };

@@ -4,13 +4,13 @@ import { MprpcChannel, RpcError, RpcStatus, type ClientTlsOptions } from "../../
 import { eventually } from "./eventually.js";
 import type { Address, ProcessCluster } from "./processCluster.js";
 
-/** Calls the service `Cluster` of the node that leads, which may be any of `nodes`. */
+/** Calls the `Cluster` service on whichever of `nodes` is the leader. */
 export function atLeader<T extends object>(
   nodes: readonly Address[],
   call: (stub: Cluster_Stub) => Promise<T>,
   tls?: ClientTlsOptions,
 ): Promise<T> {
-  return eventually("the leader answers", async () => {
+  return eventually("the leader to respond", async () => {
     for (const { host, port } of nodes) {
       const channel = new MprpcChannel({ host, port, ...(tls && { tls }) });
       try {
@@ -25,7 +25,7 @@ export function atLeader<T extends object>(
   });
 }
 
-/** The members as the leader sees them. */
+/** Returns the leader's member list. */
 export function membersAt(
   nodes: readonly Address[],
   tls?: ClientTlsOptions,
@@ -36,10 +36,10 @@ export function membersAt(
 async function listOfLeader(stub: Cluster_Stub): Promise<mprpc.cluster.v1.MemberList> {
   const list = await stub.ListMembers({});
   if (list.leader === list.answered_by + 1) return list;
-  throw new RpcError(RpcStatus.UNAVAILABLE, "another node leads");
+  throw new RpcError(RpcStatus.UNAVAILABLE, "not the leader");
 }
 
-/** Waits until the voters are these, and no change is under way. */
+/** Waits until exactly `ids` are voters and no membership change is in progress. */
 export async function votersBecome(
   { nodes }: { readonly nodes: readonly Address[] },
   ...ids: readonly number[]
@@ -85,5 +85,7 @@ async function expectRemoved({ processes }: ProcessCluster, id: number): Promise
   const node = processes.get(id)!;
   const { code } = await node.exited;
   if (code !== 78)
-    throw new Error(`node ${id} exited with ${code}, not as removed: ${node.output}`);
+    throw new Error(
+      `node ${id} exited with ${code} instead of the exit code for removal: ${node.output}`,
+    );
 }

@@ -1,9 +1,6 @@
 import { onTestFinished } from "vitest";
 
-/**
- * Counts how many keys are compared until the end of the test, which shows whether some work grows with the square of
- * its size. Returns the count so far.
- */
+/** Counts key comparisons until the end of the test, to detect quadratic behavior. Returns a getter for the count. */
 export function countCompares(): () => number {
   const { compare } = Buffer;
   let count = 0;

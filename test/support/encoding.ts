@@ -8,7 +8,7 @@ export function encode<T, Init>(codec: Codec<T, Init>, message: Init, borrows = 
   return writer.finish();
 }
 
-/** The message as its receiver sees it. */
+/** Encodes and decodes `message`. */
 export function roundTrip<T, Init>(codec: Codec<T, Init>, message: Init): T {
   return codec.decode(Uint8Array.from(encode(codec, message)));
 }

@@ -1,17 +1,14 @@
 /** Long enough for a busy machine, which can be fifty times slower than an idle one. */
 export const patienceMs = 100_000;
 
-/**
- * Between two calls of a client that only keeps a cluster busy: nodes that have just started need some ms of a
- * processor for each call.
- */
+/** Delay between the calls of a background client. Freshly started nodes need several ms of CPU per call. */
 export const callPauseMs = 20;
 
 const minPauseMs = 5;
-/** Some probes ask all nodes of a cluster, which costs more than what the test waits for. */
+/** Maximum polling interval. Probes back off because some query every node, which is expensive. */
 const maxPauseMs = 100;
 
-/** Polls until `probe` returns a value, ever less often; fails with `what` after the timeout. */
+/** Polls with backoff until `probe` returns a value. On timeout, throws an error that names `what`. */
 export async function eventually<T>(
   what: string,
   probe: () => Promise<T | undefined | false>,

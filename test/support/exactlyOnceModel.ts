@@ -7,7 +7,7 @@ interface ModelSession {
   readonly results: Map<number, string>;
 }
 
-/** A small model of how a cluster applies writes, see kvServerRPC.proto. */
+/** A minimal model of exactly-once write semantics; see kvServerRPC.proto. */
 export class ExactlyOnceModel {
   readonly data = new Map<string, string>();
   /** Requests that a correct client would not send. */
@@ -40,7 +40,7 @@ export class ExactlyOnceModel {
     return "OK";
   }
 
-  /** For revision-1 clients: every id up to the last one is a duplicate. */
+  /** Protocol v1 clients: every id up to the last applied one is a duplicate. */
   #applyV1(clientId: string, request: PutAppendRequest): string {
     if (request.RequestId > (this.#lastIds.get(clientId) ?? 0)) {
       this.#lastIds.set(clientId, request.RequestId);
@@ -50,10 +50,11 @@ export class ExactlyOnceModel {
   }
 
   #checkWindow(session: ModelSession, { RequestId, FirstUnfinished }: PutAppendRequest) {
-    if (RequestId < FirstUnfinished) this.violations.push(`id ${RequestId} below its own mark`);
+    if (RequestId < FirstUnfinished)
+      this.violations.push(`id ${RequestId} is below the request's FirstUnfinished`);
     const first = Math.max(session.mark, FirstUnfinished);
     if (RequestId >= first + replicated.maxSessionWindow) {
-      this.violations.push(`id ${RequestId} beyond the window from ${first}`);
+      this.violations.push(`id ${RequestId} is beyond the window that starts at ${first}`);
     }
   }
 

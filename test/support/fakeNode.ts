@@ -38,7 +38,7 @@ interface FakeDetails {
   readonly clientId?: Uint8Array;
 }
 
-/** The outcomes of `KvReply` for the texts in `ServerReply`. */
+/** Maps the error strings of `ServerReply` to `KvReply` outcomes. */
 const outcomes: Readonly<Record<string, Outcome>> = {
   OK: Outcome.ok,
   ErrNoKey: Outcome.ok,
@@ -48,7 +48,7 @@ const outcomes: Readonly<Record<string, Outcome>> = {
 };
 const unknownOutcome = 99 as Outcome;
 
-/** A request to a fake node, which the test answers. */
+/** A request to a fake node, to which the test responds. */
 export class FakeRequest implements Attempt {
   readonly method: FakeMethod;
   /** The request of a Write. */
@@ -57,9 +57,9 @@ export class FakeRequest implements Attempt {
   readonly reading: ReadRequest | null;
   /** The leases of a KeepAlive. */
   readonly leases: readonly Uint8Array[];
-  /** The request of a PutAppend; a Write with a single put or append as a PutAppend would send it. */
+  /** The PutAppend request, or the equivalent of a Write with a single put or append. */
   readonly put: PutAppendRequest | null;
-  /** The request of a Get; a Read of a single key as a Get would send it. */
+  /** The Get request, or the equivalent of a single-key Read. */
   readonly read: GetRequest | null;
   readonly clientId: string;
   cancelled = false;
@@ -100,7 +100,7 @@ export class FakeRequest implements Attempt {
     this.cancelled = true;
   }
 
-  /** Answers in the words of `kvServerRpc`, whatever the method is. */
+  /** Replies with a `kvServerRpc` error string, regardless of the method. */
   reply(err: string, hint = 0, value?: string | Uint8Array): void {
     const bytes = typeof value === "string" ? Buffer.from(value) : value;
     if (this.write !== null || this.reading !== null) {
@@ -114,7 +114,7 @@ export class FakeRequest implements Attempt {
     }
   }
 
-  /** Answers a method of the service `KeyValue`. */
+  /** Replies to a `KeyValue` method. */
   answer(reply: Partial<KvReply & KeepAliveReply>): void {
     this.#succeed({ outcome: Outcome.ok, leader: 0, revision: 1, results: [], ...reply });
   }
@@ -153,11 +153,11 @@ function getOf(reading: ReadRequest | null): GetRequest | null {
   return Key === undefined ? null : { Key, ClientId: noBytes, RequestId: 0 };
 }
 
-/** A node whose requests the test answers, one by one or with `onRequest`. */
+/** A fake node. The test responds to its requests individually or through `onRequest`. */
 export class FakeNode implements ServerNode {
   readonly address: string;
   readonly clock: VirtualEnvironment;
-  /** The value of `revision` from the first reply on. */
+  /** The value that `protocolVersion` reports after the first reply. */
   speaks: ProtocolVersion = 2;
   protocolVersion: ProtocolVersion = 0;
   rejectsSessions = false;
@@ -175,12 +175,12 @@ export class FakeNode implements ServerNode {
     this.address = address;
   }
 
-  /** The requests that wait for an answer. */
+  /** The pending requests. */
   get open(): FakeRequest[] {
     return this.requests.filter((request) => !request.answered);
   }
 
-  /** The only request that waits for an answer. */
+  /** The single pending request. */
   get only(): FakeRequest {
     const [request, ...others] = this.open;
     if (request === undefined) throw new Error(`${this.address} has no request`);
@@ -240,7 +240,7 @@ export class FakeNode implements ServerNode {
   }
 }
 
-/** Answers as a leader without data would. */
+/** Replies like a leader with an empty store. */
 export function answerAsLeader(request: FakeRequest): void {
   request.reply(request.read === null ? "OK" : "ErrNoKey");
 }

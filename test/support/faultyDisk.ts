@@ -1,4 +1,4 @@
-/** A layer over a `MemoryDisk` in which one call fails, or writes fewer bytes than it was given. */
+/** Wraps a `MemoryDisk` to inject a failure or a short write into one call. */
 import { writeFully, writeFullySync } from "../../raft/persister/disk/nodeFs.js";
 import { systemError } from "../../raft/persister/disk/storageError.js";
 import { dataSync, type StorageFile, type StorageFs } from "../../raft/persister/disk/storageFs.js";
@@ -8,24 +8,24 @@ export type Fault =
   | {
       readonly kind: "error";
       readonly errno: string;
-      /** "after": the call was carried out, and fails all the same. "midway": half of a write was. */
+      /** "after": the call takes effect but still fails. "midway": half of the write takes effect. */
       readonly when: "before" | "midway" | "after";
       /** Whether every later call fails too. */
       readonly lasts: boolean;
     }
-  /** One write, or each from then on, takes only `takes(asked)` of the bytes. */
+  /** Short write: only `takes(asked)` bytes are written, once or from then on. */
   | { readonly kind: "short"; readonly takes: (asked: number) => number; readonly lasts: boolean };
 
 type Result<T> = T | Promise<T>;
 
 export class FaultyDisk {
-  /** `operation path`, in order. */
+  /** Call log, as `operation path` strings. */
   readonly calls: string[] = [];
-  /** The first call that the fault has changed. */
+  /** The first call affected by the fault. */
   struck: string | null = null;
-  /** Called before each call is carried out. */
+  /** Called before each call is executed. */
   onCall: (call: string) => void = () => {};
-  /** Chooses the sectors that a failed sync writes all the same. */
+  /** Selects the sectors that a failed sync persists anyway. */
   keepsUnsynced: () => boolean = () => false;
   readonly #disk: MemoryDisk;
   readonly #fault: Fault | null;
@@ -49,7 +49,7 @@ export class FaultyDisk {
       rename: (from, to) => this.#async("rename", from, () => fs.rename(from, to)),
       unlink: (path) => this.#async("unlink", path, () => fs.unlink(path)),
       syncDirectory: (path) => this.#async("sync", path, () => fs.syncDirectory(path)),
-      // Not counted: the persister goes on when this fails.
+      // Not counted, because the persister tolerates a failure of this call.
       freeBytes: (path) => fs.freeBytes(path),
     };
   }
@@ -94,7 +94,7 @@ export class FaultyDisk {
     return this.#fail(fault, operation, path, carryOut);
   }
 
-  /** @param carryOut writes the first bytes, as many as it is told. */
+  /** @param carryOut writes the given number of leading bytes. */
   #write<T>(path: string, asked: number, carryOut: (bytes: number) => T): T {
     const fault = this.#due("write", path);
     if (fault === null) return carryOut(asked);
@@ -121,7 +121,7 @@ export class FaultyDisk {
     });
   }
 
-  /** The fault, when it concerns this call. */
+  /** Returns the fault if it applies to this call. */
   #due(operation: string, path: string): Fault | null {
     const call = `${operation} ${path}`;
     this.onCall(call);

@@ -3,8 +3,8 @@ import type { Server } from "node:net";
 import { isFree, listenOn, portsEnd } from "../../lib/freePorts.js";
 
 /**
- * The ports of the tests are divided into blocks. Who listens on the first port of a block may use the others.
- * From 32,768 on the kernel gives ports to outgoing connections, and C++ nodes can't use them.
+ * Test ports are allocated in blocks; listening on a block's first port reserves the block. Ports from 32,768 up are
+ * avoided: they are ephemeral, and C++ nodes can't use them.
  */
 const blockPorts = 256;
 const blockCount = Math.floor((32_768 - portsEnd) / blockPorts);
@@ -14,8 +14,8 @@ let firstPort = 0;
 let used = 0;
 
 /**
- * Returns different ports on which nobody listens. No test in another process gets them, too, however late the nodes
- * of this test begin to listen.
+ * Returns distinct unused ports. They stay reserved against tests in other processes, no matter when this test binds
+ * them.
  */
 export async function freePorts(count: number): Promise<number[]> {
   while (block === null) {

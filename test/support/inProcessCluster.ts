@@ -40,11 +40,11 @@ const deadAddress = { host: "127.0.0.1", port: 1 };
 export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 export const text = (value: Uint8Array): string => new TextDecoder().decode(value);
 
-/** With these settings, the leader changes only when a test says so, however busy the machine is. */
+/** Settings that prevent spontaneous elections, even on a busy machine. */
 export const steadyLeader = { minElectionTimeoutMs: 300_000, maxElectionTimeoutMs: 600_000 };
 
 export interface InProcessOptions {
-  /** Issues certificates for the nodes, for "root", and for "stranger", who has only the CA's. */
+  /** Issues certificates for the nodes and "root". The identity "stranger" has only the CA certificate. */
   readonly tls?: boolean;
   /** Serves etcd's API at `etcdAddresses`. */
   readonly etcd?: boolean;
@@ -67,7 +67,7 @@ export class InProcessCluster extends TestCluster {
   readonly #channels: MprpcChannel[] = [];
   /** By node: see `startIn`. */
   readonly #overrides: Partial<NodeConfig>[] = [];
-  /** Such as "1>2". */
+  /** Blocked links, such as "1>2". */
   readonly #cutLinks = new Set<string>();
 
   private constructor(
@@ -130,7 +130,7 @@ export class InProcessCluster extends TestCluster {
     return path.join(this.dataDir, "certs", name);
   }
 
-  /** @param issuer another CA issues a certificate that no node trusts. */
+  /** @param issuer pass another CA to issue an untrusted certificate. */
   async addCertificate(user: string, issuer = this.authority!): Promise<void> {
     await writeIdentity(this.certs(user), this.authority!.ca, await issuer.issueClient(user));
   }
@@ -140,7 +140,7 @@ export class InProcessCluster extends TestCluster {
     return this.clerk({ tls: this.certs(user), ...settings });
   }
 
-  /** A new connection to one node. Without `certs`, the name of an identity, it uses no TLS. */
+  /** Opens a connection to one node. `certs` names the TLS identity; without it the connection is plaintext. */
   connect(
     id: number,
     {

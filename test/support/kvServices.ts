@@ -150,8 +150,8 @@ export async function serveModel(model: ExactlyOnceModel, options: ModelServerOp
 export type ModelServer = Awaited<ReturnType<typeof serveModel>>;
 
 /**
- * A server that behaves like that of a C++ node: it sends replies without their length, reads one request
- * at a time, and does not answer unknown methods.
+ * Emulates a C++ node's server: it sends replies without a length prefix, reads one request at a time, and ignores
+ * unknown methods.
  */
 export class V1Server {
   /** The names of the requested methods. */

@@ -4,9 +4,9 @@ import { runInNewContext } from "node:vm";
 setFlagsFromString("--expose-gc");
 export const collectGarbage = runInNewContext("gc") as () => void;
 
-/** Bytes in buffers that are still in use. A busy machine may collect the others much later. */
+/** Returns the size of all live buffers. Forces a GC, which a busy machine might otherwise delay. */
 export function bufferBytesInUse(): number {
-  // The second collection waits until the memory that the first one has found is free.
+  // The second collection waits for the first one's sweeping to finish.
   collectGarbage();
   collectGarbage();
   return process.memoryUsage().arrayBuffers;

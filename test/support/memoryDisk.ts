@@ -1,7 +1,7 @@
 /**
- * A disk in memory that behaves as badly as a real one may. A crash keeps any sectors that were not
- * synced, and the first few of the changes to names that were not synced. Any operation can be made
- * to fail. After a failed sync the data stays readable, but no later sync writes it.
+ * An in-memory disk with worst-case crash semantics. A crash preserves an arbitrary subset of the unsynced sectors and
+ * a prefix of the unsynced directory changes. Any operation can be made to fail. After a failed sync the data stays
+ * readable, but no later sync persists it.
  */
 import { dirname } from "node:path";
 import { StorageError, systemError } from "../../raft/persister/disk/storageError.js";
@@ -13,9 +13,9 @@ export type Files = ReadonlyMap<string, Uint8Array>;
 const sectorBytes = 512;
 
 class Inode {
-  /** What a reader gets. */
+  /** Contents as seen through the page cache. */
   bytes: Uint8Array<ArrayBuffer> = new Uint8Array();
-  /** What is on the disk for sure. */
+  /** Contents guaranteed to survive a crash. */
   durable: Uint8Array<ArrayBuffer> = new Uint8Array();
   unsynced: { readonly position: number; readonly bytes: Uint8Array }[] = [];
 
@@ -30,7 +30,7 @@ class Inode {
     }
   }
 
-  /** After a failed sync the kernel takes the pages for clean, though few may be on the disk. */
+  /** After a failed sync the kernel marks the pages clean, even if they never reached the disk. */
   syncFailed(keeps: () => boolean): void {
     this.#writeSome(keeps);
   }
@@ -48,7 +48,7 @@ class Inode {
     return copy;
   }
 
-  /** Makes those unsynced sectors durable that `keeps` chooses, and forgets the others. */
+  /** Persists the unsynced sectors selected by `keeps` and discards the rest. */
   #writeSome(keeps: () => boolean): void {
     for (const { position, bytes } of this.unsynced) {
       for (let at = 0; at < bytes.length;) {
@@ -62,8 +62,8 @@ class Inode {
 }
 
 /**
- * Writes `bytes` into `old` or, where that is too short, into a copy. A copy has spare capacity, so
- * that many small writes don't copy a file each time.
+ * Writes `bytes` into `old`, or into a larger copy if it doesn't fit. Copies are overallocated to amortize small
+ * writes.
  */
 export function overwrite(
   old: Uint8Array<ArrayBuffer>,
@@ -92,11 +92,11 @@ export type Fault = (operation: DiskOpName, path: string) => string | null;
 
 export class MemoryDisk {
   fault: Fault = () => null;
-  /** `operation path`, in order. */
+  /** Call log, as `operation path` strings. */
   readonly calls: string[] = [];
-  /** Runs the end of an asynchronous sync; a test may delay it. */
+  /** Schedules the completion of an asynchronous sync; tests may override it to add a delay. */
   defer: (task: () => void, path: string) => void = (task) => setImmediate(task);
-  /** Ends of syncs that wait for `resume`; null: the disk works. */
+  /** Sync completions waiting for `resume`; null if the disk is not stalled. */
   #stalled: (() => void)[] | null = null;
 
   /** The free space that the file system reports; writes don't change it. */
@@ -112,7 +112,7 @@ export class MemoryDisk {
     for (const [path, bytes] of files) this.replace(path, bytes);
   }
 
-  /** The file system for one process. It fails after the next crash or kill. */
+  /** Returns the file system for one process. It becomes unusable after the next crash or kill. */
   mount(): StorageFs {
     const boot = this.#boots;
     const alive = (operation: DiskOpName, path: string): void => {
@@ -165,7 +165,7 @@ export class MemoryDisk {
     };
   }
 
-  /** From now on no asynchronous sync ends before `resume`. */
+  /** Blocks all asynchronous syncs until `resume`. */
   stall(): void {
     this.#stalled ??= [];
   }
@@ -175,12 +175,12 @@ export class MemoryDisk {
     this.#stalled = null;
   }
 
-  /** How many syncs wait for `resume`. */
+  /** Number of syncs waiting for `resume`. */
   get stalledSyncs(): number {
     return this.#stalled?.length ?? 0;
   }
 
-  /** The power fails. `keeps` decides about each unsynced sector and change of a name. */
+  /** Simulates a power failure. `keeps` decides whether each unsynced sector and directory change survives. */
   crash(keeps: () => boolean): void {
     this.#boots++;
     this.#locked.clear();
@@ -192,18 +192,18 @@ export class MemoryDisk {
     for (const inode of new Set(this.#names.values())) inode.crash(keeps);
   }
 
-  /** The process ends. The page cache survives: the next process reads everything. */
+  /** Simulates a process kill. The page cache survives, so the next process sees all writes. */
   kill(): void {
     this.#boots++;
     this.#locked.clear();
   }
 
-  /** Has a sync fail; for a layer above this disk that reports the failure. */
+  /** Applies the effects of a failed sync, for a wrapper that reports the failure itself. */
   syncFailed(path: string, keeps: () => boolean = () => false): void {
     this.#names.get(path)?.syncFailed(keeps);
   }
 
-  /** Another disk in the same state, not mounted. */
+  /** Returns an unmounted clone of this disk. */
   copy(): MemoryDisk {
     const copies = new Map<Inode, Inode>();
     const copyOf = (inode: Inode): Inode => {
@@ -221,7 +221,7 @@ export class MemoryDisk {
     return disk;
   }
 
-  /** Replaces the disk by an empty one; the process has ended. */
+  /** Erases the disk and invalidates the current mount. */
   wipe(): void {
     this.crash(() => false);
     this.#names.clear();
@@ -236,7 +236,7 @@ export class MemoryDisk {
     return new Map(this.paths().map((path) => [path, this.contents(path)]));
   }
 
-  /** A copy of what a file holds. */
+  /** Returns a copy of a file's contents. */
   contents(path: string): Uint8Array {
     return this.#existing(path).bytes.slice();
   }
@@ -251,7 +251,7 @@ export class MemoryDisk {
     this.#durableNames.set(path, inode);
   }
 
-  /** Has `change` modify a file's bytes, durably. */
+  /** Durably modifies a file's bytes with `change`. */
   edit(path: string, change: (bytes: Uint8Array) => void): void {
     const bytes = this.contents(path);
     change(bytes);
@@ -326,7 +326,7 @@ class MemoryFile implements StorageFile {
   }
 
   dataSync(done: (error: Error | null) => void): void {
-    // A sync does not cover what is written after it began.
+    // A sync does not cover writes issued after it started.
     const writes = this.#inode.unsynced.length;
     this.#defer(() => {
       try {

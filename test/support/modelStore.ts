@@ -16,8 +16,8 @@ interface Recorded {
 }
 
 /**
- * The simplest store that does what `VersionedStore` says: it copies everything and searches everything.
- * Tests use it as the reference for `SkipList`, or in its place.
+ * A naive `VersionedStore` based on full copies and linear scans. Tests use it as the reference model for `SkipList`,
+ * or as a substitute.
  */
 export class ModelStore implements VersionedStore {
   revision = 1;
@@ -27,7 +27,7 @@ export class ModelStore implements VersionedStore {
   readonly #maxHistoryBytes: number;
   readonly #leases: LeaseListener | null;
   #counts = false;
-  /** The keys by their bytes in latin1, which sort like the bytes. */
+  /** Indexed by the latin1 decoding of the key, which preserves byte order. */
   readonly #keys = new Map<string, Version>();
   readonly #nodes = new Map<string, number>();
   readonly #keysOfNodes: Uint8Array[] = [noBytes];
@@ -167,7 +167,7 @@ export class ModelStore implements VersionedStore {
     return node;
   }
 
-  /** Undoes all later changes. */
+  /** Reconstructs the state at `revision` by undoing all later changes. */
   #stateAt(revision: number): Map<string, Version> {
     if (revision < this.floor || revision > this.revision)
       throw new RangeError(`revision ${revision} is not in the history`);
@@ -190,7 +190,7 @@ function nameOf(key: Uint8Array): string {
   return Buffer.from(key).toString("latin1");
 }
 
-/** Written without the project's own functions for ranges, because it checks them. */
+/** Deliberately independent of the production range helpers, which it is used to verify. */
 export function isInRange(key: Uint8Array, range: Range): boolean {
   if (range.end.length === 0) return Buffer.compare(key, range.key) === 0;
   if (Buffer.compare(key, range.key) < 0) return false;
@@ -202,7 +202,7 @@ function cursorOf<Item>(items: readonly Item[]): Cursor<Item> {
   return { next: () => items[next++] ?? null };
 }
 
-/** All items of a cursor. Those of a real store are views, which `copy` must copy. */
+/** Drains a cursor. A real store yields borrowed views, which `copy` must copy. */
 export function itemsOf<From, To = From>(
   cursor: Cursor<From>,
   copy: (item: From) => To = (item) => item as unknown as To,

@@ -6,8 +6,8 @@ import { build } from "esbuild";
 const outfile = path.resolve("build/tests/node.js");
 
 /**
- * Puts the program of a node into one file, from which `ProcessCluster` starts its nodes. That takes a third of
- * the time that 250 modules take. Vitest calls this function before the tests.
+ * Vitest global setup: bundles the server into one file for `ProcessCluster`. The bundle starts three times as fast as
+ * 250 separate modules.
  */
 export default async function bundleNode(): Promise<void> {
   if (process.env["NODE_BUNDLE"] !== undefined) return;
@@ -34,7 +34,7 @@ export default async function bundleNode(): Promise<void> {
   });
   const text = outputFiles[0]!.text;
   if (existsSync(outfile) && readFileSync(outfile, "utf8") === text) return;
-  // V8 would take the compiled code of another program of the same length.
+  // V8 would accept a stale code cache if the source length happened to match.
   rmSync(`${outfile}.compiled`, { force: true });
   await mkdir(path.dirname(outfile), { recursive: true });
   await writeFile(outfile, text);

@@ -45,7 +45,7 @@ export class Prng {
     return from + this.float() * (to - from);
   }
 
-  /** A whole number, uniform in [from, to]. */
+  /** Uniform integer in [from, to]. */
   int(from: number, to: number): number {
     return from + Math.floor(this.float() * (to - from + 1));
   }
@@ -60,7 +60,7 @@ export class Prng {
     return choice;
   }
 
-  /** A new generator, whose use doesn't influence the next numbers of this one. */
+  /** Returns an independent generator; drawing from it doesn't affect this one. */
   fork(): Prng {
     return new Prng(this.word());
   }

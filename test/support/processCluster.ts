@@ -15,19 +15,19 @@ import type { NamespaceNetwork } from "../process/network/namespaceNetwork.js";
 import { eventually, patienceMs } from "./eventually.js";
 import { runInTerminal } from "./terminal.js";
 
-/** Finds the package, because this file also runs from the folder of compiled tools. */
+/** Searches upward for the package root, because this file also runs from build/. */
 function packageRoot(from: string): string {
   return existsSync(path.join(from, "package.json")) ? from : packageRoot(path.dirname(from));
 }
 
 export const root = packageRoot(path.dirname(fileURLToPath(import.meta.url)));
 export const mainScript = path.join(root, "dist/kvserver/main.js");
-/** `mprpc`. */
+/** Entry point of the `mprpc` CLI. */
 export const mprpcScript = path.join(root, "dist/cli/main.js");
 
 /**
- * Flags for Node.js that run `code` before a node starts. The code can change the classes `Raft` and `SkipList`. Only
- * tests can use them, because only the program of `nodeBundle.ts` lets itself be changed.
+ * Returns Node.js flags that run `code` before a node starts, to patch the `Raft` and `SkipList` classes. The hook
+ * exists only in the test bundle built by `nodeBundle.ts`.
  */
 export function changedProgram(code: string): readonly string[] {
   const module = `globalThis.changeProgram = ({ Raft, SkipList }) => { ${code} };`;
@@ -206,7 +206,7 @@ export class ProcessCluster {
     const dataDir = path.join(this.dir, `joined${id}`);
     await cp(path.join(this.dataDir, "cluster.key"), path.join(dataDir, "cluster.key"));
     const join = seeds.map(({ host, port }) => `${host}:${port}`).join(",");
-    // The default port can't serve several nodes on one machine. A restart remembers its port.
+    // Nodes on one machine can't share the default port. A restarted node reuses its stored port.
     const isRestart = existsSync(path.join(dataDir, `node${id}`)) || extra.includes("--data-dir");
     const listen = isRestart ? [] : ["--listen", `127.0.0.1:${(await freePorts(1))[0]}`];
     return this.#spawn(id, ["--join", join, "--data-dir", dataDir, ...listen, ...extra]);
@@ -268,7 +268,7 @@ export class ProcessCluster {
     return node?.status ?? null;
   }
 
-  /** Waits until one of the initial nodes is the leader of the highest term, and `accept`s it. */
+  /** Waits until the leader of the highest term is an initial node that satisfies `accept`. */
   leader(accept: (id: number) => boolean = () => true): Promise<number> {
     return eventually("a leader", async () => {
       const running = [...this.processes.values()].filter(
@@ -296,7 +296,10 @@ export class ProcessCluster {
       .map(({ id, output, errors }) => `node ${id} exited: ${output.slice(-2_000)}${errors}`);
   }
 
-  /** In the three steps that the file explains. `afterStep` is called when all running nodes have taken a step. */
+  /**
+   * Performs the three-step rotation described in the key file. `afterStep` is called once all running nodes have
+   * completed a step.
+   */
   async rotateClusterKey(afterStep = async (): Promise<void> => {}): Promise<void> {
     const file = path.join(this.dataDir, "cluster.key");
     const text = await readFile(file, "utf8");
@@ -344,7 +347,7 @@ export class ProcessCluster {
     ];
     const shelled = shell === "" ? node : ["bash", "-c", `${shell}; exec "$@"`, "bash", ...node];
     const [command, ...rest] = [...(this.#options.network?.wrapper ?? []), ...shelled];
-    // By default the admin page takes the port 1000 above the node's, which may be that of another node.
+    // The admin UI defaults to the node's port plus 1000, which may collide with another node.
     const env = { ...process.env, KV_ADMIN_PORT: "0" };
     const child = spawn(command!, rest, { env, stdio: ["ignore", "pipe", "pipe"] });
     const exited: NodeProcess["exited"] = new Promise((resolve) =>

@@ -18,7 +18,7 @@ import { NodeGroup } from "../../testing/nodeGroup.js";
 import { eventually, patienceMs } from "./eventually.js";
 import { closeAfterTest } from "./fixtures.js";
 
-/** Whole drivers with real clocks, on disks in memory and a network of function calls. */
+/** Full Raft drivers with real clocks, in-memory disks and an in-process network. */
 
 export interface RaftNode {
   readonly raft: Raft;
@@ -27,12 +27,12 @@ export interface RaftNode {
   /** Applied commands in order, without no-ops. */
   readonly applied: string[];
   lastApplied: number;
-  /** The raisings of the cluster's version that were applied. */
+  /** Applied cluster version upgrades. */
   readonly raised: ClusterVersion[];
   /** The number of installed snapshots. */
   installed: number;
   failure: Error | null;
-  /** Requests that the node has not answered; each fails when the node stops. */
+  /** Pending requests to the node; they fail when it stops. */
   readonly unanswered: Set<() => void>;
   stop(): Promise<void>;
 }
@@ -42,10 +42,7 @@ export interface Chunk {
   readonly request: InstallSnapshot;
 }
 
-/**
- * A leader steps down when its disk stalls for the longest timeout, so that is long for a busy
- * disk.
- */
+/** A leader steps down if its disk stalls for the maximum election timeout, so keep that generous. */
 const timing: Partial<RaftOptions> = {
   heartbeatMs: 20,
   minElectionTimeoutMs: 150,
@@ -57,15 +54,15 @@ const environment = { ...realEnvironment, random: () => Math.random() / 10 };
 export class RaftDrivers extends NodeGroup<RaftNode> {
   protected override readonly maxLeaderMs = patienceMs;
   readonly disks: readonly MemoryDisk[];
-  /** By node: the newest version of the cluster that its program knows, from its next start on. */
+  /** By node: the highest cluster version that its binary supports, effective from its next start. */
   readonly programs: number[];
-  /** Whether the reply to a chunk is lost. The sender learns that at once. */
+  /** Decides whether the reply to a chunk is lost. The sender's call then fails immediately. */
   losesAnswer: (chunk: Chunk) => boolean = () => false;
   #chunksMayPass: Promise<void> = Promise.resolve();
   readonly chunks: Chunk[] = [];
   /** The warnings that nodes have logged. */
   readonly warnings: string[] = [];
-  /** How many nodes are members from the beginning. The others may join. */
+  /** Number of founding members. The other nodes may join later. */
   readonly #founders: number;
   readonly #options: Partial<RaftOptions>;
 
@@ -83,7 +80,7 @@ export class RaftDrivers extends NodeGroup<RaftNode> {
     await Promise.all(this.slots.slice(0, this.#founders).map((_, id) => this.start(id)));
   }
 
-  /** `start`, and returns the node. */
+  /** Like `start`, but returns the node. */
   async launch(id: number): Promise<RaftNode> {
     await this.start(id);
     return this.slots[id]!;
@@ -92,12 +89,12 @@ export class RaftDrivers extends NodeGroup<RaftNode> {
   protected async startNode(id: number): Promise<RaftNode> {
     const persister = await WalPersister.open("/data", {
       nodeId: id,
-      // A node with a new id can't have forgotten anything.
+      // A node with a new id can't have lost any state.
       newNodeVotes: id >= this.#founders,
       segmentBytes: 65_536,
       fs: this.disks[id]!.mount(),
       spaceCheckMs: 1,
-      // A disk that stalls must not stop the event loop.
+      // A stalled disk must not block the event loop.
       syncPolicy: { shouldSyncInline: () => false, observe: () => {} },
     });
     const node: RaftNode = {
@@ -140,7 +137,7 @@ export class RaftDrivers extends NodeGroup<RaftNode> {
     return node;
   }
 
-  /** No chunk arrives until the returned function is called. */
+  /** Holds back all chunks until the returned function is called. */
   holdChunks(): () => void {
     const gate = new EventEmitter();
     this.#chunksMayPass = once(gate, "open").then(() => {});

@@ -1,6 +1,6 @@
 /**
- * A layer over a `MemoryDisk` that records every change, with what had been promised at that moment.
- * `DiskImage` computes from the first changes of a trace all that a crash may leave.
+ * Wraps a `MemoryDisk` and records each change along with the state reported durable at that point. `DiskImage`
+ * enumerates the possible crash states for a prefix of the trace.
  */
 import type { StorageFile, StorageFs } from "../../raft/persister/disk/storageFs.js";
 import { type Files, MemoryDisk } from "./memoryDisk.js";
@@ -14,7 +14,7 @@ export type DiskOperation =
       readonly position: number;
       readonly bytes: Uint8Array;
     }
-  /** Covers what was recorded before `began`: other changes go on during a sync. */
+  /** Covers only the operations recorded before `began`, since writes may continue during a sync. */
   | { readonly kind: "sync"; readonly inode: number; readonly began: number }
   | {
       readonly kind: "rename";
@@ -27,7 +27,7 @@ export type DiskOperation =
 
 export interface Recorded<Promise_> {
   readonly operation: DiskOperation;
-  /** What had been promised before the operation. */
+  /** The state reported durable before the operation. */
   readonly promised: Promise_;
 }
 
@@ -38,7 +38,7 @@ export class RecordingDisk<Promise_> {
   readonly #inodes = new Map<string, number>();
   #inodesMade = 0;
 
-  /** @param files are there durably from the beginning; their inodes count up from 1. */
+  /** @param files initial durable files; their inodes are numbered from 1. */
   constructor(promised: () => Promise_, files: Files = new Map()) {
     this.#promised = promised;
     this.#disk = new MemoryDisk(files);

@@ -1,6 +1,6 @@
 /**
- * Runs the program that `nodeBundle.ts` has built. The first node that ends well leaves V8's compiled code in a file,
- * so that later nodes need not compile the program again: that halves what a start costs.
+ * Runs the bundle built by `nodeBundle.ts`. The first node to exit cleanly saves V8's code cache, which halves the
+ * startup time of later nodes.
  */
 const { existsSync, readFileSync, renameSync, writeFileSync } = require("node:fs");
 const path = require("node:path");
@@ -23,5 +23,5 @@ if (cachedData === undefined)
     writeFileSync(unfinished, script.createCachedData());
     renameSync(unfinished, compiled);
   });
-// The program looks for package.json and its page two folders up.
+// The server resolves package.json and the admin UI two directories above this URL.
 script.runInThisContext()(require, pathToFileURL(__filename).href);

@@ -1,20 +1,20 @@
 import { Readable } from "node:stream";
 import { runCommand, type Command, type Terminal } from "../../lib/commandLine.js";
 
-/** What a command printed, and its exit code. */
+/** Output and exit code of a command. */
 export interface Ran {
   readonly code: number;
   readonly out: string;
   readonly err: string;
 }
 
-/** A terminal that keeps what a command prints. */
+/** A terminal that captures a command's output. */
 export class TestTerminal implements Terminal {
   env: Readonly<Record<string, string | undefined>> = {};
   stdin: AsyncIterable<Uint8Array> = Readable.from([]);
-  /** What the user types when a question is asked. */
+  /** Scripted responses to prompts. */
   answers: string[] = [];
-  /** What the user types when it is asked for a secret. */
+  /** Scripted responses to password prompts. */
   secrets: string[] = [];
   stdoutIsTty = false;
   stderrIsTty = false;

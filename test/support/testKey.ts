@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { ClusterKey } from "../../raft/transport/clusterKey.js";
 
-/** A new key, for a new cluster or for the cluster of the key `of`. */
+/** Generates a key for a new cluster, or for the same cluster as the key `of`. */
 export async function newClusterKey(of?: ClusterKey): Promise<ClusterKey> {
   const folder = await mkdtemp(path.join(tmpdir(), "cluster-key-"));
   const file = path.join(folder, "cluster.key");

@@ -1,7 +1,7 @@
-/** `npm run soak -- thorough` tries all random cases, and so does `npm run mutate`; `npm test` tries a fifth. */
+/** `npm run soak -- thorough` and `npm run mutate` run all random cases; `npm test` runs a fifth of them. */
 export const isThorough = process.env["THOROUGH"] === "1";
 
-/** So many of the `all` random cases are tried. */
+/** Returns how many of `all` random cases to run. */
 export function sampleOf(all: number): number {
   return isThorough ? all : Math.ceil(all / 5);
 }

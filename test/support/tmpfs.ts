@@ -26,7 +26,7 @@ export class Tmpfs {
       await execute("mount", ["-t", "tmpfs", "-o", `size=${kibibytes}k`, "tmpfs", path]);
       return new Tmpfs(path);
     } catch (error) {
-      return reportMissing(`mount was refused: ${(error as Error).message.trim()}`);
+      return reportMissing(`mount failed: ${(error as Error).message.trim()}`);
     }
   }
 
@@ -34,7 +34,7 @@ export class Tmpfs {
     await execute("mount", ["-o", `remount,size=${kibibytes}k`, this.path]);
   }
 
-  /** Works also while files are open. */
+  /** Succeeds even while files are open. */
   async unmount(): Promise<void> {
     await execute("umount", ["-l", this.path]);
   }

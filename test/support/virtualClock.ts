@@ -4,13 +4,13 @@ import { Prng } from "./prng.js";
 
 interface Event {
   readonly at: number;
-  /** Events of the same moment run in the order in which they were scheduled. */
+  /** Tie-breaker: simultaneous events run in scheduling order. */
   readonly order: number;
   /** Null once the event is cancelled. */
   task: (() => void) | null;
 }
 
-/** Simulated time, in ms: it stands still while code runs, and jumps to the next event. */
+/** Simulated time in ms. It is frozen while code runs, and then jumps to the next event. */
 export class VirtualClock {
   #time = 0;
   #orders = 0;
@@ -21,7 +21,7 @@ export class VirtualClock {
     return this.#time;
   }
 
-  /** How many events are scheduled. */
+  /** Number of scheduled events. */
   get pending(): number {
     return this.#heap.filter(({ task }) => task !== null).length;
   }
@@ -130,7 +130,7 @@ export class VirtualEnvironment implements ClerkEnvironment {
     return this.virtualClock.pending;
   }
 
-  /** Lets `ms` pass; all promise reactions run before the next timer fires. */
+  /** Advances the clock by `ms`, draining promise reactions between timers. */
   async advance(ms: number): Promise<void> {
     const end = this.virtualClock.now + ms;
     await settled();

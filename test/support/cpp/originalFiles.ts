@@ -1,6 +1,6 @@
 /**
- * The two files of an original's node, for whoever moves its data: the persisted Raft state
- * (`raftstatePersist<i>.txt`) and the snapshot (`snapshotPersist<i>.txt`), both text archives.
+ * Readers and writers for the two files of an original C++ node: the persisted Raft state (`raftstatePersist<i>.txt`)
+ * and the snapshot (`snapshotPersist<i>.txt`). Both are Boost text archives.
  */
 import { ArchiveReader, ArchiveWriter } from "../../../kvserver/cpp/boostArchive.js";
 import type { KeyValuePair } from "../../../kvserver/skipList.js";
@@ -10,11 +10,11 @@ const stateArchiveVersion = 4;
 
 export interface OriginalRaftState {
   readonly term: number;
-  /** Or -1. */
+  /** -1 if the node has not voted. */
   readonly votedFor: number;
   readonly snapshotIndex: number;
   readonly snapshotTerm: number;
-  /** Each a serialized `LogEntry`. */
+  /** Serialized `LogEntry` messages. */
   readonly entries: readonly Uint8Array[];
 }
 
@@ -45,7 +45,7 @@ export function writeOriginalRaftState(
 }
 
 export interface OriginalSnapshot {
-  /** In the order of the keys. */
+  /** Sorted by key. */
   readonly pairs: readonly KeyValuePair[];
   /** Each client's last request. */
   readonly lastRequests: readonly { readonly clientId: Uint8Array; readonly requestId: number }[];
@@ -58,7 +58,7 @@ export function readOriginalSnapshot(bytes: Uint8Array): OriginalSnapshot {
   const pairs = readPairs(archive.string());
   archive.beginObject("map");
   const count = archive.count();
-  // The number of buckets in the writer's hash table, which says nothing about the data.
+  // Skip the bucket count of the writer's hash table.
   archive.count();
   archive.itemVersion();
   const lastRequests = [];
@@ -108,7 +108,7 @@ function readPairs(inner: Uint8Array): KeyValuePair[] {
   });
 }
 
-/** Grows with what is really there: the count alone reserves nothing. */
+/** Does not preallocate, because the count is untrusted. */
 function readStrings(archive: ArchiveReader): Uint8Array[] {
   archive.beginObject("vector");
   const count = archive.count();
