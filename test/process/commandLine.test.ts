@@ -59,7 +59,7 @@ function clerk(...args: string[]): Promise<Ran> {
 }
 
 async function ready(started: Run): Promise<void> {
-  await eventually("the cluster to be ready", async () => started.out.includes("leads"));
+  await eventually("the cluster to be ready", async () => started.out.includes("is the leader"));
 }
 
 describe("launching all nodes of a config file", () => {

@@ -108,7 +108,7 @@ export class ChangingCluster {
       this.#asked++;
       return this.#listOf(id);
     }
-    if (id !== this.#leader) return unavailable("this node does not lead", true);
+    if (id !== this.#leader) return unavailable("this node is not the leader", true);
     if (this.refusal !== null) return this.refusal;
     this.changes.push(`${method} ${JSON.stringify(request)}`);
     return method === "AddMember"
