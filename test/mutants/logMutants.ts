@@ -55,7 +55,7 @@ export const logMutants: readonly Mutant[] = [
     layer,
     file: leader,
     from: "const index = this.#quorumValue(this.#log.durableIndex, (follower) => follower.matchIndex);",
-    to: "const since = this.#heartbeatAt - this.#options.heartbeatMs;\n    const isResponsive = this.#followers.filter(({ ackedSentAt }) => ackedSentAt >= since);\n    const index = 2 * (isResponsive.length + 1) > this.#configuration.voters.length ? this.#log.durableIndex : 0;",
+    to: "const since = this.#heartbeatAt - this.#options.heartbeatMs;\n    const isResponsive = this.#followers.filter(({ ackedSentAt }) => ackedSentAt >= since);\n    const index = 2 * (isResponsive.length + 1) > this.#configuration.votersWithout(-1).length ? this.#log.durableIndex : 0;",
   },
   {
     name: "heartbeat acknowledges everything",
